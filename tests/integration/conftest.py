@@ -19,8 +19,16 @@ def start_cluster(tmp_path: Path) -> Iterator[StartCluster]:
     folder = tmp_path / "cluster"
 
     def start(
-        *, masters: int = 3, agents: int = 1, resources: str = RESOURCES, tls: bool = False
+        *,
+        masters: int = 3,
+        agents: int = 1,
+        resources: str = RESOURCES,
+        tls: bool = False,
+        settings: str = "",
     ) -> ClusterFile:
+        if settings:
+            folder.mkdir(exist_ok=True)
+            (folder / SETTINGS_NAME).write_text(settings)
         return asyncio.run(
             bring_up(folder, masters=masters, agents=agents, resources=resources, tls=tls)
         )

@@ -147,10 +147,11 @@ def test_the_owner_of_a_local_cluster_can_kill_its_leader(start_cluster: StartCl
 
 
 def test_an_agent_that_is_gone_is_removed_on_its_page(start_cluster: StartCluster) -> None:
-    cluster = start_cluster(masters=1, agents=1)
+    impatient = "[master]\nagent_ping_ms = 500\nagent_silence_max_ms = 3000\n"
+    cluster = start_cluster(masters=1, agents=1, settings=impatient)
     [agent] = cluster.agents
     assert agent.process is not None
-    send(agent.process, signal.SIGUSR1)  # It says that it will not return.
+    send(agent.process, signal.SIGUSR1)
     with a_page(cluster.masters[0].http) as page:
         page.goto(f"http://{cluster.masters[0].http}/#/agent/{agent.agent_id}")
         press(page, "Remove")
