@@ -24,6 +24,8 @@ def checkouts(other: str | None) -> Iterator[list[str]]:
         git = ["git", "-C", PYTHON_PATH, "worktree"]
         subprocess.run([*git, "add", "--quiet", "--detach", folder, other], check=True)
         try:
+            # The Python that it has generated may be for a newer protobuf than ours.
+            subprocess.run([sys.executable, "-m", "protos.generate"], cwd=folder, check=True)
             yield [PYTHON_PATH, folder]
         finally:
             subprocess.run([*git, "remove", "--force", folder], check=True)
