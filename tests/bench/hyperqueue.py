@@ -5,10 +5,11 @@ import json
 import subprocess
 import sys
 import tempfile
+from pathlib import Path
 from typing import Final
 
 _RUN: Final = """
-import json, sys, time
+import json, os, sys, time
 from hyperqueue import Job, LocalCluster
 from hyperqueue.cluster import WorkerConfig
 command, count = json.loads(sys.argv[1]), int(sys.argv[2])
@@ -17,11 +18,10 @@ with LocalCluster() as cluster:
     client = cluster.client()
     for number in (max(50, count // 10), count):
         job = Job()
-        for _ in range(number):
-            job.program(command)
-        began_s = time.perf_counter()
+        job.program(["touch", "end"], deps=[job.program(command) for _ in range(number)])
+        began_s = time.time()
         client.wait_for_jobs([client.submit(job)])
-        took_s = time.perf_counter() - began_s
+        took_s = os.stat("end").st_mtime - began_s
 print(json.dumps(took_s), file=sys.stderr)
 """
 
@@ -30,16 +30,21 @@ def is_installed() -> bool:
     return importlib.util.find_spec("hyperqueue") is not None
 
 
-def tasks_s(command: list[str], count: int) -> float:
-    """Time for these tasks, after some others to warm up."""
-    # Tasks write their output to the working directory.
-    with tempfile.TemporaryDirectory(prefix="trimast-bench-") as folder:
-        done = subprocess.run(
-            [sys.executable, "-c", _RUN, json.dumps(command), str(count)],
-            cwd=folder,
-            check=True,
-            capture_output=True,
-            text=True,
-            timeout=600,
-        )
+def tasks_s(command: list[str], count: int, folder: Path) -> float:
+    """Time for these tasks, after some others to warm up.
+
+    A last task notes the end: the client of HyperQueue learns of it only at the next whole second.
+
+    Args:
+        folder: for their output. Remove it only after all rounds: for minutes afterwards, ext4
+            creates files slowly.
+    """
+    done = subprocess.run(
+        [sys.executable, "-c", _RUN, json.dumps(command), str(count)],
+        cwd=tempfile.mkdtemp(prefix="hyperqueue-", dir=folder),
+        check=True,
+        capture_output=True,
+        text=True,
+        timeout=600,
+    )
     return float(json.loads(done.stderr.splitlines()[-1]))

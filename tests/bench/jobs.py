@@ -9,7 +9,6 @@ job.
 import argparse
 import asyncio
 import json
-import shutil
 import statistics
 import tempfile
 import time
@@ -66,7 +65,9 @@ async def one_round(cluster: ClusterFile, count: int) -> Round:
     before = spent(cluster)
     took_s = await job_s(cluster, count)
     cpu_ms = {kind: s * 1000 / count for kind, s in spent(cluster).since(before).items()}
-    peer_s = hyperqueue.tasks_s(COMMAND, count) if hyperqueue.is_installed() else None
+    peer_s = (
+        hyperqueue.tasks_s(COMMAND, count, cluster.folder) if hyperqueue.is_installed() else None
+    )
     return Round(
         count / took_s,
         count / xargs_s(count),
@@ -75,15 +76,13 @@ async def one_round(cluster: ClusterFile, count: int) -> Round:
     )
 
 
-async def bench(count: int, rounds: int) -> list[Round]:
-    folder = Path(tempfile.mkdtemp(prefix="trimast-bench-"))
+async def bench(folder: Path, count: int, rounds: int) -> list[Round]:
     try:
         cluster = await bring_up(folder, masters=3, agents=2, resources=RESOURCES)
         await job_s(cluster, WARM_COUNT)
         return [await one_round(cluster, count) for _ in range(rounds)]
     finally:
         await asyncio.to_thread(bring_down, folder)
-        shutil.rmtree(folder, ignore_errors=True)
 
 
 def summary_of(rounds: list[Round]) -> dict[str, Any]:
@@ -100,6 +99,10 @@ def summary_of(rounds: list[Round]) -> dict[str, Any]:
     }
 
 
+def _on_agents(cpu_ms: dict[str, float]) -> float:
+    return cpu_ms["agents"] + cpu_ms["launchers"]
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
@@ -109,13 +112,17 @@ def main() -> None:
     parser.add_argument("--against", metavar="BUILD", help=AGAINST)
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
-    found = summary_of(asyncio.run(bench(options.count, options.rounds)))
-    with checkouts(options.against) as [_, *others]:
+    with (
+        tempfile.TemporaryDirectory(prefix="trimast-bench-") as folder,
+        checkouts(options.against) as [_, *others],
+    ):
+        found = summary_of(asyncio.run(bench(Path(folder), options.count, options.rounds)))
         for other in others:
             size = ("--count", str(options.count), "--rounds", str(options.rounds))
             figures = figures_in(other, __spec__.name, *size)
             found["other_per_s"] = figures["tasks_per_s"]
             found["other_cpu_ms_per_task"] = figures["cpu_ms_per_task"]
+            found["other_cpu_ms_by_process"] = figures["cpu_ms_by_process"]
     if options.json:
         print(json.dumps(found))
         return
@@ -128,7 +135,11 @@ def main() -> None:
     by_process = ", ".join(f"{kind} {ms}" for kind, ms in found["cpu_ms_by_process"].items())
     print(f"  CPU a task: {found['cpu_ms_per_task']} ms ({by_process})")
     if options.against:
+        ratio = _on_agents(found["cpu_ms_by_process"]) / _on_agents(
+            found["other_cpu_ms_by_process"]
+        )
         print(f"    {options.against}: {found['other_cpu_ms_per_task']} ms")
+        print(f"    agents and launchers: {ratio:.2f} x")
 
 
 if __name__ == "__main__":

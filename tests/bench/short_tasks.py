@@ -53,7 +53,9 @@ async def bench(lengths_s: list[float], count: int, rounds: int) -> dict[str, di
                 "xargs": [xargs_s(count, command) for _ in range(rounds)],
             }
             if hyperqueue.is_installed():
-                took_s["hyperqueue"] = [hyperqueue.tasks_s(command, count) for _ in range(rounds)]
+                took_s["hyperqueue"] = [
+                    hyperqueue.tasks_s(command, count, folder) for _ in range(rounds)
+                ]
             medians = {name: statistics.median(each) / least_s for name, each in took_s.items()}
             found[str(length_s)] = {name: round(ratio, 3) for name, ratio in medians.items()}
     finally:

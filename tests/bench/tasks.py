@@ -124,7 +124,11 @@ async def one_round(cluster: ClusterFile, count: int, seconds: float | None) -> 
     done = scheduler.ends.total()
     cpu_ms = {kind: s * 1000 / done for kind, s in spent(cluster).since(before).items()}
     to_compare = PEERS_COUNT if seconds else count
-    peer_s = hyperqueue.tasks_s(COMMAND, to_compare) if hyperqueue.is_installed() else None
+    peer_s = (
+        hyperqueue.tasks_s(COMMAND, to_compare, cluster.folder)
+        if hyperqueue.is_installed()
+        else None
+    )
     return Round(
         done / took_s,
         to_compare / xargs_s(to_compare),
