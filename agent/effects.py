@@ -1,7 +1,5 @@
 """Effects: what the agent's core orders its edge to do."""
 
-from dataclasses import dataclass
-
 from agent.checkpoints.records import Record
 from agent.executor_messages import ExecutorMessage
 from agent.held.task import ProbeOf
@@ -10,6 +8,7 @@ from trimast.model.access import AccessRules
 from trimast.model.agent_link import AgentMessage, LinkId
 from trimast.model.checks import Probe
 from trimast.model.ids import AgentId, ExecutorId, ExecutorKey, TaskKey
+from trimast.model.quick_values import dataclass
 from trimast.model.resource_kind import VolumeName
 from trimast.model.resources import Resources
 from trimast.model.task import Limits, TaskInfo

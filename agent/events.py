@@ -1,6 +1,5 @@
 """Events: what happens to the agent, and the orders that it receives from masters."""
 
-from dataclasses import dataclass
 from enum import StrEnum
 
 from agent.executor_messages import ExecutorStatus
@@ -10,6 +9,7 @@ from trimast.model.access import AccessRules
 from trimast.model.agent_link import KillTask, LinkId, PauseTask, RunTask
 from trimast.model.checks import CheckResult
 from trimast.model.ids import ExecutorKey, TaskId, TaskKey
+from trimast.model.quick_values import dataclass
 from trimast.model.volume import HeldVolume
 
 

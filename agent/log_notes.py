@@ -1,9 +1,9 @@
 """Effects that are only logged and counted."""
 
-from dataclasses import dataclass
 from enum import StrEnum
 
 from trimast.model.ids import AgentId, ExecutorKey, MasterId, TaskKey
+from trimast.model.quick_values import dataclass
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 

@@ -1,7 +1,7 @@
 """The state of the agent's core."""
 
 from collections import deque
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, Protocol
 
 from agent.checkpoints.records import AgentDescribed, Record
@@ -15,6 +15,7 @@ from trimast.model.agent import AgentInfo
 from trimast.model.agent_link import LinkId
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import AgentId, ExecutorKey, FrameworkId, MasterId, TaskKey
+from trimast.model.quick_values import dataclass
 
 KNOWN_FRAMEWORKS_MAX: Final = 1_000
 

@@ -28,7 +28,12 @@ MAY_IMPORT = {
     "replication/engine": {"replication", "trimast.edge", "trimast.model", "protos"},
     "replication": {"replication", "trimast.model"},
     "master": {"master", "trimast.model"},
-    "agent/launcher": {"agent.launcher", "agent.codecs", "trimast.edge.system_calls"},
+    "agent/launcher": {
+        "agent.launcher",
+        "agent.codecs",
+        "trimast.edge.system_calls",
+        "trimast.model.quick_values",
+    },
     "agent": {"agent", "trimast.model"},
     "protos": {"protos"},
 }

@@ -1,10 +1,9 @@
 """The records of the agent's journal. Replayed in order, they restore the agent's state."""
 
-from dataclasses import dataclass
-
 from agent.held.executor import ExecutorNotes
 from agent.held.task import NO_NOTES, TaskNotes
 from trimast.model.ids import AgentId, ExecutorKey, TaskKey
+from trimast.model.quick_values import dataclass
 from trimast.model.status_update import StatusUpdate
 
 

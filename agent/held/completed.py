@@ -4,7 +4,7 @@ The limits are those of Mesos. Large parts of a task, like its command and data,
 """
 
 from collections import deque
-from dataclasses import dataclass, field, replace
+from dataclasses import field
 from typing import Final
 
 from agent.held.executor import Executor
@@ -12,6 +12,7 @@ from agent.held.task import Phase, Task
 from agent.held.update_stream import UpdateStream
 from trimast.model.command import CommandInfo
 from trimast.model.ids import ExecutorKey, FrameworkId, TaskKey
+from trimast.model.quick_values import dataclass, replace
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task import TaskInfo
 

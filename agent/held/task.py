@@ -1,12 +1,13 @@
 """A task as its agent knows it, from the launch until its last report is acknowledged."""
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import StrEnum
 from typing import Final
 
 from agent.held.update_stream import UpdateStream
 from trimast.model.checks import Check, CheckResult, HealthCheck
 from trimast.model.ids import ExecutorId, FrameworkId, TaskKey
+from trimast.model.quick_values import dataclass
 from trimast.model.status_update import StatusReason
 from trimast.model.task import Limits, TaskInfo
 from trimast.model.task_lifecycle import TaskState

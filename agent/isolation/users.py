@@ -1,11 +1,11 @@
 """Decides which users tasks may run as on this agent."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
 from typing import Final
 
 from trimast.model.agent_link import RunTask
 from trimast.model.executor import ExecutorKind
+from trimast.model.quick_values import dataclass, replace
 
 CLIENT: Final = "client:"
 """Begins the name of a user that the agent makes for a client, as in `client:ann`. No user of a

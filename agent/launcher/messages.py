@@ -6,13 +6,14 @@ An agent sends new kinds of orders only to launchers that list them in `Greeting
 """
 
 import signal
-from dataclasses import MISSING, dataclass, fields
+from dataclasses import MISSING, fields
 from enum import StrEnum
 from typing import Any, Final, get_type_hints
 
 from agent.codecs.value_codec import Reader, reader_of
 from agent.launcher.bridging import Bridge
 from agent.launcher.cgroups.contract import PROCESS, Bounds, Usage
+from trimast.model.quick_values import dataclass
 
 VERSION: Final = 2
 """See `agent/edge/containerizer/first_protocol.py` for the names of version 1."""

@@ -1,7 +1,5 @@
 """Effects: what a leading master orders. Each is named in the imperative."""
 
-from dataclasses import dataclass
-
 from master.presence.frameworks import StreamId
 from master.registry.command import Entry
 from master.registry.outcome import Outcome
@@ -9,6 +7,7 @@ from trimast.model.agent_link import LinkId, Order
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OfferId
 from trimast.model.offer import Offer
 from trimast.model.operation_update import OperationUpdate
+from trimast.model.quick_values import dataclass
 from trimast.model.status_update import StatusUpdate
 
 

@@ -1,6 +1,6 @@
 """The container of a running task: its id, process and address."""
 
-from dataclasses import dataclass
+from trimast.model.quick_values import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""`dataclass` and `replace` for values of which a master creates thousands a second.
+"""`dataclass` and `replace` for values of which a process creates thousands a second.
 
 A frozen dataclass takes ten times as long to create as others, because each of its fields is set by
 `object.__setattr__`. So these are frozen for the type checker only: it reads the functions of the
@@ -14,19 +14,24 @@ else:
     from functools import cache
     from operator import attrgetter
 
-    def dataclass(*, frozen, slots):
-        assert frozen
-        return dataclasses.dataclass(slots=slots, unsafe_hash=True)
+    def dataclass(*, frozen=False, **options):
+        return dataclasses.dataclass(unsafe_hash=frozen, **options)
 
     def replace(value, /, **changes):
-        names, values_of = _fields_of(type(value))
-        return type(value)(**{**dict(zip(names, values_of(value), strict=True)), **changes})
+        places, values_of = _fields_of(type(value))
+        values = [*values_of(value)]
+        try:
+            for name in changes:
+                values[places[name]] = changes[name]
+        except KeyError as unknown:
+            raise TypeError(f"{type(value).__name__} has no field {unknown}") from None
+        return type(value)(*values)
 
     @cache
     def _fields_of(kind):
-        names = tuple(field.name for field in dataclasses.fields(kind))
-        names = (names[0], *names)  # With a single name, `attrgetter` would return no tuple.
-        return names, attrgetter(*names)
+        places = {field.name: place for place, field in enumerate(dataclasses.fields(kind))}
+        get = attrgetter(*places)
+        return places, get if len(places) > 1 else lambda value: (get(value),)
 
 
 __all__ = ["dataclass", "replace"]

@@ -4,7 +4,6 @@ import json
 import os
 import threading
 from collections.abc import Callable
-from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -32,6 +31,7 @@ from agent.launcher.wire import MESSAGE_BYTES_MAX
 from trimast.model.container import Network, PortMapping
 from trimast.model.ids import ExecutorId, ExecutorKey, FrameworkId, TaskId, TaskKey
 from trimast.model.job import PEERS
+from trimast.model.quick_values import dataclass, replace
 from trimast.model.resource_kind import volumes_in
 
 _START_BYTES_MAX: Final = MESSAGE_BYTES_MAX // 8

@@ -10,7 +10,6 @@ import threading
 from collections import deque
 from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -19,6 +18,7 @@ import structlog
 from agent.edge.sandbox.owner_file import remove_owner, write_owner
 from trimast.edge.clock import wall_ms
 from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey
+from trimast.model.quick_values import dataclass
 
 log = structlog.get_logger()
 
