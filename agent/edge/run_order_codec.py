@@ -7,7 +7,7 @@ from protos.trimast.v1 import agent_link_pb2
 from trimast.edge.wire.bad_message import BadMessage
 from trimast.edge.wire.framework_codec import framework_info_from_proto
 from trimast.edge.wire.task_codec import task_info_from_proto
-from trimast.edge.wire.text_check import check_text
+from trimast.edge.wire.text_check import check_text, valid_text
 from trimast.model.agent_link import RunTask
 from trimast.model.executor import ExecutorInfo, ExecutorKind
 from trimast.model.framework import FrameworkInfo
@@ -25,15 +25,11 @@ def run_task_from_proto(message: agent_link_pb2.RunTask) -> RunTask:
     """
     if not message.fence:
         raise BadMessage("an order to run a task must contain its fence")
-    check_text(message.task.task_id)
-    for what, text in (
-        ("framework", message.framework_id),
-        ("task", message.task.task_id.value),
-    ):
+    task_id = TaskId(valid_text(message.task.task_id.value))
+    for what, text in (("framework", message.framework_id), ("task", task_id)):
         fault = fault_of_id(text)
         if fault is not None:
             raise BadMessage(f"{what} id: {fault}")
-    task_id = TaskId(message.task.task_id.value)
     framework: FrameworkInfo | None = None
     fault = ""
     try:

@@ -18,31 +18,31 @@ def command_from_proto(
     """
     if not message.value and (message.shell or not has_image):
         raise BadMessage(f"{whose}'s command has no value")
-    environment = tuple(_variable(v) for v in message.environment.variables)
-    for text in (message.value, *message.arguments):
+    value, arguments = message.value, tuple(message.arguments)
+    environment = tuple(map(_variable, message.environment.variables))
+    for text in (value, *arguments):
         if fault := fault_of_argument(text):
             raise BadMessage(f"{whose}'s command has an argument that {fault}")
-    for name, value in environment:
-        if fault := fault_of_argument(f"{name}={value}"):
+    for name, text in environment:
+        if fault := fault_of_argument(f"{name}={text}"):
             raise BadMessage(f"{whose}'s command has a variable {name!r} that {fault}")
     return CommandInfo(
-        value=message.value,
+        value=value,
         shell=message.shell,
-        arguments=tuple(message.arguments),
+        arguments=arguments,
         environment=environment,
         user=message.user,
-        uris=uris_from_proto(message.uris),
+        uris=uris_from_proto(message.uris) if message.uris else (),
     )
 
 
 def _variable(variable: mesos_pb2.Environment.Variable) -> tuple[str, str]:
-    if not variable.name or "=" in variable.name:
-        raise BadMessage(f"Environment variable {variable.name!r} must have a name without '='")
+    name = variable.name
+    if not name or "=" in name:
+        raise BadMessage(f"Environment variable {name!r} must have a name without '='")
     if variable.HasField("secret") or not variable.HasField("value"):
-        raise BadMessage(
-            f"Environment variable '{variable.name}' of type 'VALUE' must have a value set"
-        )
-    return intern(variable.name), variable.value
+        raise BadMessage(f"Environment variable '{name}' of type 'VALUE' must have a value set")
+    return intern(name), variable.value
 
 
 def command_to_proto(command: CommandInfo) -> mesos_pb2.CommandInfo:
@@ -52,8 +52,9 @@ def command_to_proto(command: CommandInfo) -> mesos_pb2.CommandInfo:
         arguments=command.arguments,
         uris=map(uri_to_proto, command.uris),
     )
+    variables = message.environment.variables
     for name, value in command.environment:
-        message.environment.variables.add(name=name, value=value)
+        variables.add(name=name, value=value)
     if command.user:
         message.user = command.user
     return message

@@ -58,9 +58,9 @@ def task_info_from_proto(message: mesos_pb2.TaskInfo) -> TaskInfo:
             else NO_COMMAND
         ),
         kill_grace_ms=_kill_grace_ms(message),
-        labels=labels_from_proto(message.labels),
+        labels=labels_from_proto(message.labels) if message.HasField("labels") else (),
         data=message.data,
-        limits=limits_from_proto(message.limits, resources),
+        limits=limits_from_proto(message.limits, resources) if message.limits else (),
         container=container,
         executor=executor,
         check=check_from_proto(message.check) if message.HasField("check") else None,

@@ -4,17 +4,27 @@ Protobuf checks this only for proto3. In messages of proto2, like all of Mesos, 
 strings and returns them as `bytes`, which would cause errors far away from the API.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from functools import cache
+from itertools import chain, count
 from typing import Any, Final
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
-from google.protobuf.message import Message
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
+from google.protobuf.descriptor_pool import DescriptorPool
+from google.protobuf.message import DecodeError, Message
+from google.protobuf.message_factory import GetMessageClass
 
 from trimast.edge.wire.bad_message import BadMessage
 
 MESSAGES_MAX: Final = 150_000
 """Most nested messages in one."""
+_MESSAGE_BYTES_MIN: Final = 2
+"""The tag and the length of an empty one."""
+
+_Parts = Callable[[Any], Iterable[Any]]
+"""Returns the strings or messages in the value of a field."""
 
 
 def valid_text(text: str) -> str:
@@ -24,91 +34,67 @@ def valid_text(text: str) -> str:
     return text
 
 
-class _Budget:
-    """Counts the messages that may still be checked."""
-
-    def __init__(self) -> None:
-        self._left = MESSAGES_MAX
-
-    def spend(self) -> None:
-        self._left -= 1
-        if self._left < 0:
-            raise BadMessage(f"it has more than {MESSAGES_MAX} messages in it")
-
-
-_Fault = Callable[[Any, _Budget], str | None]
-"""Returns the path of the first invalid string in a value; None if there is none."""
-
-
 def check_text(message: Message) -> None:
     """
     Raises:
         BadMessage: a string is invalid, or the message has too many parts.
     """
-    path = _in_message(message, _Budget())
+    data = message.SerializePartialToString()
+    if len(data) < _MESSAGE_BYTES_MIN * MESSAGES_MAX:
+        with suppress(DecodeError):
+            _strict_twin(message.DESCRIPTOR).FromString(data)
+            return
+    path = _first_invalid(message, count(1))
     if path is not None:
-        raise BadMessage(f"'{path}' is not valid UTF-8")
+        raise BadMessage(f"'{'.'.join(path)}' is not valid UTF-8")
 
 
-def _in_message(message: Message, budget: _Budget) -> str | None:
-    budget.spend()
+@cache
+def _strict_twin(root: Descriptor) -> type[Message]:
+    """A message of proto3 with the strings of `root`. Its parser checks them many times faster than
+    `_first_invalid`, but does not say where the fault is."""
+    file = FileDescriptorProto(name="twin.proto", syntax="proto3")
+    kinds = [root]
+    for number, kind in enumerate(kinds):  # The list grows meanwhile.
+        twin = file.message_type.add(name=f"M{number}")
+        for field in filter(_may_have_text, kind.fields):
+            copy = twin.field.add(name=f"f{field.number}", number=field.number)
+            copy.type, copy.label = copy.TYPE_STRING, copy.LABEL_OPTIONAL
+            if field.message_type is not None:
+                if field.message_type not in kinds:
+                    kinds.append(field.message_type)
+                copy.type, copy.type_name = copy.TYPE_MESSAGE, f"M{kinds.index(field.message_type)}"
+    pool = DescriptorPool()
+    pool.Add(file)
+    return GetMessageClass(pool.FindMessageTypeByName("M0"))
+
+
+def _may_have_text(field: FieldDescriptor) -> bool:
+    return field.type in (FieldDescriptor.TYPE_STRING, FieldDescriptor.TYPE_MESSAGE)
+
+
+def _first_invalid(message: Message, visited: Iterator[int]) -> tuple[str, ...] | None:
+    """The names of the fields that lead to the first invalid string; None if there is none."""
+    if next(visited) > MESSAGES_MAX:
+        raise BadMessage(f"it has more than {MESSAGES_MAX} messages in it")
     plan = _plan_of(message.DESCRIPTOR)
     for field, value in message.ListFields():
-        fault_of = plan.get(field.number)
-        if fault_of is not None:
-            path = fault_of(value, budget)
-            if path is not None:
-                return f"{field.name}{path and '.'}{path}"
+        for part in plan[field](value) if field in plan else ():
+            if type(part) is bytes:
+                return (field.name,)
+            if type(part) is not str and (path := _first_invalid(part, visited)):
+                return (field.name, *path)
     return None
 
 
 @cache
-def _plan_of(descriptor: Descriptor) -> Mapping[int, _Fault]:
-    """The checks for the fields that can contain strings."""
-    plans = {field.number: _fault_of(field) for field in descriptor.fields}
-    return {number: fault_of for number, fault_of in plans.items() if fault_of is not None}
+def _plan_of(kind: Descriptor) -> Mapping[FieldDescriptor, _Parts]:
+    return {field: _parts_of(field) for field in kind.fields if _may_have_text(field)}
 
 
-def _fault_of(field: FieldDescriptor) -> _Fault | None:
-    kind = field.message_type
-    if kind is not None and kind.GetOptions().map_entry:
-        return _fault_of_map(kind)
-    one = _fault_of_one(field)
-    return _fault_of_each(one) if one is not None and field.is_repeated else one
-
-
-def _fault_of_each(one: _Fault) -> _Fault:
-    def fault_of(values: Any, budget: _Budget) -> str | None:
-        for value in values:
-            path = one(value, budget)
-            if path is not None:
-                return path
-        return None
-
-    return fault_of
-
-
-def _fault_of_map(entry: Descriptor) -> _Fault:
-    of_key = _fault_of_one(entry.fields_by_name["key"])
-    of_value = _fault_of_one(entry.fields_by_name["value"])
-
-    def fault_of(entries: Any, budget: _Budget) -> str | None:
-        for key in entries:
-            path = None if of_key is None else of_key(key, budget)
-            if path is None and of_value is not None:
-                path = of_value(entries[key], budget)
-            if path is not None:
-                return path
-        return None
-
-    return fault_of
-
-
-def _fault_of_one(field: FieldDescriptor) -> _Fault | None:
-    if field.type == FieldDescriptor.TYPE_STRING:
-        return _fault_of_text
-    return None if field.message_type is None else _in_message
-
-
-def _fault_of_text(text: object, _budget: _Budget) -> str | None:
-    return None if isinstance(text, str) else ""
+def _parts_of(field: FieldDescriptor) -> _Parts:
+    entry = field.message_type
+    if entry is None or not entry.GetOptions().map_entry:
+        return iter if field.is_repeated else lambda value: (value,)
+    in_keys, in_values = map(_may_have_text, entry.fields)
+    return lambda found: chain(found if in_keys else (), found.values() if in_values else ())

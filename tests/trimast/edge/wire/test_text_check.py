@@ -38,6 +38,10 @@ def spoil_argument(call: scheduler_pb2.Call) -> None:
     call.accept.operations[0].launch.task_infos[1].command.arguments.append("spoil")
 
 
+def spoil_first_of_several(call: scheduler_pb2.Call) -> None:
+    call.accept.operations[0].launch.task_infos[0].command.arguments.insert(0, "spoil")
+
+
 def spoil_key(call: scheduler_pb2.Call) -> None:
     call.accept.operations[0].launch.task_infos[1].limits["spoil"].value = 1.0
 
@@ -52,6 +56,7 @@ def spoil_id(call: scheduler_pb2.Call) -> None:
         (spoil_id, "framework_id.value"),
         (spoil_name, "accept.operations.launch.task_infos.name"),
         (spoil_argument, "accept.operations.launch.task_infos.command.arguments"),
+        (spoil_first_of_several, "accept.operations.launch.task_infos.command.arguments"),
         (spoil_key, "accept.operations.launch.task_infos.limits"),
     ],
 )
