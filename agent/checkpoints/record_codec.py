@@ -6,7 +6,7 @@ from typing import Any, Final, assert_never
 
 from agent.checkpoints import records as rec
 from agent.codecs.row_codec import RowCodec
-from agent.codecs.value_codec import from_plain, to_plain
+from agent.codecs.value_codec import from_plain, to_json, to_plain
 from agent.held.executor import ExecutorNotes
 from agent.held.task import TaskNotes
 from trimast.model.ids import ExecutorId, ExecutorKey, FrameworkId, TaskId, TaskKey
@@ -59,11 +59,9 @@ _UPDATE: Final = RowCodec(
     least=13,
 )
 
-_to_json = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
-
 
 def records_to_bytes(records: Iterable[rec.Record]) -> bytes:
-    return "\n".join(_to_json(_to_list(record)) for record in records).encode("ascii")
+    return "\n".join(to_json(_to_list(record)) for record in records).encode("ascii")
 
 
 def records_from_bytes(data: bytes) -> list[rec.Record]:

@@ -7,9 +7,7 @@ import dataclasses
 from operator import attrgetter
 from typing import Any, get_type_hints
 
-from agent.codecs.value_codec import reader_of, to_plain
-
-_JSON_TYPES = (str, int, float, type(None))
+from agent.codecs.value_codec import reader_of
 
 
 class RowCodec:
@@ -31,10 +29,11 @@ class RowCodec:
         self._least = least
 
     def write(self, value: Any) -> list[Any]:
+        """Values within it are left for `to_json`."""
         row = list(self._get(value))
         while len(row) > self._least and row[-1] == self._defaults[len(row) - 1]:
             row.pop()
-        return [item if isinstance(item, _JSON_TYPES) else to_plain(item) for item in row]
+        return row
 
     def read(self, row: list[Any]) -> Any:
         """None stands for the default. Raises ValueError, TypeError, KeyError."""

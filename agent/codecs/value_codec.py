@@ -5,6 +5,7 @@ with a default, does not make earlier data unreadable.
 """
 
 import dataclasses
+import json
 import types
 from collections.abc import Callable, Iterable
 from enum import Enum
@@ -36,6 +37,11 @@ def to_plain(value: Any) -> Any:
     }
 
 
+to_json: Final = json.JSONEncoder(
+    separators=(",", ":"), check_circular=False, default=to_plain
+).encode
+
+
 @cache
 def _defaults_of(kind: Any) -> tuple[tuple[str, Any], ...]:
     return tuple((field.name, field.default) for field in dataclasses.fields(kind))
@@ -53,6 +59,8 @@ def reader_of(kind: Any) -> Reader:
     origin, arguments = get_origin(kind), get_args(kind)
     if origin in {Union, types.UnionType}:
         [inner] = [argument for argument in arguments if argument is not type(None)]
+        if inner in (str, int):
+            return _scalar_reader(inner, type(None))
         read = reader_of(inner)
         return lambda plain: None if plain is None else read(plain)
     if origin is tuple:
@@ -75,21 +83,21 @@ def reader_of(kind: Any) -> Reader:
 def _dict_reader(kind: Any) -> Reader:
     """Keys are strings in JSON."""
     if kind is str:
-        return lambda plain: _checked_strings(plain, plain.values())
+        return lambda plain: _checked(plain, plain.values(), str)
     read = reader_of(kind)
     return lambda plain: {name: read(item) for name, item in plain.items()}
 
 
-def _checked_strings(plain: Any, strings: Iterable[Any]) -> Any:
-    """Returns `plain`. Much faster than a call for each string."""
-    if not set(map(type, strings)) <= {str}:
-        raise TypeError(f"expecting only strings, not {str(plain)[:200]}")
+def _checked(plain: Any, items: Iterable[Any], kind: type) -> Any:
+    """Returns `plain`. Much faster than a call for each item."""
+    if not set(map(type, items)) <= {kind}:
+        raise TypeError(f"expecting only {kind.__name__}, not {str(plain)[:200]}")
     return plain
 
 
 def _tuple_reader(arguments: tuple[Any, ...]) -> Reader:
-    if arguments == (str, Ellipsis):
-        return lambda plain: tuple(_checked_strings(plain, plain))
+    if arguments in ((str, Ellipsis), (int, Ellipsis)):
+        return lambda plain: tuple(_checked(plain, plain, arguments[0]))
     if len(arguments) == 2 and arguments[1] is Ellipsis:
         read = reader_of(arguments[0])
         return lambda plain: tuple(map(read, plain))
@@ -97,8 +105,8 @@ def _tuple_reader(arguments: tuple[Any, ...]) -> Reader:
     return lambda plain: tuple(read(item) for read, item in zip(readers, plain, strict=True))
 
 
-def _scalar_reader(kind: type) -> Reader:
-    accepted = (int, float) if kind is float else kind
+def _scalar_reader(kind: type, *others: type) -> Reader:
+    accepted = (int, float) if kind is float else (kind, *others)
 
     def read(plain: Any) -> Any:
         if not isinstance(plain, accepted):

@@ -1,7 +1,8 @@
 """Performs the effects of the agent's core, logs and counts them."""
 
+import logging
 from collections.abc import Callable
-from typing import Any, Protocol, assert_never, cast
+from typing import Any, Protocol, assert_never
 
 import structlog
 
@@ -104,7 +105,8 @@ class Performer:
             ):
                 self._link.send(effect)
             case fx.StartProcess():
-                _level_for(effect)("task_launched", **_names(effect), user=effect.user)
+                if _is_logged(effect):
+                    log.info("task_launched", **_names(effect), user=effect.user)
                 self._metrics.launches.inc()
                 self._containerizer.start(effect)
             case fx.CancelStart():
@@ -136,9 +138,8 @@ class Performer:
                 log.info("task_found", **_names(effect), pid=effect.pid)
                 self._metrics.found.inc()
             case NoteEnded():
-                is_failure = effect.state is not TaskState.FINISHED
-                say = log.info if is_failure else _level_for(effect)
-                say("task_ended", **_names(effect), state=effect.state, how=effect.message)
+                if effect.state is not TaskState.FINISHED or _is_logged(effect):
+                    log.info("task_ended", **_names(effect), state=effect.state, how=effect.message)
                 self._metrics.ends.labels(effect.state).inc()
                 if effect.reason is StatusReason.CONTAINER_LIMITATION_MEMORY:
                     self._metrics.memory_exceeded.inc()
@@ -189,10 +190,9 @@ class _AboutTask(Protocol):
     def fence(self) -> int: ...
 
 
-def _level_for(about: _AboutTask) -> Callable[..., Any]:
+def _is_logged(about: _AboutTask) -> bool:
     """A job may have 100,000 instances, each of which would fill two lines of the log."""
-    say = log.debug if about.key.framework_id == JOBS else log.info
-    return cast("Callable[..., Any]", say)
+    return about.key.framework_id != JOBS or logging.root.isEnabledFor(logging.DEBUG)
 
 
 def _names(about: _AboutTask) -> dict[str, Any]:

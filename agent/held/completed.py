@@ -82,13 +82,13 @@ class Completed:
 
 
 def _without_large_parts(task: Task, last: StatusUpdate | None) -> Task:
-    reports = [] if last is None else [replace(last, data=b"")]
+    reports = [] if last is None else [replace(last, data=b"") if last.data else last]
     return Task(
         task.key,
         task.fence,
         Phase.ENDED,
         task.state,
-        replace(task.notes, watch=None),
+        replace(task.notes, watch=None) if task.notes.watch else task.notes,
         info=None if task.info is None else _outline(task.info),
         user=task.user,
         role=task.role,

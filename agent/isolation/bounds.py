@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final
 
 from agent.launcher.cgroups.contract import PERIOD_US, Bounds
@@ -29,6 +30,7 @@ class BoundsRules:
     enforce_cpu: bool = False
 
 
+@lru_cache(64)  # Most tasks are like those before them.
 def bounds_of(resources: Resources, limits: Limits, rules: BoundsRules) -> Bounds:
     resources = resources.amounts
     cpus_milli = resources.scalar_milli("cpus")

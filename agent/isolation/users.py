@@ -35,10 +35,13 @@ class TaskUsers:
         )
 
     def with_default(self, run: RunTask) -> RunTask:
-        return run if run.user else replace(run, user=self._default_of(run))
+        user = run.user or self._default_of(run)
+        return run if user == run.user else replace(run, user=user)
 
     def why_not_run(self, run: RunTask) -> str:
         """The same for a task: for its command or its executor's, and for those of its checks."""
+        if self.allowed is None:
+            return ""
         named = (user for user in _users_in(run) if user != self._default_of(run))
         return next(filter(None, map(self.why_not, named)), "")
 

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from agent.codecs.journal_format import frame, sound_frames
 from agent.codecs.row_codec import RowCodec
+from agent.codecs.value_codec import to_json
 from agent.launcher.durable_files import sync_folder, write_all
 from agent.launcher.launch import Launch
 from agent.launcher.messages import LaunchPhase
@@ -181,7 +182,7 @@ def _replay_record(launches: dict[str, Launch], record: Record) -> None:
 
 
 def _to_bytes(records: list[Record]) -> bytes:
-    return b"\n".join(json.dumps(r, separators=(",", ":")).encode("ascii") for r in records)
+    return "\n".join(map(to_json, records)).encode("ascii")
 
 
 def _read_all(file: int) -> bytes:

@@ -1,6 +1,7 @@
 """Frames of the connection between an agent and its launcher: each JSON object after its length."""
 
 import json
+from functools import lru_cache
 from typing import Final
 
 from agent.codecs.value_codec import to_plain
@@ -10,7 +11,10 @@ SOCKET_NAME: Final = "socket"
 LENGTH_BYTES: Final = 4
 MESSAGE_BYTES_MAX: Final = 32 * 1024 * 1024
 
-_to_json: Final = json.JSONEncoder(separators=(",", ":"), default=to_plain).encode
+_to_json: Final = json.JSONEncoder(
+    separators=(",", ":"), check_circular=False, default=lru_cache(64)(to_plain)
+).encode
+"""Most tasks have the limits and restrictions of those before them."""
 
 
 def to_frame(message: msg.Order | msg.Report) -> bytes:
@@ -54,7 +58,7 @@ class FrameReader:
 
 def _from_body(body: bytes) -> msg.Plain:
     try:
-        message = json.loads(body)
+        message = json.loads(body.decode())
     except ValueError as error:
         raise msg.BadMessage(f"not JSON: {body[:80]!r}") from error
     if not isinstance(message, dict):

@@ -102,8 +102,9 @@ def report_end(state: AgentState, task: Task, report: ReportMade) -> list[fx.Age
     task.phase = Phase.ENDED
     task.kill = None
     state.timers.cancel(Timer(TimerKind.KILL, task.key))
-    for kind in (TimerKind.COMPLETION, TimerKind.HEALTH_CHECK, TimerKind.CHECK):
-        state.timers.cancel(Timer(kind, task.key))
+    if task.notes.watch is not None:
+        for kind in (TimerKind.COMPLETION, TimerKind.HEALTH_CHECK, TimerKind.CHECK):
+            state.timers.cancel(Timer(kind, task.key))
     if task.group is not None and report.update.state is not TaskState.FINISHED:
         state.broken_groups.append(task.group)
     if task.launched_with is not None:

@@ -3,6 +3,8 @@
 A task and fence are started at most once, even if the order is repeated or the agent restarts.
 """
 
+from functools import lru_cache
+
 from agent import effects as fx
 from agent.checkpoints.records import ProcessBegun, Record, TaskAccepted
 from agent.events import ProcessStarted, RunTasks, StartFailed, StopReason
@@ -25,6 +27,7 @@ from trimast.model.ids import TaskKey
 from trimast.model.job import JOBS
 from trimast.model.quick_values import replace
 from trimast.model.resource_kind import plain, without_volumes
+from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason
 from trimast.model.task import network_of
 from trimast.model.task_lifecycle import TaskState
@@ -41,11 +44,11 @@ def on_run_tasks(
     consequences: list[Consequence] = []
     refused: list[tuple[Task, _End]] = []
     for run in map(state.rules.task_users.with_default, order.tasks):
-        refusal = _refusal(state, run)
+        key, refusal = run.key, _refusal(state, run)
         if refusal is not None:
-            effects.append(RefuseOrder(refusal, epoch, run.key, run.fence))
+            effects.append(RefuseOrder(refusal, epoch, key, run.fence))
             continue
-        settled = state.tasks.get(run.key)
+        settled = state.tasks.get(key)
         if settled is not None:
             # The id of an ended task is used again. Masters allow that only once they know its end,
             # so its reports are no longer needed.
@@ -56,24 +59,24 @@ def on_run_tasks(
         except TooFewGpus as error:
             gpus, too_few = (), str(error)
         notes = _notes(state, run, gpus)
-        task = Task(run.key, run.fence, Phase.ACCEPTED, notes=notes, info=run.task, user=run.user)
+        task = Task(key, run.fence, Phase.ACCEPTED, notes=notes, info=run.task, user=run.user)
         task.role = run.role
-        task.behind = None if run.behind is None else TaskKey(run.key.framework_id, run.behind)
+        task.behind = None if run.behind is None else TaskKey(key.framework_id, run.behind)
         if run.framework is not None:
-            state.note_framework(run.key.framework_id, run.framework)
+            state.note_framework(key.framework_id, run.framework)
         if run.task.check is not None:
             task.check = CheckResult(run.task.check.probe.kind)
-        state.tasks[run.key] = task
-        records.append(TaskAccepted(run.key, run.fence, notes=notes))
+        state.tasks[key] = task
+        records.append(TaskAccepted(key, run.fence, notes=notes))
         why_not = _why_not_start(state, run, too_few)
         if why_not is not None:
             refused.append((task, why_not))
             continue
-        consequences.append(StartAllowed(run.key, run.fence))
+        consequences.append(StartAllowed(key, run.fence))
         if notes.executor_id is None:
-            if run.key.framework_id != JOBS:
+            if key.framework_id != JOBS:
                 records.append(make_report(state, stamps, task, TaskState.STARTING))
-                consequences.append(ReportsWritten(run.key, run.fence, 1))
+                consequences.append(ReportsWritten(key, run.fence, 1))
         else:
             # Its executor reports when it starts.
             more, why = assign_executor(state, run, task, stamps)
@@ -175,8 +178,7 @@ def _notes(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskNotes:
         state.info.boot_id,
         info.kill_grace_ms,
         info.name,
-        # Persistent volumes are outside the sandbox, so they do not count for its disk limit.
-        str(plain(without_volumes(info.resources))),
+        _as_noted(info.resources),
         run.ends_with_agent,
         info.executor.executor_id if info.executor is not None and is_custom else None,
         None if is_custom else _watch_notes(state, run, gpus),
@@ -186,6 +188,12 @@ def _notes(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskNotes:
         run.group_size if is_custom else 0,
         gpus,
     )
+
+
+@lru_cache(64)
+def _as_noted(resources: Resources) -> str:
+    """Persistent volumes are outside the sandbox, so they do not count for its disk limit."""
+    return str(plain(without_volumes(resources)))
 
 
 def _watch_notes(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> WatchNotes | None:

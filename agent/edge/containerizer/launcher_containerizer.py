@@ -346,8 +346,9 @@ class LauncherContainerizer:
         is_running = report.phase is msg.LaunchPhase.RUNNING
         if not held.is_reported and (is_running or report.phase is msg.LaunchPhase.ENDED):
             held.is_reported = True
-            place = (report.pid, report.start_ticks, report.boot_id)
-            held.order = watch_order(run, *place, held.order.folder)
+            if is_running:
+                place = (report.pid, report.start_ticks, report.boot_id)
+                held.order = watch_order(run, *place, held.order.folder)
             self._submit(run, started(run, report))
         if is_running and report.paused != held.is_paused:
             held.is_paused = report.paused

@@ -73,6 +73,7 @@ class LauncherLink:
         self._idle_s = idle_s
         self._writer: asyncio.StreamWriter | None = None
         self._running: asyncio.Task[None] | None = None
+        self._unsent: list[bytes] = []
         self._keepers: dict[int, int] = {}
         self._speaks_first_protocol = False
 
@@ -88,7 +89,15 @@ class LauncherLink:
             plain = msg.to_wire(order)
             if self._speaks_first_protocol:
                 plain = first_protocol.order_for_first(plain)
-            self._writer.write(frame_of(plain))
+            if not self._unsent:
+                # Each write would wake the launcher, so the orders of a turn share one.
+                asyncio.get_running_loop().call_soon(self._flush)
+            self._unsent.append(frame_of(plain))
+
+    def _flush(self) -> None:
+        frames, self._unsent = self._unsent, []
+        if frames and self._writer is not None and not self._writer.is_closing():
+            self._writer.write(b"".join(frames))
 
     def _report(self, plain: msg.Plain) -> msg.Report | None:
         """Raises BadMessage."""
@@ -111,6 +120,7 @@ class LauncherLink:
             self._reap(keeper)
 
     def _disconnect(self) -> None:
+        self._flush()
         writer, self._writer = self._writer, None
         if writer is not None:
             writer.close()

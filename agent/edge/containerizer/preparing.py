@@ -4,6 +4,7 @@ import json
 import os
 import threading
 from collections.abc import Callable
+from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
@@ -62,6 +63,7 @@ ForContainer = Callable[[StartProcess, StartTask, Path | None, Bounds], Prepared
 ForBridge = Callable[[str, tuple[PortMapping, ...]], Bridge]
 
 
+@lru_cache(2_048)  # Each task needs it several times.
 def launch_name(run: Run) -> str:
     """The launcher's name for it."""
     key, fence = run
@@ -120,10 +122,10 @@ class Preparing:
             order = replace(order, user=uids.user(order.user))
         user = user_of(order)
         sandbox = self._sandboxes.create(order.agent_id, order.key, order.fence)
-        stdout, stderr = (_create_file(sandbox / name, user) for name in ("stdout", "stderr"))
+        stdout, stderr = (_create_file(f"{sandbox}/{name}", user) for name in ("stdout", "stderr"))
         variables = environment(order, sandbox, user)
         if peers := variables.get(PEERS):
-            hostfile = _create_file(sandbox / "hostfile", user)
+            hostfile = _create_file(f"{sandbox}/hostfile", user)
             Path(hostfile).write_text(_hostfile(peers), encoding="utf-8")
         shared: Path | None = None
         if order.group is not None:
@@ -136,8 +138,7 @@ class Preparing:
             open_to_container(sandbox)
         program, arguments = program_and_arguments(order.task.command)
         texts = (program, *arguments, *variables, *variables.values())
-        length = sum(len(os.fsencode(text)) for text in texts)
-        if length > _START_BYTES_MAX:
+        if len(os.fsencode("".join(texts))) > _START_BYTES_MAX:
             raise CannotStart(
                 f"its command and environment have more than {_START_BYTES_MAX} bytes"
             )
@@ -162,8 +163,8 @@ class Preparing:
             behind="" if order.behind is None else launch_name(order.behind),
         )
         if container is None or container.image is None:
-            own_tmp = _make_tmp(sandbox, user) if is_of_client and user is not None else ""
-            start = replace(start, own_tmp=own_tmp)
+            if is_of_client and user is not None:
+                start = replace(start, own_tmp=_make_tmp(sandbox, user))
             if container is not None and container.network is Network.BRIDGE:
                 start = replace(start, bridge=self._for_bridge(launch, container.port_mappings))
             return start, None
@@ -240,7 +241,7 @@ def _make_tmp(sandbox: Path, user: User) -> str:
     return str(folder)
 
 
-def _create_file(path: Path, user: User | None) -> str:
+def _create_file(path: str, user: User | None) -> str:
     flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW | os.O_CLOEXEC
     file = os.open(path, flags, 0o644)
     try:
@@ -248,4 +249,4 @@ def _create_file(path: Path, user: User | None) -> str:
             os.chown(file, user.uid, user.gid)
     finally:
         os.close(file)
-    return str(path)
+    return path

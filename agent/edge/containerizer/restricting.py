@@ -1,6 +1,7 @@
 """Decides which rights and resources a task's process loses before its program starts."""
 
 import resource
+from functools import lru_cache
 from typing import Final
 
 from agent.edge.containerizer.command_line import CannotStart
@@ -10,6 +11,7 @@ from trimast.model.container import CAPABILITIES, ContainerInfo, Network, Rlimit
 NOTHING_ASKED: Final = ContainerInfo()
 
 
+@lru_cache(64)  # Most tasks are like those before them.
 def restrictions_of(
     container: ContainerInfo | None,
     *,

@@ -49,6 +49,7 @@ class Terminals:
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder / "terminals"
+        self._was_used = self._folder.exists()
 
     def order(self, launch: str, size: tuple[int, int]) -> Terminal:
         """Called in threads. Raises OSError.
@@ -56,6 +57,7 @@ class Terminals:
         Args:
             size: rows and columns.
         """
+        self._was_used = True
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         return Terminal(str(self._folder.absolute() / cgroup_name(launch)), *size)
 
@@ -76,5 +78,7 @@ class Terminals:
 
     def forget(self, launch: str) -> None:
         """The task has ended."""
+        if not self._was_used:
+            return
         with suppress(OSError):  # Most tasks have no terminal.
             os.unlink(f"{self._folder}/{cgroup_name(launch)}")

@@ -36,7 +36,7 @@ def owner_of(sandbox: Path) -> str:
 
 def remove_owner(sandbox: Path) -> None:
     with suppress(OSError):  # None was known, or the name is too long for any sandbox.
-        _beside(sandbox).unlink()
+        os.unlink(_beside(sandbox))
 
 
 def why_not_read(sandbox: Path) -> str | None:
@@ -47,5 +47,5 @@ def why_not_read(sandbox: Path) -> str | None:
     return principal.why_not(Verb.LOGS, owner_of(sandbox))
 
 
-def _beside(sandbox: Path) -> Path:
-    return sandbox.with_name(sandbox.name + SUFFIX)
+def _beside(sandbox: Path) -> str:
+    return f"{sandbox}{SUFFIX}"

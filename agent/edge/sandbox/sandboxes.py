@@ -85,11 +85,11 @@ class Sandboxes:
 
     def create(self, agent_id: AgentId, key: TaskKey, fence: int) -> Path:
         """May be called from any thread. Raises OSError, also if it exists already."""
-        runs = self._runs(agent_id, key)
-        self._make_passable(runs)
-        if stat.S_IMODE(runs.stat().st_mode) == PRIVATE:
-            _close_to_containers(runs)
-        path = runs / str(fence)
+        path = self.path(agent_id, key, fence)
+        runs = os.path.dirname(path)
+        _make_passable(os.path.dirname(runs))
+        if not _make_passable(runs) and stat.S_IMODE(os.stat(runs).st_mode) == PRIVATE:
+            _close_to_containers(path.parent)
         made = self._made
         if made is not None:
             made.add(path)
@@ -101,11 +101,11 @@ class Sandboxes:
         self._live[key, fence] = path
         self._shown.add(path)
         try:
-            os.symlink(path.name, runs / _LATEST)
+            os.symlink(path.name, f"{runs}/{_LATEST}")
         except FileExistsError:
-            new = runs / f".{_LATEST}-{fence}"
+            new = f"{runs}/.{_LATEST}-{fence}"
             os.symlink(path.name, new)
-            os.replace(new, runs / _LATEST)
+            os.replace(new, f"{runs}/{_LATEST}")
         return path
 
     def share(self, agent_id: AgentId, key: TaskKey, fence: int) -> Path:
@@ -117,7 +117,8 @@ class Sandboxes:
 
     def path(self, agent_id: AgentId, key: TaskKey, fence: int) -> Path:
         """The path of a sandbox, whether it exists or not."""
-        return self._runs(agent_id, key) / str(fence)
+        executor = f"{agent_id}/frameworks/{key.framework_id}/executors/{key.task_id}"
+        return self._root / f"{executor}/runs/{fence}"
 
     def live(self) -> dict[tuple[TaskKey, int], Path]:
         """The sandboxes of all tasks that `release` was not called for.
@@ -168,7 +169,7 @@ class Sandboxes:
         path = self._live.pop((key, fence), None)
         if path is not None:
             self._settled.append(path)
-        self._old.append(_Old(wall_ms(), key, self._runs(agent_id, key) / str(fence)))
+        self._old.append(_Old(wall_ms(), key, path or self.path(agent_id, key, fence)))
 
     async def keep_collecting(self, held: Collection[tuple[TaskKey, int]]) -> None:
         """Find the sandboxes from before a restart, then remove old ones until it is cancelled.
@@ -208,28 +209,6 @@ class Sandboxes:
             if not found:
                 self._launches.pop(key, None)
 
-    def _runs(self, agent_id: AgentId, key: TaskKey) -> Path:
-        return (
-            self._root
-            / agent_id
-            / "frameworks"
-            / key.framework_id
-            / "executors"
-            / key.task_id
-            / "runs"
-        )
-
-    def _make_passable(self, runs: Path) -> None:
-        """`mkdir(parents=True)` would make the parent directories readable to all users."""
-        missing = [runs]
-        while missing:
-            try:
-                missing[-1].mkdir(PASSABLE, exist_ok=True)
-            except FileNotFoundError:
-                missing.append(missing[-1].parent)
-            else:
-                missing.pop()
-
     def _age_max_now_ms(self) -> float:
         """As in Mesos: with an empty disk the full limit, with a half full one half of it."""
         return self._age_max_ms * max(0.0, 1 - self._headroom - self._disk_share_used(self._root))
@@ -267,6 +246,21 @@ def open_to_container(sandbox: Path) -> None:
     """
     sandbox.parent.chmod(PRIVATE)
     sandbox.chmod(OPEN)
+
+
+def _make_passable(folder: str) -> bool:
+    """False if it exists. `os.makedirs` would make the parent directories readable to all users."""
+    while True:
+        try:
+            os.mkdir(folder, PASSABLE)
+        except FileExistsError:
+            return False
+        except FileNotFoundError:
+            parent = os.path.dirname(folder)
+            if not _make_passable(parent) and os.path.islink(parent):
+                raise  # It leads nowhere.
+        else:
+            return True
 
 
 def _close_to_containers(runs: Path) -> None:
