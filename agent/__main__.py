@@ -4,7 +4,9 @@ import trimast.edge.lean_imports  # noqa: F401
 
 # isort: split
 import asyncio
+import gc
 import sys
+from typing import Final
 
 from agent.assembly import run_agent
 from agent.config import AgentConfig
@@ -12,10 +14,16 @@ from trimast.edge.logs import set_up_logs
 from trimast.edge.settings import settings_command
 from trimast.edge.visible_tokens import hide_tokens
 
+NEW_OBJECTS_MAX: Final = 10_000
+"""Between two garbage collections."""
+
 
 def run(config: AgentConfig) -> None:
     hide_tokens()
     set_up_logs(config.log_level, config.log_json)
+    # Objects of short tasks are gone before a collection looks at them, and code is never visited.
+    gc.freeze()
+    gc.set_threshold(NEW_OBJECTS_MAX)
     sys.exit(asyncio.run(run_agent(config)))
 
 
