@@ -17,8 +17,8 @@ def add_key(index: dict[_Owner, dict[_Key, None]], owner: _Owner, key: _Key) -> 
 def drop_key(index: dict[_Owner, dict[_Key, _Value]], owner: _Owner, key: _Key) -> None:
     """Does nothing if it is not there. Owners without keys are dropped, too."""
     keys = index.get(owner)
-    if keys is not None:
-        keys.pop(key, None)
+    if keys is not None and key in keys:
+        del keys[key]
         if not keys:
             del index[owner]
 

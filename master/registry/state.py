@@ -243,7 +243,8 @@ class RegistryState:
         key = task.key  # Shared by all indexes, to save memory with a million tasks.
         self.tasks[key] = task
         self._note_size(task.framework_id, None, task)
-        self._note_reports(task)
+        if task.reports:
+            self._note_reports(task)
         self._count(task, 1)
         if task.holds_resources:
             self._hold(task)
@@ -281,16 +282,18 @@ class RegistryState:
         return self._release_all(task) if has_ended else NOTHING
 
     def _release_all(self, task: TaskRecord) -> Resources:
-        self._count_for_job(task, -1)
         if task.executor_key is not None:
             drop_key(self.tasks_of_executor, task.executor_key, task.key)
         freed = self._taken_by(task)
         self.used[task.agent_id] = self.used_on(task.agent_id) - freed
-        self._release(task.framework_id, task.role, freed.amounts)
+        self._release(task, freed.amounts)
+        self._count_use(task, freed)
+        return freed
+
+    def _count_use(self, task: TaskRecord, used: Resources) -> None:
         if self.jobs.rules >= 4:
             use = self.use_of(task)
-            count_use(self.usage, use, freed.amounts, task.launched_at_ms, self.at_ms)
-        return freed
+            count_use(self.usage, use, used.amounts, task.launched_at_ms, self.at_ms)
 
     def _note_reports(self, task: TaskRecord) -> None:
         owner, task_id = task.key
@@ -308,7 +311,9 @@ class RegistryState:
         if grown:
             add(self.extra_bytes, framework_id, grown)
 
-    def _release(self, framework_id: FrameworkId, role: str, amounts: Resources) -> None:
+    def _release(self, task: TaskRecord, amounts: Resources) -> None:
+        framework_id, role = task.framework_id, task.role
+        self._count_for_job(task, -1)
         add(self._holding_of, framework_id, -1)
         held = self.held[framework_id]
         held[role] -= amounts
@@ -347,36 +352,38 @@ class RegistryState:
 
     def drop_task(self, task: TaskRecord) -> Resources:
         """Remove a task that has ended. Returns the resources that it released."""
-        before = self.tasks.pop(task.key)
+        key = task.key
+        before = self.tasks.pop(key)
         self._note_size(task.framework_id, before, None)
-        freed = self._release_all(before) if before.holds_resources else NOTHING
         if before.reports:
             self._note_reports(replace(before, reports=()))
         self._count(before, -1)
-        drop_key(self._keys_of_agent, task.agent_id, task.key)
-        drop_key(self._keys_of_framework, task.framework_id, task.key)
-        return freed if task.framework_id != JOBS else self._pass_on(before, freed)
+        drop_key(self._keys_of_agent, task.agent_id, key)
+        drop_key(self._keys_of_framework, task.framework_id, key)
+        if task.framework_id == JOBS and self._pass_on(before):
+            return NOTHING
+        return self._release_all(before) if before.holds_resources else NOTHING
 
-    def _pass_on(self, ended: TaskRecord, freed: Resources) -> Resources:
+    def _pass_on(self, ended: TaskRecord) -> bool:
         """Give the resources of a task to the one that is lined up behind it, which needs the same,
-        or its place in the line if it had none yet. Returns what is free now."""
+        or its place in the line if it had none yet. False if there is none behind it."""
         next_id = self.next_of.pop(ended.info.task_id, None)
         if ended.behind is not None:
             del self.next_of[ended.behind]
         if next_id is None:
-            return freed
+            return False
         follower = self.tasks[JOBS, next_id]
         if ended.behind is not None:
             self.next_of[ended.behind] = next_id
-            self.tasks[follower.key] = replace(follower, behind=ended.behind)
-            return freed
-        follower = replace(follower, behind=None, launched_at_ms=self.at_ms)
-        self.tasks[follower.key] = follower
-        taken = self._taken_by(follower)
-        self.used[follower.agent_id] = self.used_on(follower.agent_id) + taken
-        self._hold(follower)
-        assert taken == freed
-        return NOTHING
+            self.tasks[JOBS, next_id] = replace(follower, behind=ended.behind)
+            return True
+        assert follower.info.resources == ended.info.resources
+        self.tasks[JOBS, next_id] = replace(follower, behind=None, launched_at_ms=self.at_ms)
+        self._count_use(ended, ended.info.resources)
+        if follower.role != ended.role:  # An earlier version has started it, and noted none.
+            self._release(ended, ended.info.resources.amounts)
+            self._hold(follower)
+        return True
 
     def complete_framework(self, framework: FrameworkRecord) -> None:
         del self.frameworks[framework.framework_id]

@@ -17,7 +17,7 @@ class Changes:
         self._replaced: list[Any] = []
         """Dict, key and former value of each change, one after the other: that is the fastest, and
         the registry notes some thirty changes for each task."""
-        self.note: Final = self._replaced.append
+        self.note: Final = self._replaced.extend
 
     def keep(self) -> None:
         """Make the changes so far final."""
@@ -44,22 +44,17 @@ class UndoableDict(dict[KeyT, ValueT]):
         self._note = changes.note
 
     def __setitem__(self, key: KeyT, value: ValueT) -> None:
-        self._note(self)
-        self._note(key)
-        self._note(self.get(key, _ABSENT))
+        self._note((self, key, self.get(key, _ABSENT)))
         dict.__setitem__(self, key, value)
 
     def __delitem__(self, key: KeyT) -> None:
-        self._note(self)
-        self._note(key)
-        self._note(self.get(key, _ABSENT))
-        dict.__delitem__(self, key)
+        self._note((self, key, dict.pop(self, key)))
 
     def pop(self, key: KeyT, *default: Any) -> Any:
         if key not in self:
             return dict.pop(self, key, *default)
-        value = self[key]
-        del self[key]
+        value = dict.pop(self, key)
+        self._note((self, key, value))
         return value
 
     def setdefault(self, key: KeyT, default: Any = None) -> Any:
