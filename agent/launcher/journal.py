@@ -81,6 +81,7 @@ class Journal:
             # The last write was interrupted, so nothing has depended on it.
             os.ftruncate(self._file, good_bytes)
         self._bytes = good_bytes
+        self._has_unsynced_ends = bool(self.launches)  # Their launcher may have been killed.
         self._space = SpaceAhead(self._file, self._bytes)
         if damaged:
             self.rewrite(self.launches)
@@ -93,9 +94,15 @@ class Journal:
             self._bytes += len(data)
             self._space.extend(self._bytes)
 
-    def sync(self) -> None:
-        """After this, everything appended so far survives a power failure."""
-        os.fdatasync(self._file)
+    def append_ends(self, launches: list[Launch]) -> None:
+        self.append([ended_record(launch) for launch in launches])
+        self._has_unsynced_ends = True
+
+    def sync_ends(self) -> None:
+        """After this, all ends survive a power failure."""
+        if self._has_unsynced_ends:
+            os.fdatasync(self._file)
+            self._has_unsynced_ends = False
 
     def shrink(self, launches: dict[str, Launch]) -> None:
         """If the journal has grown large, rewrite it with what still matters."""

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 
 from agent.launcher.launch import Launch
 from agent.launcher.messages import LaunchPhase, StartTask
+from trimast.model.quick_values import replace
 
 
 class Lines:
@@ -24,7 +25,9 @@ class Lines:
         while self._next_of.get(behind, order.launch) != order.launch:
             behind = self._next_of[behind]
         self._next_of[behind] = order.launch
-        self._waiting[order.launch] = order
+        self._waiting[order.launch] = (
+            order if behind == order.behind else replace(order, behind=behind)
+        )
 
     def clear(self) -> None:
         self._waiting.clear()

@@ -1,6 +1,7 @@
 """The launcher's event loop: executes the agent's orders, and reports what happens to tasks."""
 
 import errno
+import math
 import os
 import selectors
 import socket
@@ -14,6 +15,7 @@ from agent.launcher.journal import Journal
 from agent.launcher.launch import RECORDS_DAMAGED, Launch, report_of
 from agent.launcher.lines import Lines, has_succeeded
 from agent.launcher.log_line import log
+from agent.launcher.outbox import Outbox
 from agent.launcher.spawning import BATCH_MAX
 from agent.launcher.supervising import Supervisor
 from agent.launcher.task_cgroups import TaskCgroups
@@ -44,6 +46,7 @@ class Launcher:
         self._agent: AgentConnection | None = None
         self._to_start: list[msg.StartTask] = []
         self._lines = Lines()
+        self._outbox = Outbox()
         self._alone_since_s = time.monotonic()
         self._end_by_s: float | None = None
         self._may_leave = False
@@ -53,7 +56,10 @@ class Launcher:
         self._selector.register(self._listener, selectors.EVENT_READ)
         self._supervisor.find_orphans()
         while not self._is_done():
-            for key, mask in self._selector.select(self._wait_s()):
+            ready = self._selector.select(self._wait_s())
+            # Tasks that are started in this turn have not been seen to outlive their delay.
+            seen_s = time.monotonic()
+            for key, mask in ready:
                 if key.fileobj is self._listener:
                     self._accept()
                 elif isinstance(key.data, Launch):
@@ -66,11 +72,13 @@ class Launcher:
                     self._receive(mask)
             self._start_some()
             self._supervisor.end_rests()
-            # Before the end of the others is on disk, which takes some milliseconds.
             self._start_next(self._supervisor.read_ends())
             self._supervisor.record_ends()
             self._journal.shrink(self._supervisor.launches)
+            self._send_due(seen_s)
             self._flush()
+        self._send_due(math.inf)
+        self._flush()
         self._cgroups.close()
         if self._agent is not None:
             self._agent.close()
@@ -89,6 +97,8 @@ class Launcher:
             return 0.0
         if self._supervisor.has_ending or self._cgroups.has_to_remove:
             return RETRY_S
+        if (due_s := self._outbox.next_s()) is not None:
+            return max(0.0, due_s - time.monotonic())
         if self._end_by_s is not None:
             return max(0.0, self._end_by_s - time.monotonic())
         if self._supervisor.live or self._agent is not None:
@@ -144,9 +154,15 @@ class Launcher:
         self._selector.modify(agent.connection, wanted, agent)
 
     def _send(self, report: msg.Report) -> None:
-        # An agent expects the greeting first, and then asks for all that it has missed.
+        self._outbox.add(report, time.monotonic())
+
+    def _send_due(self, now_s: float) -> None:
+        reports = self._outbox.take(now_s)
+        if reports:
+            self._journal.sync_ends()
         if self._agent is not None and self._agent.is_greeted:
-            self._agent.send(report)
+            for report in reports:
+                self._agent.send(report)
 
     # Orders.
 
@@ -195,6 +211,7 @@ class Launcher:
     def _greet(self) -> None:
         assert self._agent is not None
         self._agent.is_greeted = True
+        self._outbox = Outbox()  # It expects the greeting first, and then asks what it has missed.
         damage = tuple(self._journal.damage)
         can = (msg.CAN_EXEC, msg.CAN_RESIZE, msg.CAN_TERMINAL, msg.CAN_LINE_UP, msg.CAN_BRIDGE)
         isolation = (self._cgroups.kind, self._cgroups.why)
@@ -220,6 +237,8 @@ class Launcher:
 
     def _start_next(self, ended: list[Launch]) -> None:
         due, returned = self._lines.take_next(ended)
+        for order in due:
+            self._outbox.note_successor(order.behind, order.launch)
         if due:
             self._supervisor.start_all(due)
         self._return(returned)

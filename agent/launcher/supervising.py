@@ -15,7 +15,6 @@ from agent.launcher.exit_status import has_succeeded, set_end_of_child, set_exit
 from agent.launcher.journal import (
     Journal,
     Record,
-    ended_record,
     forgotten_record,
     marked_record,
     started_record,
@@ -51,7 +50,7 @@ class Supervisor:
     """
     Args:
         selector: gets the files to wait for, each with its launch.
-        send: sends a report to the agent, if one is connected.
+        send: sends a report to the agent, after all recorded ends are on disk.
 
     Attributes:
         launches: all that the agent has not told us to forget, by name.
@@ -365,20 +364,20 @@ class Supervisor:
         return list(self._ended)
 
     def record_ends(self) -> None:
-        """Record how tasks have ended, then report it. Children are reaped only after the fsync.
+        """Record how tasks have ended, then report it. Children are reaped only once recorded.
 
         Until then their pids cannot be reused, so a record can never refer to another process.
         """
         ended, self._ended = self._ended, []
         if not ended:
             return
-        self._journal.append([ended_record(launch) for launch in ended])
-        self._journal.sync()
+        self._journal.append_ends(ended)
         for launch in ended:
             if launch.is_child:
                 with contextlib.suppress(ChildProcessError):
                     os.waitpid(launch.pid, 0)
             else:
+                self._journal.sync_ends()
                 self._orphans.forget(launch)
             if launch.handle != -1:
                 os.close(launch.handle)

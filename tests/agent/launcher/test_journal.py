@@ -37,7 +37,7 @@ def written(folder: Path) -> bytes:
         ]
     )
     journal.append([forgotten_record("third")])
-    journal.sync()
+    journal.sync_ends()
     journal.close()
     return (folder / NAME).read_bytes()
 

@@ -1,5 +1,7 @@
 """Launches that start in the place of others."""
 
+from itertools import islice
+
 import pytest
 
 from agent.launcher.launch import Launch
@@ -74,15 +76,13 @@ def test_a_launcher_starts_the_next_task_before_it_records_the_end_of_the_first(
     rig.start("c", "exit 3", behind="b")
     rig.start("d", "exit 0", behind="c")
     (rig.boxes / "go").touch()
-    news = [rig.next() for _ in range(6)]
+    news = list(islice((each for each in iter(rig.next, None) if each["phase"] != "running"), 4))
     journal = (rig.folder / "journal").read_text()
     assert journal.index('"began","b"') < journal.index('"over","a"')
     assert sorted((each["launch"], each["phase"]) for each in news) == [
         ("a", "ended"),
         ("b", "ended"),
-        ("b", "running"),
         ("c", "ended"),
-        ("c", "running"),
         ("d", "returned"),
     ]
 
@@ -97,3 +97,13 @@ def test_a_launcher_returns_a_cancelled_task_only_if_it_has_not_started(rig: Rig
     assert rig.next()["phase"] == "returned"
     rig.start("c", "exit 0", behind="gone")
     assert (rig.next()["phase"], rig.next()["phase"]) == ("running", "ended")
+
+
+def test_a_task_of_a_line_that_keeps_running_is_reported_without_another_event(rig: Rig) -> None:
+    rig.start("a", "until test -e $BOX/go; do sleep 0.01; done")
+    rig.start("b", "sleep 60", behind="a")
+    rig.say(do="list")
+    assert {rig.next()["say"], rig.next()["say"]} == {"launch", "list"}
+    (rig.boxes / "go").touch()
+    news = {(each["launch"], each["phase"]) for each in (rig.next(), rig.next())}
+    assert news == {("a", "ended"), ("b", "running")}
