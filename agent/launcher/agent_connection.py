@@ -5,7 +5,8 @@ import struct
 from typing import Final
 
 from agent.launcher.log_line import log
-from agent.launcher.messages import BadMessage, Order, Report, order_from_wire
+from agent.launcher.message_codec import order_from_wire
+from agent.launcher.messages import BadMessage, Order, Report
 from agent.launcher.wire import FrameReader, to_frame
 
 UNSENT_BYTES_MAX: Final = 16 * 1024 * 1024

@@ -6,11 +6,9 @@ An agent sends new kinds of orders only to launchers that list them in `Greeting
 """
 
 import signal
-from dataclasses import MISSING, fields
 from enum import StrEnum
-from typing import Any, Final, get_type_hints
+from typing import Any, Final
 
-from agent.codecs.value_codec import Reader, reader_of
 from agent.launcher.bridging import Bridge
 from agent.launcher.cgroups.contract import PROCESS, Bounds, Usage
 from trimast.model.quick_values import dataclass
@@ -317,85 +315,3 @@ class UsageReport:
 
 
 Report = Greeting | TaskReport | ExecReport | TaskList | UsageReport
-
-
-class _Format:
-    """The JSON form of one kind of message."""
-
-    def __init__(self, tag: str, name: str, kind: type) -> None:
-        self._head = {tag: name}
-        self.kind = kind
-        hints = get_type_hints(kind)
-        self._fields: list[tuple[str, Reader, Any]] = [
-            (field.name, reader_of(hints[field.name]), field.default) for field in fields(kind)
-        ]
-
-    def write(self, message: Order | Report) -> Plain:
-        plain: Plain = dict(self._head)
-        for name, _, default in self._fields:
-            value = getattr(message, name)
-            # An optional object is left out, as earlier versions do: they cannot read None there.
-            if value is not None or default is not None:
-                plain[name] = value
-        return plain
-
-    def read(self, plain: Plain) -> Any:
-        """Raises BadMessage."""
-        try:
-            return self.kind(
-                **{
-                    name: read(plain[name])
-                    for name, read, default in self._fields
-                    if default is MISSING or name in plain
-                }
-            )
-        except (ValueError, TypeError, KeyError, AttributeError) as error:
-            raise BadMessage(f"invalid message {str(plain)[:200]}: {error!r}") from None
-
-
-_ORDERS: Final = {
-    "hello": Hello,
-    "start": StartTask,
-    "cancel": CancelStart,
-    "watch": WatchTask,
-    "signal": SignalTask,
-    "pause": PauseTask,
-    "resize": ResizeTask,
-    "exec": StartExec,
-    "signal_exec": SignalExec,
-    "usage": GetUsage,
-    "list": ListTasks,
-    "forget": ForgetTasks,
-    "leave": Leave,
-    "end": EndAll,
-}
-_REPORTS: Final = {
-    "hello": Greeting,
-    "launch": TaskReport,
-    "exec": ExecReport,
-    "list": TaskList,
-    "usage": UsageReport,
-}
-_ORDER_FORMATS: Final = {name: _Format("do", name, kind) for name, kind in _ORDERS.items()}
-_REPORT_FORMATS: Final = {name: _Format("say", name, kind) for name, kind in _REPORTS.items()}
-_FORMATS: Final = {f.kind: f for f in (*_ORDER_FORMATS.values(), *_REPORT_FORMATS.values())}
-
-
-def to_wire(message: Order | Report) -> Plain:
-    """Values within it, such as `Bounds`, are left for the JSON encoder: see `wire.py`."""
-    return _FORMATS[type(message)].write(message)
-
-
-def order_from_wire(plain: Plain) -> Order:
-    """Raises BadMessage."""
-    format_ = _ORDER_FORMATS.get(str(plain.get("do")))
-    if format_ is None:
-        raise BadMessage(f"unknown order {str(plain)[:200]}")
-    order: Order = format_.read(plain)
-    return order
-
-
-def report_from_wire(plain: Plain) -> Report | None:
-    """None if only a newer version of the agent knows this kind of report. Raises BadMessage."""
-    format_ = _REPORT_FORMATS.get(str(plain.get("say")))
-    return None if format_ is None else format_.read(plain)

@@ -6,6 +6,7 @@ from typing import Final
 
 from agent.codecs.value_codec import to_plain
 from agent.launcher import messages as msg
+from agent.launcher.message_codec import to_wire
 
 SOCKET_NAME: Final = "socket"
 LENGTH_BYTES: Final = 4
@@ -19,7 +20,7 @@ _to_json: Final = json.JSONEncoder(
 
 def to_frame(message: msg.Order | msg.Report) -> bytes:
     """Raises BadMessage if the message is too long."""
-    return frame_of(msg.to_wire(message))
+    return frame_of(to_wire(message))
 
 
 def frame_of(plain: msg.Plain) -> bytes:

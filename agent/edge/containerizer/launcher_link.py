@@ -13,6 +13,7 @@ import structlog
 from agent.edge.containerizer import first_protocol
 from agent.launcher import messages as msg
 from agent.launcher.cgroups.contract import PROCESS
+from agent.launcher.message_codec import report_from_wire, to_wire
 from agent.launcher.wire import SOCKET_NAME, FrameReader, frame_of, to_frame
 from trimast.edge.fatal import own_task
 from trimast.edge.own_modules import PYTHON_PATH, module_name
@@ -86,7 +87,7 @@ class LauncherLink:
     def send(self, order: msg.Order) -> None:
         """Dropped while there is no launcher: `on_open` repeats all that matters."""
         if self._writer is not None and not self._writer.is_closing():
-            plain = msg.to_wire(order)
+            plain = to_wire(order)
             if self._speaks_first_protocol:
                 plain = first_protocol.order_for_first(plain)
             if not self._unsent:
@@ -103,7 +104,7 @@ class LauncherLink:
         """Raises BadMessage."""
         if self._speaks_first_protocol:
             plain = first_protocol.report_of_first(plain)
-        return msg.report_from_wire(plain)
+        return report_from_wire(plain)
 
     async def close(self, last: msg.Order) -> None:
         """Send `last`. If that is `EndAll`, wait until the launcher has ended."""

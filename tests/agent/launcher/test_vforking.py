@@ -13,7 +13,8 @@ import pytest
 from agent.launcher.cgroups.contract import CGROUP_1, PROCESS
 from agent.launcher.hardening import USUAL_CAPABILITIES
 from agent.launcher.journal import Journal, starting_record
-from agent.launcher.messages import Order, StartTask, order_from_wire
+from agent.launcher.message_codec import order_from_wire
+from agent.launcher.messages import Order, StartTask
 from agent.launcher.proc_stat import boot_id
 from agent.launcher.vforking import PIDS_MAX_LEAST, can_vfork
 from agent.launcher.wire import frame_of

@@ -6,6 +6,7 @@ import pytest
 
 from agent.launcher import messages as msg
 from agent.launcher.cgroups.contract import Bounds, Usage
+from agent.launcher.message_codec import order_from_wire, report_from_wire
 from agent.launcher.wire import FrameReader, to_frame
 
 START: msg.Plain = {
@@ -49,7 +50,7 @@ def on_the_wire(message: msg.Order | msg.Report) -> Any:
 
 
 def test_an_order_of_the_first_version_has_no_cgroup_and_no_restrictions() -> None:
-    assert msg.order_from_wire(START) == STARTED
+    assert order_from_wire(START) == STARTED
 
 
 def test_all_parts_of_a_start_order_have_their_names_on_the_wire() -> None:
@@ -57,7 +58,7 @@ def test_all_parts_of_a_start_order_have_their_names_on_the_wire() -> None:
     box = {"rlimits": [[7, 100, None]], "capabilities": [0], "no_new_privs": True}
     own = {"own_shm": True, "own_tmp": "/box/.tmp", "behind": "t0"}
     plain = {**START, "restrictions": box, "cgroup": "g", "bounds": limits, **own}
-    order = msg.order_from_wire(plain)
+    order = order_from_wire(plain)
     assert isinstance(order, msg.StartTask)
     assert order.restrictions == msg.Restrictions(((7, 100, None),), (0,), (), True)
     assert (order.cgroup, order.bounds) == ("g", Bounds(102, pids_max=100))
@@ -78,12 +79,12 @@ def test_an_order_without_a_cgroup_is_readable_for_earlier_launchers() -> None:
     ],
 )
 def test_orders_are_read(plain: msg.Plain, order: msg.Order) -> None:
-    assert msg.order_from_wire(plain) == order
+    assert order_from_wire(plain) == order
 
 
 def test_the_files_of_an_exec_order_may_be_missing() -> None:
     order = msg.StartExec(1, "t", "sh", ("sh",), None, "/box", None, (None, None, None))
-    assert msg.order_from_wire(on_the_wire(order)) == order
+    assert order_from_wire(on_the_wire(order)) == order
 
 
 @pytest.mark.parametrize(
@@ -100,22 +101,22 @@ def test_the_files_of_an_exec_order_may_be_missing() -> None:
 )
 def test_an_invalid_order_is_refused(plain: msg.Plain) -> None:
     with pytest.raises(msg.BadMessage):
-        msg.order_from_wire(plain)
+        order_from_wire(plain)
 
 
 def test_a_report_without_memory_and_pause_is_read() -> None:
     report = msg.TaskReport("t", msg.LaunchPhase.ENDED, 7, 8, "b", None, 9, "", "by_order")
-    assert msg.report_from_wire(LAUNCH) == report
+    assert report_from_wire(LAUNCH) == report
     assert on_the_wire(report) == {**LAUNCH, "memory": [], "paused": False}
 
 
 def test_unknown_fields_and_unknown_reports_of_a_newer_launcher_are_ignored() -> None:
-    assert msg.report_from_wire({**LAUNCH, "colour": "red"}) == msg.report_from_wire(LAUNCH)
-    assert msg.report_from_wire({"say": "weather"}) is None
+    assert report_from_wire({**LAUNCH, "colour": "red"}) == report_from_wire(LAUNCH)
+    assert report_from_wire({"say": "weather"}) is None
 
 
 def test_the_greeting_of_the_first_version_promises_nothing() -> None:
-    greeting = msg.report_from_wire({"say": "hello", "version": 1, "pid": 5, "damage": []})
+    greeting = report_from_wire({"say": "hello", "version": 1, "pid": 5, "damage": []})
     assert isinstance(greeting, msg.Greeting)
     assert (greeting.can, greeting.isolation) == ((), "process")
 
@@ -126,4 +127,4 @@ def test_usage_and_exec_reports_are_read_as_they_are_written() -> None:
         msg.UsageReport(5.0, {"t": usage}),
         msg.ExecReport(1, msg.LaunchPhase.FAILED, why="no", errno=2, at="program"),
     ):
-        assert msg.report_from_wire(on_the_wire(report)) == report
+        assert report_from_wire(on_the_wire(report)) == report
