@@ -20,6 +20,10 @@ _KEYCTL: Final = {"x86_64": 250, "aarch64": 219}.get(os.uname().machine)
 """The number of the system call."""
 _JOIN_SESSION_KEYRING: Final = 1
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
+# Once, instead of in each new process, which copies every page that it touches.
+_prctl, _capset, _syscall = _LIBC.prctl, _LIBC.capset, _LIBC.syscall
+with open("/proc/sys/kernel/cap_last_cap", "rb") as _file:
+    _LAST_CAPABILITY: Final = int(_file.read())
 
 
 class _Header(ctypes.Structure):
@@ -49,9 +53,9 @@ def limit_capabilities(capabilities: Iterable[int] | None) -> None:
     """
     if capabilities is None or os.geteuid() != 0:
         return
-    for number in range(_last_capability() + 1):
+    for number in range(_LAST_CAPABILITY + 1):
         if number not in capabilities:
-            _call("prctl", _CAPBSET_DROP, number, 0, 0, 0)
+            _call(_prctl, _CAPBSET_DROP, number, 0, 0, 0)
 
 
 def drop_privileges(restrictions: Restrictions) -> None:
@@ -65,7 +69,7 @@ def drop_privileges(restrictions: Restrictions) -> None:
 
 def refuse_new_privileges() -> None:
     """From now on, setuid programs give this thread no additional rights. Raises OSError."""
-    _call("prctl", _SET_NO_NEW_PRIVS, 1, 0, 0, 0)
+    _call(_prctl, _SET_NO_NEW_PRIVS, 1, 0, 0, 0)
 
 
 def leave_keyring() -> None:
@@ -75,22 +79,17 @@ def leave_keyring() -> None:
     Containers often forbid this call, and then all others for keys, too.
     """
     if _KEYCTL is not None:
-        _LIBC.syscall(ctypes.c_long(_KEYCTL), ctypes.c_long(_JOIN_SESSION_KEYRING), None)
+        _syscall(ctypes.c_long(_KEYCTL), ctypes.c_long(_JOIN_SESSION_KEYRING), None)
 
 
 def _keep_only(kept: Iterable[int]) -> None:
-    mask = sum(1 << number for number in set(kept) if number <= _last_capability())
+    mask = sum(1 << number for number in set(kept) if number <= _LAST_CAPABILITY)
     halves = [_Sets(half, half, 0) for half in (mask & 0xFFFFFFFF, mask >> 32)]
     data = (_Sets * 2)(*halves)
-    _call("capset", ctypes.byref(_Header(_CAPSET_VERSION_3, 0)), data)
+    _call(_capset, ctypes.byref(_Header(_CAPSET_VERSION_3, 0)), data)
 
 
-def _last_capability() -> int:
-    with open("/proc/sys/kernel/cap_last_cap", encoding="ascii") as file:
-        return int(file.read())
-
-
-def _call(name: str, *arguments: Any) -> None:
-    if getattr(_LIBC, name)(*arguments) != 0:
+def _call(function: Any, *arguments: Any) -> None:
+    if function(*arguments) != 0:
         number = ctypes.get_errno()
-        raise OSError(number, f"{name}: {os.strerror(number)}")
+        raise OSError(number, f"{function.__name__}: {os.strerror(number)}")

@@ -38,6 +38,7 @@ _IS_UP: Final = 1
 _INTERFACE: Final = "16sh14x"
 """`struct ifreq`: the name of an interface and its flags."""
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
+_MOUNT, _UNSHARE = _LIBC.mount, _LIBC.unshare  # Looked up once, not in each new process.
 
 
 def enter_new_namespaces(
@@ -149,7 +150,7 @@ def _start_loopback() -> None:
 
 
 def _unshare(names: set[str]) -> None:
-    if _LIBC.unshare(sum(_FLAGS[name] for name in names)) != 0:
+    if _UNSHARE(sum(_FLAGS[name] for name in names)) != 0:
         _fail(f"namespaces ({', '.join(sorted(names))})")
     if "mount" in names:
         _mount(b"none", b"/", None, _MS_REC_SLAVE)
@@ -176,7 +177,7 @@ def _mount_proc(options: bytes | None = None) -> None:
 def _mount(
     source: bytes, place: bytes, kind: bytes | None, flags: int, options: bytes | None = None
 ) -> None:
-    if _LIBC.mount(source, place, kind, ctypes.c_ulong(flags), options) != 0:
+    if _MOUNT(source, place, kind, ctypes.c_ulong(flags), options) != 0:
         _fail(f"mount on {place.decode()}")
 
 

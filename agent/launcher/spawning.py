@@ -129,7 +129,7 @@ class Spawner:
             if wanted is not None and listener is not None:
                 run_in_terminal((wanted.rows, wanted.columns), listener, errors)
             try:
-                os.execvpe(order.program, order.arguments, order.environment)
+                os.execvpe(_located(order), order.arguments, order.environment)
             except FileNotFoundError as error:
                 if not own_tmp or not order.program.startswith(_TMP):
                     raise
@@ -149,6 +149,17 @@ class Spawner:
         _put(os.open(order.stdout, output), 1)
         _put(os.open(order.stderr, output), 2)
         adopt_context(order.folder, order.restrictions, order.user)
+
+
+def _located(order: StartTask) -> str:
+    """The path of its program, or else its name. `os.execvpe` would find it, too, but it converts
+    the whole environment for each folder that it tries."""
+    if "/" not in order.program:
+        for folder in order.environment.get("PATH", os.defpath).split(":"):
+            path = f"{folder or '.'}/{order.program}"
+            if os.access(path, os.X_OK) and os.path.isfile(path):
+                return path
+    return order.program
 
 
 def reset_signals() -> None:
@@ -186,12 +197,14 @@ def _put(file: int, place: int) -> None:
 
 def reset_oom_score() -> None:
     """A service manager may protect the agent from the OOM killer; tasks must not inherit that."""
-    if not is_protected_from_oom():
-        return
-    with open(OOM_SCORE_ADJ, "w", encoding="ascii") as file:
-        file.write("0")
+    if is_protected_from_oom():
+        file = os.open(OOM_SCORE_ADJ, os.O_WRONLY | os.O_TRUNC)
+        os.write(file, b"0")
+        os.close(file)
 
 
 def is_protected_from_oom() -> bool:
-    with open(OOM_SCORE_ADJ, encoding="ascii") as file:
-        return int(file.read()) < 0
+    file = os.open(OOM_SCORE_ADJ, os.O_RDONLY)
+    sign = os.read(file, 1)
+    os.close(file)
+    return sign == b"-"
