@@ -49,6 +49,8 @@ class AgentRules:
     executor_idle_ms: int = 60_000
     task_users: TaskUsers = EVERY_USER
     gpus: tuple[str, ...] = ()
+    has_gpus: bool = False
+    """The machine has some, though they may be those of other agents."""
     can_bridge: bool = False
 
 

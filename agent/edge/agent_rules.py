@@ -28,6 +28,7 @@ def rules_of(config: AgentConfig) -> AgentRules:
         executor_idle_ms=config.executor_idle_ms,
         task_users=task_users(config, os.geteuid()),
         gpus=gpus_of(config),
+        has_gpus=bool(gpus_of(config) or gpus_found()),
         can_bridge=not why_no_bridge(),
     )
 

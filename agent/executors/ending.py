@@ -101,7 +101,9 @@ def watch_idle_executors(state: AgentState, now_ms: int) -> list[AgentEffect]:
         if executor.phase is Phase.ACCEPTED:
             effects += _forget(state, executor)  # Its only task was killed before it was started.
         elif executor.phase is Phase.RUNNING and not state.timers.is_set(timer):
-            state.timers.set(timer, now_ms + state.rules.executor_idle_ms)
+            # The masters offer its resources again, and GPUs cannot be shared meanwhile.
+            idle_ms = 0 if executor.notes.gpus else state.rules.executor_idle_ms
+            state.timers.set(timer, now_ms + idle_ms)
     return effects
 
 

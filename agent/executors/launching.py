@@ -11,6 +11,7 @@ from agent.executors.environment import executor_environment, shutdown_grace_ms
 from agent.executors.resizing import limits_of, share_of
 from agent.held.executor import Executor, ExecutorNotes
 from agent.held.task import Kill, Phase, Task
+from agent.isolation.gpus import TooFewGpus, choose_gpus, gpu_labels, gpu_variables
 from agent.journaling import write
 from agent.log_notes import NoteExecutor
 from agent.reports.reporting import end_by_agent
@@ -32,7 +33,7 @@ def assign_executor(
 
     Returns:
         Records to write with that of the task; and why the task must be rejected, if its executor
-        is about to end, or is a different one with the same id.
+        finds no GPUs, is about to end, or is a different one with the same id.
     """
     info = run.task.executor
     assert info is not None
@@ -41,9 +42,13 @@ def assign_executor(
     if _has_lost_its_group(state, task):
         return [], "Another task of its group has ended"
     if executor is None:
+        try:
+            gpus = choose_gpus(state, info.resources)
+        except TooFewGpus as error:
+            return [], f"Its executor cannot start: {error}"
         framework = run.framework or FrameworkInfo(name="")
         notes = ExecutorNotes(
-            info, framework, run.user, stamps.token(), state.info.boot_id, run.ends_with_agent
+            info, framework, run.user, stamps.token(), state.info.boot_id, run.ends_with_agent, gpus
         )
         executor = Executor(key, run.fence, Phase.ACCEPTED, notes)
         state.executors[key] = executor
@@ -125,7 +130,7 @@ def _link(state: AgentState, executor: Executor, task: Task) -> list[AgentEffect
 def _begun(task: Task) -> TaskInfo:
     assert task.info is not None
     task.phase = Phase.RUNNING
-    return task.info
+    return replace(task.info, labels=task.info.labels + gpu_labels(task.notes.gpus))
 
 
 def executor_of(state: AgentState, task: Task) -> Executor:
@@ -140,7 +145,7 @@ def _start(state: AgentState, executor: Executor) -> list[AgentEffect]:
     assert info.command is not None
     executor.phase = Phase.STARTING
     environment = executor_environment(state, executor) + info.command.environment
-    command = replace(info.command, environment=environment)
+    command = replace(info.command, environment=environment + gpu_variables(executor.notes.gpus))
     # The containerizer starts tasks, so the executor is described as one. Its limits include the
     # resources of its tasks.
     executor.is_resized = False

@@ -10,12 +10,13 @@ from agent.events import ExecutorReported
 from agent.executor_messages import Acknowledged, ExecutorStatus
 from agent.held.executor import Executor
 from agent.held.task import Task
+from agent.isolation.gpus import gpu_labels
 from agent.reports.batching import write_report
 from agent.reports.container_status import status_of_executor
 from agent.reports.reporting import report_end
 from agent.state import AgentState
 from trimast.model.ids import TaskId, TaskKey
-from trimast.model.status_update import StatusSource, StatusUpdate
+from trimast.model.status_update import GPUS_LABEL, StatusSource, StatusUpdate
 
 
 def on_executor_reported(state: AgentState, event: ExecutorReported) -> list[AgentEffect]:
@@ -49,6 +50,7 @@ def _report(
     state: AgentState, executor: Executor, task: Task, status: ExecutorStatus
 ) -> ReportMade:
     assert state.agent_id is not None
+    labels = tuple(label for label in status.labels if label[0] != GPUS_LABEL)  # Only we know.
     update = StatusUpdate(
         framework_id=task.key.framework_id,
         task_id=task.key.task_id,
@@ -64,7 +66,7 @@ def _report(
         executor_id=task.notes.executor_id,
         healthy=status.healthy,
         data=status.data,
-        labels=status.labels,
+        labels=labels + gpu_labels(task.notes.gpus),
         container=status_of_executor(state, executor),
     )
     task.stream.add(update)

@@ -17,6 +17,7 @@ class ExecutorNotes:
         token: authenticates its calls.
         boot_id: of the kernel when it was accepted.
         ends_with_agent: its framework does not checkpoint.
+        gpus: the numbers of those that it has asked for itself; its tasks have their own.
     """
 
     info: ExecutorInfo
@@ -25,6 +26,7 @@ class ExecutorNotes:
     token: str
     boot_id: str = ""
     ends_with_agent: bool = False
+    gpus: tuple[str, ...] = ()
 
 
 @dataclass(slots=True)

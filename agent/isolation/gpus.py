@@ -8,6 +8,7 @@ from typing import Final
 from agent.state import AgentState
 from trimast.model.resources import Resources
 from trimast.model.status_update import GPUS_LABEL
+from trimast.model.task import TaskInfo
 
 VARIABLES: Final = (
     "TRIMAST_GPUS",
@@ -33,12 +34,13 @@ def choose_gpus(state: AgentState, needed: Resources) -> tuple[str, ...]:
     used = gpus_in_use(state)
     free = [gpu for gpu in state.rules.gpus if gpu not in used]
     if len(free) < number:
-        raise TooFewGpus(f"The task needs {number} GPUs, and the agent has {len(free)} free ones")
+        raise TooFewGpus(f"{number} GPUs are needed, and the agent has {len(free)} free ones")
     return tuple(free[:number])
 
 
 def gpus_in_use(state: AgentState) -> set[str]:
-    return {gpu for task in state.tasks.values() if task.is_live for gpu in task.notes.gpus}
+    of_tasks = {gpu for task in state.tasks.values() if task.is_live for gpu in task.notes.gpus}
+    return of_tasks.union(*(executor.notes.gpus for executor in state.executors.values()))
 
 
 def gpu_variables(gpus: tuple[str, ...]) -> tuple[tuple[str, str], ...]:
@@ -52,6 +54,15 @@ def gpu_variables(gpus: tuple[str, ...]) -> tuple[tuple[str, str], ...]:
     return (("CUDA_DEVICE_ORDER", "PCI_BUS_ID"), *((name, ",".join(gpus)) for name in VARIABLES))
 
 
+def hiding_variables(state: AgentState, info: TaskInfo) -> tuple[tuple[str, str], ...]:
+    """Environment variables that keep a task that has asked for no GPU from those of others: CUDA
+    and ROCm would take the first one. An image sees only the devices that it is given anyway."""
+    has_image = info.container is not None and info.container.image is not None
+    if not state.rules.has_gpus or has_image or info.resources.amounts.scalar_milli("gpus"):
+        return ()
+    return tuple((name, "") for name in VARIABLES)
+
+
 def gpu_labels(gpus: tuple[str, ...]) -> tuple[tuple[str, str], ...]:
-    """Labels for the reports about a task with these GPUs."""
+    """Labels of a task with these GPUs: for its reports, and for its executor."""
     return ((GPUS_LABEL, ",".join(gpus)),) if gpus else ()

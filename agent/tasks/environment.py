@@ -1,6 +1,6 @@
 """Adds the environment variables of Mesos that depend on the role and network of a task."""
 
-from agent.isolation.gpus import gpu_variables
+from agent.isolation.gpus import gpu_variables, hiding_variables
 from agent.state import AgentState
 from trimast.model.container import Network
 from trimast.model.task import TaskInfo, network_of
@@ -24,4 +24,4 @@ def task_environment(
     is_of_group = info.executor is not None
     if is_of_group and network_of(info) is Network.HOST and state.address:
         told.append(("MESOS_CONTAINER_IP", state.address))
-    return (*told, *info.command.environment, *gpu_variables(gpus))
+    return (*told, *info.command.environment, *gpu_variables(gpus), *hiding_variables(state, info))

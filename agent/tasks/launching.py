@@ -55,7 +55,7 @@ def on_run_tasks(
             effects += forget(state, settled)
         too_few = ""
         try:
-            gpus = () if _is_custom(run) else choose_gpus(state, run.task.resources)
+            gpus = choose_gpus(state, run.task.resources)
         except TooFewGpus as error:
             gpus, too_few = (), str(error)
         notes = _notes(state, run, gpus)

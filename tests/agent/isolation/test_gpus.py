@@ -9,8 +9,18 @@ from agent.checkpoints.records import Record, TaskAccepted
 from agent.dispatch import Agent
 from agent.edge.agent_metrics import AgentMetrics
 from agent.effects import StartProcess
+from agent.executor_messages import Launch
 from agent.isolation.gpus import VARIABLES
 from agent.state import AgentRules
+from tests.agent.executors.one_executor import (
+    EXECUTOR,
+    INFO,
+    executor_started,
+    reports,
+    run_by,
+    subscribes,
+    told,
+)
 from tests.agent.one_agent import (
     KEY,
     OTHER,
@@ -26,7 +36,7 @@ from trimast.model.ids import TaskId, TaskKey
 from trimast.model.resources import Resources
 from trimast.model.task_lifecycle import TaskState
 
-RULES = AgentRules(gpus=("0", "2", "5"))
+RULES = AgentRules(gpus=("0", "2", "5"), has_gpus=True)
 
 
 def an_order(key: TaskKey, gpus: float, fence: int = 7) -> ev.RunTasks:
@@ -72,6 +82,45 @@ def test_a_task_that_finds_too_few_can_run_elsewhere() -> None:
 
 def test_without_known_devices_gpus_are_only_counted() -> None:
     assert "CUDA_VISIBLE_DEVICES" not in started_with(welcomed_agent(), an_order(KEY, 1))
+
+
+def test_a_task_that_asks_for_no_gpu_sees_none() -> None:
+    assert started_with(welcomed_agent(RULES), an_order(KEY, 0))["CUDA_VISIBLE_DEVICES"] == ""
+    assert "CUDA_VISIBLE_DEVICES" not in started_with(welcomed_agent(), an_order(KEY, 0))
+
+
+def with_executor(*, own: int, of_task: int) -> ev.RunTasks:
+    [run] = run_by(info=replace(INFO, resources=Resources.of({"gpus": own * 1000}))).tasks
+    resources = Resources.of({"cpus": 100, "gpus": of_task * 1000})
+    return ev.RunTasks((replace(run, task=replace(run.task, resources=resources)),))
+
+
+def test_an_executor_and_its_task_have_gpus_that_no_other_task_gets() -> None:
+    agent = welcomed_agent(RULES)
+    assert started_with(agent, with_executor(own=1, of_task=1))["CUDA_VISIBLE_DEVICES"] == "2"
+    agent.handle(executor_started(), 0)
+    [launch] = [each for each in told(subscribes(agent)) if isinstance(each, Launch)]
+    reports(agent, 1, TaskState.RUNNING)
+    [report] = agent.state.tasks[KEY].stream.unacknowledged
+    assert launch.task.labels == report.labels == (("trimast.gpus", "0"),)
+    assert started_with(agent, an_order(OTHER, 1))["CUDA_VISIBLE_DEVICES"] == "5"
+
+
+def test_an_executor_with_gpus_is_shut_down_after_its_last_task() -> None:
+    agent = welcomed_agent(RULES)
+    started_with(agent, with_executor(own=1, of_task=0))
+    agent.handle(executor_started(), 0)
+    subscribes(agent)
+    reports(agent, 1, TaskState.FINISHED)
+    agent.handle(ev.DeadlinePassed(), 1)
+    assert agent.state.executors[EXECUTOR].ending is not None
+
+
+def test_a_task_whose_executor_finds_too_few_can_run_elsewhere() -> None:
+    agent = welcomed_agent(RULES)
+    said(agent, with_executor(own=3, of_task=1))
+    assert of_type(on_disk(agent), StartProcess) == []
+    assert agent.state.tasks[KEY].state is TaskState.DROPPED
 
 
 class GpuWorld(World):
