@@ -12,8 +12,7 @@ from trimast.cli.connecting import chosen_masters, masters_options
 from trimast.cli.failing import WrongUse, told
 from trimast.cli.quick_jobs import QuickJobs
 from trimast.jobs.description import FOR_FILES, fault_of_text, new_name
-from trimast.model.container import Network
-from trimast.model.job_choices import COUNT_MAX, PORTS_MAX, Overlap, Placement
+from trimast.model.job_choices import COUNT_MAX, PORTS_MAX, Network, Overlap, Placement
 from trimast.model.job_names import fault_of_job_name
 from trimast.model.printable import printable
 

@@ -1,8 +1,9 @@
 """Container settings that a framework can choose for a task: image, volumes, network, limits."""
 
 from dataclasses import dataclass
-from enum import StrEnum
 from typing import Final
+
+from trimast.model.job_choices import Network as Network
 
 _NAMES: Final = """
     CHOWN DAC_OVERRIDE DAC_READ_SEARCH FOWNER FSETID KILL SETGID SETUID SETPCAP LINUX_IMMUTABLE
@@ -26,15 +27,6 @@ class Rlimit:
     name: str
     soft: int | None = None
     hard: int | None = None
-
-
-class Network(StrEnum):
-    HOST = "host"
-    """The machine's network, with its addresses and ports."""
-    NONE = "none"
-    """An empty network namespace with only a loopback interface."""
-    BRIDGE = "bridge"
-    """An address of its own, behind a bridge of the machine."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,6 +10,15 @@ COUNT_MAX: Final = 1_000_000
 PORTS_MAX: Final = 20
 
 
+class Network(StrEnum):
+    HOST = "host"
+    """The machine's network, with its addresses and ports."""
+    NONE = "none"
+    """An empty network namespace with only a loopback interface."""
+    BRIDGE = "bridge"
+    """An address of its own, behind a bridge of the machine."""
+
+
 class Placement(StrEnum):
     """The best agent for the next instance, among those with room."""
 
