@@ -13,6 +13,7 @@ from master.leader.jobs.stopping import are_too_many_lost, number_to_restart
 from master.leader.role_settings import limits_against
 from master.leader.state import LeaderState
 from master.registry.jobs.records import Instance, JobRecord
+from master.registry.jobs.stopping import is_awaited
 from master.registry.records import TaskRecord
 from master.registry.state import RegistryState
 from master.views.gpus import gpus_of
@@ -256,7 +257,7 @@ def _replaced_at_ms(state: LeaderState, job: JobRecord) -> int | None:
         for agent_id in registry.jobs.running_on(job.info.name)
         if agent_id in lost
         and any(
-            task.kill is None and instance_of(task.info.task_id)[0] == job.info.name
+            is_awaited(registry, task) and instance_of(task.info.task_id)[0] == job.info.name
             for task in registry.tasks_of_agent(agent_id)
             if task.framework_id == JOBS
         )

@@ -12,7 +12,7 @@ from master.leader.jobs.placing import update_jobs
 from master.leader.proposing import propose
 from master.leader.state import LeaderState
 from master.registry.jobs.records import Instance, JobRecord, StopReason
-from master.registry.jobs.stopping import StopInstances
+from master.registry.jobs.stopping import StopInstances, is_awaited
 from master.registry.jobs.submitting import JobOrder, OrderJob
 from master.registry.records import TaskRecord
 from trimast.model.agent_link import KillTask
@@ -157,9 +157,8 @@ def _note_given_up(state: LeaderState) -> None:
     says nothing about the network."""
     given_up = state.jobs.given_up
     for agent_id in state.jobs.lost_since_ms:
-        if agent_id not in given_up and all(
-            task.kill is not None or task.state.is_terminal
-            for task in state.registry.tasks_of_agent(agent_id)
+        if agent_id not in given_up and not any(
+            is_awaited(state.registry, task) for task in state.registry.tasks_of_agent(agent_id)
         ):
             given_up.add(agent_id)
 
@@ -170,14 +169,14 @@ def _overdue(
     """Instances to replace now. Notes when to check the others."""
     next_ms = now_ms + (1 << 40)
     for task in state.registry.tasks_of_agent(agent_id):
-        if task.framework_id != JOBS or task.kill is not None:
+        if task.framework_id != JOBS or not is_awaited(state.registry, task):
             continue
         name, number, _ = instance_of(task.info.task_id)
         patience_ms = state.registry.jobs.records[name].info.lost_after_ms
         if patience_ms is None:
             continue
         if lost_for_ms >= patience_ms:
-            next_ms = now_ms  # Until this is decided, and the task has an order to kill it.
+            next_ms = now_ms  # Until this is decided.
             yield name, number
         else:
             next_ms = min(next_ms, now_ms + patience_ms - lost_for_ms)

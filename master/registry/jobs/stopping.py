@@ -13,7 +13,7 @@ from master.registry.outcome import Applied, Outcome, refused
 from master.registry.records import TaskRecord
 from master.registry.state import RegistryState
 from trimast.model.ids import JobName
-from trimast.model.job import task_id_of
+from trimast.model.job import JOBS, instance_of, task_id_of
 from trimast.model.refusal import RefusalReason
 
 
@@ -31,9 +31,10 @@ class StopInstances(JobCommand):
         if job is None:
             return refused(RefusalReason.JOB_UNKNOWN, self.job)
         stopped: list[TaskRecord] = []
+        gives_up = self.why is StopReason.LOST and state.jobs.rules >= 8
         for number in self.numbers:
             instance = state.jobs.instance(self.job, number)
-            if instance is None or instance.stopping is not None:
+            if instance is None or (instance.stopping is not None and not gives_up):
                 continue
             if not instance.is_running:
                 # It was waiting for a retry, which will not come.
@@ -41,9 +42,10 @@ class StopInstances(JobCommand):
                     state.jobs.set_instance(self.job, number, None)
                     job = job.without_result(number)
                 continue
-            stopped.append(stop_task(state, task_id_of(self.job, number, instance.attempt)))
+            task = state.tasks[JOBS, task_id_of(self.job, number, instance.attempt)]
+            stopped.append(stop_task(state, task.info.task_id))
             if self.why is StopReason.LOST:
-                job = _replace_lost(state, job, number, instance, stopped[-1], commit.at_ms)
+                job = _replace_lost(state, job, number, instance, task, commit.at_ms)
             else:
                 stopping = replace(instance, stopping=self.why)
                 state.jobs.set_instance(self.job, number, stopping)
@@ -61,6 +63,19 @@ class StopInstances(JobCommand):
         return weight_of(len(self.numbers))
 
 
+def is_awaited(state: RegistryState, task: TaskRecord) -> bool:
+    """Whether its job or framework would have to do without this task if its agent is lost.
+
+    A job also waits for the end of an attempt that it has stopped, until it gives that one up.
+    Before version 8 of the rules, it could not.
+    """
+    if task.kill is None or task.framework_id != JOBS or state.jobs.rules < 8:
+        return task.kill is None and not task.state.is_terminal
+    name, number, attempt = instance_of(task.info.task_id)
+    instance = state.jobs.instance(name, number)
+    return instance is not None and instance.is_running and instance.attempt == attempt
+
+
 def _replace_lost(
     state: RegistryState,
     job: JobRecord,
@@ -71,9 +86,11 @@ def _replace_lost(
 ) -> JobRecord:
     """Start the instance elsewhere. Its old task stays in the registry with the order to kill it,
     because it may still be running."""
-    lost = EndedAttempt(End.LOST, task.agent_id, at_ms - task.launched_at_ms, at_ms)
+    was_killed = task.kill is not None and state.jobs.rules >= 8
+    end = End.KILLED if was_killed else End.LOST
+    lost = EndedAttempt(end, task.agent_id, at_ms - task.launched_at_ms, at_ms)
     step = next_step(job.info, number, instance, lost, state.jobs.rules)
-    if number >= job.info.count:
+    if number >= job.info.count or (job.cancelled and state.jobs.rules >= 8):
         state.jobs.set_instance(job.info.name, number, None)
         return job.without_result(number)
     if isinstance(step, Instance):
@@ -81,5 +98,6 @@ def _replace_lost(
         return job
     assert step is Result.FAILED
     state.jobs.set_instance(job.info.name, number, None)
-    failure = Failure(number, instance.attempt, task.agent_id, at_ms, "its agents were lost")
+    why = "it was killed, and its agent was lost" if was_killed else "its agents were lost"
+    failure = Failure(number, instance.attempt, task.agent_id, at_ms, why)
     return fail(job, failure, is_invalid=False)
