@@ -5,6 +5,7 @@ Nothing is started again, and only processes that are certainly ours are touched
 """
 
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import assert_never
 
 from agent.checkpoints import records as rec
@@ -48,9 +49,12 @@ def recover(
             if task.group is not None and task.state is not TaskState.FINISHED:
                 state.broken_groups.append(task.group)
             continue
-        if task.notes.executor_id is not None:
-            _rejoin(state, task, task.notes.executor_id)
+        executor_id = task.notes.executor_id
+        if executor_id is not None and (task.key.framework_id, executor_id) in state.executors:
+            _rejoin(state, task, executor_id)
         else:
+            # A task that was refused may have no executor. It is then found not to have run.
+            task.notes = replace(task.notes, executor_id=None)
             effects.append(_find(state, task, begun.get((task.key, task.fence))))
     return state, [*effects, OpenLink(epoch_min=state.epoch_seen)]
 

@@ -18,6 +18,7 @@ from agent.held.executor import Executor
 from agent.held.task import Kill, Phase, Task
 from agent.journaling import write
 from agent.log_notes import NoteExecutor
+from agent.reports.batching import write_everything
 from agent.reports.exceeded_limits import memory_limitation, memory_message
 from agent.reports.reporting import end_by_agent
 from agent.state import AgentState, ExecutorEndWritten, Stamps
@@ -139,6 +140,8 @@ def _forget(state: AgentState, executor: Executor) -> list[AgentEffect]:
         effects.append(CloseExecutorStream(key, executor.stream_id))
     return [
         *effects,
+        # The ends of its tasks come first: after a restart, nothing else could tell them.
+        *(write_everything(state) if state.held_reports else ()),
         write(state, [ExecutorEnded(key, fence)], [ExecutorEndWritten(key.process_key, fence)]),
     ]
 
