@@ -12,7 +12,7 @@ SEEDS ?= 1000
 FUZZ_SECONDS ?= 60
 ODD_REQUESTS_SECONDS ?= 3600
 .DEFAULT_GOAL := help
-.PHONY: help setup demo test types tests test-long test-notebook test-with-pauses test-containers test-pythons test-mesos test-upgrade check test-tools sim soak fuzz bench bench-setup pictures protos clean
+.PHONY: help setup demo test types tests test-long test-notebook test-torch test-with-pauses test-containers test-pythons test-mesos test-upgrade check test-tools sim soak fuzz bench bench-setup pictures protos clean
 
 help:
 	@echo "make demo    three masters, three agents, real work, and a leader killed in the middle"
@@ -20,6 +20,7 @@ help:
 	@echo "make check   the same without the tests that start processes"
 	@echo "make test-long  the tests that take longest"
 	@echo "make test-notebook  the first hour of a scientist, in a real Jupyter kernel"
+	@echo "make test-torch  a distributed program of PyTorch, which it installs, on a machine that dies"
 	@echo "make test-with-pauses  the same tests while random processes are paused, as on a busy machine"
 	@echo "make test-containers  build and run images and packages, as root"
 	@echo "make test-pythons  the demo and the main tests with conda-forge's Python 3.11 to 3.15"
@@ -67,6 +68,9 @@ CLIENTS := .venv/airflow/installed .venv/libmesos/installed .venv/toil/installed
 .venv/%/installed: .venv/ready tests/conformance/%/installing.py
 	-$(BIN)/python -m tests.conformance.$*.installing
 
+.venv/traefik: | .venv/ready
+	-micromamba create -qy -p $@ -c conda-forge traefik
+
 # What tests use where it is there: faults of the disk, wrong clocks, containers, Prometheus, and a browser. On Debian, as root.
 TEST_TOOLS := cc strace podman runc busybox prometheus mmdebstrap iptables catatonit chromium rpm haproxy nginx dig jq /usr/lib/cni/portmap
 TEST_PACKAGES := gcc libc6-dev strace podman runc busybox-static prometheus mmdebstrap iptables catatonit netavark aardvark-dns chromium rpm haproxy nginx bind9-dnsutils jq containernetworking-plugins
@@ -101,7 +105,7 @@ tests:
 	$(BIN)/pytest -q -n 3 --no-loadscope-reorder -m "not long and not containers"
 
 # What would take CI over its time: tests marked `long`. Run them before a release, and after changes of their subject.
-test-long: setup .venv/pymesos/ready test-tools $(CLIENTS)
+test-long: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/traefik
 	@$(call install,-e '.[mpi]')
 	$(BIN)/pytest -q -n 2 --no-loadscope-reorder -m long
 
@@ -109,6 +113,11 @@ test-long: setup .venv/pymesos/ready test-tools $(CLIENTS)
 test-notebook: setup
 	@$(call install,-e '.[notebook]')
 	$(BIN)/pytest -q -s -m long tests/integration/test_notebook.py
+
+# Not a part of test-long: PyTorch may take some gigabytes.
+test-torch: setup
+	$(PIP) install -q --disable-pip-version-check -e '.[torch]'
+	$(BIN)/pytest -q -m long tests/integration/test_torch.py
 
 # Finds tests that rely on timing, in minutes instead of in one run of fifty.
 test-with-pauses: setup .venv/pymesos/ready test-tools
@@ -161,6 +170,7 @@ bench: setup .venv/pymesos/ready
 	$(BIN)/python -m tests.bench.certificates
 	$(BIN)/python -m tests.bench.commands
 	$(BIN)/python -m tests.bench.memory
+	$(BIN)/python -m tests.bench.lost_machine
 	$(BIN)/python -m tests.bench.beside_nomad
 	$(BIN)/python -m tests.bench.replication
 	$(BIN)/python -m tests.bench.scale

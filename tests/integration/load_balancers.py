@@ -1,10 +1,11 @@
-"""Runs HAProxy and nginx with the configurations of `deploy/`, in front of a local cluster."""
+"""Runs HAProxy, nginx and Traefik with the settings of `deploy/`, in front of a local cluster."""
 
 import os
 import re
 import shutil
 import signal
 import subprocess
+import sys
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
@@ -15,6 +16,7 @@ from trimast.cli.local_cluster.free_ports import free_ports
 from trimast.cli.local_cluster.starting import log_of
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
+TRAEFIK = shutil.which("traefik") or shutil.which(f"{sys.prefix}/traefik/bin/traefik")
 
 
 def dns_port(cluster: ClusterFile, master: Master) -> int:
@@ -51,6 +53,19 @@ def haproxy(service: str, dns_ports: Sequence[int], folder: Path) -> Iterator[in
     config = adapted(DEPLOY / "haproxy" / "haproxy.cfg", service, dns_ports, port)
     (folder / "haproxy.cfg").write_text(config, encoding="utf-8")
     with running(["haproxy", "-f", "haproxy.cfg"], folder):
+        yield port
+
+
+@contextmanager
+def traefik(master: Master, folder: Path) -> Iterator[int]:
+    """Yields its port."""
+    assert TRAEFIK is not None
+    folder.mkdir()
+    [port] = free_ports(1, Random())
+    config = (DEPLOY / "traefik" / "traefik.yml").read_text(encoding="utf-8")
+    config = config.replace(":80", f"127.0.0.1:{port}").replace("10.0.0.1:5050", master.http)
+    (folder / "traefik.yml").write_text(config, encoding="utf-8")
+    with running([TRAEFIK, "--configFile=traefik.yml"], folder):
         yield port
 
 

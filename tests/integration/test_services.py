@@ -13,7 +13,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from tests.integration.load_balancers import dns_port, haproxy, nginx
+from tests.integration.load_balancers import TRAEFIK, dns_port, haproxy, nginx, traefik
 from tests.integration.test_jobs import trimast
 from trimast.cli.local_cluster.cluster_file import ClusterFile
 from trimast.cli.local_cluster.free_ports import free_ports
@@ -46,6 +46,7 @@ def site(shared_cluster: ClusterFile) -> ClusterFile:
         count=2,
         ports=1,
         health={"http": "/", "interval": "200ms", "delay": "0s"},
+        labels={"traefik.http.routers.site.rule": "Host(`127.0.0.1`)"},
         masters=shared_cluster.master_addresses,
     )
     until(lambda: len(addresses(shared_cluster)) == 2)
@@ -103,6 +104,13 @@ def test_haproxy_finds_the_instances(site: ClusterFile, tmp_path: Path) -> None:
 )
 def test_nginx_finds_the_instances(site: ClusterFile, tmp_path: Path) -> None:
     with nginx("site", site, [dns_port(site, site.masters[0])], tmp_path / "nginx") as port:
+        until(partial(answers_at, port))
+
+
+@pytest.mark.long
+@pytest.mark.skipif(TRAEFIK is None, reason="needs traefik, or micromamba and make test-long")
+def test_traefik_finds_the_instances_and_their_rule(site: ClusterFile, tmp_path: Path) -> None:
+    with traefik(site.masters[0], tmp_path / "traefik") as port:
         until(partial(answers_at, port))
 
 

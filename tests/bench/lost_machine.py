@@ -1,0 +1,65 @@
+"""Measures how long the work of a dead machine waits until it runs elsewhere, by default.
+
+python -m tests.bench.lost_machine [--rounds 3] [--json]
+
+Runs three masters and three agents. An agent is killed with its launcher and its tasks.
+"""
+
+import argparse
+import asyncio
+import json
+import statistics
+import tempfile
+import time
+from pathlib import Path
+from typing import Final
+
+from tests.integration.dead_machine import kill_machine
+from trimast.cli.local_cluster.lifecycle import bring_down, bring_up
+from trimast.jobs import submit
+
+POLL_S: Final = 0.05
+TIMEOUT_S: Final = 600.0
+
+
+def replaced_after_s(folder: Path, *, is_service: bool) -> float:
+    cluster = asyncio.run(bring_up(folder / "cluster", masters=3, agents=3))
+    try:
+        command = f"ln -s $MESOS_SANDBOX {folder}/attempt-$TRIMAST_ATTEMPT; exec sleep infinity"
+        submit(command, name="work", service=is_service, masters=cluster.master_addresses)
+        sandbox = _sandbox_once_started(folder / "attempt-0")
+        killed_s = time.monotonic()
+        kill_machine(cluster, sandbox)
+        _sandbox_once_started(folder / "attempt-1")
+        return time.monotonic() - killed_s
+    finally:
+        bring_down(cluster.folder)
+
+
+def _sandbox_once_started(link: Path) -> Path:
+    end_s = time.monotonic() + TIMEOUT_S
+    while not link.exists():
+        assert time.monotonic() < end_s, f"{link.name} has not started"
+        time.sleep(POLL_S)
+    return link.readlink()
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--json", action="store_true")
+    options = parser.parse_args()
+    found: dict[str, float] = {}
+    with tempfile.TemporaryDirectory(prefix="trimast-bench-") as name:
+        for kind in ("service", "batch"):
+            folders = (Path(name, f"{kind}-{number}") for number in range(options.rounds))
+            took_s = [replaced_after_s(each, is_service=kind == "service") for each in folders]
+            found[f"{kind}_s"] = round(statistics.median(took_s), 1)
+    text = "a service runs elsewhere after {service_s} s, a batch job after {batch_s} s"
+    print(json.dumps(found) if options.json else text.format(**found))
+
+
+if __name__ == "__main__":
+    main()

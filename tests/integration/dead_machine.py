@@ -1,0 +1,22 @@
+"""The machine of an agent dies, in a cluster whose agents share one machine."""
+
+import signal
+from pathlib import Path
+
+from trimast.cli.local_cluster.cluster_file import ClusterFile
+from trimast.cli.local_cluster.lifecycle import kill_member
+from trimast.cli.local_cluster.processes import (
+    keepers_under,
+    launchers_under,
+    send,
+    tasks_left_under,
+)
+
+
+def kill_machine(cluster: ClusterFile, sandbox: Path) -> None:
+    """Kill the agent that has this sandbox, its launcher and all its tasks."""
+    name = sandbox.relative_to(cluster.folder).parts[0]
+    kill_member(cluster, name)
+    for find in (keepers_under, launchers_under, tasks_left_under):
+        for process in find(cluster.folder / name):
+            send(process, signal.SIGKILL)

@@ -1,0 +1,68 @@
+"""The real `torchrun` runs a distributed program on the instances of a job, as in docs/jobs.md."""
+
+import shutil
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.integration.conftest import StartCluster
+from tests.integration.dead_machine import kill_machine
+from tests.integration.test_services import until
+from trimast.jobs import submit
+
+TOOLS = Path(sys.executable).parent
+TORCHRUN = (
+    "torchrun --nnodes $TRIMAST_COUNT --node-rank $TRIMAST_TASK_NUMBER --nproc-per-node 1"
+    " --master-addr ${TRIMAST_PEER_0%:*} --master-port ${TRIMAST_PEER_0##*:}"
+)
+PROGRAM = """
+import os, signal, sys
+import torch, torch.distributed as world
+
+world.init_process_group("gloo")
+rank = world.get_rank()
+world.barrier()
+if os.environ["TRIMAST_ATTEMPT"] == "0":
+    os.symlink(os.environ["MESOS_SANDBOX"], f"{sys.path[0]}/halfway-{rank}")
+    if rank == 0:
+        signal.pause()
+total = torch.tensor(rank)
+world.all_reduce(total)
+print(rank, int(total))
+world.destroy_process_group()
+"""
+
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.timeout(300),
+    pytest.mark.skipif(not shutil.which("torchrun", path=TOOLS), reason="needs make test-torch"),
+]
+
+
+def test_four_processes_finish_though_one_of_their_two_machines_dies(
+    start_cluster: StartCluster, tmp_path: Path
+) -> None:
+    cluster = start_cluster(masters=3, agents=2, resources="cpus:4;mem:8192;ports:[31000-31999]")
+    (tmp_path / "train.py").write_text(PROGRAM)
+    job = submit(
+        f"{TORCHRUN} {tmp_path}/train.py",
+        count=4,
+        together=True,
+        ports=1,
+        retries=2,
+        place="spread",
+        mem_mib=2048,
+        env={"PATH": f"{TOOLS}:/usr/bin:/bin"},
+        masters=cluster.master_addresses,
+    )
+    halfway = [tmp_path / f"halfway-{rank}" for rank in range(4)]
+    until(lambda: all(link.exists() for link in halfway))
+    assert {link.readlink().relative_to(cluster.folder).parts[0] for link in halfway} == {
+        "a1",
+        "a2",
+    }
+    kill_machine(cluster, halfway[0].readlink())
+    job.wait()
+    last_lines = {rank: output.splitlines()[-1] for rank, output in job.outputs().items()}
+    assert last_lines == {rank: b"%d 6" % rank for rank in range(4)}
