@@ -12,7 +12,7 @@ SEEDS ?= 1000
 FUZZ_SECONDS ?= 60
 ODD_REQUESTS_SECONDS ?= 3600
 .DEFAULT_GOAL := help
-.PHONY: help setup demo test types tests test-long test-notebook test-torch test-with-pauses test-containers test-pythons test-mesos test-upgrade check test-tools sim soak fuzz bench bench-setup pictures protos clean
+.PHONY: help setup demo test types tests test-long test-notebook test-torch test-with-pauses test-containers test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools sim soak fuzz bench bench-setup pictures protos clean
 
 help:
 	@echo "make demo    three masters, three agents, real work, and a leader killed in the middle"
@@ -23,6 +23,7 @@ help:
 	@echo "make test-torch  a distributed program of PyTorch, which it installs, on a machine that dies"
 	@echo "make test-with-pauses  the same tests while random processes are paused, as on a busy machine"
 	@echo "make test-containers  build and run images and packages, as root"
+	@echo "make test-cgroups-v2  the tests of the launcher in a virtual machine with cgroups v2"
 	@echo "make test-pythons  the demo and the main tests with conda-forge's Python 3.11 to 3.15"
 	@echo "make test-mesos  compare all answers with those of a real Mesos 1.11.0, which it installs"
 	@echo "make test-upgrade FROM=COMMIT  update a working cluster of an earlier build to this one"
@@ -126,6 +127,11 @@ test-with-pauses: setup .venv/pymesos/ready test-tools
 # Images, the compose project, Pods and packages, each built and run.
 test-containers: setup test-tools
 	$(BIN)/pytest -q -m containers
+
+# For machines that have cgroups v1 themselves. With Debian's kernel, in .venv/kernel.
+test-cgroups-v2: setup test-tools
+	@command -v qemu-system-x86_64 >/dev/null || apt-get install -qy --no-install-recommends qemu-system-x86
+	$(BIN)/python -m tests.with_cgroups_v2
 
 # Each in an environment of its own, which micromamba creates.
 test-pythons: setup

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher.cgroups.contract import PROCESS
+from agent.launcher.cgroups.contract import CGROUP_1, CGROUP_2, PROCESS
 from agent.launcher.messages import Plain
 from agent.launcher.wire import frame_of
 from tests.agent.launcher.rig import BOUNDS, Rig, await_that, groups_of, is_alive, kind_of
@@ -109,9 +109,9 @@ def test_a_child_that_exceeds_the_memory_limit_is_reported(held: Rig) -> None:
     kind = kind_of(held)
     held.start("t", f"{sys.executable} -c 'x = bytearray(100 << 20)'; exit $?")
     news = ended(held)
-    assert (news["exit_code"], bool(news["memory"])) == (
-        (0, False) if kind == PROCESS else (137, True)
-    )
+    # With v2, the kernel also kills the shell.
+    expected = {PROCESS: (0, False), CGROUP_1: (137, True), CGROUP_2: (None, True)}
+    assert (news["exit_code"], bool(news["memory"])) == expected[kind]
 
 
 def test_a_task_can_be_killed_before_it_is_in_its_cgroup(held: Rig) -> None:
