@@ -12,14 +12,7 @@ from collections.abc import Callable, Iterable
 
 from agent.launcher.cgroups.contract import Bounds
 from agent.launcher.exit_status import has_succeeded, set_end_of_child, set_exit_code
-from agent.launcher.journal import (
-    Journal,
-    Record,
-    forgotten_record,
-    marked_record,
-    started_record,
-    starting_record,
-)
+from agent.launcher.journal import Journal, Record, forgotten_record, marked_record, started_record
 from agent.launcher.launch import (
     LAUNCHER_DIED,
     MACHINE_RESTARTED,
@@ -29,9 +22,8 @@ from agent.launcher.launch import (
 )
 from agent.launcher.log_line import log
 from agent.launcher.messages import LaunchPhase, StartTask, TaskReport
-from agent.launcher.namespaces import hide_others
 from agent.launcher.orphans import NEVER_BORN, Orphans
-from agent.launcher.proc_stat import boot_id, mark_of
+from agent.launcher.proc_stat import boot_id
 from agent.launcher.processes import (
     has_in_environment,
     kill_rest_of_group,
@@ -39,11 +31,8 @@ from agent.launcher.processes import (
     process_facts,
     signal_group,
 )
-from agent.launcher.shared_memory import OwnShm
-from agent.launcher.spawning import Spawner, is_protected_from_oom
+from agent.launcher.starting import Starter
 from agent.launcher.task_cgroups import TaskCgroups
-from agent.launcher.trying import why_not
-from agent.launcher.vforking import Vforker, can_vfork
 
 
 class Supervisor:
@@ -69,21 +58,7 @@ class Supervisor:
         self._selector = selector
         self._send = send
         self._boot_id = boot_id()
-        self._mark = mark_of(os.getpid())
-        if (own_shm := OwnShm()).why_not:
-            log("shm_not_isolated", why=own_shm.why_not)
-        why_visible = why_not(hide_others)
-        if why_visible:
-            log("other_users_visible", why=why_visible)
-        self._spawner = Spawner(
-            self._boot_id,
-            enter=cgroups.enter,
-            can_own_shm=not own_shm.why_not,
-            can_hide=not why_visible,
-        )
-        vfork = (self._boot_id, self._spawner.limits, cgroups.enter, cgroups.leave)
-        notes = (self._note_starting, self._note_started)
-        self._vforker = Vforker(*vfork, self._limit_cpu, own_shm, *notes)
+        self._starter = Starter(journal, cgroups)
         self._orphans = Orphans(journal.folder)
         self._ending: list[Launch] = []
         self._ended: list[Launch] = []
@@ -243,79 +218,17 @@ class Supervisor:
     # Starting.
 
     def start_all(self, orders: list[StartTask]) -> None:
-        is_protected = is_protected_from_oom()
-        to_vfork: list[StartTask] = []
-        to_fork: list[StartTask] = []
-        for order in orders:
-            (to_vfork if not is_protected and can_vfork(order) else to_fork).append(order)
-        self._vfork_all(to_vfork)
-        self._fork_all(to_fork)
-
-    def _vfork_all(self, orders: list[StartTask]) -> None:
-        orders = self._with_cgroups(orders, is_entered=True)
-        if not orders:
-            return
-        launches, failed = self._vforker.start_all(orders)
-        self._fail_all(failed)
-        self._cgroups.discard(order for order in orders if order.launch in failed)
-        for launch in launches:
-            self._add(launch)
-            if launch.is_reported:
+        for launch in self._starter.start_all(orders):
+            self.launches[launch.name] = launch
+            if not launch.is_live:
+                self._ended.append(launch)
+                continue
+            self.live += 1
+            self._selector.register(launch.handle, selectors.EVENT_READ, launch)
+            if launch.errors != -1:
+                self._selector.register(launch.errors, selectors.EVENT_READ, launch)
+            elif launch.is_reported:
                 self._send(report_of(launch))
-
-    def _note_starting(self, order: StartTask) -> None:
-        """One at a time: of all others it is certain whether they have run if we die now."""
-        record = starting_record(order.launch, self._boot_id, order.cgroup, self._mark)
-        self._journal.append([record])
-
-    def _note_started(self, launch: Launch) -> None:
-        self._journal.append([started_record(launch)])
-
-    def _limit_cpu(self, launch: Launch, order: StartTask) -> None:
-        try:
-            self._cgroups.limit_cpu(order)
-        except OSError as error:
-            # Without its limits it could take the CPU from other tasks.
-            launch.why = f"its CPU cannot be limited: {error}"
-            launch.is_reported = False
-            self._cgroups.signal(launch, signal.SIGKILL)
-
-    def _fork_all(self, orders: list[StartTask]) -> None:
-        orders = self._with_cgroups(orders)
-        if not orders:
-            return
-        try:
-            launches = self._spawner.fork_all(orders)
-        except OSError as error:
-            why = f"[Errno {error.errno}] {error.strerror}"
-            self._fail_all({order.launch: why for order in orders})
-            self._cgroups.discard(orders)
-            return
-        # The gate opens only after this: no task runs whose pid is not recorded.
-        self._journal.append([started_record(launch) for launch in launches])
-        self._spawner.open_gate(len(launches))
-        for launch in launches:
-            self._add(launch)
-            self._selector.register(launch.errors, selectors.EVENT_READ, launch)
-
-    def _with_cgroups(
-        self, orders: list[StartTask], *, is_entered: bool = False
-    ) -> list[StartTask]:
-        """Create the cgroups, and return the orders for which that succeeded."""
-        failed = self._cgroups.create(orders, is_entered=is_entered)
-        self._fail_all(failed)
-        return [order for order in orders if order.launch not in failed]
-
-    def _add(self, launch: Launch) -> None:
-        self.launches[launch.name] = launch
-        self.live += 1
-        self._selector.register(launch.handle, selectors.EVENT_READ, launch)
-
-    def _fail_all(self, whys: dict[str, str]) -> None:
-        for name, why in whys.items():
-            log("start_failed", launch=name, why=why)
-            self.launches[name] = launch = Launch(name, LaunchPhase.FAILED, why=why)
-            self._ended.append(launch)
 
     # Ending.
 

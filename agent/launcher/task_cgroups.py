@@ -43,24 +43,17 @@ class TaskCgroups:
         except OSError:
             return False
 
-    def create(self, orders: Iterable[StartTask], *, is_entered: bool = False) -> dict[str, str]:
-        """Create the cgroups for these orders. Returns the launches that failed, and why.
+    def create(self, order: StartTask, *, is_entered: bool = False) -> None:
+        """Create its cgroup, if it names one. Raises OSError, ValueError.
 
         Args:
-            is_entered: a thread of ours will enter them. Then the CPU limits are set later, by
+            is_entered: a thread of ours will enter it. Then the CPU limits are set later, by
                 `limit_cpu`: otherwise the launcher itself would wait for the task's small share of
                 a busy machine.
         """
-        failed: dict[str, str] = {}
-        for order in orders:
-            if not order.cgroup:
-                continue
-            try:
-                _check_name(order.cgroup)
-                self._groups.make(order.cgroup, _bounds_of(order), with_cpu=not is_entered)
-            except (OSError, ValueError) as error:
-                failed[order.launch] = f"its cgroup cannot be created: {error}"
-        return failed
+        if order.cgroup:
+            _check_name(order.cgroup)
+            self._groups.make(order.cgroup, _bounds_of(order), with_cpu=not is_entered)
 
     def enter(self, name: str) -> None:
         """Moves the calling process or, in cgroup v1, the calling thread. Raises OSError."""

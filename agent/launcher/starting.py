@@ -1,0 +1,98 @@
+"""Starts the processes of tasks in their cgroups, and records each before its program runs."""
+
+import os
+import signal
+
+from agent.launcher.journal import Journal, started_record, starting_record
+from agent.launcher.launch import Launch
+from agent.launcher.log_line import log
+from agent.launcher.messages import LaunchPhase, StartTask
+from agent.launcher.namespaces import hide_others
+from agent.launcher.proc_stat import boot_id, mark_of
+from agent.launcher.shared_memory import OwnShm
+from agent.launcher.spawning import Spawner, is_protected_from_oom
+from agent.launcher.task_cgroups import TaskCgroups
+from agent.launcher.trying import why_not
+from agent.launcher.vforking import Vforker, can_vfork
+
+
+class Starter:
+    def __init__(self, journal: Journal, cgroups: TaskCgroups) -> None:
+        self._journal = journal
+        self._cgroups = cgroups
+        self._boot_id = boot_id()
+        self._mark = mark_of(os.getpid())
+        if (own_shm := OwnShm()).why_not:
+            log("shm_not_isolated", why=own_shm.why_not)
+        why_visible = why_not(hide_others)
+        if why_visible:
+            log("other_users_visible", why=why_visible)
+        self._spawner = Spawner(
+            self._boot_id,
+            enter=cgroups.enter,
+            can_own_shm=not own_shm.why_not,
+            can_hide=not why_visible,
+        )
+        vfork = (self._boot_id, self._spawner.limits, cgroups.enter, cgroups.leave)
+        notes = (self._note_starting, self._note_started)
+        self._vforker = Vforker(*vfork, self._limit_cpu, own_shm, *notes)
+
+    def start_all(self, orders: list[StartTask]) -> list[Launch]:
+        """Returns a launch for each order. It is FAILED if there is no process."""
+        is_protected = is_protected_from_oom()
+        to_vfork: list[StartTask] = []
+        to_fork: list[StartTask] = []
+        failed: dict[str, str] = {}
+        for order in orders:
+            is_vforked = not is_protected and can_vfork(order)
+            try:
+                self._cgroups.create(order, is_entered=is_vforked)
+            except (OSError, ValueError) as error:
+                failed[order.launch] = f"its cgroup cannot be created: {error}"
+            else:
+                (to_vfork if is_vforked else to_fork).append(order)
+        launches, not_vforked = self._vforker.start_all(to_vfork)
+        failed |= not_vforked
+        try:
+            launches += self._fork_all(to_fork)
+        except CannotFork as error:
+            failed |= {order.launch: str(error) for order in to_fork}
+        self._cgroups.discard(order for order in to_vfork + to_fork if order.launch in failed)
+        for name, why in failed.items():
+            log("start_failed", launch=name, why=why)
+            launches.append(Launch(name, LaunchPhase.FAILED, why=why))
+        return launches
+
+    def _note_starting(self, order: StartTask) -> None:
+        """One at a time: of all others it is certain whether they have run if we die now."""
+        record = starting_record(order.launch, self._boot_id, order.cgroup, self._mark)
+        self._journal.append([record])
+
+    def _note_started(self, launch: Launch) -> None:
+        self._journal.append([started_record(launch)])
+
+    def _limit_cpu(self, launch: Launch, order: StartTask) -> None:
+        try:
+            self._cgroups.limit_cpu(order)
+        except OSError as error:
+            # Without its limits it could take the CPU from other tasks.
+            launch.why = f"its CPU cannot be limited: {error}"
+            launch.is_reported = False
+            self._cgroups.signal(launch, signal.SIGKILL)
+
+    def _fork_all(self, orders: list[StartTask]) -> list[Launch]:
+        """Raises CannotFork. OSError means that the journal cannot be written."""
+        if not orders:
+            return []
+        try:
+            launches = self._spawner.fork_all(orders)
+        except OSError as error:
+            raise CannotFork(f"[Errno {error.errno}] {error.strerror}") from error
+        # The gate opens only after this: no task runs whose pid is not recorded.
+        self._journal.append([started_record(launch) for launch in launches])
+        self._spawner.open_gate(len(launches))
+        return launches
+
+
+class CannotFork(Exception):
+    """No task of a batch runs, and none will."""
