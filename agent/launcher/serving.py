@@ -72,8 +72,7 @@ class Launcher:
                     self._receive(mask)
             self._start_some()
             self._supervisor.end_rests()
-            self._start_next(self._supervisor.read_ends())
-            self._supervisor.record_ends()
+            self._replace(self._supervisor.read_ends())
             self._journal.shrink(self._supervisor.launches)
             self._send_due(seen_s)
             self._flush()
@@ -235,12 +234,14 @@ class Launcher:
         else:
             self._return([order.launch])
 
-    def _start_next(self, ended: list[Launch]) -> None:
+    def _replace(self, ended: list[Launch]) -> None:
+        """Record these ends, and start the tasks that have waited for them."""
         due, returned = self._lines.take_next(ended)
         for order in due:
             self._outbox.note_successor(order.behind, order.launch)
-        if due:
-            self._supervisor.start_all(due)
+        # First: a cgroup that is passed on must not have two live launches in the journal.
+        self._supervisor.record_ends()
+        self._supervisor.start_next(due)
         self._return(returned)
 
     def _return(self, launches: list[str]) -> None:

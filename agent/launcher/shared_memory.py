@@ -21,22 +21,41 @@ class OwnShm:
 
     def __init__(self) -> None:
         self._home = os.open("/proc/self/ns/mnt", os.O_RDONLY)
+        self._kept: dict[str, int] = {}
         self.why_not = why_not(self._try)
 
     @contextmanager
-    def for_children(self, *, is_wanted: bool) -> Iterator[None]:
+    def for_children(self, *, is_wanted: bool, slot: str = "") -> Iterator[None]:
         """Processes that the calling thread starts meanwhile have their own. Raises OSError.
 
         Afterwards, the working directory of the thread is `/`, and no longer that of the process.
+
+        Args:
+            slot: keep it under this name until `release`, and use it again if it is empty.
         """
         if not is_wanted or self.why_not:
             yield
             return
-        enter_own_shm()
         try:
+            self._enter(slot)
             yield
         finally:
             return_to(self._home)
+
+    def release(self, slot: str) -> None:
+        if slot in self._kept:
+            os.close(self._kept.pop(slot))
+
+    def _enter(self, slot: str) -> None:
+        if slot in self._kept:
+            return_to(self._kept[slot])
+            if not os.listdir("/dev/shm"):
+                return
+            return_to(self._home)
+            self.release(slot)
+        enter_own_shm()
+        if slot:
+            self._kept[slot] = os.open("/proc/thread-self/ns/mnt", os.O_RDONLY)
 
     def _try(self) -> None:
         """Raises OSError."""

@@ -10,6 +10,7 @@ from agent.launcher.messages import LaunchPhase, StartTask
 from agent.launcher.namespaces import hide_others
 from agent.launcher.proc_stat import boot_id, mark_of
 from agent.launcher.shared_memory import OwnShm
+from agent.launcher.slots import Slots
 from agent.launcher.spawning import Spawner, is_protected_from_oom
 from agent.launcher.task_cgroups import TaskCgroups
 from agent.launcher.trying import why_not
@@ -17,6 +18,11 @@ from agent.launcher.vforking import Vforker, can_vfork
 
 
 class Starter:
+    """
+    Attributes:
+        slots: of the tasks that it has started.
+    """
+
     def __init__(self, journal: Journal, cgroups: TaskCgroups) -> None:
         self._journal = journal
         self._cgroups = cgroups
@@ -24,6 +30,7 @@ class Starter:
         self._mark = mark_of(os.getpid())
         if (own_shm := OwnShm()).why_not:
             log("shm_not_isolated", why=own_shm.why_not)
+        self.slots = Slots(cgroups, own_shm)
         why_visible = why_not(hide_others)
         if why_visible:
             log("other_users_visible", why=why_visible)
@@ -46,7 +53,7 @@ class Starter:
         for order in orders:
             is_vforked = not is_protected and can_vfork(order)
             try:
-                self._cgroups.create(order, is_entered=is_vforked)
+                order = self.slots.place(order, is_entered=is_vforked)
             except (OSError, ValueError) as error:
                 failed[order.launch] = f"its cgroup cannot be created: {error}"
             else:
@@ -60,6 +67,7 @@ class Starter:
         self._cgroups.discard(order for order in to_vfork + to_fork if order.launch in failed)
         for name, why in failed.items():
             log("start_failed", launch=name, why=why)
+            self.slots.give_up(name)
             launches.append(Launch(name, LaunchPhase.FAILED, why=why))
         return launches
 
@@ -78,6 +86,7 @@ class Starter:
             # Without its limits it could take the CPU from other tasks.
             launch.why = f"its CPU cannot be limited: {error}"
             launch.is_reported = False
+            self.slots.give_up(launch.name)
             self._cgroups.signal(launch, signal.SIGKILL)
 
     def _fork_all(self, orders: list[StartTask]) -> list[Launch]:

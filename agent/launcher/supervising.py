@@ -59,6 +59,7 @@ class Supervisor:
         self._send = send
         self._boot_id = boot_id()
         self._starter = Starter(journal, cgroups)
+        self._slots = self._starter.slots
         self._orphans = Orphans(journal.folder)
         self._ending: list[Launch] = []
         self._ended: list[Launch] = []
@@ -75,7 +76,10 @@ class Supervisor:
 
     def find_orphans(self) -> None:
         """Watch the tasks that earlier launchers have started. They are not our children."""
+        last_in = {launch.cgroup: launch for launch in self.launches.values()}
         for launch in list(self.launches.values()):
+            if last_in[launch.cgroup] is not launch:
+                launch.cgroup = ""  # It was passed on, though the record of the end may be damaged.
             is_born = launch.is_live and (launch.pid or self._was_born(launch))
             launch.cgroup = self._cgroups.existing(launch.cgroup)  # `_was_born` needs its name.
             if is_born:
@@ -103,6 +107,8 @@ class Supervisor:
     def adopt(self, launch: Launch) -> None:
         """Watch a task that only the agent has a record of."""
         launch.cgroup = self._cgroups.existing(launch.cgroup)
+        if not launch.cgroup and launch.boot_id == self._boot_id and is_same_process(launch):
+            launch.cgroup = self._cgroups.of_process(launch.pid)  # That of a task before it.
         self.launches[launch.name] = launch
         self._journal.append([started_record(launch)])
         self._watch(launch)
@@ -152,6 +158,7 @@ class Supervisor:
         launch = self.launches.get(name)
         if launch is None or not launch.is_live:
             return
+        self._slots.give_up(name)
         if mark and not launch.mark:
             # Recorded before the signal is sent: otherwise a crash in between could make the end of
             # the task look like one of its own accord.
@@ -161,13 +168,14 @@ class Supervisor:
             log("task_not_signalled", launch=name, signal=number)
 
     def _is_ours(self, launch: Launch) -> bool:
-        """The name of a cgroup is never reused; a pid may be, unless the process is our child."""
+        """A cgroup has only one live launch. A pid may be reused, unless it is of our child."""
         return bool(launch.cgroup) or launch.is_child or is_same_process(launch)
 
     def pause(self, name: str, paused: bool) -> None:
         launch = self.launches.get(name)
         if launch is None or not launch.is_live or not self._is_ours(launch):
             return
+        self._slots.give_up(name)
         try:
             self._cgroups.pause(launch, paused=paused)
         except OSError as error:
@@ -176,6 +184,7 @@ class Supervisor:
             self._send(report_of(launch))
 
     def resize(self, name: str, bounds: Bounds) -> None:
+        self._slots.give_up(name)
         self._to_resize[name] = bounds
         self.retry_resizes()
 
@@ -217,6 +226,12 @@ class Supervisor:
 
     # Starting.
 
+    def start_next(self, orders: list[StartTask]) -> None:
+        """Start those that have waited for the tasks whose ends were just recorded."""
+        if orders:
+            self.start_all(orders)
+        self._slots.remove_free()
+
     def start_all(self, orders: list[StartTask]) -> None:
         for launch in self._starter.start_all(orders):
             self.launches[launch.name] = launch
@@ -238,6 +253,7 @@ class Supervisor:
         if file == launch.handle:
             self._selector.unregister(launch.handle)
             if not (launch.is_child and has_succeeded(launch.pid)):
+                self._slots.give_up(launch.name)
                 # Read now: the figures are gone once the cgroup is removed.
                 launch.memory = self._cgroups.exceeded_memory(launch)
             self._ending.append(launch)
@@ -264,7 +280,7 @@ class Supervisor:
         ending, self._ending = self._ending, []
         for launch in ending:
             is_reaped = launch.is_child or self._orphans.is_reaped(launch)
-            if is_reaped and self._cgroups.end_rest(launch):
+            if self._slots.keep(launch) or (is_reaped and self._cgroups.end_rest(launch)):
                 self.live -= 1
                 self._ended.append(launch)
             else:

@@ -1,5 +1,6 @@
 """Gives each launch a cgroup of its own, and makes sure that nothing of it remains afterwards."""
 
+import os
 import signal
 from collections.abc import Iterable
 
@@ -36,6 +37,15 @@ class TaskCgroups:
         """`name`, or "" if there is no such cgroup within reach of this launcher."""
         return name if name and self._groups.exists(name) else ""
 
+    def of_process(self, pid: int) -> str:
+        """The cgroup of a task that this process is in; "" if there is none."""
+        try:
+            with open(f"/proc/{pid}/cgroup", encoding="utf-8", errors="replace") as file:
+                names = {os.path.basename(line.rstrip("\n")) for line in file} - {"", LAUNCHER}
+            return next((name for name in names if pid in self._groups.members(name)), "")
+        except OSError:
+            return ""
+
     def contains(self, launch: Launch) -> bool:
         """The launch's process is in the launch's cgroup, where only its own processes ever are."""
         try:
@@ -67,6 +77,21 @@ class TaskCgroups:
     def limit_cpu(self, order: StartTask) -> None:
         """Raises OSError."""
         self._groups.bound_cpu(order.cgroup, _bounds_of(order))
+
+    def unlimit_cpu(self, order: StartTask) -> None:
+        """Undo `limit_cpu`. Raises OSError."""
+        self._groups.unbound_cpu(order.cgroup, _bounds_of(order))
+
+    def is_clean(self, launch: Launch, mem_bytes_max: int) -> bool:
+        """See `Groups.is_clean`. False if it is unknown."""
+        try:
+            return self._groups.is_clean(launch.cgroup, mem_bytes_max)
+        except OSError:
+            return False
+
+    def remove_empty(self, name: str) -> None:
+        if not self._groups.remove(name):
+            self._to_remove.add(name)
 
     def discard(self, orders: Iterable[StartTask]) -> None:
         """Remove the cgroups of tasks that could not be started."""

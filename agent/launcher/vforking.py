@@ -106,7 +106,7 @@ class Vforker:
                     self._enter(order.cgroup)
                     self._report_left(started)
                     started = None
-                    with self._own_shm.for_children(is_wanted=order.own_shm):
+                    with self._own_shm.for_children(is_wanted=order.own_shm, slot=_slot_of(order)):
                         self._on_start(order)
                         launch = self._start_one(order)
                         self._on_started(launch)
@@ -170,6 +170,11 @@ def can_vfork(order: StartTask) -> bool:
         and (wanted.capabilities is None or _is_usual(wanted) or os.geteuid() != 0)
         and (pids_max is None or pids_max >= PIDS_MAX_LEAST)
     )
+
+
+def _slot_of(order: StartTask) -> str:
+    """See `slots.py`. With more capabilities, a task could change the mounts of the next one."""
+    return order.cgroup if order.behind and _is_usual(order.restrictions) else ""
 
 
 def _privileges(restrictions: Restrictions) -> _Privileges:

@@ -96,6 +96,9 @@ class Groups(Protocol):
 
     def bound_cpu(self, name: str, bounds: Bounds) -> None: ...
 
+    def unbound_cpu(self, name: str, bounds: Bounds) -> None:
+        """Undo `bound_cpu` with the same bounds."""
+
     def resize(self, name: str, bounds: Bounds) -> bool:
         """Change the limits while processes run. None of them is killed by that.
 
@@ -116,6 +119,13 @@ class Groups(Protocol):
 
     def members(self, name: str) -> list[int]:
         """Pids of its live processes; none if there is no such cgroup."""
+
+    def is_clean(self, name: str, mem_bytes_max: int) -> bool:
+        """Whether it could serve another task. Call it while its first process is a zombie.
+
+        Then it has no other process, not even in a cgroup below it, is charged with little memory,
+        and the kernel has never killed in it for its limit.
+        """
 
     def end_all(self, name: str) -> bool:
         """Kill all its processes, also frozen ones. True if it is empty.

@@ -22,6 +22,9 @@ class NoGroups:
     def bound_cpu(self, name: str, bounds: Bounds) -> None:
         self._refuse()
 
+    def unbound_cpu(self, name: str, bounds: Bounds) -> None:
+        self._refuse()
+
     def resize(self, name: str, bounds: Bounds) -> bool:
         self._refuse()
 
@@ -33,6 +36,9 @@ class NoGroups:
 
     def members(self, name: str) -> list[int]:
         return []
+
+    def is_clean(self, name: str, mem_bytes_max: int) -> bool:
+        return False
 
     def end_all(self, name: str) -> bool:
         return True

@@ -98,6 +98,12 @@ class V1Groups:
             write(cpu, f"{name}/cpu.cfs_period_us", b"%d" % PERIOD_US)
             write(cpu, f"{name}/cpu.cfs_quota_us", b"%d" % bounds.cpu_quota_us)
 
+    def unbound_cpu(self, name: str, bounds: Bounds) -> None:
+        cpu = self._folders["cpu"]
+        write(cpu, f"{name}/cpu.shares", b"1024")
+        if bounds.cpu_quota_us is not None:
+            write(cpu, f"{name}/cpu.cfs_quota_us", b"-1")
+
     def _bound(self, name: str, bounds: Bounds) -> None:
         memory = self._folders["memory"]
         if bounds.mem_bytes is not None:
@@ -145,6 +151,14 @@ class V1Groups:
 
     def members(self, name: str) -> list[int]:
         return read_numbers(self._folders["pids"], f"{name}/cgroup.procs")
+
+    def is_clean(self, name: str, mem_bytes_max: int) -> bool:
+        memory = self._folders["memory"]
+        return (
+            int(read(self._folders["pids"], f"{name}/pids.current")) == 1
+            and int(read(memory, f"{name}/memory.usage_in_bytes")) <= mem_bytes_max
+            and b"oom_kill 0" in read(memory, f"{name}/memory.oom_control")
+        )
 
     def end_all(self, name: str) -> bool:
         pids = self._folders["pids"]

@@ -82,6 +82,13 @@ class V2Groups:
         if bounds.cpu_quota_us is not None:
             write(self._root, f"{name}/cpu.max", b"%d %d" % (bounds.cpu_quota_us, PERIOD_US))
 
+    def unbound_cpu(self, name: str, bounds: Bounds) -> None:
+        if "cpu" not in self._controllers:
+            return
+        write(self._root, f"{name}/cpu.weight", b"100")
+        if bounds.cpu_quota_us is not None:
+            write(self._root, f"{name}/cpu.max", b"max")
+
     def _files_of(self, bounds: Bounds) -> list[tuple[str, bytes]]:
         files: list[tuple[str, bytes]] = []
         if "memory" in self._controllers:
@@ -129,6 +136,16 @@ class V2Groups:
 
     def members(self, name: str) -> list[int]:
         return read_numbers(self._root, f"{name}/cgroup.procs")
+
+    def is_clean(self, name: str, mem_bytes_max: int) -> bool:
+        # A task succeeds only without a kill for memory, since that ends all of its processes.
+        return (
+            self._controllers >= {"memory", "pids"}
+            and int(read(self._root, f"{name}/pids.current")) == 1
+            and int(read(self._root, f"{name}/memory.current")) <= mem_bytes_max
+            # No process can enter a cgroup that has passed controllers on to others below it.
+            and not read(self._root, f"{name}/cgroup.subtree_control").strip()
+        )
 
     def end_all(self, name: str) -> bool:
         if self._is_empty(name):

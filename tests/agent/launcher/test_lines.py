@@ -68,7 +68,7 @@ def test_a_task_that_was_asked_to_end_has_not_succeeded(launch: Launch, expected
     assert has_succeeded(launch) is expected
 
 
-def test_a_launcher_starts_the_next_task_before_it_records_the_end_of_the_first(rig: Rig) -> None:
+def test_a_launcher_starts_each_task_after_the_success_of_the_one_before(rig: Rig) -> None:
     rig.connect()
     rig.start("a", "until test -e $BOX/go; do sleep 0.01; done")
     assert rig.next()["launch"] == "a"
@@ -78,7 +78,7 @@ def test_a_launcher_starts_the_next_task_before_it_records_the_end_of_the_first(
     (rig.boxes / "go").touch()
     news = list(islice((each for each in iter(rig.next, None) if each["phase"] != "running"), 4))
     journal = (rig.folder / "journal").read_text()
-    assert journal.index('"began","b"') < journal.index('"over","a"')
+    assert journal.index('"over","a"') < journal.index('"began","b"')
     assert sorted((each["launch"], each["phase"]) for each in news) == [
         ("a", "ended"),
         ("b", "ended"),

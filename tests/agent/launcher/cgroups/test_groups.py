@@ -195,6 +195,8 @@ def test_cpu_limits_can_be_set_later(groups: Groups, sleeper: Process) -> None:
     groups.make("h", BOUNDS)
     assert after == cpu_files(groups, "h")
     assert before != after or not after, "where there is no such controller, there are no files"
+    groups.unbound_cpu("g", BOUNDS)
+    assert [text.split()[0] for text in cpu_files(groups)] == [text.split()[0] for text in before]
 
 
 def cpu_files(groups: Groups, name: str = "g") -> list[str]:

@@ -1,0 +1,11 @@
+"""A launcher whose slots last for `AGE_MAX_S` of its environment, or else for an hour."""
+
+import os
+import sys
+
+from agent.launcher import slots
+from agent.launcher.__main__ import main
+
+if __name__ == "__main__":
+    vars(slots)["AGE_MAX_S"] = float(os.environ.get("AGE_MAX_S", 3_600))
+    sys.exit(main(*sys.argv[1:]))
