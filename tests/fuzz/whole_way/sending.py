@@ -11,10 +11,12 @@ import grpc.aio
 from aiohttp import ClientError, ClientSession, ClientTimeout, WSMsgType
 from yarl import URL
 
+from master.edge.jobs.waiting import WAIT_MAX_MS
 from tests.fuzz.whole_way.requests import GrpcRequest, HttpRequest, PageQuestion, Port, Request
 from trimast.cli.local_cluster.cluster_file import Master
 
-ANSWER_WITHIN_S: Final = 10.0
+ANSWER_WITHIN_S: Final = 10.0 + WAIT_MAX_MS / 1000
+"""A request may ask the master to wait for the end of a job."""
 STREAM_S: Final = 0.2
 """How long streams are read."""
 TEXT_BYTES_MAX: Final = 1_000
