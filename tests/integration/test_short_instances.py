@@ -1,0 +1,45 @@
+"""Instances that are sent ahead run once each, whichever process is killed meanwhile."""
+
+import asyncio
+import signal
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from tests.integration.conftest import StartCluster
+from tests.integration.test_services import until
+from trimast.cli.local_cluster.leader import leader_of
+from trimast.cli.local_cluster.lifecycle import cluster_in, kill_member, revive
+from trimast.cli.local_cluster.processes import launchers_under, send
+from trimast.jobs import submit
+
+VICTIMS = ("launchers", "a1", "launchers", "leader", "launchers", "a2") * 2
+BETWEEN_KILLS = 400
+COUNT = 3 * BETWEEN_KILLS * len(VICTIMS) // 2
+
+
+def kill(folder: Path, victim: str) -> None:
+    if victim == "launchers":
+        for launcher in list(launchers_under(folder)):
+            send(launcher, signal.SIGKILL)
+        return
+    if victim == "leader":
+        victim = asyncio.run(leader_of(cluster_in(folder), 20)).id
+    kill_member(cluster_in(folder), victim)
+    asyncio.run(revive(folder))
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_each_instance_runs_once_while_launchers_agents_and_leaders_are_killed(
+    start_cluster: StartCluster, tmp_path: Path
+) -> None:
+    cluster = start_cluster(masters=3, agents=2)
+    ran = tmp_path / "ran"
+    job = submit(f"echo {{}} >> {ran}", count=COUNT, cpus=0.5, masters=cluster.master_addresses)
+    for number, victim in enumerate(VICTIMS, start=1):
+        until(partial(lambda least: ran.read_text().count("\n") >= least, number * BETWEEN_KILLS))
+        kill(cluster.folder, victim)
+    job.wait()
+    assert sorted(map(int, ran.read_text().split())) == list(range(COUNT))
