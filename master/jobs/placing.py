@@ -77,7 +77,7 @@ class Placer:
     def _take(self, room: Room, count: int) -> None:
         room.free -= self._job.template.resources.times(count)
         if self._job.ports:
-            picked = self._ports.pick(room.free, count * self._job.ports)
+            picked = self._ports.pick(room.agent.info, room.free, count * self._job.ports)
             room.free -= as_resources(picked)
             room.ports += picked
         room.running += count

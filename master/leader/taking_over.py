@@ -1,8 +1,6 @@
 """Builds the memory of a new leader from the registry."""
 
 from collections import deque
-from itertools import islice
-from typing import Final
 
 from master.leader.chore import Chore
 from master.leader.jobs.placing import update_jobs
@@ -14,10 +12,6 @@ from master.registry.records import AgentState, Participant
 from master.registry.state import RegistryState
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.job import JOBS
-from trimast.model.ports import ports_in
-
-NEWEST_MAX: Final = 100
-"""Tasks among which the port is sought that was picked last."""
 
 
 def take_over(
@@ -90,7 +84,5 @@ def _resume_jobs(state: LeaderState, now_ms: int) -> None:
     for agent in state.registry.agents.values():
         if agent.state is AgentState.UNREACHABLE:
             state.jobs.lost_since_ms[agent.agent_id] = now_ms
-    tasks = state.registry.tasks
-    newest = [key for key in islice(reversed(tasks), NEWEST_MAX) if key[0] == JOBS]
-    picked = (ports_in(tasks[key].info.resources) for key in newest)
-    state.jobs.ports.last = next((ports[-1] for ports in picked if ports), 0)
+        if agent.last_port:
+            state.jobs.ports.resume(agent.info, agent.last_port)

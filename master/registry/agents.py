@@ -46,6 +46,7 @@ class AdmitAgent(Command):
             changed_at_ms=commit.at_ms,
             drain=known.drain if known else None,
             claimed=None if info == self.info else self.info.traits,
+            last_port=known.last_port if known else 0,
         )
         if identity is not None and trusted is not None:
             state.access.trust(identity, trusted)

@@ -66,6 +66,8 @@ class AgentRecord:
         drain: if it takes no new tasks, because an operator drains it.
         admitted_at_ms, changed_at_ms: wall clock; for display only.
         claimed: what the agent says about itself, if it is not trusted with all of it.
+        last_port: the one that an instance of a job has got last; 0 for none. Its task may have
+            ended, and the next leader must not use the port again at once.
     """
 
     agent_id: AgentId
@@ -76,6 +78,7 @@ class AgentRecord:
     drain: Drain | None = None
     is_removed: bool = False
     claimed: AgentTraits | None = None
+    last_port: int = 0
 
     @property
     def claimed_info(self) -> AgentInfo:

@@ -119,6 +119,8 @@ def start_attempt(
         behind=behind,
     )
     state.add_task(task)
+    if ports and state.jobs.rules >= 9:
+        state.agents[agent_id] = replace(state.agents[agent_id], last_port=ports[-1])
     return task
 
 

@@ -177,6 +177,7 @@ class SnapshotAgent(_message.Message):
     DRAIN_FIELD_NUMBER: _builtins.int
     IS_REMOVED_FIELD_NUMBER: _builtins.int
     CLAIMED_FIELD_NUMBER: _builtins.int
+    LAST_PORT_FIELD_NUMBER: _builtins.int
     agent_id: _builtins.str
     boot_id: _builtins.str
     version: _builtins.str
@@ -185,6 +186,8 @@ class SnapshotAgent(_message.Message):
     changed_at_ms: _builtins.int
     is_removed: _builtins.bool
     """Gone for good; its tasks are being ended."""
+    last_port: _builtins.int
+    """The port that an instance of a job has got last."""
     @_builtins.property
     def info(self) -> _mesos_pb2.AgentInfo: ...
     @_builtins.property
@@ -206,10 +209,11 @@ class SnapshotAgent(_message.Message):
         drain: _registry_jobs_pb2.AgentDrain | None = ...,
         is_removed: _builtins.bool = ...,
         claimed: _registry_access_pb2.AgentTraits | None = ...,
+        last_port: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["claimed", b"claimed", "drain", b"drain", "info", b"info"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["admitted_at_ms", b"admitted_at_ms", "agent_id", b"agent_id", "boot_id", b"boot_id", "changed_at_ms", b"changed_at_ms", "claimed", b"claimed", "drain", b"drain", "info", b"info", "is_removed", b"is_removed", "state", b"state", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["admitted_at_ms", b"admitted_at_ms", "agent_id", b"agent_id", "boot_id", b"boot_id", "changed_at_ms", b"changed_at_ms", "claimed", b"claimed", "drain", b"drain", "info", b"info", "is_removed", b"is_removed", "last_port", b"last_port", "state", b"state", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

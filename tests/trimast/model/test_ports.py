@@ -1,17 +1,19 @@
 """Ports of instances are picked in order, and used again as late as possible."""
 
+from trimast.model.agent import AgentInfo
 from trimast.model.ports import PortPicker, as_resources, number_of_ports, ports_in, variable_of
 from trimast.model.resources import Resources
 
 FREE = Resources.of({"cpus": 1000}, {"ports": [(5, 6), (8, 9)], "other": [(1, 99)]})
+AGENT = AgentInfo("host", 5051, FREE)
 
 
 def test_the_next_higher_ports_are_picked_and_then_the_lowest_again() -> None:
     picker = PortPicker()
-    assert picker.pick(FREE, 1) == (5,)
-    assert picker.pick(FREE, 2) == (6, 8)
-    assert picker.pick(FREE, 3) == (9, 5, 6)
-    assert picker.pick(FREE, 0) == ()
+    assert picker.pick(AGENT, FREE, 1) == (5,)
+    assert picker.pick(AGENT, FREE, 2) == (6, 8)
+    assert picker.pick(AGENT, FREE, 3) == (9, 5, 6)
+    assert picker.pick(AGENT, FREE, 0) == ()
 
 
 def test_picked_ports_are_resources() -> None:

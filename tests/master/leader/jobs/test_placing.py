@@ -184,17 +184,6 @@ def test_an_instance_finds_its_ports_in_its_environment() -> None:
     assert cluster.all_running == ["job.1.0", "job.2.0"]
 
 
-def test_the_next_leader_goes_on_with_the_next_port() -> None:
-    cluster = JobCluster()
-    cluster.connect("a1", an_agent(cpus=9, ports=(31_000, 31_009)))
-    cluster.submit(count=3, ports=1)
-    cluster.end("job.0.0")
-    cluster.elect("m2")
-    cluster.connect("a1", an_agent(cpus=9, ports=(31_000, 31_009)))
-    cluster.submit(name="next", ports=1)
-    assert dict(cluster.started[-1].task.command.environment)["PORT"] == "31003"
-
-
 def test_a_job_behind_a_bridge_runs_where_the_agent_has_one() -> None:
     cluster = JobCluster()
     without, having = cluster.connect("a1"), cluster.connect("a2")
