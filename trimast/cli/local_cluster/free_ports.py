@@ -6,6 +6,7 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
+from trimast.cli.local_cluster.cluster_file import FIRST_TASK_PORT
 from trimast.model.browser_ports import REFUSED_BY_BROWSERS
 
 HOST: Final = "127.0.0.1"
@@ -21,14 +22,15 @@ def free_ports(count: int, random: Random, taken: Iterable[int] = ()) -> list[in
     """`count` different ports.
 
     They are below the ephemeral range. The kernel could give a port of that range to an outgoing
-    connection while a killed master is down, which then could not restart on its port.
+    connection while a killed master is down, which then could not restart on its port. For the same
+    reason, they are below the ports that agents give to tasks.
 
     Raises:
         NoFreePort: too few ports are free.
     """
     refused = set(taken)
     found: list[int] = []
-    candidates = range(_LOWEST, max(_LOWEST + 1_000, _ephemeral_first()))
+    candidates = range(_LOWEST, max(_LOWEST + 1_000, min(FIRST_TASK_PORT, _ephemeral_first())))
     for port in random.sample(candidates, k=min(len(candidates), 1_000 + 10 * count)):
         if len(found) == count:
             break

@@ -36,3 +36,7 @@ def test_the_usual_ports_begin_with_5050_if_all_are_free(monkeypatch: pytest.Mon
     monkeypatch.setattr("trimast.cli.local_cluster.free_ports.is_free", lambda port: port != 5351)
     assert usual_ports(masters=2, agents=1) == [5050, 5052, 5053, 5150, 5152, 5153, 5051]
     assert usual_ports(masters=1, agents=4) is None
+
+
+def test_free_ports_are_not_those_of_tasks() -> None:
+    assert max(free_ports(500, Random(1))) < 31_000
