@@ -48,6 +48,7 @@ class Launcher(Scheduler):
     Attributes:
         ends: the terminal state of each ended task.
         dropped: messages of dropped launches.
+        avoid: agents whose offers it declines.
     """
 
     def __init__(self) -> None:
@@ -55,13 +56,13 @@ class Launcher(Scheduler):
         self.ends: dict[str, StatusUpdate] = {}
         self.running: dict[str, AgentId] = {}
         self.dropped: list[str] = []
+        self.avoid: set[AgentId] = set()
         self._commands: dict[str, str] = {}
-        self._changed = asyncio.Condition()
 
     def offers(self, driver: SchedulerDriver, offers: Sequence[Offer]) -> None:
         for offer in offers:
-            # One task for each offer, so that every agent gets some.
-            some, self.waiting = self.waiting[:1], self.waiting[1:]
+            count = 0 if offer.agent_id in self.avoid else 1
+            some, self.waiting = self.waiting[:count], self.waiting[count:]
             self._commands.update(some)
             tasks = [command_task(name, line, cpus=0.1, mem_mib=8) for name, line in some]
             if tasks:
@@ -83,9 +84,16 @@ class Launcher(Scheduler):
         while len(self.ends) < count:  # noqa: ASYNC110 - updates come from the driver
             await asyncio.sleep(0.01)
 
-    async def until_running(self, count: int) -> None:
-        while len(self.running) < count:  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
+    async def start_on_each(self, agents: set[AgentId], name: str, line: str) -> None:
+        """Three tasks on each agent. An offer that was declined can take a second to come again,
+        and by then the other agent would have got all tasks."""
+        for place, agent_id in enumerate(agents):
+            self.avoid = agents - {agent_id}
+            names = [f"{name}-{3 * place + n}" for n in range(3)]
+            self.waiting = [(each, line) for each in names]
+            while not self.running.keys() >= set(names):  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+        self.avoid = set()
 
 
 def fill_up(path: Path) -> None:
@@ -106,6 +114,7 @@ async def until_state(cluster: ClusterFile, http: str, state: str) -> None:
 def test_a_full_disk_stops_no_work(small_disk: Path, start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=1, agents=2)
     full, other = (agent.http for agent in cluster.agents)
+    agents = {AgentId(agent.agent_id) for agent in cluster.agents}
     go = cluster.folder / "go"
 
     async def story() -> None:
@@ -113,11 +122,8 @@ def test_a_full_disk_stops_no_work(small_disk: Path, start_cluster: StartCluster
         driver = SchedulerDriver(launcher, "full", cluster.master_addresses)
         running = asyncio.create_task(driver.run())
         async with asyncio.timeout(60):
-            launcher.waiting = [
-                (f"long-{n}", f"until test -e {go}; do sleep 0.05; done; exit 3") for n in range(6)
-            ]
-            await launcher.until_running(6)
-            assert len(set(launcher.running.values())) == 2
+            until_go = f"until test -e {go}; do sleep 0.05; done; exit 3"
+            await launcher.start_on_each(agents, "long", until_go)
 
             fill = small_disk / "fill"
             fill_up(fill)
@@ -135,10 +141,10 @@ def test_a_full_disk_stops_no_work(small_disk: Path, start_cluster: StartCluster
 
             fill.unlink()
             await until_state(cluster, full, "active")
-            launcher.waiting = [(f"again-{n}", "true") for n in range(10)]
-            await launcher.until_ended(56)
-            again = {launcher.ends[f"again-{n}"].agent_id for n in range(10)}
-            assert len(again) == 2
+            await launcher.start_on_each(agents, "again", "true")
+            await launcher.until_ended(52)
+            again = [launcher.ends[f"again-{n}"] for n in range(6)]
+            assert {end.agent_id for end in again if end.state is TaskState.FINISHED} == agents
         driver.stop()
         await running
 
