@@ -20,6 +20,7 @@ from tests.conformance.scenarios import (
 )
 from tests.conformance.strict_client import JSON, Answer, Client, as_json
 from tests.integration.conftest import StartCluster
+from tests.integration.task_ports import TASK_PORTS
 from trimast.cli.local_cluster.lifecycle import kill_member
 
 SHAPES = {
@@ -76,7 +77,7 @@ def test_the_state_shows_running_tasks_with_matching_sums(served: Served) -> Non
         assert (shown["active"], shown["connected"], "pid" in shown) == (True, True, False)
         [agent] = state["slaves"]
         assert agent["used_resources"]["cpus"] >= 0.1  # Other tasks may still be ending.
-        assert agent["resources"]["ports"] == "[31000-31999]"
+        assert agent["resources"]["ports"] == f"[{TASK_PORTS}]"
         assert agent["pid"] == f"slave(1)@{served.cluster.agents[0].http}"
         assert state["pid"] == state["leader"] == f"master@{served.leader}"
         await framework.end()

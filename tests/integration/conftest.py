@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.integration.task_ports import TASK_PORTS
 from trimast.cli.local_cluster.cluster_file import ClusterFile
 from trimast.cli.local_cluster.lifecycle import bring_down, bring_up, cluster_in
 from trimast.cli.local_cluster.starting import SETTINGS_NAME
@@ -58,4 +59,4 @@ def end_cluster(folder: Path) -> None:
     assert cluster_in(folder).alive == ()
 
 
-RESOURCES = "cpus:4;mem:2048;disk:1024;ports:[31000-31999]"
+RESOURCES = f"cpus:4;mem:2048;disk:1024;ports:[{TASK_PORTS}]"

@@ -8,6 +8,7 @@ import pytest
 
 from tests.integration.conftest import StartCluster
 from tests.integration.dead_machine import kill_machine
+from tests.integration.task_ports import TASK_PORTS
 from tests.integration.test_services import until
 from trimast.jobs import submit
 
@@ -43,7 +44,7 @@ pytestmark = [
 def test_four_processes_finish_though_one_of_their_two_machines_dies(
     start_cluster: StartCluster, tmp_path: Path
 ) -> None:
-    cluster = start_cluster(masters=3, agents=2, resources="cpus:4;mem:8192;ports:[31000-31999]")
+    cluster = start_cluster(masters=3, agents=2, resources=f"cpus:4;mem:8192;ports:[{TASK_PORTS}]")
     (tmp_path / "train.py").write_text(PROGRAM)
     job = submit(
         f"{TORCHRUN} {tmp_path}/train.py",
