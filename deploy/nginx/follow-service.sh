@@ -5,7 +5,7 @@
 #   MASTERS  HTTP addresses of the masters, such as 10.0.0.1:5050,10.0.0.2:5050
 #   FILE     gets `upstream JOB {...}`, such as /etc/nginx/conf.d/upstream-web.conf
 #
-# Needs curl and jq. NGINX is the command to reload, if it is not `nginx`.
+# Needs curl and jq. NGINX_COMMAND is the command to reload, if it is not `nginx`.
 job=$1 masters=$(echo "$2" | tr , ' ') file=$3 version=
 
 changed_addresses() {
@@ -29,5 +29,5 @@ while true; do
         echo "    server 127.0.0.1:1 down;"
         echo "}"
     } >"$file"
-    ${NGINX:-nginx} -s reload
+    ${NGINX_COMMAND:-nginx} -s reload
 done

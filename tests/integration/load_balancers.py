@@ -93,7 +93,7 @@ def nginx(
         upstream.write_text(f"upstream {service} {{ server 127.0.0.1:1 down; }}")
         masters = ",".join(master.http for master in cluster.masters)
         script = DEPLOY / "nginx" / "follow-service.sh"
-        reload = f"NGINX={' '.join(command)}"
+        reload = f"NGINX_COMMAND={' '.join(command)}"
         follower = running(["env", reload, script, service, masters, upstream], folder / "logs")
     temporary = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
     paths = " ".join(f"{each}_temp_path {folder}/{each};" for each in temporary)

@@ -105,6 +105,7 @@ def test_haproxy_finds_the_instances(site: ClusterFile, tmp_path: Path) -> None:
 def test_nginx_finds_the_instances(site: ClusterFile, tmp_path: Path) -> None:
     with nginx("site", site, [dns_port(site, site.masters[0])], tmp_path / "nginx") as port:
         until(partial(answers_at, port))
+    assert "invalid socket number" not in (tmp_path / "nginx/logs/log").read_text()
 
 
 @pytest.mark.long
