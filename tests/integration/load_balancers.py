@@ -1,5 +1,6 @@
 """Runs HAProxy, nginx and Traefik with the settings of `deploy/`, in front of a local cluster."""
 
+import json
 import os
 import re
 import shutil
@@ -10,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 from random import Random
+from urllib.request import urlopen
 
 from trimast.cli.local_cluster.cluster_file import ClusterFile, Master
 from trimast.cli.local_cluster.free_ports import free_ports
@@ -77,11 +79,20 @@ def nginx_version() -> tuple[int, ...]:
     return tuple(map(int, re.findall(r"\d+", about)[:3]))
 
 
+def _servers(service: str, cluster: ClusterFile) -> str:
+    with urlopen(f"http://{cluster.masters[0].http}/jobs/{service}/addresses", timeout=20) as page:
+        return " ".join(f"server {each['address']};" for each in json.load(page)["addresses"])
+
+
 @contextmanager
 def nginx(
     service: str, cluster: ClusterFile, dns_ports: Sequence[int], folder: Path
 ) -> Iterator[int]:
-    """Yields its port. Versions that cannot follow DNS get the addresses from a script."""
+    """Yields its port. Versions that cannot follow DNS get the addresses from a script.
+
+    They begin with those that the service has now. After a reload, old workers accept connections
+    for a moment longer: without addresses, they could fail a request after others have succeeded.
+    """
     (folder / "logs").mkdir(parents=True)
     [port] = free_ports(1, Random())
     site = adapted(DEPLOY / "nginx" / "web.conf", service, dns_ports, port)
@@ -90,7 +101,7 @@ def nginx(
     if nginx_version() < (1, 27, 3):
         site = f"include upstream.conf;\n{site[site.index('server {') :]}"
         upstream = folder / "upstream.conf"
-        upstream.write_text(f"upstream {service} {{ server 127.0.0.1:1 down; }}")
+        upstream.write_text(f"upstream {service} {{ {_servers(service, cluster)} }}")
         masters = ",".join(master.http for master in cluster.masters)
         script = DEPLOY / "nginx" / "follow-service.sh"
         reload = f"NGINX_COMMAND={' '.join(command)}"

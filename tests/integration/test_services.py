@@ -13,7 +13,14 @@ from urllib.request import urlopen
 
 import pytest
 
-from tests.integration.load_balancers import TRAEFIK, dns_port, haproxy, nginx, traefik
+from tests.integration.load_balancers import (
+    TRAEFIK,
+    dns_port,
+    haproxy,
+    nginx,
+    nginx_version,
+    traefik,
+)
 from tests.integration.test_jobs import trimast
 from trimast.cli.local_cluster.cluster_file import ClusterFile
 from trimast.cli.local_cluster.free_ports import free_ports
@@ -105,7 +112,9 @@ def test_haproxy_finds_the_instances(site: ClusterFile, tmp_path: Path) -> None:
 def test_nginx_finds_the_instances(site: ClusterFile, tmp_path: Path) -> None:
     with nginx("site", site, [dns_port(site, site.masters[0])], tmp_path / "nginx") as port:
         until(partial(answers_at, port))
-    assert "invalid socket number" not in (tmp_path / "nginx/logs/log").read_text()
+        log = tmp_path / "nginx/logs/log"
+        until(lambda: nginx_version() >= (1, 27, 3) or "signal process" in log.read_text())
+    assert nginx_version() >= (1, 27, 3) or "invalid socket number" not in log.read_text()
 
 
 @pytest.mark.long
