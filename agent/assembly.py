@@ -28,6 +28,7 @@ from agent.edge.executors.executor_streams import ExecutorStreams
 from agent.edge.fetcher.fetch_metrics import FetchMetrics
 from agent.edge.fetcher.fetcher import Fetcher
 from agent.edge.fetcher.rules import fetch_rules
+from agent.edge.gpus.watch import GpuWatch
 from agent.edge.http_routes import add_routes
 from agent.edge.master_link import LinkEvent, MasterLink
 from agent.edge.performing import Performer
@@ -138,6 +139,7 @@ class RunningAgent:
             on_change=self.submit,
             registry=registry,
         )
+        self._gpus = GpuWatch(self._state.rules.gpus, config.gpu_check_ms, self.submit)
         self._sandboxes = Sandboxes(
             work_dir.sandboxes,
             kept_max=config.sandboxes_max,
@@ -256,6 +258,7 @@ class RunningAgent:
 
     async def start(self) -> None:
         """Raises CannotListen, LauncherUnusable, OSError."""
+        await self._gpus.begin()
         await self._http.start()
         if self._for_executors is not self._http:
             await self._for_executors.start()
@@ -271,6 +274,7 @@ class RunningAgent:
         self._containerizer.end_unknown()
         self._keeping = [
             own_task(self._disk_space.keep_looking()),
+            own_task(self._gpus.keep_checking()),
             own_task(self._sandboxes.keep_collecting(held)),
             own_task(self._logs.keep_rotating()),
             own_task(self._usage.keep_sampling(self._containerizer.usage)),

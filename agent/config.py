@@ -74,6 +74,9 @@ class AgentConfig:
     gpus: str = "auto"
     """GPUs for tasks, by their numbers, like 0,2. auto: all that the machine has. none: no GPU.
     Each task that asks for `gpus` gets some of its own, in CUDA_VISIBLE_DEVICES."""
+    gpu_check_ms: int = 10_000
+    """Interval in which the agent checks its GPUs. Those that are missing or report errors take no
+    new task. 0: never."""
     attributes: str = ""
     """Attributes of the machine that frameworks can select it by, like rack:r1;generation:3."""
     recover: str = RECONNECT
@@ -310,6 +313,7 @@ class AgentConfig:
         check_origins("jsonp_origins", self.jsonp_origins)
         for name, least in (
             ("agents_on_machine", 1),
+            ("gpu_check_ms", 0),
             ("client_calls_max", 1),
             ("disk_reserve_bytes", 0),
             ("kill_grace_ms", 0),

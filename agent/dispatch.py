@@ -27,6 +27,7 @@ from agent.executors.resizing import resize_executors
 from agent.executors.subscribing import on_executor_subscribed, on_executor_unsubscribed
 from agent.held.executor import Executor
 from agent.held.task import ProbeOf, Task
+from agent.isolation.gpus import on_gpus_checked
 from agent.journaling import written
 from agent.master_orders import on_epoch_written, on_order_received
 from agent.registering import on_id_written, on_link_closed, on_link_opened, on_silence_due
@@ -124,6 +125,8 @@ class Agent:
                 return on_process_missing(state, event, stamps)
             case ev.DiskExceeded():
                 return on_disk_exceeded(state, event)
+            case ev.GpusChecked():
+                return on_gpus_checked(state, event)
             case ev.DiskSpaceChanged():
                 return on_disk_space_changed(state, event)
             case ev.VolumesGone():

@@ -6,6 +6,7 @@ from agent.executor_messages import ExecutorStatus
 from agent.held.task import OverDisk, ProbeOf
 from trimast.model import agent_link
 from trimast.model.access import AccessRules
+from trimast.model.agent import BrokenGpu
 from trimast.model.agent_link import KillTask, LinkId, PauseTask, RunTask
 from trimast.model.checks import CheckResult
 from trimast.model.ids import ExecutorKey, TaskId, TaskKey
@@ -207,6 +208,16 @@ class DiskSpaceChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class GpusChecked:
+    """
+    Attributes:
+        broken: all that must not get a new task now.
+    """
+
+    broken: tuple[BrokenGpu, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class VolumesGone:
     """Volumes were destroyed, as ordered."""
 
@@ -306,6 +317,7 @@ AgentEvent = (
     | ProcessMissing
     | DiskExceeded
     | DiskSpaceChanged
+    | GpusChecked
     | VolumesGone
     | VolumesLinked
     | ExecutorSubscribed

@@ -29,6 +29,7 @@ def on_link_opened(state: AgentState, event: LinkOpened, now_ms: int) -> list[fx
             is_short,
             can_line_up=True,
             can_bridge=state.rules.can_bridge,
+            broken_gpus=state.broken_gpus,
         )
     ]
 

@@ -11,7 +11,7 @@ from agent.held.executor import Executor
 from agent.held.task import GroupName, Task
 from agent.isolation.users import EVERY_USER, TaskUsers
 from agent.timers import Timers
-from trimast.model.agent import AgentInfo
+from trimast.model.agent import AgentInfo, BrokenGpu
 from trimast.model.agent_link import LinkId
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import AgentId, ExecutorKey, FrameworkId, MasterId, TaskKey
@@ -146,6 +146,7 @@ class AgentState:
         executors: from their first task until their process is gone.
         frameworks: descriptions of those whose tasks came since the agent started; newest last.
         disk_shortage: why new tasks are rejected; "" if the disk has enough space.
+        broken_gpus: those that get no new task.
         endpoint: `ip:port` at which executors reach the agent; "" until it listens.
         address: at which other machines reach this one; "" if unknown.
         broken_groups: groups with a failed or killed task, whose other tasks must end.
@@ -172,6 +173,7 @@ class AgentState:
     executors: dict[ExecutorKey, Executor] = field(default_factory=dict)
     frameworks: dict[FrameworkId, FrameworkInfo] = field(default_factory=dict, compare=False)
     disk_shortage: str = ""
+    broken_gpus: tuple[BrokenGpu, ...] = ()
     endpoint: str = ""
     address: str = ""
     broken_groups: list[GroupName] = field(default_factory=list)

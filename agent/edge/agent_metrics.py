@@ -135,6 +135,15 @@ class _Gauges(Collector):
         for gpu in self._state.rules.gpus:
             family.add_metric([gpu], float(gpu in used))
         yield family
+        family = GaugeMetricFamily(
+            "trimast_agent_gpu_broken",
+            "1 while this GPU is missing or reports errors, and so takes no new task.",
+            labels=["gpu"],
+        )
+        broken = {each.gpu for each in self._state.broken_gpus}
+        for gpu in self._state.rules.gpus:
+            family.add_metric([gpu], float(gpu in broken))
+        yield family
 
     def _resources(self) -> Iterable[Metric]:
         total, used_milli = self._state.info.resources, milli_in_use(self._state)

@@ -20,8 +20,10 @@ from trimast.edge.wire.batches import in_batches
 from trimast.edge.wire.order_codec import KILL, PAUSE, SINGLE_ORDERS
 from trimast.edge.wire.status_codec import status_report_to_proto
 from trimast.edge.wire.volume_codec import held_volume_to_proto, kept_volume_from_proto
+from trimast.model.agent import BrokenGpu
 from trimast.model.agent_link import (
     AgentMessage,
+    BrokenGpus,
     DiskSpace,
     ExecutorEnded,
     ExecutorSaid,
@@ -91,6 +93,8 @@ def messages_from(said: AgentMessage) -> Iterator[pb.AgentMessage]:
             yield pb.AgentMessage(pong=pb.Pong())
         case DiskSpace():
             yield pb.AgentMessage(disk_space=pb.DiskSpace(is_short=said.is_short))
+        case BrokenGpus():
+            yield pb.AgentMessage(broken_gpus=pb.BrokenGpus(gpus=map(_broken_gpu, said.gpus)))
         case Inventory():
             held = [
                 pb.HeldTask(framework_id=t.framework_id, task_id=t.task_id, fence=t.fence)
@@ -114,8 +118,13 @@ def messages_from(said: AgentMessage) -> Iterator[pb.AgentMessage]:
                 is_short_of_space=said.is_short_of_space,
                 can_line_up=said.can_line_up,
                 can_bridge=said.can_bridge,
+                broken_gpus=map(_broken_gpu, said.broken_gpus),
             )
             yield pb.AgentMessage(hello=hello)
+
+
+def _broken_gpu(broken: BrokenGpu) -> pb.BrokenGpu:
+    return pb.BrokenGpu(gpu=broken.gpu, why=broken.why)
 
 
 def reports_in_messages(reports: Iterable[StatusUpdate]) -> Iterator[pb.AgentMessage]:

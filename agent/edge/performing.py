@@ -98,6 +98,7 @@ class Performer:
             case (
                 agent_link.Inventory()
                 | agent_link.DiskSpace()
+                | agent_link.BrokenGpus()
                 | agent_link.Pong()
                 | agent_link.ExecutorSaid()
                 | agent_link.ExecutorEnded()

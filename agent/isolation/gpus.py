@@ -5,7 +5,10 @@ A task keeps them until it has ended, also over restarts of its agent.
 
 from typing import Final
 
+from agent.effects import AgentEffect
+from agent.events import GpusChecked
 from agent.state import AgentState
+from trimast.model.agent_link import BrokenGpus
 from trimast.model.resources import Resources
 from trimast.model.status_update import GPUS_LABEL
 from trimast.model.task import TaskInfo
@@ -23,18 +26,29 @@ class TooFewGpus(Exception):
     """Fewer are free than the task needs."""
 
 
+def on_gpus_checked(state: AgentState, event: GpusChecked) -> list[AgentEffect]:
+    """Tasks that have a broken GPU go on: they may need it no more, or save their work."""
+    if event.broken == state.broken_gpus:
+        return []
+    state.broken_gpus = event.broken
+    if state.link is None:
+        return []  # The next hello contains them.
+    return [BrokenGpus(state.link.link_id, event.broken)]
+
+
 def choose_gpus(state: AgentState, needed: Resources) -> tuple[str, ...]:
-    """The lowest free ones. None if the agent knows no devices, and only counts `gpus`.
+    """The lowest free ones that work. None if the agent knows no devices, and only counts `gpus`.
 
     Raises TooFewGpus.
     """
     number = -(-needed.amounts.scalar_milli("gpus") // 1_000)
     if not number or not state.rules.gpus:
         return ()
-    used = gpus_in_use(state)
-    free = [gpu for gpu in state.rules.gpus if gpu not in used]
+    closed = gpus_in_use(state).union(each.gpu for each in state.broken_gpus)
+    free = [gpu for gpu in state.rules.gpus if gpu not in closed]
     if len(free) < number:
-        raise TooFewGpus(f"{number} GPUs are needed, and the agent has {len(free)} free ones")
+        why = f"{number} GPUs are needed, and the agent has {len(free)} free ones"
+        raise TooFewGpus(f"{why} that work" if state.broken_gpus else why)
     return tuple(free[:number])
 
 

@@ -347,3 +347,15 @@ tests:
           - exp_labels: {severity: ticket, cluster: c, role: master, instance: m1}
             exp_annotations:
               summary: "The clock of master m1 is wrong by 1h 0m 0s."
+  - interval: 1m
+    input_series:
+      - {series: 'trimast_agent_gpu_broken{instance="a1", gpu="0"}', values: "0x10"}
+      - {series: 'trimast_agent_gpu_broken{instance="a1", gpu="1"}', values: "0x4 1x5"}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: TrimastGpuBroken}
+      - eval_time: 7m
+        alertname: TrimastGpuBroken
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: a1, gpu: "1"}
+            exp_annotations:
+              summary: "GPU 1 of agent a1 takes no tasks. `trimast agents` says why."

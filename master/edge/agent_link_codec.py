@@ -1,6 +1,6 @@
 """Converts between messages of agents and the leader's events and effects."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final, NoReturn, assert_never
 
@@ -24,6 +24,7 @@ from trimast.edge.wire.text_check import check_text
 from trimast.edge.wire.volume_codec import held_volume_from_proto
 from trimast.model import agent_link
 from trimast.model.access import AccessRules
+from trimast.model.agent import BrokenGpu
 from trimast.model.agent_link import (
     KeepVolumes,
     KillTask,
@@ -36,6 +37,7 @@ from trimast.model.agent_link import (
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId, fault_of_id
 from trimast.model.inventory import HeldTask
+from trimast.model.printable import printable
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task import TaskInfo
 
@@ -52,6 +54,9 @@ _FIELD_OF: Final = {codec.value_type: name for name, codec in SINGLE_ORDERS.item
 _JOINED: Final = (RunTask, KillTask, PauseTask, ReportsTaken)
 """Consecutive orders of these kinds share a message."""
 _VOLUMES_AT_ONCE_MAX: Final = 1_000
+_BROKEN_GPUS_MAX: Final = 256
+_GPU_CHARS_MAX: Final = 10
+_WHY_CHARS_MAX: Final = 200
 _DETAILS: Final = ("timestamp", "labels", "limitation", "check_status", "container_status")
 """Fields of a status that it is useful without."""
 
@@ -84,6 +89,8 @@ def event_from_message(
             return agent_link.Inventory(link_id, tuple(held))
         case "disk_space":
             return agent_link.DiskSpace(link_id, message.disk_space.is_short)
+        case "broken_gpus":
+            return agent_link.BrokenGpus(link_id, _broken_gpus(message.broken_gpus.gpus))
         case "executor_said":
             received = message.executor_said
             framework_id, executor_id = _executor(received.framework_id, received.executor_id)
@@ -184,7 +191,17 @@ def _connected(link_id: LinkId, hello: pb.Hello, ip_address: str) -> agent_link.
         ip_address,
         hello.can_line_up,
         hello.can_bridge,
+        _broken_gpus(hello.broken_gpus),
     )
+
+
+def _broken_gpus(messages: Sequence[pb.BrokenGpu]) -> tuple[BrokenGpu, ...]:
+    """Bounded and printable: the registry keeps them, and terminals show them."""
+    found = {
+        printable(each.gpu)[:_GPU_CHARS_MAX]: printable(each.why)[:_WHY_CHARS_MAX]
+        for each in messages[:_BROKEN_GPUS_MAX]
+    }
+    return tuple(BrokenGpu(gpu, why) for gpu, why in found.items())
 
 
 def _executor(framework_id: str, executor_id: str) -> tuple[FrameworkId, ExecutorId]:

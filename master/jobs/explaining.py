@@ -226,6 +226,8 @@ def _detail(job: JobInfo, fault: Misfit, room: Room, holder_of: HolderOf) -> str
             if each.role
         }
         rest = f"; the rest is reserved for {_listed(sorted(owners))}" if owners else ""
+        if room.agent.broken_gpus:
+            rest += f"; broken GPUs: {_listed([each.gpu for each in room.agent.broken_gpus])}"
         return f"{room.agent_id} ({_missing(job, room.total, 'in all')}{rest})"
     return room.agent_id
 

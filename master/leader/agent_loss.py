@@ -6,6 +6,7 @@ Their tasks are not given up: they are UNREACHABLE until the agent returns.
 from itertools import islice
 from typing import Final
 
+from master.leader.broken_gpus import note_broken_gpus
 from master.leader.chore import Chore
 from master.leader.effects import AnnounceAgentFailure, CloseAgentLink, LeaderEffect, LogAgentLoss
 from master.leader.events import AgentDisconnected
@@ -34,9 +35,10 @@ once. These let the leader work through a million tasks in a minute, without mis
 
 def on_pong_received(state: LeaderState, event: Pong, now_ms: int) -> list[LeaderEffect]:
     link = state.agents.links.get(event.link_id)
-    if link is not None:
-        link.last_message_ms = now_ms
-    return []
+    if link is None:
+        return []
+    link.last_message_ms = now_ms
+    return note_broken_gpus(state, link, now_ms)
 
 
 def on_agent_disconnected(

@@ -7,6 +7,7 @@ from master.leader import events as ev
 from master.leader.accept_steps import on_volumes_destroyed
 from master.leader.accepting import on_offers_accepted
 from master.leader.agent_loss import on_agent_disconnected, on_pong_received
+from master.leader.broken_gpus import on_broken_gpus
 from master.leader.deciding import on_command_decided, on_command_requested
 from master.leader.declining import on_offers_declined, on_offers_revived, on_offers_suppressed
 from master.leader.disk_pressure import on_disk_pressure_changed
@@ -84,6 +85,8 @@ class Leader:
                 return on_inventory_received(state, event, now_ms)
             case agent_link.DiskSpace():
                 return on_disk_pressure_changed(state, event, now_ms)
+            case agent_link.BrokenGpus():
+                return on_broken_gpus(state, event, now_ms)
             case agent_link.ExecutorSaid():
                 return on_executor_message(state, event, now_ms)
             case agent_link.ExecutorEnded():

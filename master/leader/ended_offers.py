@@ -11,6 +11,7 @@ from master.leader.offering import count_use, withdraw_own_offers
 from master.leader.proposing_launches import tasks_of
 from master.leader.state import Accept, LeaderState
 from master.leader.steps import InvalidOperation
+from master.leader.usable import usable_free
 from trimast.model.operation import Operation
 from trimast.model.resource_kind import visible_to
 from trimast.model.resources import Resources, total_of
@@ -54,4 +55,4 @@ def _usable(state: LeaderState, accept: Accept) -> Resources:
         return accept.left
     count_use(state)
     allowed = state.allocator.order.allowed(accept.holder)
-    return within(visible_to(state.ledger.accounts[agent_id].free, accept.role), allowed)
+    return within(visible_to(usable_free(state, agent_id), accept.role), allowed)

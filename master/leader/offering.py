@@ -9,6 +9,7 @@ from master.leader.chore import Chore
 from master.leader.effects import CountOffers, LeaderEffect, RescindOffer, SendOffers
 from master.leader.silence import count_silence, let_others_first, offers_for_others
 from master.leader.state import LeaderState
+from master.leader.usable import usable_free
 from master.registry.records import Participant
 from trimast.model.addresses import address_in
 from trimast.model.ids import AgentId, FrameworkId
@@ -29,7 +30,7 @@ def allocate_resources(state: LeaderState, now_ms: int) -> list[Allocation]:
         state.round_began_ms, state.offers_in_round = now_ms, 0
     count_use(state)
     rows = state.allocator.allocate(
-        lambda agent_id: state.ledger.accounts[agent_id].free,
+        lambda agent_id: usable_free(state, agent_id),
         now_ms,
         checks_max=CHECKS_MAX,
         passed_on=lambda agent_id: state.ledger.accounts[agent_id].passed_by,

@@ -45,6 +45,7 @@ def on_agent_connected(state: LeaderState, event: Hello, now_ms: int) -> list[Le
     link.ip_address = event.ip_address
     link.can_line_up = event.can_line_up
     link.can_bridge = event.can_bridge
+    link.broken_gpus = event.broken_gpus
     effects: list[LeaderEffect] = []
     former = state.agents.connect(link)
     if former is not None:

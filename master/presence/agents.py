@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from enum import Enum
 
-from trimast.model.agent import AgentInfo
+from trimast.model.agent import AgentInfo, BrokenGpu
 from trimast.model.agent_link import LinkId
 from trimast.model.ids import AgentId
 
@@ -31,6 +31,7 @@ class AgentLink:
         is_new: it has just been given its id.
         can_line_up: instances of jobs can wait there for others.
         can_bridge: tasks without an image can have an address of their own there.
+        broken_gpus: as it has reported them last.
     """
 
     link_id: LinkId
@@ -47,6 +48,7 @@ class AgentLink:
     is_new: bool = False
     can_line_up: bool = False
     can_bridge: bool = False
+    broken_gpus: tuple[BrokenGpu, ...] = ()
 
 
 @dataclass(slots=True)

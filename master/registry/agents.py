@@ -7,7 +7,7 @@ from master.registry.command import Command, Commit
 from master.registry.outcome import APPLIED, Outcome, refused
 from master.registry.records import AgentRecord, AgentState, Drain
 from master.registry.state import RegistryState
-from trimast.model.agent import AgentInfo, AgentTraits
+from trimast.model.agent import AgentInfo, AgentTraits, BrokenGpu
 from trimast.model.attributes import text_of
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId
@@ -47,6 +47,7 @@ class AdmitAgent(Command):
             drain=known.drain if known else None,
             claimed=None if info == self.info else self.info.traits,
             last_port=known.last_port if known else 0,
+            broken_gpus=known.broken_gpus if known else (),
         )
         if identity is not None and trusted is not None:
             state.access.trust(identity, trusted)
@@ -116,6 +117,30 @@ class DrainAgent(Command):
 
     def __str__(self) -> str:
         return f"{'activate' if self.drain is None else 'drain'} agent {self.agent_id}"
+
+
+@dataclass(frozen=True, slots=True)
+class NoteBrokenGpus(Command):
+    """Keeps which GPUs an agent has reported as broken, so that every master can show them."""
+
+    SINCE = 10
+    SUBJECT = "broken GPUs"
+
+    agent_id: AgentId
+    gpus: tuple[BrokenGpu, ...]
+
+    def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
+        agent = state.agents.get(self.agent_id)
+        if agent is None:
+            return refused(RefusalReason.AGENT_UNKNOWN, f"there is no agent {self.agent_id}")
+        if agent.broken_gpus == self.gpus:
+            return refused(RefusalReason.NOTHING_TO_DO, "these GPUs are known to be broken")
+        state.agents[self.agent_id] = replace(agent, broken_gpus=self.gpus)
+        return APPLIED
+
+    def __str__(self) -> str:
+        numbers = ",".join(each.gpu for each in self.gpus)
+        return f"broken GPUs of agent {self.agent_id}: {numbers or 'none'}"
 
 
 @dataclass(frozen=True, slots=True)

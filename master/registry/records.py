@@ -4,13 +4,13 @@ import hashlib
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from trimast.model.agent import AgentInfo, AgentTraits
+from trimast.model.agent import AgentInfo, AgentTraits, BrokenGpu
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId
 from trimast.model.operation import Operation
 from trimast.model.quantities import NO_QUANTITIES, Quantities
 from trimast.model.quick_values import dataclass
-from trimast.model.status_update import StatusUpdate
+from trimast.model.status_update import GPUS_LABEL, StatusUpdate
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
 
@@ -68,6 +68,7 @@ class AgentRecord:
         claimed: what the agent says about itself, if it is not trusted with all of it.
         last_port: the one that an instance of a job has got last; 0 for none. Its task may have
             ended, and the next leader must not use the port again at once.
+        broken_gpus: as the agent has reported them last; for display only.
     """
 
     agent_id: AgentId
@@ -79,6 +80,7 @@ class AgentRecord:
     is_removed: bool = False
     claimed: AgentTraits | None = None
     last_port: int = 0
+    broken_gpus: tuple[BrokenGpu, ...] = ()
 
     @property
     def claimed_info(self) -> AgentInfo:
@@ -158,6 +160,12 @@ class TaskRecord:
     role: str = ""
     behind: TaskId | None = None
     earlier: tuple[StatusUpdate, ...] = ()
+
+    @property
+    def gpus(self) -> str:
+        """Their numbers, like 0,2. Empty if it has none, or has not been reported yet."""
+        labels = () if self.latest is None else self.latest.labels
+        return next((value for name, value in labels if name == GPUS_LABEL), "")
 
     @property
     def statuses(self) -> tuple[StatusUpdate, ...]:

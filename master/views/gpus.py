@@ -1,14 +1,7 @@
-"""Which task has which GPUs, as its agent has reported it."""
+"""Which task has which GPUs, and which are broken, as their agent has reported it."""
 
-from master.registry.records import AgentRecord, TaskRecord
+from master.registry.records import AgentRecord
 from master.registry.state import RegistryState
-from trimast.model.status_update import GPUS_LABEL
-
-
-def gpus_of(task: TaskRecord) -> str:
-    """Their numbers, like 0,2. Empty if it has none, or has not been reported yet."""
-    labels = () if task.latest is None else task.latest.labels
-    return next((value for name, value in labels if name == GPUS_LABEL), "")
 
 
 def gpus_in_use(registry: RegistryState, agent: AgentRecord) -> str:
@@ -20,7 +13,12 @@ def gpus_in_use(registry: RegistryState, agent: AgentRecord) -> str:
         (gpu, task.info.task_id)
         for task in tasks
         if not task.state.is_terminal
-        for gpu in filter(None, gpus_of(task).split(","))
+        for gpu in filter(None, task.gpus.split(","))
     ]
     found.sort(key=lambda pair: (len(pair[0]), pair))
     return ", ".join(f"{gpu}: {task_id}" for gpu, task_id in found)
+
+
+def broken_gpus(agent: AgentRecord) -> str:
+    """Like `1: it has disappeared`."""
+    return "; ".join(f"{each.gpu}: {each.why}" for each in agent.broken_gpus)

@@ -16,7 +16,6 @@ from master.registry.jobs.records import Instance, JobRecord
 from master.registry.jobs.stopping import is_awaited
 from master.registry.records import TaskRecord
 from master.registry.state import RegistryState
-from master.views.gpus import gpus_of
 from master.views.holders import holder_of
 from master.views.service_addresses import InstanceAddress
 from trimast.model.ids import AgentId, JobName, TaskId
@@ -298,7 +297,7 @@ def _open_row(
         message,
         agent_http=agent_http,
         ports=ports,
-        gpus=gpus_of(task),
+        gpus=task.gpus,
     )
 
 

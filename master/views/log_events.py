@@ -12,6 +12,7 @@ from master.registry.agents import (
     AdmitAgent,
     DrainAgent,
     MarkAgentUnreachable,
+    NoteBrokenGpus,
     RemoveAgent,
     TrustAgent,
 )
@@ -104,7 +105,7 @@ def log_events(
         case TrustAgent():
             trusted = str(command.trusted.resources)
             return [LogEvent(*at, Subject.AGENT, command.agent_id, "trusted", trusted[:DETAIL_MAX])]
-        case MarkAgentUnreachable() | DrainAgent() | ConvertResources():
+        case MarkAgentUnreachable() | DrainAgent() | ConvertResources() | NoteBrokenGpus():
             return [_of_agent(at, command)]
         case RemoveAgent():
             return [LogEvent(*at, Subject.AGENT, command.agent_id, "removed")]
@@ -159,12 +160,17 @@ def _admitted(at: _At, agent: AgentRecord) -> LogEvent:
     return LogEvent(*at, Subject.AGENT, agent.agent_id, "active", detail[:DETAIL_MAX])
 
 
-def _of_agent(at: _At, command: MarkAgentUnreachable | DrainAgent | ConvertResources) -> LogEvent:
+def _of_agent(
+    at: _At, command: MarkAgentUnreachable | DrainAgent | ConvertResources | NoteBrokenGpus
+) -> LogEvent:
     match command:
         case MarkAgentUnreachable():
             state, detail = "unreachable", ""
         case DrainAgent():
             state, detail = "activated" if command.drain is None else "draining", ""
+        case NoteBrokenGpus():
+            state = "GPUs broken" if command.gpus else "GPUs repaired"
+            detail = ",".join(each.gpu for each in command.gpus)
         case ConvertResources():
             state, detail = command.operation.kind.value, str(command.operation.resources)
         case _:

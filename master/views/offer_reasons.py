@@ -8,6 +8,7 @@ from master.allocator.allocating import CPUS_MILLI_MIN, MEM_MILLI_MIN, is_worth_
 from master.allocator.allowances import within
 from master.leader.role_settings import limits_against
 from master.leader.state import LeaderState
+from master.leader.usable import usable_free
 from master.registry.records import Participant
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.resource_kind import visible_to
@@ -54,7 +55,7 @@ def _verdict_for(state: LeaderState, taker: Participant, agent_id: AgentId, now_
         return Verdict.CLOSED
     if agent_id in allocator.kept_for:
         return Verdict.KEPT
-    free = state.ledger.accounts[agent_id].free
+    free = usable_free(state, agent_id)
     if not is_worth_offering(free):
         return Verdict.FULL
     seen = visible_to(free, taker.role)

@@ -10,7 +10,7 @@ from master.registry.jobs.records import Failure, JobRecord, Success
 from master.registry.records import AgentRecord, AgentState, FrameworkRecord, TaskRecord
 from master.registry.state import RegistryState
 from master.views.cluster_counts import agent_state
-from master.views.gpus import gpus_in_use, gpus_of
+from master.views.gpus import broken_gpus, gpus_in_use
 from trimast.model.attributes import text_of
 from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId
 from trimast.model.job import JOBS, task_id_of
@@ -32,6 +32,7 @@ class AgentRow:
         changed_at_ms: when it last became active or unreachable.
         distrusted: what it claims that it is not trusted with.
         gpus: those in use, each with its task.
+        broken_gpus: those that take no new task, each with the reason.
     """
 
     id: AgentId
@@ -46,6 +47,7 @@ class AgentRow:
     changed_at_ms: int
     distrusted: str
     gpus: str
+    broken_gpus: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -235,6 +237,7 @@ def _agent_row(registry: RegistryState, agent: AgentRecord, state: str) -> Agent
         changed_at_ms=agent.changed_at_ms,
         distrusted=agent.distrusted,
         gpus=gpus_in_use(registry, agent),
+        broken_gpus=broken_gpus(agent),
     )
 
 
@@ -272,5 +275,5 @@ def task_row(registry: RegistryState, task: TaskRecord) -> TaskRow:
         message=latest.message if latest is not None else "",
         unacknowledged=len(task.reports),
         paused=state is TaskState.RUNNING and latest is not None and latest.is_paused,
-        gpus=gpus_of(task),
+        gpus=task.gpus,
     )

@@ -11,9 +11,10 @@ from trimast.cli.failing import run_async
 from trimast.cli.listing import Row, json_option, print_rows
 from trimast.cli.portions import portions
 
+RARE = ("gpus", "broken_gpus", "distrusted")
 COLUMNS = (
     *("id", "state", "hostname", "http", "resources", "used", "tasks", "attributes", "version"),
-    *("gpus", "distrusted"),
+    *RARE,
 )
 
 
@@ -26,7 +27,7 @@ def agents(master: str | None, folder: Path | None, timeout_s: float, as_json: b
     rows = run_async(lambda: agent_rows(masters))
     distrusted = [row for row in rows if row["distrusted"]]
     none = "no agents; start one: trimast agent --help"
-    print_rows(rows, COLUMNS, as_json=as_json, none=none, rare=("gpus", "distrusted"))
+    print_rows(rows, COLUMNS, as_json=as_json, none=none, rare=RARE)
     if distrusted and not as_json:
         agent_id = distrusted[0]["id"]
         click.echo(f"if these claims are right: trimast agent trust {agent_id}", err=True)

@@ -137,6 +137,12 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Agent {{ $labels.instance }} has no launcher, and starts no tasks."
+      - alert: TrimastGpuBroken
+        expr: trimast_agent_gpu_broken == 1
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "GPU {{ $labels.gpu }} of agent {{ $labels.instance }} takes no tasks. `trimast agents` says why."
       - alert: TrimastReportsStuck
         expr: >
           trimast_agent_reports_unacknowledged > 0

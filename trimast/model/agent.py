@@ -95,3 +95,16 @@ class AgentInfo:
         attributes = self.attributes if is_same else trusted.attributes
         resources = self.resources.common(trusted.resources)
         return self.with_traits(AgentTraits(trusted.hostname, resources, attributes))
+
+
+@dataclass(frozen=True, slots=True)
+class BrokenGpu:
+    """A GPU that takes no new task.
+
+    Attributes:
+        gpu: its number.
+        why: for people.
+    """
+
+    gpu: str
+    why: str

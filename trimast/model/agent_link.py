@@ -7,7 +7,7 @@ effect of its core and an event of the leader's.
 from typing import NewType
 
 from trimast.model.access import AccessRules
-from trimast.model.agent import AgentInfo
+from trimast.model.agent import AgentInfo, BrokenGpu
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import (
     AgentId,
@@ -201,6 +201,7 @@ class Hello:
         ip_address: from which it has connected, as the master sees it; "" if unknown.
         can_line_up: it knows `RunTask.behind`.
         can_bridge: it can give tasks without an image an address of their own.
+        broken_gpus: see `BrokenGpus`.
     """
 
     link_id: LinkId
@@ -212,6 +213,15 @@ class Hello:
     ip_address: str = ""
     can_line_up: bool = False
     can_bridge: bool = False
+    broken_gpus: tuple[BrokenGpu, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class BrokenGpus:
+    """All GPUs of the agent that take no new task now. Sent after each change."""
+
+    link_id: LinkId
+    gpus: tuple[BrokenGpu, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -283,6 +293,7 @@ class VolumesDestroyed:
 AgentMessage = (
     Hello
     | DiskSpace
+    | BrokenGpus
     | Inventory
     | StatusReports
     | Pong

@@ -23,7 +23,7 @@ from master.registry.records import AgentRecord, TaskRecord
 from master.views.agent_reservations import reservation_rows, volume_rows
 from master.views.cluster_counts import agent_state
 from master.views.framework_details import framework_details
-from master.views.gpus import gpus_in_use
+from master.views.gpus import broken_gpus, gpus_in_use
 from master.views.job_rows import explanation, job_details, job_rows
 from master.views.log_events import LAUNCHED
 from master.views.role_rows import RoleRow, role_rows
@@ -127,6 +127,7 @@ class Questions:
             "changed_at_ms": agent.changed_at_ms,
             "distrusted": agent.distrusted,
             "gpus": gpus_in_use(registry, agent),
+            "broken_gpus": broken_gpus(agent),
         }
 
     async def _reserved(self, about: About) -> Any:

@@ -18,6 +18,7 @@ from master.leader.jobs.rooms import look_at, room_on
 from master.leader.proposing import propose
 from master.leader.run_orders import run_task
 from master.leader.state import LeaderState
+from master.leader.usable import usable_free
 from master.registry.jobs.records import JobRecord
 from master.registry.jobs.starting import StartInstances, StartsOnAgent
 from master.registry.records import Participant, TaskRecord
@@ -252,7 +253,7 @@ def _return_rest(
     if is_done:
         wait_ms = HELD_BACK_MS if order.allowed(holder) else _FOREVER_MS
         for room in rooms:
-            left = state.ledger.accounts[room.agent_id].free
+            left = usable_free(state, room.agent_id)
             if left != NOTHING:
                 state.allocator.filters.add(holder, room.agent_id, left, now_ms + wait_ms)
     if len(order) > 1 or not is_done:

@@ -2,17 +2,17 @@
 
 from master.jobs.fitting import Room
 from master.leader.state import LeaderState
+from master.leader.usable import usable_free, usable_total
 from trimast.model.ids import AgentId
 from trimast.model.job import JobInfo
 
 
 def room_on(state: LeaderState, agent_id: AgentId) -> Room:
-    account = state.ledger.accounts[agent_id]
     link = state.agents.link_of.get(agent_id)
     return Room(
         state.registry.agents[agent_id],
-        account.total,
-        account.free,
+        usable_total(state, agent_id),
+        usable_free(state, agent_id),
         is_connected=link is not None,
         can_bridge=link is None or link.can_bridge,
     )

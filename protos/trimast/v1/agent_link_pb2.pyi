@@ -36,6 +36,7 @@ class AgentMessage(_message.Message):
     EXECUTOR_ENDED_FIELD_NUMBER: _builtins.int
     VOLUMES_DESTROYED_FIELD_NUMBER: _builtins.int
     DISK_SPACE_FIELD_NUMBER: _builtins.int
+    BROKEN_GPUS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def hello(self) -> Global___Hello: ...
     @_builtins.property
@@ -52,6 +53,8 @@ class AgentMessage(_message.Message):
     def volumes_destroyed(self) -> Global___VolumesDestroyed: ...
     @_builtins.property
     def disk_space(self) -> Global___DiskSpace: ...
+    @_builtins.property
+    def broken_gpus(self) -> Global___BrokenGpus: ...
     def __init__(
         self,
         *,
@@ -63,12 +66,13 @@ class AgentMessage(_message.Message):
         executor_ended: Global___ExecutorEnded | None = ...,
         volumes_destroyed: Global___VolumesDestroyed | None = ...,
         disk_space: Global___DiskSpace | None = ...,
+        broken_gpus: Global___BrokenGpus | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["disk_space", b"disk_space", "executor_ended", b"executor_ended", "executor_said", b"executor_said", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "executor_said", b"executor_said", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["disk_space", b"disk_space", "executor_ended", b"executor_ended", "executor_said", b"executor_said", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "executor_said", b"executor_said", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["hello", "inventory", "reports", "pong", "executor_said", "executor_ended", "volumes_destroyed", "disk_space"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["hello", "inventory", "reports", "pong", "executor_said", "executor_ended", "volumes_destroyed", "disk_space", "broken_gpus"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -155,6 +159,7 @@ class Hello(_message.Message):
     IS_SHORT_OF_SPACE_FIELD_NUMBER: _builtins.int
     CAN_LINE_UP_FIELD_NUMBER: _builtins.int
     CAN_BRIDGE_FIELD_NUMBER: _builtins.int
+    BROKEN_GPUS_FIELD_NUMBER: _builtins.int
     agent_id: _builtins.str
     """Empty if the agent was never registered."""
     boot_id: _builtins.str
@@ -173,6 +178,10 @@ class Hello(_message.Message):
     def info(self) -> _mesos_pb2.AgentInfo:
         """Hostname, port, resources and attributes; `id` is left out."""
 
+    @_builtins.property
+    def broken_gpus(self) -> _containers.RepeatedCompositeFieldContainer[Global___BrokenGpu]:
+        """As in BrokenGpus."""
+
     def __init__(
         self,
         *,
@@ -185,14 +194,61 @@ class Hello(_message.Message):
         is_short_of_space: _builtins.bool = ...,
         can_line_up: _builtins.bool = ...,
         can_bridge: _builtins.bool = ...,
+        broken_gpus: _abc.Iterable[Global___BrokenGpu] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["info", b"info"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "boot_id", b"boot_id", "can_bridge", b"can_bridge", "can_line_up", b"can_line_up", "epoch_seen", b"epoch_seen", "info", b"info", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "boot_id", b"boot_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "can_line_up", b"can_line_up", "epoch_seen", b"epoch_seen", "info", b"info", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Hello: _TypeAlias = Hello  # noqa: Y015
+
+@_typing.final
+class BrokenGpus(_message.Message):
+    """All GPUs that take no new task now. Sent after each change."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GPUS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def gpus(self) -> _containers.RepeatedCompositeFieldContainer[Global___BrokenGpu]: ...
+    def __init__(
+        self,
+        *,
+        gpus: _abc.Iterable[Global___BrokenGpu] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["gpus", b"gpus"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BrokenGpus: _TypeAlias = BrokenGpus  # noqa: Y015
+
+@_typing.final
+class BrokenGpu(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GPU_FIELD_NUMBER: _builtins.int
+    WHY_FIELD_NUMBER: _builtins.int
+    gpu: _builtins.str
+    """Its number."""
+    why: _builtins.str
+    """For people."""
+    def __init__(
+        self,
+        *,
+        gpu: _builtins.str = ...,
+        why: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["gpu", b"gpu", "why", b"why"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BrokenGpu: _TypeAlias = BrokenGpu  # noqa: Y015
 
 @_typing.final
 class DiskSpace(_message.Message):

@@ -386,6 +386,7 @@ class AgentRow(_message.Message):
     CHANGED_AT_MS_FIELD_NUMBER: _builtins.int
     DISTRUSTED_FIELD_NUMBER: _builtins.int
     GPUS_FIELD_NUMBER: _builtins.int
+    BROKEN_GPUS_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     state: _builtins.str
     hostname: _builtins.str
@@ -401,6 +402,8 @@ class AgentRow(_message.Message):
     """What it claims that it is not trusted with; empty for most."""
     gpus: _builtins.str
     """Those in use, each with its task, like `0: train.0, 1: train.1`."""
+    broken_gpus: _builtins.str
+    """Those that take no new task, each with the reason."""
     def __init__(
         self,
         *,
@@ -416,10 +419,11 @@ class AgentRow(_message.Message):
         changed_at_ms: _builtins.int = ...,
         distrusted: _builtins.str = ...,
         gpus: _builtins.str = ...,
+        broken_gpus: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "changed_at_ms", b"changed_at_ms", "distrusted", b"distrusted", "gpus", b"gpus", "hostname", b"hostname", "http", b"http", "id", b"id", "resources", b"resources", "state", b"state", "tasks", b"tasks", "used", b"used", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "broken_gpus", b"broken_gpus", "changed_at_ms", b"changed_at_ms", "distrusted", b"distrusted", "gpus", b"gpus", "hostname", b"hostname", "http", b"http", "id", b"id", "resources", b"resources", "state", b"state", "tasks", b"tasks", "used", b"used", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -58,6 +58,7 @@ class RegistryCommand(_message.Message):
     SET_ROLES_FIELD_NUMBER: _builtins.int
     PLAN_MAINTENANCE_FIELD_NUMBER: _builtins.int
     BRING_MACHINES_FIELD_NUMBER: _builtins.int
+    NOTE_BROKEN_GPUS_FIELD_NUMBER: _builtins.int
     RECORD_FAILOVER_FIELD_NUMBER: _builtins.int
     RECORD_INTERNAL_ERROR_FIELD_NUMBER: _builtins.int
     ACCESS_FIELD_NUMBER: _builtins.int
@@ -122,6 +123,8 @@ class RegistryCommand(_message.Message):
     @_builtins.property
     def bring_machines(self) -> Global___BringMachines: ...
     @_builtins.property
+    def note_broken_gpus(self) -> Global___NoteBrokenGpus: ...
+    @_builtins.property
     def record_failover(self) -> Global___RecordFailover: ...
     @_builtins.property
     def record_internal_error(self) -> Global___RecordInternalError: ...
@@ -159,15 +162,16 @@ class RegistryCommand(_message.Message):
         set_roles: Global___SetRoles | None = ...,
         plan_maintenance: Global___PlanMaintenance | None = ...,
         bring_machines: Global___BringMachines | None = ...,
+        note_broken_gpus: Global___NoteBrokenGpus | None = ...,
         record_failover: Global___RecordFailover | None = ...,
         record_internal_error: Global___RecordInternalError | None = ...,
         access: _registry_access_pb2.AccessCommand | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "acknowledge_operation", b"acknowledge_operation", "acknowledge_report", b"acknowledge_report", "admit_agent", b"admit_agent", "admit_framework", b"admit_framework", "begin_epoch", b"begin_epoch", "bring_machines", b"bring_machines", "budget", b"budget", "convert_resources", b"convert_resources", "drain_agent", b"drain_agent", "forget_volumes", b"forget_volumes", "give_up_task", b"give_up_task", "job", b"job", "launch_group", b"launch_group", "launch_task", b"launch_task", "mark_agent_unreachable", b"mark_agent_unreachable", "note_framework_away", b"note_framework_away", "order_kill", b"order_kill", "plan_maintenance", b"plan_maintenance", "prove_quorum", b"prove_quorum", "record_failover", b"record_failover", "record_internal_error", b"record_internal_error", "remove_agent", b"remove_agent", "remove_framework", b"remove_framework", "report_task", b"report_task", "retire_tasks", b"retire_tasks", "set_roles", b"set_roles", "trust_agent", b"trust_agent", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "acknowledge_operation", b"acknowledge_operation", "acknowledge_report", b"acknowledge_report", "admit_agent", b"admit_agent", "admit_framework", b"admit_framework", "begin_epoch", b"begin_epoch", "bring_machines", b"bring_machines", "budget", b"budget", "convert_resources", b"convert_resources", "drain_agent", b"drain_agent", "forget_volumes", b"forget_volumes", "give_up_task", b"give_up_task", "job", b"job", "launch_group", b"launch_group", "launch_task", b"launch_task", "mark_agent_unreachable", b"mark_agent_unreachable", "note_broken_gpus", b"note_broken_gpus", "note_framework_away", b"note_framework_away", "order_kill", b"order_kill", "plan_maintenance", b"plan_maintenance", "prove_quorum", b"prove_quorum", "record_failover", b"record_failover", "record_internal_error", b"record_internal_error", "remove_agent", b"remove_agent", "remove_framework", b"remove_framework", "report_task", b"report_task", "retire_tasks", b"retire_tasks", "set_roles", b"set_roles", "trust_agent", b"trust_agent", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "acknowledge_operation", b"acknowledge_operation", "acknowledge_report", b"acknowledge_report", "admit_agent", b"admit_agent", "admit_framework", b"admit_framework", "at_ms", b"at_ms", "begin_epoch", b"begin_epoch", "bring_machines", b"bring_machines", "budget", b"budget", "by", b"by", "convert_resources", b"convert_resources", "drain_agent", b"drain_agent", "epoch", b"epoch", "forget_volumes", b"forget_volumes", "give_up_task", b"give_up_task", "is_enrolled", b"is_enrolled", "job", b"job", "launch_group", b"launch_group", "launch_task", b"launch_task", "mark_agent_unreachable", b"mark_agent_unreachable", "note_framework_away", b"note_framework_away", "order_kill", b"order_kill", "plan_maintenance", b"plan_maintenance", "prove_quorum", b"prove_quorum", "record_failover", b"record_failover", "record_internal_error", b"record_internal_error", "remove_agent", b"remove_agent", "remove_framework", b"remove_framework", "report_task", b"report_task", "retire_tasks", b"retire_tasks", "set_roles", b"set_roles", "trust_agent", b"trust_agent", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "acknowledge_operation", b"acknowledge_operation", "acknowledge_report", b"acknowledge_report", "admit_agent", b"admit_agent", "admit_framework", b"admit_framework", "at_ms", b"at_ms", "begin_epoch", b"begin_epoch", "bring_machines", b"bring_machines", "budget", b"budget", "by", b"by", "convert_resources", b"convert_resources", "drain_agent", b"drain_agent", "epoch", b"epoch", "forget_volumes", b"forget_volumes", "give_up_task", b"give_up_task", "is_enrolled", b"is_enrolled", "job", b"job", "launch_group", b"launch_group", "launch_task", b"launch_task", "mark_agent_unreachable", b"mark_agent_unreachable", "note_broken_gpus", b"note_broken_gpus", "note_framework_away", b"note_framework_away", "order_kill", b"order_kill", "plan_maintenance", b"plan_maintenance", "prove_quorum", b"prove_quorum", "record_failover", b"record_failover", "record_internal_error", b"record_internal_error", "remove_agent", b"remove_agent", "remove_framework", b"remove_framework", "report_task", b"report_task", "retire_tasks", b"retire_tasks", "set_roles", b"set_roles", "trust_agent", b"trust_agent", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["begin_epoch", "admit_agent", "mark_agent_unreachable", "admit_framework", "note_framework_away", "remove_framework", "launch_task", "report_task", "acknowledge_report", "order_kill", "give_up_task", "prove_quorum", "launch_group", "convert_resources", "forget_volumes", "acknowledge_operation", "retire_tasks", "job", "drain_agent", "remove_agent", "trust_agent", "set_roles", "plan_maintenance", "bring_machines", "record_failover", "record_internal_error", "access"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["begin_epoch", "admit_agent", "mark_agent_unreachable", "admit_framework", "note_framework_away", "remove_framework", "launch_task", "report_task", "acknowledge_report", "order_kill", "give_up_task", "prove_quorum", "launch_group", "convert_resources", "forget_volumes", "acknowledge_operation", "retire_tasks", "job", "drain_agent", "remove_agent", "trust_agent", "set_roles", "plan_maintenance", "bring_machines", "note_broken_gpus", "record_failover", "record_internal_error", "access"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -904,6 +908,31 @@ class RemoveAgent(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RemoveAgent: _TypeAlias = RemoveAgent  # noqa: Y015
+
+@_typing.final
+class NoteBrokenGpus(_message.Message):
+    """All GPUs of an agent that take no new task now."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    AGENT_ID_FIELD_NUMBER: _builtins.int
+    GPUS_FIELD_NUMBER: _builtins.int
+    agent_id: _builtins.str
+    @_builtins.property
+    def gpus(self) -> _containers.RepeatedCompositeFieldContainer[_agent_link_pb2.BrokenGpu]: ...
+    def __init__(
+        self,
+        *,
+        agent_id: _builtins.str = ...,
+        gpus: _abc.Iterable[_agent_link_pb2.BrokenGpu] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "gpus", b"gpus"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___NoteBrokenGpus: _TypeAlias = NoteBrokenGpus  # noqa: Y015
 
 @_typing.final
 class TrustAgent(_message.Message):

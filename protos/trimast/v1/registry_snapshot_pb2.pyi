@@ -178,6 +178,7 @@ class SnapshotAgent(_message.Message):
     IS_REMOVED_FIELD_NUMBER: _builtins.int
     CLAIMED_FIELD_NUMBER: _builtins.int
     LAST_PORT_FIELD_NUMBER: _builtins.int
+    BROKEN_GPUS_FIELD_NUMBER: _builtins.int
     agent_id: _builtins.str
     boot_id: _builtins.str
     version: _builtins.str
@@ -196,6 +197,8 @@ class SnapshotAgent(_message.Message):
     def claimed(self) -> _registry_access_pb2.AgentTraits:
         """What it says about itself, if it is not trusted with all of that."""
 
+    @_builtins.property
+    def broken_gpus(self) -> _containers.RepeatedCompositeFieldContainer[_agent_link_pb2.BrokenGpu]: ...
     def __init__(
         self,
         *,
@@ -210,10 +213,11 @@ class SnapshotAgent(_message.Message):
         is_removed: _builtins.bool = ...,
         claimed: _registry_access_pb2.AgentTraits | None = ...,
         last_port: _builtins.int = ...,
+        broken_gpus: _abc.Iterable[_agent_link_pb2.BrokenGpu] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["claimed", b"claimed", "drain", b"drain", "info", b"info"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["admitted_at_ms", b"admitted_at_ms", "agent_id", b"agent_id", "boot_id", b"boot_id", "changed_at_ms", b"changed_at_ms", "claimed", b"claimed", "drain", b"drain", "info", b"info", "is_removed", b"is_removed", "last_port", b"last_port", "state", b"state", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["admitted_at_ms", b"admitted_at_ms", "agent_id", b"agent_id", "boot_id", b"boot_id", "broken_gpus", b"broken_gpus", "changed_at_ms", b"changed_at_ms", "claimed", b"claimed", "drain", b"drain", "info", b"info", "is_removed", b"is_removed", "last_port", b"last_port", "state", b"state", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -23,6 +23,7 @@ from tests.agent.executors.one_executor import (
 )
 from tests.agent.one_agent import (
     KEY,
+    LINK,
     OTHER,
     of_type,
     on_disk,
@@ -32,6 +33,8 @@ from tests.agent.one_agent import (
     welcomed_agent,
 )
 from tests.agent.test_dispatch import World
+from trimast.model.agent import BrokenGpu
+from trimast.model.agent_link import BrokenGpus, Hello, LinkId
 from trimast.model.ids import TaskId, TaskKey
 from trimast.model.resources import Resources
 from trimast.model.task_lifecycle import TaskState
@@ -78,6 +81,34 @@ def test_a_task_that_finds_too_few_can_run_elsewhere() -> None:
     agent = welcomed_agent(RULES)
     said(agent, an_order(KEY, 4))
     assert agent.state.tasks[KEY].state is TaskState.DROPPED
+
+
+BROKEN = (BrokenGpu("0", "why"),)
+
+
+def test_a_broken_gpu_takes_no_new_task_until_it_works_again() -> None:
+    agent = welcomed_agent(RULES)
+    agent.handle(ev.GpusChecked(BROKEN), 0)
+    assert started_with(agent, an_order(KEY, 2))["TRIMAST_GPUS"] == "2,5"
+    said(agent, an_order(OTHER, 1))
+    assert agent.state.tasks[OTHER].state is TaskState.DROPPED
+    agent.handle(ev.GpusChecked(()), 0)
+    third = TaskKey(KEY.framework_id, TaskId("third"))
+    assert started_with(agent, an_order(third, 1))["TRIMAST_GPUS"] == "0"
+
+
+def test_each_leader_and_the_metrics_learn_of_a_broken_gpu() -> None:
+    agent = welcomed_agent(RULES)
+    assert agent.handle(ev.GpusChecked(BROKEN), 0) == [BrokenGpus(LINK, BROKEN)]
+    assert agent.handle(ev.GpusChecked(BROKEN), 0) == []
+    agent.handle(ev.LinkClosed(LINK, "gone"), 0)
+    [hello] = agent.handle(ev.LinkOpened(LinkId(2)), 0)
+    assert isinstance(hello, Hello)
+    assert hello.broken_gpus == BROKEN
+    registry = CollectorRegistry()
+    AgentMetrics(registry, agent.state)
+    shown = [registry.get_sample_value("trimast_agent_gpu_broken", {"gpu": g}) for g in "025"]
+    assert shown == [1, 0, 0]
 
 
 def test_without_known_devices_gpus_are_only_counted() -> None:

@@ -55,6 +55,10 @@ def _volumes_destroyed(_known: KnownIds) -> pb.AgentMessage:
     return pb.AgentMessage(volumes_destroyed=pb.VolumesDestroyed(volumes=[volume]))
 
 
+def _broken_gpus(_known: KnownIds) -> pb.AgentMessage:
+    return pb.AgentMessage(broken_gpus=pb.BrokenGpus(gpus=[pb.BrokenGpu(gpu="0", why="why")]))
+
+
 def _pong(_known: KnownIds) -> pb.AgentMessage:
     return pb.AgentMessage(pong=pb.Pong())
 
@@ -65,5 +69,6 @@ _MESSAGES: Final = (
     _executor_said,
     _executor_ended,
     _volumes_destroyed,
+    _broken_gpus,
     _pong,
 )

@@ -81,6 +81,14 @@ def test_disk_pressure_is_decoded() -> None:
     assert event.is_short_of_space
 
 
+def test_broken_gpus_are_bounded_and_printable() -> None:
+    gpus = [agent_link_pb2.BrokenGpu(gpu=str(n), why="\n" + "x" * 999) for n in range(999)]
+    message = agent_link_pb2.AgentMessage(broken_gpus=agent_link_pb2.BrokenGpus(gpus=gpus))
+    event = event_from_message(LINK, message)
+    assert isinstance(event, agent_link.BrokenGpus)
+    assert [each.why for each in event.gpus] == ["\\n" + "x" * 198] * 256
+
+
 def test_a_report_needs_a_uuid_and_a_sequence_number() -> None:
     uncounted = status_report_to_proto(a_report(TaskState.FAILED, 0, fence=9))
     unnamed = status_report_to_proto(a_report(TaskState.FAILED, 2, fence=9))

@@ -7,6 +7,7 @@ from master.registry.agents import (
     AdmitAgent,
     DrainAgent,
     MarkAgentUnreachable,
+    NoteBrokenGpus,
     RemoveAgent,
     TrustAgent,
 )
@@ -48,6 +49,7 @@ from tests.master.led_cluster import (
 )
 from tests.master.registry.access.commands import ACCESS_COMMANDS
 from trimast.framework.reserving import reserve, tracked
+from trimast.model.agent import BrokenGpu
 from trimast.model.command import CommandInfo
 from trimast.model.executor import ExecutorInfo, ExecutorKind
 from trimast.model.ids import AgentId, ExecutorId, JobName, MasterId, OperationId, TaskId
@@ -171,4 +173,5 @@ EVERY_COMMAND: Final[list[Command]] = [
     ),
     RecordInternalError(b"digest", MasterId("m1")),
     *ACCESS_COMMANDS,
+    NoteBrokenGpus(AGENT, (BrokenGpu("1", "why"),)),
 ]

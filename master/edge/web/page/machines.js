@@ -11,7 +11,7 @@ export function agents(state) {
   return panel("Agents", { wide: true, aside: answer && count(answer.agents.length, "agent") }, failed(error),
     table([
       ["Agent", (agent) => link(short(agent.id), "agent", agent.id)],
-      ["State", (agent) => badge(agent.state)],
+      ["State", (agent) => [badge(agent.state), agent.broken_gpus ? [" ", badge("failed", "broken GPUs")] : null]],
       ["Host", (agent) => agent.http || agent.hostname],
       ["Cores", (agent) => usage("", "cpus", agent)],
       ["Memory", (agent) => usage("", "mem", agent)],
@@ -29,6 +29,7 @@ export function agent(state, acts) {
   const reserved = state.answers.reserved?.answer;
   const facts = [["host", found.http || found.hostname], ["version", found.version], ["state since", ago(found.changed_at_ms, state.now)], ["limits of tasks", isolation(reserved)], ...Object.entries(found.attributes)];
   if (found.gpus) facts.push(["GPUs in use", found.gpus]);
+  if (found.broken_gpus) facts.push(["broken GPUs", found.broken_gpus]);
   if (found.distrusted) facts.push(["not trusted with", found.distrusted]);
   return [
     panel(found.id, { wide: true, aside: badge(found.state) },

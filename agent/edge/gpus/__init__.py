@@ -1,0 +1,1 @@
+"""Asks the drivers of GPUs about their devices."""

@@ -1,0 +1,30 @@
+"""Follows what agents report about broken GPUs; `usable.py` keeps these from new tasks."""
+
+from master.leader.effects import LeaderEffect
+from master.leader.offering import withdraw_offers_of_agent
+from master.leader.proposing import propose
+from master.leader.state import LeaderState
+from master.presence.agents import AgentLink
+from master.registry.agents import NoteBrokenGpus
+from trimast.model.agent_link import BrokenGpus
+
+
+def on_broken_gpus(state: LeaderState, event: BrokenGpus, now_ms: int) -> list[LeaderEffect]:
+    link = state.agents.links.get(event.link_id)
+    if link is None:
+        return []
+    link.last_message_ms = now_ms
+    is_worse = not {each.gpu for each in link.broken_gpus} >= {each.gpu for each in event.gpus}
+    link.broken_gpus = event.gpus
+    state.offer_soon((link.agent_id,), now_ms)
+    withdrawn = withdraw_offers_of_agent(state, link.agent_id) if is_worse else []
+    return withdrawn + note_broken_gpus(state, link, now_ms)
+
+
+def note_broken_gpus(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffect]:
+    """Bring the registry up to date. This is repeated whenever the agent answers a ping, since
+    the command is refused while the log is overloaded, or a master does not know it."""
+    record = state.registry.agents.get(link.agent_id)
+    if record is None or record.broken_gpus == link.broken_gpus:
+        return []
+    return [propose(state, NoteBrokenGpus(link.agent_id, link.broken_gpus), now_ms)]

@@ -1,0 +1,42 @@
+"""Simulated machines with GPUs: a script in the place of nvidia-smi, and files as in /sys."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+
+class NvidiaSmi:
+    """Is found first in PATH, also by processes that are started from now on."""
+
+    def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self._path = folder / "bin" / "nvidia-smi"
+        self._path.parent.mkdir()
+        monkeypatch.setenv("PATH", f"{self._path.parent}:{os.environ['PATH']}")
+
+    def runs(self, script: str) -> None:
+        draft = self._path.with_suffix(".new")
+        draft.write_text(f"#!/bin/sh\n{script}\n")
+        draft.chmod(0o755)
+        draft.replace(self._path)
+
+    def lists(self, *rows: str, exit_code: int = 0) -> None:
+        self.runs("\n".join(("cat <<END", *rows, "END", f"exit {exit_code}")))
+
+
+def row(number: int, errors: str = "0", bus: int | None = None) -> str:
+    return f"{number}, 00000000:{0x3A + (number if bus is None else bus):02X}:00.0, {errors}"
+
+
+def amd_gpu(root: Path, number: int) -> Path:
+    """Returns its file with counters of errors."""
+    device = root / f"sys/devices/pci0000:00/0000:0{number}:00.0"
+    card = root / f"sys/class/drm/renderD{128 + number}"
+    for folder in (device / "ras", card, root / "dev/dri"):
+        folder.mkdir(parents=True, exist_ok=True)
+    (card / "device").symlink_to(device)
+    (root / "dev/kfd").touch()
+    (root / "dev/dri" / card.name).touch()
+    counters = device / "ras/umc_err_count"
+    counters.write_text("ue: 0\nce: 12\n")
+    return counters

@@ -1,0 +1,86 @@
+"""GPUs that disappear or report errors are noticed, and so is their repair."""
+
+import asyncio
+import os
+from pathlib import Path
+
+import pytest
+from structlog.testing import capture_logs
+
+from agent.edge.gpus.watch import GpuWatch
+from agent.events import GpusChecked
+from tests.agent.edge.gpus.machines import NvidiaSmi, amd_gpu, row
+
+GONE = "its driver does not list it"
+
+
+class Watched:
+    def __init__(self, root: Path, *gpus: str) -> None:
+        self._told: list[GpusChecked] = []
+        self._watch = GpuWatch(gpus, 1, self._told.append, root)
+
+    async def check(self) -> dict[str, str]:
+        await self._watch.check()
+        return {each.gpu: each.why for each in self._told[-1].broken}
+
+    def broken(self) -> dict[str, str]:
+        return asyncio.run(self.check())
+
+
+def test_a_gpu_is_broken_as_long_as_it_is_missing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    smi, watched = NvidiaSmi(tmp_path, monkeypatch), Watched(tmp_path, "0", "1")
+    with capture_logs() as logs:
+        smi.lists(row(0), row(2, "7"))  # The third one belongs to another agent.
+        assert watched.broken() == watched.broken() == {"1": GONE}
+        smi.lists(row(0), row(1))
+        assert watched.broken() == {}
+    assert [each["event"] for each in logs] == ["gpu_broken", "gpu_works_again"]
+
+
+def test_gpus_that_are_counted_anew_take_no_tasks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    smi, watched = NvidiaSmi(tmp_path, monkeypatch), Watched(tmp_path, "0", "1", "2")
+    smi.lists(row(0), row(1), row(2))
+    assert watched.broken() == {}
+    smi.lists(row(0), row(1, bus=2))
+    assert watched.broken() == {"1": "its number now belongs to another device", "2": GONE}
+
+
+def test_a_driver_that_hangs_is_asked_only_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    os.mkfifo(answer := tmp_path / "answer")
+    asked, watched = tmp_path / "asked", Watched(tmp_path, "0")
+    NvidiaSmi(tmp_path, monkeypatch).runs(f"echo >>{asked}; cat {answer}")
+
+    async def story() -> None:
+        with monkeypatch.context() as impatient:
+            impatient.setattr("agent.edge.gpus.watch.ANSWER_MAX_S", 0)
+            for _ in range(2):
+                assert await watched.check() == {"0": "its driver does not answer"}
+        await asyncio.to_thread(answer.write_text, row(0))
+        assert await watched.check() == {}
+
+    asyncio.run(story())
+    assert asked.read_text() == "\n"
+
+
+def test_without_a_driver_only_gpus_that_were_seen_are_missed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PATH", str(tmp_path))
+    watched = Watched(tmp_path, "0")
+    assert watched.broken() == {}
+    amd_gpu(tmp_path, 0)
+    assert watched.broken() == {}
+    (tmp_path / "dev/kfd").unlink()
+    assert watched.broken() == {"0": GONE}
+
+
+def test_checks_can_be_turned_off(tmp_path: Path) -> None:
+    told: list[GpusChecked] = []
+    asyncio.run(GpuWatch(("0",), 0, told.append, tmp_path).keep_checking())
+    assert told == []

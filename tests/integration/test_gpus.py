@@ -1,0 +1,62 @@
+"""A real cluster with simulated GPUs, of which one breaks and is repaired."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from tests.agent.edge.gpus.machines import NvidiaSmi, row
+from tests.integration.browser import a_page, needs_browser, open_view
+from tests.integration.conftest import StartCluster
+from tests.integration.test_jobs import trimast
+from tests.integration.test_services import until
+from trimast.cli.local_cluster.cluster_file import ClusterFile
+from trimast.cli.local_cluster.leader import leader_of
+from trimast.cli.local_cluster.lifecycle import cluster_in, kill_member
+from trimast.jobs import submit
+
+BROKEN = "0: its memory has uncorrected errors"
+SETTINGS = "[agent]\ngpu_check_ms = 50\n"
+
+
+@pytest.fixture
+def smi(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> NvidiaSmi:
+    monkeypatch.setattr("trimast.cli.local_cluster.starting.gpus_found", lambda: ("0", "1"))
+    return NvidiaSmi(tmp_path, monkeypatch)
+
+
+def gpus_given(cluster: ClusterFile, count: int, each: int) -> set[bytes]:
+    masters = cluster.master_addresses
+    job = submit("echo $TRIMAST_GPUS", count=count, resources=f"gpus:{each}", masters=masters)
+    job.wait()
+    return {output.strip() for output in job.outputs().values()}
+
+
+def test_a_broken_gpu_takes_no_task_also_from_the_next_leader(
+    smi: NvidiaSmi, start_cluster: StartCluster
+) -> None:
+    smi.lists(row(0), row(1))
+    cluster = start_cluster(resources="cpus:4;mem:2048;gpus:2", settings=SETTINGS)
+    smi.lists(row(0, "1"), row(1))
+    until(lambda: BROKEN in trimast(cluster, "agents").stdout)
+    assert gpus_given(cluster, count=3, each=1) == {b"1"}
+    large = trimast(cluster, "submit", "--name", "large", "--resources", "gpus:2", "--", "true")
+    assert "gpus:1 in all; broken GPUs: 0" in large.stderr
+    kill_member(cluster_in(cluster.folder), asyncio.run(leader_of(cluster, 20)).id)
+    assert gpus_given(cluster, count=3, each=1) == {b"1"}
+    assert "dropped" not in (cluster.folder / "logs/a1.log").read_text()
+    smi.lists(row(0), row(1))
+    until(lambda: BROKEN not in trimast(cluster, "agents").stdout)
+    assert gpus_given(cluster, count=1, each=2) == {b"0,1"}
+    assert trimast(cluster, "job", "wait", "large").returncode == 0
+
+
+@needs_browser
+def test_the_page_shows_a_broken_gpu(smi: NvidiaSmi, start_cluster: StartCluster) -> None:
+    smi.lists(row(0, "1"), row(1))
+    cluster = start_cluster(masters=1, resources="cpus:4;mem:2048;gpus:2")
+    with a_page(cluster.masters[0].http) as page:
+        open_view(page, "Agents")
+        page.locator(".badge", has_text="broken GPUs").wait_for()
+        page.goto(f"http://{cluster.masters[0].http}/#/agent/{cluster.agents[0].agent_id}")
+        page.get_by_text(BROKEN).wait_for()
