@@ -212,9 +212,11 @@ class GpusChecked:
     """
     Attributes:
         broken: all that must not get a new task now.
+        places: by number, as far as known: see `isolation/gpu_neighbours.py`.
     """
 
     broken: tuple[BrokenGpu, ...]
+    places: tuple[tuple[str, tuple[str, ...]], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

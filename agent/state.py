@@ -147,6 +147,7 @@ class AgentState:
         frameworks: descriptions of those whose tasks came since the agent started; newest last.
         disk_shortage: why new tasks are rejected; "" if the disk has enough space.
         broken_gpus: those that get no new task.
+        gpu_places: where each GPU is in the machine, as far as known.
         endpoint: `ip:port` at which executors reach the agent; "" until it listens.
         address: at which other machines reach this one; "" if unknown.
         broken_groups: groups with a failed or killed task, whose other tasks must end.
@@ -174,6 +175,7 @@ class AgentState:
     frameworks: dict[FrameworkId, FrameworkInfo] = field(default_factory=dict, compare=False)
     disk_shortage: str = ""
     broken_gpus: tuple[BrokenGpu, ...] = ()
+    gpu_places: dict[str, tuple[str, ...]] = field(default_factory=dict)
     endpoint: str = ""
     address: str = ""
     broken_groups: list[GroupName] = field(default_factory=list)

@@ -7,6 +7,7 @@ from typing import Final
 
 from agent.effects import AgentEffect
 from agent.events import GpusChecked
+from agent.isolation.gpu_neighbours import nearest
 from agent.state import AgentState
 from trimast.model.agent_link import BrokenGpus
 from trimast.model.resources import Resources
@@ -28,6 +29,7 @@ class TooFewGpus(Exception):
 
 def on_gpus_checked(state: AgentState, event: GpusChecked) -> list[AgentEffect]:
     """Tasks that have a broken GPU go on: they may need it no more, or save their work."""
+    state.gpu_places = dict(event.places)
     if event.broken == state.broken_gpus:
         return []
     state.broken_gpus = event.broken
@@ -37,7 +39,7 @@ def on_gpus_checked(state: AgentState, event: GpusChecked) -> list[AgentEffect]:
 
 
 def choose_gpus(state: AgentState, needed: Resources) -> tuple[str, ...]:
-    """The lowest free ones that work. None if the agent knows no devices, and only counts `gpus`.
+    """Free ones that work, near each other. None if the agent only counts `gpus`.
 
     Raises TooFewGpus.
     """
@@ -49,7 +51,7 @@ def choose_gpus(state: AgentState, needed: Resources) -> tuple[str, ...]:
     if len(free) < number:
         why = f"{number} GPUs are needed, and the agent has {len(free)} free ones"
         raise TooFewGpus(f"{why} that work" if state.broken_gpus else why)
-    return tuple(free[:number])
+    return nearest(free, number, state.gpu_places)
 
 
 def gpus_in_use(state: AgentState) -> set[str]:

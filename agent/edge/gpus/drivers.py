@@ -45,6 +45,19 @@ async def devices_seen(root: Path) -> Mapping[str, Device] | None:
     return await _nvidia_devices() if shutil.which("nvidia-smi") else None
 
 
+def place_of(address: str, root: Path) -> tuple[str, ...]:
+    """The NUMA node of a device, and the bridges on the way to it. Empty if unknown."""
+    try:
+        device = (root / "sys/bus/pci/devices" / address).resolve(strict=True)
+    except OSError:
+        return ()
+    try:
+        node = (device / "numa_node").read_text(encoding="ascii").strip()
+    except OSError:
+        node = "-1"  # As the kernel says it on machines with a single one.
+    return node, *device.parent.parts[len(root.resolve().parts) + 2 :]  # Below sys/devices.
+
+
 async def _nvidia_devices() -> dict[str, Device]:
     """If a GPU is lost, nvidia-smi ends with an error, but may still list the others."""
     try:

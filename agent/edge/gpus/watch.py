@@ -1,4 +1,4 @@
-"""Checks the GPUs regularly, and tells the core which are broken."""
+"""Checks the GPUs regularly, and tells the core which are broken, and where they are."""
 
 import asyncio
 from collections.abc import Callable, Mapping
@@ -7,7 +7,7 @@ from typing import Final
 
 import structlog
 
-from agent.edge.gpus.drivers import Device, DriverFailed, devices_seen
+from agent.edge.gpus.drivers import Device, DriverFailed, devices_seen, place_of
 from agent.events import GpusChecked
 from trimast.model.agent import BrokenGpu
 
@@ -41,6 +41,7 @@ class GpuWatch:
         self._asking: asyncio.Task[dict[str, str]] | None = None
         self._addresses: dict[str, str] = {}
         """Of each GPU, when it was seen first."""
+        self._places: dict[str, tuple[str, ...]] = {}
         self._faults: dict[str, str] = {}
 
     async def begin(self) -> None:
@@ -73,7 +74,8 @@ class GpuWatch:
             elif gpu in self._faults and gpu not in faults:
                 log.info("gpu_works_again", gpu=gpu)
         self._faults = faults
-        self._tell(GpusChecked(tuple(BrokenGpu(gpu, why) for gpu, why in faults.items())))
+        broken = tuple(BrokenGpu(gpu, why) for gpu, why in faults.items())
+        self._tell(GpusChecked(broken, tuple(self._places.items())))
 
     def _ask(self) -> asyncio.Task[dict[str, str]]:
         if self._asking is None:
@@ -93,7 +95,10 @@ class GpuWatch:
         device = devices.get(gpu)
         if device is None:
             return "its driver does not list it"
-        if self._addresses.setdefault(gpu, device.address) != device.address:
+        if gpu not in self._addresses:
+            self._addresses[gpu] = device.address
+            self._places[gpu] = place_of(device.address, self._root)
+        if self._addresses[gpu] != device.address:
             # One before it is gone. A new task could get the device of a running one.
             return "its number now belongs to another device"
         return device.fault

@@ -111,6 +111,12 @@ def test_each_leader_and_the_metrics_learn_of_a_broken_gpu() -> None:
     assert shown == [1, 0, 0]
 
 
+def test_a_task_gets_neighbours() -> None:
+    agent = welcomed_agent(RULES)
+    agent.handle(ev.GpusChecked((), (("0", ("0",)), ("2", ("1",)), ("5", ("1",)))), 0)
+    assert started_with(agent, an_order(KEY, 2))["TRIMAST_GPUS"] == "2,5"
+
+
 def test_without_known_devices_gpus_are_only_counted() -> None:
     assert "CUDA_VISIBLE_DEVICES" not in started_with(welcomed_agent(), an_order(KEY, 1))
 

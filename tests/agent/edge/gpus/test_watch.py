@@ -84,3 +84,17 @@ def test_checks_can_be_turned_off(tmp_path: Path) -> None:
     told: list[GpusChecked] = []
     asyncio.run(GpuWatch(("0",), 0, told.append, tmp_path).keep_checking())
     assert told == []
+
+
+def test_the_core_learns_where_gpus_are(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    device = tmp_path / "sys/devices/pci0000:38/0000:38:00.0/0000:39:08.0/0000:3a:00.0"
+    links = tmp_path / "sys/bus/pci/devices"
+    for folder in (device, links):
+        folder.mkdir(parents=True)
+    (device / "numa_node").write_text("1\n")
+    (links / device.name).symlink_to(device)
+    NvidiaSmi(tmp_path, monkeypatch).lists(row(0), row(1))
+    told: list[GpusChecked] = []
+    asyncio.run(GpuWatch(("0", "1"), 1, told.append, tmp_path).check())
+    place = ("1", "pci0000:38", "0000:38:00.0", "0000:39:08.0")
+    assert told == [GpusChecked((), (("0", place), ("1", ())))]
