@@ -132,6 +132,24 @@ def test_over_udp_eight_addresses_are_sent_and_all_over_tcp() -> None:
         assert not whole.flags & TC
 
 
+@pytest.mark.long
+def test_each_of_10000_instances_is_found() -> None:
+    cluster = JobCluster()
+    for each in range(20):
+        agent = an_agent(500, 50_000, ports=(31_000, 31_499))
+        cluster.connect(f"a{each}", replace(agent, hostname=f"10.1.0.{each}"))
+    cluster.submit(name="web", service=True, count=10_000, ports=1)
+    cluster.wait(3_000)
+    for agent_id in cluster.running:
+        tasks = cluster.registry.tasks_of_agent(agent_id)
+        cluster.report_from(agent_id, *map(cluster.running_report, tasks))
+    assert len({each.first for each in addresses(cluster)}) == 10_000
+    assert len(texts(asked(cluster, "web.trimast", is_tcp=True))) == 20
+    assert len(texts(asked(cluster, "_port0._tcp.web.trimast", "SRV"))) == 8
+    assert len(texts(asked(cluster, "_port0._tcp.web.trimast", "SRV", is_tcp=True))) > 800
+    assert len(texts(asked(cluster, "_port0._tcp.9999.web.trimast", "SRV"))) == 1
+
+
 def test_an_answer_is_not_larger_than_the_client_accepts() -> None:
     cluster = many(8)
     name = "_port0._tcp.web.trimast"
