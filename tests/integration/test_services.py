@@ -112,9 +112,12 @@ def test_haproxy_finds_the_instances(site: ClusterFile, tmp_path: Path) -> None:
 def test_nginx_finds_the_instances(site: ClusterFile, tmp_path: Path) -> None:
     with nginx("site", site, [dns_port(site, site.masters[0])], tmp_path / "nginx") as port:
         until(partial(answers_at, port))
-        log = tmp_path / "nginx/logs/log"
-        until(lambda: nginx_version() >= (1, 27, 3) or "signal process" in log.read_text())
-    assert nginx_version() >= (1, 27, 3) or "invalid socket number" not in log.read_text()
+        if nginx_version() < (1, 27, 3):
+            log = tmp_path / "nginx/logs/log"
+            until(lambda: "signal process" in log.read_text())
+            assert "[emerg]" not in log.read_text()
+            written = (tmp_path / "nginx/upstream.conf").read_text()
+            assert all(f"    server {each};\n" in written for each in addresses(site))
 
 
 @pytest.mark.long
