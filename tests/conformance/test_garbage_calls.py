@@ -265,7 +265,7 @@ async def _answers(framework: Framework, count: int) -> None:
         {"roles": ["a"]},
         {"capabilities": [{"type": "MULTI_ROLE"}], "roles": ["a", "a"]},
         {"capabilities": [{"type": "MULTI_ROLE"}], "role": "a"},
-        {"failover_timeout": -1},
+        {"failover_timeout": -1e300},
         {"failover_timeout": 1e300},
     ],
     ids=str,

@@ -175,9 +175,10 @@ def _put_times(message: mesos_pb2.CheckInfo | mesos_pb2.HealthCheck, check: Chec
 
 
 def _ms(name: str, seconds: float) -> int:
-    if not math.isfinite(seconds) or not 0 <= seconds <= _SECONDS_MAX:
-        raise BadMessage(f"Expecting '{name}' to be non-negative, and at most {_SECONDS_MAX}")
-    return round(seconds * 1000)
+    """Frameworks send very large numbers to say "for ever"."""
+    if not math.isfinite(seconds) or seconds < 0:
+        raise BadMessage(f"Expecting '{name}' to be non-negative, and finite")
+    return round(min(seconds, _SECONDS_MAX) * 1000)
 
 
 def _port(port: int) -> int:

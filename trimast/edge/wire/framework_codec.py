@@ -8,6 +8,9 @@ from trimast.edge.wire.labels_codec import labels_from_proto, labels_to_proto
 from trimast.model.framework import DEFAULT_ROLE, FrameworkInfo, fault_of_role
 
 _FAILOVER_TIMEOUT_S_MAX = 366 * 24 * 60 * 60
+"""Longer ones are shortened: frameworks send the largest integer to say "for ever"."""
+_DURATION_S_MAX = 2**63 / 1e9
+"""Mesos refuses what is longer, in both directions."""
 _CAPABILITY = mesos_pb2.FrameworkInfo.Capability.Type
 
 
@@ -17,11 +20,10 @@ def framework_info_from_proto(message: mesos_pb2.FrameworkInfo) -> FrameworkInfo
         BadMessage: roles do not fit the capabilities, or a value is out of bounds.
     """
     capabilities = frozenset(_CAPABILITY.Name(c.type) for c in message.capabilities)
-    timeout_s = message.failover_timeout
-    if not math.isfinite(timeout_s) or not 0 <= timeout_s <= _FAILOVER_TIMEOUT_S_MAX:
-        raise BadMessage(
-            f"failover_timeout is between 0 and {_FAILOVER_TIMEOUT_S_MAX} seconds, not {timeout_s}"
-        )
+    asked_s = message.failover_timeout
+    if not math.isfinite(asked_s) or abs(asked_s) > _DURATION_S_MAX:
+        raise BadMessage(f"The framework failover_timeout ({asked_s}) is invalid")
+    timeout_s = min(max(asked_s, 0), _FAILOVER_TIMEOUT_S_MAX)
     return FrameworkInfo(
         name=message.name,
         user=message.user,

@@ -77,3 +77,9 @@ def test_invalid_checks_are_refused_with_the_reason(fields: dict[str, object], f
         health_check_from_proto(mesos_pb2.HealthCheck(**fields))  # type: ignore[arg-type]
     with pytest.raises(BadMessage, match="CheckInfo must specify 'type'"):
         check_from_proto(mesos_pb2.CheckInfo())
+
+
+def test_times_of_more_than_a_year_are_shortened() -> None:
+    message = mesos_pb2.HealthCheck(grace_period_seconds=2**31 - 1)
+    message.http.port = 80
+    assert health_check_from_proto(message).grace_ms == 365 * 86_400_000

@@ -42,11 +42,17 @@ def test_an_invalid_role_is_refused(role: str) -> None:
         framework_info_from_proto(message)
 
 
-@pytest.mark.parametrize("seconds", [-1.0, float("nan"), float("inf"), 1e300])
+@pytest.mark.parametrize("seconds", [-1e300, float("nan"), float("inf"), 1e300])
 def test_a_failover_timeout_out_of_range_is_refused(seconds: float) -> None:
     message = mesos_pb2.FrameworkInfo(user="u", name="n", failover_timeout=seconds)
-    with pytest.raises(BadMessage, match="failover_timeout is between 0 and"):
+    with pytest.raises(BadMessage, match=r"failover_timeout .* is invalid"):
         framework_info_from_proto(message)
+
+
+@pytest.mark.parametrize(("seconds", "days"), [(-1, 0), (2**31 - 1, 366)])
+def test_a_failover_timeout_that_mesos_accepts_is_put_into_range(seconds: int, days: int) -> None:
+    message = mesos_pb2.FrameworkInfo(user="u", name="n", failover_timeout=seconds)
+    assert framework_info_from_proto(message).failover_timeout_ms == days * 86_400_000
 
 
 def test_a_role_named_twice_is_refused() -> None:
