@@ -3,9 +3,11 @@
 from protos.mesos.v1 import mesos_pb2
 from trimast.edge.wire.bad_message import BadMessage
 from trimast.edge.wire.command_codec import command_from_proto, command_to_proto
+from trimast.edge.wire.container_codec import container_from_proto
 from trimast.edge.wire.discovery_codec import discovery_from_proto, discovery_to_proto
 from trimast.edge.wire.labels_codec import labels_from_proto, labels_to_proto
 from trimast.edge.wire.resources_codec import resources_from_proto, resources_to_proto
+from trimast.model.container import ContainerInfo
 from trimast.model.executor import ExecutorInfo, ExecutorKind
 from trimast.model.ids import ExecutorId, FrameworkId, fault_of_id
 
@@ -31,7 +33,7 @@ def executor_info_from_proto(message: mesos_pb2.ExecutorInfo) -> ExecutorInfo:
         raise BadMessage("'ExecutorInfo.command' must be set for 'CUSTOM' executor")
     if not is_custom and message.HasField("command"):
         raise BadMessage("'ExecutorInfo.command' must not be set for 'DEFAULT' executor")
-    if message.HasField("container"):
+    if message.HasField("container") and not _asks_for_nothing(message.container):
         raise BadMessage("Executor uses container, which is not supported yet")
     return ExecutorInfo(
         executor_id=ExecutorId(message.executor_id.value),
@@ -73,6 +75,14 @@ def executor_info_to_proto(info: ExecutorInfo) -> mesos_pb2.ExecutorInfo:
     if info.discovery is not None:
         message.discovery.CopyFrom(discovery_to_proto(info.discovery))
     return message
+
+
+def _asks_for_nothing(container: mesos_pb2.ContainerInfo) -> bool:
+    """Some frameworks always name the containerizer of Mesos, also without an image."""
+    try:
+        return container_from_proto(container) == ContainerInfo()
+    except BadMessage:
+        return False
 
 
 def _shutdown_grace_ms(message: mesos_pb2.ExecutorInfo) -> int | None:

@@ -58,3 +58,13 @@ def test_invalid_executors_are_refused_with_the_reason(
     change(message)
     with pytest.raises(BadMessage, match=fault):
         executor_info_from_proto(message)
+
+
+def test_a_container_is_accepted_only_if_it_asks_for_nothing() -> None:
+    message = executor_info_to_proto(FULL)
+    message.container.type = mesos_pb2.ContainerInfo.MESOS
+    message.container.mesos.SetInParent()
+    assert executor_info_from_proto(message) == FULL
+    message.container.network_infos.add(name="none")
+    with pytest.raises(BadMessage, match="Executor uses container"):
+        executor_info_from_proto(message)
