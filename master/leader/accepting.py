@@ -12,7 +12,7 @@ from master.leader.ended_offers import run_on_free_resources
 from master.leader.events import OffersAccepted
 from master.leader.limiting_tasks import why_no_more_tasks
 from master.leader.operation_feedback import report_failed_operation
-from master.leader.proposing_launches import answer, ids_of
+from master.leader.proposing_launches import answer, ids_of, tasks_of
 from master.leader.requests import NOT_SUBSCRIBED, answer_request
 from master.leader.state import Accept, LeaderState
 from master.leader.steps import InvalidOperation, TaskGroup
@@ -112,8 +112,9 @@ def _answer_all(
             )
         else:
             message = f"Task launched {why}"
+            agent_id = next((task.agent_id for task in tasks_of(step)), None)
             effects += [
-                answer(state, stream, task_id, TaskState.DROPPED, message, now_ms)
+                answer(state, stream, task_id, TaskState.DROPPED, message, now_ms, agent_id)
                 for task_id in ids_of(step)
             ]
     return effects

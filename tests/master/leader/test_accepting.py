@@ -202,3 +202,9 @@ def test_new_settings_of_containers_wait_for_the_update_of_all_masters(image: Im
     task = replace(a_task(), container=ContainerInfo(image=image))
     [update] = updates_in(cluster.accept(task, offers=[offer.offer_id]))
     assert (update.state, "update it first" in update.message) == (TaskState.ERROR, True)
+
+
+def test_a_task_that_is_dropped_for_its_offer_names_its_agent() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    [update] = updates_in(cluster.accept(a_task(), offers=[OfferId("unknown")]))
+    assert (update.reason, update.agent_id) == (StatusReason.INVALID_OFFERS, AGENT)
