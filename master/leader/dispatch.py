@@ -94,7 +94,7 @@ class Leader:
             case ev.FrameworkMessageReceived():
                 return on_framework_message(state, event)
             case ev.ExecutorShutdownRequested():
-                return on_executor_shutdown_requested(state, event)
+                return on_executor_shutdown_requested(state, event, now_ms)
             case agent_link.VolumesDestroyed():
                 return on_volumes_destroyed(state, event, now_ms)
             case agent_link.Pong():

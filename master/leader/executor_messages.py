@@ -1,11 +1,15 @@
-"""Forwards messages route frameworks and their executors. Delivery is not guaranteed."""
+"""Forwards messages between frameworks and their executors. Delivery is not guaranteed."""
 
 from master.leader.effects import AnnounceExecutorEnd, LeaderEffect, SendExecutorMessage, SendOrder
 from master.leader.events import ExecutorShutdownRequested, FrameworkMessageReceived
+from master.leader.proposing import propose
 from master.leader.state import LeaderState
 from master.presence.frameworks import StreamId
+from master.registry.records import TaskRecord
+from master.registry.tasks import OrderKill
 from trimast.model.agent_link import ExecutorEnded, ExecutorMessage, ExecutorSaid, ShutDownExecutor
-from trimast.model.ids import AgentId
+from trimast.model.executor import ExecutorKind
+from trimast.model.ids import AgentId, FrameworkId, TaskId
 
 
 def on_framework_message(state: LeaderState, event: FrameworkMessageReceived) -> list[LeaderEffect]:
@@ -19,13 +23,36 @@ def on_framework_message(state: LeaderState, event: FrameworkMessageReceived) ->
 
 
 def on_executor_shutdown_requested(
-    state: LeaderState, event: ExecutorShutdownRequested
+    state: LeaderState, event: ExecutorShutdownRequested, now_ms: int
 ) -> list[LeaderEffect]:
     stream = state.frameworks.subscribed(event.stream_id)
+    if stream is None:
+        return []
+    tasks = _tasks_of_built_in_executor(state, stream.framework_id, event)
+    if tasks:
+        kills = (OrderKill(task.framework_id, task.info.task_id, None) for task in tasks)
+        return [propose(state, kill, now_ms) for kill in kills]
     link = state.agents.active_link(event.agent_id)
-    if stream is None or link is None:
+    if link is None:
         return []
     return [SendOrder(link.link_id, ShutDownExecutor(stream.framework_id, event.executor_id))]
+
+
+def _tasks_of_built_in_executor(
+    state: LeaderState, framework_id: FrameworkId, event: ExecutorShutdownRequested
+) -> list[TaskRecord]:
+    """In Mesos, groups and commands have an executor, too; that of a command is named after its
+    task. Here there is no such process, so its tasks are killed instead."""
+    registry = state.registry
+    keys = registry.tasks_of_executor.get((event.agent_id, framework_id, event.executor_id))
+    if keys:
+        tasks = [registry.tasks[key] for key in keys]
+        executor = tasks[0].info.executor
+        return tasks if executor is not None and executor.kind is ExecutorKind.DEFAULT else []
+    task = registry.tasks.get((framework_id, TaskId(event.executor_id)))
+    if task is None or task.info.executor is not None or task.agent_id != event.agent_id:
+        return []
+    return [task]
 
 
 def on_executor_message(state: LeaderState, event: ExecutorSaid, now_ms: int) -> list[LeaderEffect]:

@@ -1,5 +1,9 @@
 """Messages between frameworks and executors are forwarded or dropped."""
 
+from dataclasses import replace
+
+import pytest
+
 from master.leader.effects import AnnounceExecutorEnd, SendExecutorMessage, SendOrder
 from master.leader.events import ExecutorShutdownRequested, FrameworkMessageReceived
 from tests.master.led_cluster import (
@@ -7,9 +11,20 @@ from tests.master.led_cluster import (
     FRAMEWORK,
     LINK,
     STREAM,
+    TASK,
     a_cluster_with_agent_and_framework,
+    a_task,
+    orders_in,
 )
-from trimast.model.agent_link import ExecutorEnded, ExecutorMessage, ExecutorSaid, ShutDownExecutor
+from trimast.model.agent_link import (
+    ExecutorEnded,
+    ExecutorMessage,
+    ExecutorSaid,
+    KillTask,
+    ShutDownExecutor,
+)
+from trimast.model.command import CommandInfo
+from trimast.model.executor import ExecutorInfo, ExecutorKind
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId
 
 NAME = ExecutorId("x")
@@ -42,3 +57,23 @@ def test_messages_to_disconnected_frameworks_are_dropped() -> None:
     other = FrameworkId("f9")
     assert cluster.feed(ExecutorSaid(LINK, other, NAME, b"hi")) == []
     assert cluster.feed(ExecutorEnded(LINK, other, NAME, 9)) == []
+
+
+@pytest.mark.parametrize(
+    ("executor", "named", "is_killed"),
+    [
+        (None, TASK, True),
+        (ExecutorInfo(NAME, ExecutorKind.DEFAULT), NAME, True),
+        (ExecutorInfo(NAME, command=CommandInfo("serve")), NAME, False),
+        (ExecutorInfo(NAME, command=CommandInfo("serve")), TASK, False),
+    ],
+)
+def test_shutting_down_a_built_in_executor_kills_its_tasks(
+    executor: ExecutorInfo | None, named: str, is_killed: bool
+) -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.running_task(replace(a_task(), executor=executor))
+    elsewhere = ExecutorShutdownRequested(STREAM, AgentId("a9"), ExecutorId(named))
+    assert cluster.feed(elsewhere) == []
+    effects = cluster.feed(replace(elsewhere, agent_id=AGENT))
+    assert orders_in(effects, KillTask) == [KillTask(FRAMEWORK, TASK, None)] * is_killed
