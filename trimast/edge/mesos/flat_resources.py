@@ -5,6 +5,7 @@ from functools import lru_cache
 from typing import Any
 
 from trimast.edge.mesos.metrics import RESOURCES
+from trimast.edge.mesos.task_documents import labels_document
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.resource_kind import Kind, kind_of, kinds_in, plain, selected
 from trimast.model.resources import Resources, Span
@@ -65,13 +66,16 @@ def reserved_documents(resources: Resources) -> dict[str, list[dict[str, Any]]]:
 def _row(kind: Kind, shape: str, member: str, amount: dict[str, Any]) -> dict[str, Any]:
     row: dict[str, Any] = {"name": kind.name, "type": shape, member: amount}
     row["role"] = kind.role or DEFAULT_ROLE
+    by = {"principal": kind.principal} if kind.principal else {}
     if kind.role:
-        details = {"principal": kind.principal} if kind.principal else {}
+        details: dict[str, Any] = dict(by)
+        if kind.labels:
+            details["labels"] = {"labels": labels_document(kind.labels)}
         row["reservation"] = details
         row["reservations"] = [{"type": "DYNAMIC", "role": kind.role, **details}]
     if kind.volume is not None:
         row["disk"] = {
-            "persistence": {"id": kind.volume.persistence_id},
+            "persistence": {"id": kind.volume.persistence_id, **by},
             "volume": {"mode": "RW", "container_path": kind.volume.container_path},
         }
     return row

@@ -49,6 +49,13 @@ def test_the_full_form_describes_volumes() -> None:
     [volume] = [row for row in reserved["db"] if "disk" in row]
     assert volume["reservations"] == [{"type": "DYNAMIC", "role": "db", "principal": "boss"}]
     assert volume["disk"] == {
-        "persistence": {"id": "files"},
+        "persistence": {"id": "files", "principal": "boss"},
         "volume": {"mode": "RW", "container_path": "data"},
     }
+
+
+def test_the_full_form_has_the_labels_that_are_needed_to_unreserve() -> None:
+    [row] = resource_documents(Resources.of({Kind("cpus", "db", labels=(("k", "v"),)).text: 500}))
+    labels = {"labels": [{"key": "k", "value": "v"}]}
+    assert row["reservation"] == {"labels": labels}
+    assert row["reservations"] == [{"type": "DYNAMIC", "role": "db", "labels": labels}]
