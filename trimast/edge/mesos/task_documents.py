@@ -5,8 +5,9 @@ from typing import Any
 
 from trimast.edge.mesos.facts import state_name
 from trimast.edge.mesos.json_writing import message_document
+from trimast.edge.mesos.listed import listed_health_check
+from trimast.edge.wire.container_codec import container_to_proto
 from trimast.edge.wire.discovery_codec import discovery_to_proto
-from trimast.model.checks import HealthCheck
 from trimast.model.container_status import ContainerStatus
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task import TaskInfo
@@ -50,26 +51,11 @@ def description_document(info: TaskInfo) -> dict[str, Any]:
     if info.discovery is not None:
         document["discovery"] = message_document(discovery_to_proto(info.discovery))
     if info.container is not None:
-        document["container"] = _container(info.container.image is not None)
+        document["container"] = message_document(container_to_proto(info.container))
     if info.health_check is not None:
-        document["health_check"] = _health_check(info.health_check)
+        document["health_check"] = message_document(listed_health_check(info.health_check))
     return document
 
 
 def labels_document(labels: Iterable[tuple[str, str]]) -> list[dict[str, str]]:
     return [{"key": key, "value": value} for key, value in labels]
-
-
-def _container(has_image: bool) -> dict[str, Any]:
-    return {"type": "DOCKER" if has_image else "MESOS"}
-
-
-def _health_check(check: HealthCheck) -> dict[str, Any]:
-    return {
-        "type": check.check.probe.kind.name,
-        "delay_seconds": check.check.delay_ms / 1000,
-        "interval_seconds": check.check.interval_ms / 1000,
-        "timeout_seconds": check.check.timeout_ms / 1000,
-        "grace_period_seconds": check.grace_ms / 1000,
-        "consecutive_failures": check.failures_max,
-    }
