@@ -89,7 +89,7 @@ def _container(state: AgentState, holding: Holding, used: TaskUsage | None) -> d
 
 
 def _statistics(holding: Holding, used: TaskUsage) -> dict[str, Any]:
-    cpus_milli = holding.resources.scalar_milli("cpus")
+    cpus_milli = holding.resources.amounts.scalar_milli("cpus")
     return {
         "timestamp": used.at_s,
         "cpus_limit": cpus_milli / 1000,

@@ -136,7 +136,8 @@ def framework_ids(state: AgentState) -> list[FrameworkId]:
 
 
 def resources_of(task: Task) -> Resources:
-    return resources_in(task.notes.resources)
+    """After a restart of the agent, without reservations and volumes: the journal has neither."""
+    return resources_in(task.notes.resources) if task.info is None else task.info.resources
 
 
 @lru_cache(maxsize=1024)

@@ -169,7 +169,7 @@ def _fill_container(
     container_status_to_proto(status, message.container_status)
     used = usage.get((holding.key, holding.fence))
     if used is not None:
-        cpus_milli = holding.resources.scalar_milli("cpus")
+        cpus_milli = holding.resources.amounts.scalar_milli("cpus")
         _fill_statistics(used, cpus_milli, message.resource_statistics)
 
 

@@ -3,6 +3,7 @@
 import asyncio
 import json
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -31,6 +32,7 @@ from tests.agent.one_agent import (
 )
 from trimast.model.agent_link import ReportsTaken
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
+from trimast.model.resources import Resources
 
 
 def get(
@@ -168,3 +170,13 @@ def test_jsonp_calls_a_function() -> None:
     assert text.startswith("shown.here({")
     assert text.endswith("});")
     assert get("/version?jsonp=alert(1)")[0] == 400
+
+
+def test_reservations_that_tasks_use_are_listed() -> None:
+    agent = agent_with_running_task()
+    task = agent.state.tasks[KEY]
+    assert task.info is not None
+    task.info = replace(task.info, resources=Resources.of({"cpus(db)": 500}))
+    _, _, state = get("/state", agent)
+    assert state["reserved_resources_allocated"]["db"]["cpus"] == 0.5
+    assert state["unreserved_resources"]["cpus"] == 3.5
