@@ -89,10 +89,13 @@ def _container(state: AgentState, holding: Holding, used: TaskUsage | None) -> d
 
 
 def _statistics(holding: Holding, used: TaskUsage) -> dict[str, Any]:
-    cpus_milli = holding.resources.amounts.scalar_milli("cpus")
+    asked = holding.resources.amounts
+    cpus_milli = asked.scalar_milli("cpus")
     return {
         "timestamp": used.at_s,
         "cpus_limit": cpus_milli / 1000,
+        "cpus_soft_limit": cpus_milli / 1000,
+        "mem_soft_limit_bytes": asked.scalar_milli("mem") * 2**20 // 1000,
         "cpus_user_time_secs": used.cpu_user_s,
         "cpus_system_time_secs": used.cpu_system_s,
         "cpus_throttled_time_secs": used.throttled_s,

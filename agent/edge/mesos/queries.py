@@ -36,6 +36,7 @@ from trimast.edge.wire.labels_codec import labels_to_proto
 from trimast.edge.wire.resources_codec import resources_to_proto
 from trimast.edge.wire.status_codec import task_state_to_proto
 from trimast.model.ids import FrameworkId, TaskKey
+from trimast.model.resources import Resources
 
 _Response = agent_pb2.Response
 Usage = Mapping[tuple[TaskKey, int], TaskUsage]
@@ -169,16 +170,16 @@ def _fill_container(
     container_status_to_proto(status, message.container_status)
     used = usage.get((holding.key, holding.fence))
     if used is not None:
-        cpus_milli = holding.resources.amounts.scalar_milli("cpus")
-        _fill_statistics(used, cpus_milli, message.resource_statistics)
+        _fill_statistics(used, holding.resources.amounts, message.resource_statistics)
 
 
 def _fill_statistics(
-    used: TaskUsage, cpus_milli: int, message: mesos_pb2.ResourceStatistics
+    used: TaskUsage, asked: Resources, message: mesos_pb2.ResourceStatistics
 ) -> None:
     message.timestamp = used.at_s
     message.processes = used.pids
-    message.cpus_limit = cpus_milli / 1000
+    message.cpus_limit = message.cpus_soft_limit = asked.scalar_milli("cpus") / 1000
+    message.mem_soft_limit_bytes = asked.scalar_milli("mem") * 2**20 // 1000
     message.cpus_user_time_secs = used.cpu_user_s
     message.cpus_system_time_secs = used.cpu_system_s
     message.cpus_throttled_time_secs = used.throttled_s

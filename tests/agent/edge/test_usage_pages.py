@@ -35,6 +35,8 @@ def get(path: str, used: Mapping[tuple[TaskKey, int], TaskUsage]) -> Any:
 FIGURES = {
     "timestamp": 5.0,
     "cpus_limit": 0.1,
+    "cpus_soft_limit": 0.1,
+    "mem_soft_limit_bytes": 0,
     "cpus_user_time_secs": 1.5,
     "cpus_system_time_secs": 0.5,
     "cpus_throttled_time_secs": 0.25,
