@@ -24,6 +24,7 @@ from trimast.edge.mesos.facts import state_name
 from trimast.edge.mesos.flat_resources import flat_resources
 from trimast.edge.mesos.json_pieces import Pieces, json_pieces
 from trimast.model.ids import AgentId, FrameworkId
+from trimast.model.job import JOBS
 from trimast.model.offer import Offer
 from trimast.model.resources import total_of
 from trimast.model.task_lifecycle import TaskState
@@ -63,14 +64,16 @@ def summary_page(view: RegistryView, master: Mapping[str, object]) -> Pieces:
     together: dict[tuple[AgentId, FrameworkId], None] = {}
     live: dict[FrameworkId, list[TaskRecord]] = {}
     for number, task in enumerate((*view.tasks, *view.completed_tasks), 1):
+        if number % STEP == 0:
+            yield ""
+        if task.framework_id not in view.frameworks and task.framework_id != JOBS:
+            continue  # As in Mesos, tasks of removed frameworks are not counted.
         state = view.state_of(task)
         by_agent.setdefault(task.agent_id, Counter())[state] += 1
         by_framework.setdefault(task.framework_id, Counter())[state] += 1
         together[task.agent_id, task.framework_id] = None
         if task.holds_resources:
             live.setdefault(task.framework_id, []).append(task)
-        if number % STEP == 0:
-            yield ""
     on_agent: dict[AgentId, list[FrameworkId]] = {}
     of_framework: dict[FrameworkId, list[AgentId]] = {}
     offers: dict[FrameworkId, list[Offer]] = {}

@@ -80,3 +80,8 @@ def test_a_large_cluster_is_written_in_small_pieces() -> None:
     assert max(map(len, pieces)) < 4_000
     state = json.loads("".join(pieces))
     assert len(state["frameworks"][0]["tasks"]) == 5_000
+
+
+def test_the_summary_does_not_count_tasks_of_removed_frameworks() -> None:
+    [agent] = read(summary_page(replace(a_view(), frameworks={}), {}))["slaves"]
+    assert (agent["TASK_RUNNING"], agent["framework_ids"]) == (0, [])
