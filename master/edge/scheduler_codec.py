@@ -27,8 +27,11 @@ from trimast.edge.wire.offer_codec import offer_to_proto
 from trimast.edge.wire.operation_update_codec import operation_update_to_proto
 from trimast.edge.wire.resources_codec import check_few
 from trimast.edge.wire.status_codec import UUID_BYTES, task_state_from_number
-from trimast.edge.wire.task_codec import kill_grace_ms_from_proto, task_info_from_proto
-from trimast.model.executor import ExecutorKind
+from trimast.edge.wire.task_codec import (
+    COMMAND_OR_EXECUTOR,
+    kill_grace_ms_from_proto,
+    task_info_from_proto,
+)
 from trimast.model.framework import ROLE_CHARS_MAX, FrameworkInfo
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OfferId, TaskId, fault_of_id
 from trimast.model.offer import REFUSE_DEFAULT_MS, REFUSE_MAX_MS
@@ -268,14 +271,16 @@ def _check_size(accept: scheduler_pb2.Call.Accept) -> None:
 
 
 def _launch(task: mesos_pb2.TaskInfo) -> TaskInfo | InvalidTask:
+    if task.executor.type == mesos_pb2.ExecutorInfo.DEFAULT:
+        return InvalidTask(TaskId(task.task_id.value), "'ExecutorInfo.type' must be 'CUSTOM'")
+    if task.HasField("command") and task.HasField("executor"):
+        return InvalidTask(TaskId(task.task_id.value), COMMAND_OR_EXECUTOR)
     try:
         check_few(task.resources)
         check_task_size(task)
         info = task_info_from_proto(task)
     except BadMessage as error:
         return InvalidTask(TaskId(task.task_id.value), str(error))
-    if info.executor is not None and info.executor.kind is not ExecutorKind.CUSTOM:
-        return InvalidTask(info.task_id, "'ExecutorInfo.type' must be 'CUSTOM'")
     fault = fault_of_task(info)
     return info if fault is None else InvalidTask(info.task_id, fault)
 

@@ -17,7 +17,7 @@ from trimast.model.ids import AgentId, TaskId
 from trimast.model.resource_kind import volumes_in
 from trimast.model.resources import Resources, total_of
 from trimast.model.status_update import StatusReason
-from trimast.model.task import TaskInfo, network_of, without_discovery
+from trimast.model.task import NO_COMMAND, TaskInfo, network_of, without_discovery
 from trimast.model.task_lifecycle import TaskState
 
 Launch = TaskInfo | InvalidTask | TaskGroup | InvalidGroup
@@ -109,11 +109,19 @@ def _fault_of(
     """Reason why the launch is invalid, whatever is left on the agent."""
     if isinstance(launch, InvalidTask | InvalidGroup):
         return launch.fault
+    is_new = isinstance(launch, TaskGroup) and any(map(_has_command_for_executor, launch.tasks))
+    if is_new and state.registry.jobs.rules < 11:
+        return "Task has a command for its executor, which a master does not know: update it first"
     for task in tasks_of(launch):
         fault = _fault_of_task(state, stream, task, agent_id)
         if fault is not None:
             return fault
     return None
+
+
+def _has_command_for_executor(task: TaskInfo) -> bool:
+    is_custom = task.executor is not None and task.executor.kind is ExecutorKind.CUSTOM
+    return is_custom and task.command != NO_COMMAND
 
 
 def _fault_of_task(

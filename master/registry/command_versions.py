@@ -10,7 +10,7 @@ from typing import Final
 
 from master.registry.command import Command
 
-COMMAND_VERSION: Final = 10
+COMMAND_VERSION: Final = 11
 """The highest `since` of all commands. Each release that adds commands raises it by one."""
 
 

@@ -13,7 +13,7 @@ from master.registry.outcome import APPLIED, Outcome, refused
 from master.registry.state import RegistryState
 from trimast.model.refusal import RefusalReason
 
-NEWEST: Final = 9
+NEWEST: Final = 11
 """A version has the number of the command version that came with it."""
 
 

@@ -89,9 +89,9 @@ def test_custom_executors_can_run_groups() -> None:
     assert {task.executor and task.executor.kind for task in group.tasks} == {ExecutorKind.CUSTOM}
 
 
-def test_tasks_of_custom_executors_need_no_command() -> None:
+def test_tasks_of_custom_executors_may_have_a_command() -> None:
     message = of_its_own()
     message.task_group.tasks[0].command.value = "true"
     group = group_from_proto(message)
-    assert isinstance(group, InvalidGroup)
-    assert "but not both" in group.fault
+    assert isinstance(group, TaskGroup)
+    assert [task.command.value for task in group.tasks] == ["true", ""]

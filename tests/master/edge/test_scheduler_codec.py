@@ -242,3 +242,14 @@ def test_too_many_resources_are_refused_before_they_are_summed() -> None:
     assert launch.fault == "1002 resources or attributes are too many; 1000 are allowed"
     assert isinstance(operation, InvalidOperation)
     assert operation.fault == "1001 resources or attributes are too many; 1000 are allowed"
+
+
+def test_a_task_outside_of_a_group_cannot_have_a_command_and_an_executor() -> None:
+    task = task_info_to_proto(a_task())
+    task.executor.executor_id.value = "e"
+    task.executor.command.value = "serve"
+    event = event_from_call(STREAM, an_accept(task))
+    assert isinstance(event, ev.OffersAccepted)
+    [launch] = event.launches
+    assert isinstance(launch, InvalidTask)
+    assert "but not both" in launch.fault

@@ -7,7 +7,7 @@ import pytest
 from master.leader import accept_steps
 from master.leader.effects import CountOffers, Propose, SendOrder, SendUpdate
 from master.leader.events import CommandDecided, OffersAccepted
-from master.leader.steps import InvalidTask
+from master.leader.steps import InvalidTask, TaskGroup
 from master.presence.frameworks import StreamId
 from master.registry.launches import LaunchTask
 from master.registry.outcome import refused
@@ -25,9 +25,11 @@ from tests.master.led_cluster import (
     updates_in,
 )
 from trimast.model.agent_link import LinkId, RunTask
+from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo, Network
 from trimast.model.discovery import DiscoveryInfo, Visibility
-from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId
+from trimast.model.executor import ExecutorInfo
+from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OfferId, TaskId
 from trimast.model.refusal import RefusalReason
 from trimast.model.resources import NOTHING, Resources
 from trimast.model.status_update import StatusReason
@@ -208,3 +210,13 @@ def test_a_task_that_is_dropped_for_its_offer_names_its_agent() -> None:
     cluster = a_cluster_with_agent_and_framework()
     [update] = updates_in(cluster.accept(a_task(), offers=[OfferId("unknown")]))
     assert (update.reason, update.agent_id) == (StatusReason.INVALID_OFFERS, AGENT)
+
+
+@pytest.mark.parametrize("rules", [9, 11])
+def test_commands_for_a_custom_executor_wait_for_the_update_of_all_masters(rules: int) -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    offer = cluster.next_offer()
+    cluster.registry.jobs.rules = rules
+    task = replace(a_task(), executor=ExecutorInfo(ExecutorId("x"), command=CommandInfo("serve")))
+    cluster.feed(OffersAccepted(STREAM, (offer.offer_id,), (TaskGroup((task,)),), 0))
+    assert bool(cluster.registry.tasks) == (rules >= 11)

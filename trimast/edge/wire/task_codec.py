@@ -21,6 +21,10 @@ from trimast.model.container import ContainerInfo
 from trimast.model.ids import AgentId, TaskId, fault_of_id
 from trimast.model.task import NO_COMMAND, TaskInfo
 
+COMMAND_OR_EXECUTOR = (
+    "Task should have at least one (but not both) of CommandInfo or ExecutorInfo present"
+)
+"""Only tasks of a group may have both."""
 _MS_IN_NS = 1_000_000
 _DEFAULT = mesos_pb2.ExecutorInfo.DEFAULT
 
@@ -34,11 +38,9 @@ def task_info_from_proto(message: mesos_pb2.TaskInfo) -> TaskInfo:
     if fault is not None:
         raise BadMessage(f"Task has invalid ID: {fault}")
     is_custom = message.HasField("executor") and message.executor.type != _DEFAULT
-    needs_command = not is_custom
-    if message.HasField("command") != needs_command:
-        raise BadMessage(
-            "Task should have at least one (but not both) of CommandInfo or ExecutorInfo present"
-        )
+    has_command = message.HasField("command")
+    if not has_command and not is_custom:
+        raise BadMessage(COMMAND_OR_EXECUTOR)
     executor = executor_info_from_proto(message.executor) if message.HasField("executor") else None
     resources = resources_from_proto(message.resources)
     if resources.is_empty:
@@ -53,9 +55,7 @@ def task_info_from_proto(message: mesos_pb2.TaskInfo) -> TaskInfo:
         agent_id=AgentId(intern(message.agent_id.value)),
         resources=resources,
         command=(
-            command_from_proto(message.command, has_image=has_image)
-            if needs_command
-            else NO_COMMAND
+            command_from_proto(message.command, has_image=has_image) if has_command else NO_COMMAND
         ),
         kill_grace_ms=_kill_grace_ms(message),
         labels=labels_from_proto(message.labels) if message.HasField("labels") else (),

@@ -79,7 +79,6 @@ Change = Callable[[mesos_pb2.TaskInfo], object]
         (lambda t: t.task_id.__setattr__("value", "a/b"), "invalid ID: an id has no slash"),
         (lambda t: t.task_id.__setattr__("value", "x" * 256), "at most 255 characters"),
         (lambda t: t.ClearField("command"), "at least one"),
-        (lambda t: t.executor.executor_id.__setattr__("value", "e"), "but not both"),
         (lambda t: t.ClearField("resources"), "Task uses no resources"),
         (lambda t: t.command.ClearField("value"), "has no value"),
         (lambda t: t.command.__setattr__("value", "a\0b"), "NUL character"),
