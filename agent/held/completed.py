@@ -103,12 +103,13 @@ def _outline(info: TaskInfo) -> TaskInfo:
         labels = ()
     if discovery is not None and len(str(discovery)) > CHARS_MAX:
         discovery = None
+    of_executor = None if info.executor is None else info.executor.command
     return TaskInfo(
         info.task_id,
         info.name,
         info.agent_id,
         info.resources,
-        CommandInfo("", user=info.command.user),
+        CommandInfo("", user=(of_executor or info.command).user),
         labels=labels,
         discovery=discovery,
     )

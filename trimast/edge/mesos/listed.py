@@ -43,10 +43,16 @@ def listed_status(update: StatusUpdate) -> mesos_pb2.TaskStatus:
     return message
 
 
+def user_named_by(info: TaskInfo) -> str:
+    """In its command, or in that of its executor; "" if it runs as the user of its framework."""
+    of_executor = None if info.executor is None else info.executor.command
+    return (of_executor or info.command).user
+
+
 def put_description(message: mesos_pb2.Task, info: TaskInfo) -> None:
     """Add what its framework has said about a task."""
-    if info.command.user:
-        message.user = info.command.user
+    if user := user_named_by(info):
+        message.user = user
     if info.labels:
         message.labels.CopyFrom(labels_to_proto(info.labels))
     if info.container is not None:

@@ -5,7 +5,7 @@ from typing import Any
 
 from trimast.edge.mesos.facts import state_name
 from trimast.edge.mesos.json_writing import message_document
-from trimast.edge.mesos.listed import listed_health_check
+from trimast.edge.mesos.listed import listed_health_check, user_named_by
 from trimast.edge.wire.container_codec import container_to_proto
 from trimast.edge.wire.discovery_codec import discovery_to_proto
 from trimast.model.container_status import ContainerStatus
@@ -40,8 +40,8 @@ def container_status_document(status: ContainerStatus) -> dict[str, Any]:
 def description_document(info: TaskInfo) -> dict[str, Any]:
     """What its framework has said about it, as far as viewers may read it."""
     document: dict[str, Any] = {}
-    if info.command.user:
-        document["user"] = info.command.user
+    if user := user_named_by(info):
+        document["user"] = user
     if info.limits:
         document["limits"] = {
             name: "Infinity" if milli is None else milli / 1000 for name, milli in info.limits

@@ -7,6 +7,8 @@ from trimast.edge.mesos.task_documents import description_document
 from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo, Network, PortMapping
+from trimast.model.executor import ExecutorInfo
+from trimast.model.ids import ExecutorId
 
 
 def test_a_container_has_its_image_network_and_ports() -> None:
@@ -27,3 +29,8 @@ def test_a_health_check_has_its_port_and_path() -> None:
 def test_a_health_check_has_no_command() -> None:
     check = HealthCheck(Check(Probe(ProbeKind.COMMAND, CommandInfo("login hunter2"))))
     assert "hunter2" not in str(description_document(replace(a_task(), health_check=check)))
+
+
+def test_a_task_of_an_executor_has_the_user_of_the_executor() -> None:
+    executor = ExecutorInfo(ExecutorId("x"), command=CommandInfo("serve", user="ada"))
+    assert description_document(replace(a_task(), executor=executor))["user"] == "ada"
