@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 
 from agent.held.executor import ExecutorNotes
+from trimast.model.checks import CheckResult
 from trimast.model.ids import FrameworkId, TaskId
 from trimast.model.status_update import StatusReason
 from trimast.model.task import TaskInfo
@@ -25,6 +26,7 @@ class ExecutorStatus:
     data: bytes = b""
     labels: tuple[tuple[str, str], ...] = ()
     timestamp_ms: int = 0
+    check: CheckResult | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -65,6 +65,7 @@ def _report(
         message=status.message,
         executor_id=task.notes.executor_id,
         healthy=status.healthy,
+        check=status.check,
         data=status.data,
         labels=labels + gpu_labels(task.notes.gpus),
         container=status_of_executor(state, executor),

@@ -209,6 +209,7 @@ def _status(call: executor_pb2.Call, status: mesos_pb2.TaskStatus, now_ms: int) 
         reason=update.reason,
         message=update.message,
         healthy=update.healthy,
+        check=update.check,
         data=update.data,
         labels=update.labels,
         timestamp_ms=update.timestamp_ms if status.HasField("timestamp") else now_ms,

@@ -1,9 +1,20 @@
 """Statuses of executors, and their acknowledgements."""
 
+from dataclasses import replace
+
+from agent.events import ExecutorReported
 from agent.executor_messages import Acknowledged
-from tests.agent.executors.one_executor import NAME, agent_with_executor, reports, told
+from tests.agent.executors.one_executor import (
+    EXECUTOR,
+    NAME,
+    agent_with_executor,
+    reports,
+    status,
+    told,
+)
 from tests.agent.one_agent import KEY, LINK, OTHER, of_type, on_disk, said, uuid
 from trimast.model.agent_link import ReportsTaken, StatusReports
+from trimast.model.checks import CheckResult, ProbeKind
 from trimast.model.task_lifecycle import TaskState
 
 
@@ -50,3 +61,14 @@ def test_a_status_of_a_task_of_another_executor_is_ignored() -> None:
         Acknowledged(OTHER.task_id, uuid(50))
     ]
     assert uuid(50) not in agent.state.by_uuid
+
+
+def test_the_result_of_a_check_by_the_executor_is_passed_on() -> None:
+    agent = agent_with_executor()
+    checked = replace(
+        status(50, TaskState.RUNNING), check=CheckResult(ProbeKind.HTTP, status_code=200)
+    )
+    agent.handle(ExecutorReported(EXECUTOR, checked), 0)
+    [sent] = of_type(on_disk(agent), StatusReports)
+    assert isinstance(sent, StatusReports)
+    assert [update.check for update in sent.reports] == [checked.check]
