@@ -19,6 +19,8 @@ ids = {
 headers = {"Content-Type": "application/json", "Accept": "application/json"}
 processes: list["subprocess.Popen[bytes]"] = []
 killed = threading.Event()
+ends: set[str] = set()
+"""The uuid of the last status, once there is one."""
 
 
 def call(kind: str, **fields: object) -> http.client.HTTPResponse:
@@ -38,6 +40,8 @@ def update(task: dict[str, Any], state: str, **more: object) -> None:
         "uuid": base64.b64encode(uuid.uuid4().bytes).decode(),
         **more,
     }
+    if state not in {"STARTING", "RUNNING"}:
+        ends.add(status["uuid"])
     call("UPDATE", update={"status": status}).read()
 
 
@@ -65,5 +69,5 @@ while line := stream.readline():
     elif event["type"] in {"KILL", "SHUTDOWN"} and processes:
         killed.set()
         os.killpg(processes[0].pid, signal.SIGTERM)
-    elif event["type"] == "ACKNOWLEDGED" and processes and processes[0].returncode is not None:
+    elif event["type"] == "ACKNOWLEDGED" and event["acknowledged"]["uuid"] in ends:
         break
