@@ -158,7 +158,9 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
         leading = await self._confirm_leading()
 
         def begin() -> Listing[cluster_pb2.FrameworkRow]:
-            rows = framework_rows(self._registry_log.state, completed=request.completed)
+            leader = self._leader_check.leadership.leader
+            connected = None if leader is None else leader.state.frameworks.stream_of
+            rows = framework_rows(self._registry_log.state, connected, completed=request.completed)
             index = self._applied_index
             return Listing(
                 (message_of(cluster_pb2.FrameworkRow, row) for row in rows),

@@ -56,7 +56,7 @@ def framework_details(
         for declined in state.allocator.filters.of(Participant(framework_id, role)).items()
     ]
     return FrameworkDetails(
-        framework_row(state.registry, framework),
+        framework_row(state.registry, framework, state.frameworks.stream_of),
         framework.info.roles,
         share * 1000 // WHOLE_CLUSTER,
         [

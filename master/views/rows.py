@@ -1,13 +1,19 @@
 """Rows of the listings that the command line shows."""
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from dataclasses import dataclass
 from itertools import chain
 from typing import Final, TypeVar
 
 from master.offers.ledger import OfferLedger
 from master.registry.jobs.records import Failure, JobRecord, Success
-from master.registry.records import AgentRecord, AgentState, FrameworkRecord, TaskRecord
+from master.registry.records import (
+    AgentRecord,
+    AgentState,
+    FrameworkRecord,
+    FrameworkState,
+    TaskRecord,
+)
 from master.registry.state import RegistryState
 from master.views.cluster_counts import agent_state
 from master.views.gpus import broken_gpus, gpus_in_use
@@ -135,10 +141,16 @@ def agent_rows(
     return (_agent_row(registry, agent, state_of(agent)) for agent in agents)
 
 
-def framework_rows(registry: RegistryState, *, completed: bool) -> Iterator[FrameworkRow]:
+def framework_rows(
+    registry: RegistryState, connected: Container[FrameworkId] | None = None, *, completed: bool
+) -> Iterator[FrameworkRow]:
+    """
+    Args:
+        connected: see `framework_row`.
+    """
     kept = registry.completed_frameworks.values() if completed else ()
     frameworks = _one_by_one([*kept, *registry.frameworks.values()])
-    return (framework_row(registry, framework) for framework in frameworks)
+    return (framework_row(registry, framework, connected) for framework in frameworks)
 
 
 def task_rows(
@@ -247,10 +259,19 @@ def _total_on(registry: RegistryState, agent: AgentRecord) -> Resources:
     return registry.total_on(agent.agent_id) if is_known else agent.info.resources
 
 
-def framework_row(registry: RegistryState, framework: FrameworkRecord) -> FrameworkRow:
+def framework_row(
+    registry: RegistryState, framework: FrameworkRecord, connected: Container[FrameworkId] | None
+) -> FrameworkRow:
+    """
+    Args:
+        connected: the others are away, also if the registry says active, as it does of those that
+            have not come back after a failover. None on a follower, which does not know.
+    """
+    is_missing = connected is not None and framework.framework_id not in connected
+    is_away = is_missing and framework.state is FrameworkState.ACTIVE
     return FrameworkRow(
         id=framework.framework_id,
-        state=framework.state.value,
+        state=(FrameworkState.AWAY if is_away else framework.state).value,
         name=framework.info.name,
         user=framework.info.user,
         tasks=registry.number_holding_of(framework.framework_id),

@@ -200,7 +200,9 @@ class Questions:
         )
 
     async def _frameworks(self, _about: About) -> Any:
-        rows = [asdict(row) for row in framework_rows(self._registry, completed=False)]
+        leader = self._leader_check.leadership.leader
+        connected = None if leader is None else leader.state.frameworks.stream_of
+        rows = [asdict(row) for row in framework_rows(self._registry, connected, completed=False)]
         return {"frameworks": rows[:JOBS_MAX]}
 
     async def _framework(self, about: About) -> Any:

@@ -179,3 +179,15 @@ def test_a_single_agent_is_shown() -> None:
         cluster.connect(name)
     assert [row.id for row in agent_rows(cluster.registry, agent_id=AgentId("a2"))] == ["a2"]
     assert [*agent_rows(cluster.registry, agent_id=AgentId("a3"))] == []
+
+
+def test_a_framework_that_has_not_come_back_after_a_failover_is_away() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+
+    def states() -> list[str]:
+        connected = cluster.leader.state.frameworks.stream_of
+        return [row.state for row in framework_rows(cluster.registry, connected, completed=False)]
+
+    assert states() == ["active"]
+    cluster.elect("m2")
+    assert states() == ["away"]
