@@ -1,12 +1,17 @@
 """A framework that speaks the v1 API, and its tasks."""
 
 import getpass
+import shlex
+import sys
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any, Final
 
 from tests.conformance.against_mesos.side import Answer, Side
 
 SCHEDULER: Final = "/api/v1/scheduler"
+EXECUTOR: Final = Path(__file__).parent / "an_executor.py"
+CAPABILITIES: Final = ("MULTI_ROLE", "RESERVATION_REFINEMENT", "PARTITION_AWARE")
 LABELS: Final = {"labels": [{"key": "tier", "value": "back"}]}
 DISCOVERY: Final = {
     "visibility": "CLUSTER",
@@ -25,7 +30,8 @@ class Framework:
     def __init__(self, side: Side, name: str, **info: object) -> None:
         self._side = side
         given = {"name": name, "user": getpass.getuser(), "failover_timeout": 60.0, **info}
-        call = {"type": "SUBSCRIBE", "subscribe": {"framework_info": given}}
+        call: dict[str, object] = {"type": "SUBSCRIBE", "subscribe": {"framework_info": given}}
+        call |= {"framework_id": info["id"]} if "id" in info else {}
         self.stream = side.subscribe(side.master, SCHEDULER, call)
         self._stream_id = self.stream.response.headers["Mesos-Stream-Id"]
         subscribed = self.stream.until("SUBSCRIBED")["subscribed"]
@@ -44,14 +50,15 @@ class Framework:
         return self.call("ACCEPT", accept={**accept, "filters": {"refuse_seconds": 0}})
 
     def hear(self, **states: str) -> None:
-        """Read and acknowledge updates until these tasks have these states, without TASK_."""
+        """Read and acknowledge updates until these tasks have these states, without TASK_;
+        "" is any state."""
         while states:
             status = self.stream.until("UPDATE")["update"]["status"]
             if "uuid" in status:
                 told = {key: status[key] for key in ("agent_id", "task_id", "uuid")}
                 self.call("ACKNOWLEDGE", acknowledge=told)
             name = status["task_id"]["value"].replace("-", "_")
-            if status["state"] == f"TASK_{states.get(name)}":
+            if states.get(name) in {"", status["state"].removeprefix("TASK_")}:
                 del states[name]
 
 
@@ -81,3 +88,18 @@ def a_task(name: str, offer: Mapping[str, Any], command: str, **more: Any) -> di
 
 def launch(*tasks: object) -> dict[str, Any]:
     return {"type": "LAUNCH", "launch": {"task_infos": tasks}}
+
+
+def an_executor(report: Path, framework_id: str) -> dict[str, Any]:
+    program = shlex.join([sys.executable, str(EXECUTOR), str(report)])
+    return {
+        "type": "CUSTOM",
+        "executor_id": {"value": "mine"},
+        "name": "mine",
+        "source": "somewhere",
+        "framework_id": {"value": framework_id},
+        "resources": amounts(0.1, 32),
+        "command": {"value": f"exec {program}"},
+        "labels": LABELS,
+        "discovery": DISCOVERY,
+    }

@@ -12,6 +12,14 @@ import sys
 import time
 import uuid
 
+DETAILS = {
+    "message": "all is well",
+    "data": "aGVsbG8=",
+    "healthy": True,
+    "reason": "REASON_TASK_CHECK_STATUS_UPDATED",
+    "labels": {"labels": [{"key": "said", "value": "this"}]},
+    "check_status": {"type": "TCP", "tcp": {"succeeded": True}},
+}
 report = open(sys.argv[1], "a")  # noqa: SIM115  # for as long as the process lives
 address = os.environ["MESOS_AGENT_ENDPOINT"]
 ids = {
@@ -34,7 +42,7 @@ def call(kind: str, **fields: object) -> http.client.HTTPResponse:
 
 
 def update(task_id: object, state: str) -> None:
-    status = {
+    status: dict[str, object] = {
         "task_id": task_id,
         "executor_id": ids["executor_id"],
         "state": state,
@@ -42,6 +50,8 @@ def update(task_id: object, state: str) -> None:
         "timestamp": time.time(),
         "uuid": base64.b64encode(uuid.uuid4().bytes).decode(),
     }
+    if task_id == {"value": "detailed"}:
+        status |= DETAILS
     answer = call("UPDATE", update={"status": status})
     note({"type": "answer", "status": answer.status, "body": answer.read().decode()})
 

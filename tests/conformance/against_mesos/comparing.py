@@ -58,6 +58,8 @@ class OnPurpose:
 
     def covers(self, difference: Difference) -> bool:
         path, _, what = difference.text.partition(": ")
+        if path == "status" and self.path != "status":
+            return False  # No wildcard excuses another status code.
         found = (path, f"{path}: {what.partition(' ')[0]}")
         is_there = _matches(self.place, _place_of(difference.step))
         return is_there and any(_matches(self.path, each) for each in found)
@@ -86,7 +88,7 @@ def sums(found: list[Difference]) -> Iterator[str]:
 
 def _place_of(step: str) -> str:
     """Without the moment in the story."""
-    return re.sub(r"^(new|running|ended|order( \d+)?): ", "", step)
+    return re.sub(r"^(new|running|ended|busy|order( \d+)?): ", "", step)
 
 
 def _matches(pattern: str, text: str) -> bool:
@@ -105,14 +107,20 @@ def _document(step: str, answer: Answer) -> Mapping[str, Any]:
         body = _own_metrics(body, "slave/" if "agent's" in step else "master/")
     if step.endswith("/files/debug"):
         body = {_PLACE.sub("", name): "" for name in body if "agent's" in step}
+    if answer.status >= 400 and isinstance(body, str) and body and not _is_of_schedulers(step):
+        body = "text"  # Programs read only the errors of the scheduler API.
     names = sorted(answer.headers.keys() - OF_TRANSPORT)
     content_type = answer.headers.get("Content-Type", "")
     return {
-        "status": str(answer.status),
+        "status": answer.status,
         "headers": names,
         "content_type": content_type.partition(";")[0],
         "body": body,
     }
+
+
+def _is_of_schedulers(step: str) -> bool:
+    return step.startswith(("/api/v1/scheduler", "scheduler's"))
 
 
 def _own_metrics(body: Any, process: str) -> Any:

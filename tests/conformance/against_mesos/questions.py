@@ -1,12 +1,15 @@
 """Asks a cluster everything that can be asked, and gives it orders, valid and invalid ones."""
 
+import json
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
+from urllib.parse import urlencode
 
 from tests.conformance.against_mesos.a_framework import SCHEDULER, amounts
 from tests.conformance.against_mesos.side import Side
 
 OPERATOR: Final = "/api/v1"
+FORM: Final = "application/x-www-form-urlencoded"
 NOTHING: Final[Mapping[str, Any]] = {}
 OF_AGENT: Final = "/slave(1)"
 _OF_BOTH: Final = (
@@ -43,6 +46,56 @@ def ask_everything(side: Side, moment: str) -> None:
         side.note(f"{moment}: {page}", side.ask(side.master, _path("/master", page)))
     for page in AGENT_PAGES:
         side.note(f"{moment}: agent's {page}", side.ask(side.agent, _path(OF_AGENT, page)))
+
+
+def ask_about_tasks(side: Side, moment: str) -> None:
+    for kind in ("GET_STATE", "GET_ROLES"):
+        _call(side, f"{moment}: {kind}", side.master, OPERATOR, kind)
+    _call(side, f"{moment}: agent's GET_STATE", side.agent, OF_AGENT + OPERATOR, "GET_STATE")
+    pages = ("/state", "/slaves", "/roles", "/state-summary", "/tasks?task_id=keeper")
+    for page in (*pages, "/tasks?limit=0", "/slaves?slave_id=x", "/frameworks?framework_id=x"):
+        side.note(f"{moment}: {page}", side.ask(side.master, page))
+    side.note(f"{moment}: agent's /state", side.ask(side.agent, f"{OF_AGENT}/state"))
+
+
+def read_files(side: Side, sandbox: str) -> None:
+    """It has a `file` with one line."""
+    file = f"path={sandbox}/file"
+    side.wait(f"/files/read?{file}&offset=0", lambda page: "hello" in str(page), side.agent)
+    requests = {
+        "read": (file, *(f"{file}&offset={rest}" for rest in ("-1", "2&length=3", "0&length=-1"))),
+        "download": (file, f"path={sandbox}", f"path={sandbox}/nothing"),
+    }
+    for page, queries in requests.items():
+        for query in queries:
+            step = f"busy: agent's /files/{page}?{query.replace(sandbox, '')}"
+            side.note(step, side.ask(side.agent, f"/files/{page}?{query}"))
+    part = {"path": f"{sandbox}/file", "offset": 1, "length": 3}
+    _call(side, "busy: agent's READ_FILE", side.agent, OF_AGENT + OPERATOR, "READ_FILE", part)
+
+
+def use_older_pages(side: Side) -> None:
+    """Clean up after a framework as operators do, with what `/slaves` lists; and change roles."""
+    side.wait("/slaves", lambda page: not page["slaves"][0]["used_resources"]["cpus"])
+    for page, field in (("/destroy-volumes", "volumes"), ("/unreserve", "resources")):
+        [agent] = side.ask(side.master, "/slaves").document["slaves"]
+        listed = agent["reserved_resources_full"]["db"]
+        chosen = [each for each in listed if "disk" in each] or listed
+        form = urlencode({"slaveId": agent["id"], field: json.dumps(chosen)})
+        side.note(f"order: POST {page}", side.ask(side.master, page, form, Content_Type=FORM))
+    quota = {"role": "some", "guarantee": amounts(0.1, 1)}
+    requests: tuple[tuple[str, str, object], ...] = (
+        ("POST", "/quota", quota),
+        ("POST", "/quota", quota),
+        ("GET", "/quota", None),
+        ("DELETE", "/quota/some", None),
+        ("DELETE", "/quota/some", None),
+        ("PUT", "/weights", [{"role": "web", "weight": 2.5}]),
+        ("GET", "/weights", None),
+        ("POST", "/weights", []),
+    )
+    for number, (method, page, body) in enumerate(requests, 1):
+        side.note(f"order {number}: {method} {page}", side.ask(side.master, page, body, method))
 
 
 def _call(

@@ -8,6 +8,8 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 TIMEOUT_S: Final = 30.0
+STORY_S_MAX: Final = 120.0
+"""Heartbeats would keep a reader waiting for ever for an event that does not come."""
 POLL_S: Final = 0.1
 JSON: Final = "application/json"
 
@@ -33,11 +35,13 @@ class Stream:
     def __init__(self, response: http.client.HTTPResponse) -> None:
         self.response = response
         self.seen: list[dict[str, Any]] = []
+        self._deadline_s = time.monotonic() + STORY_S_MAX
 
     def __iter__(self) -> Iterator[dict[str, Any]]:
         while length := self.response.readline():
             event = json.loads(self.response.read(int(length)))
             self.seen.append(event)
+            assert time.monotonic() < self._deadline_s, self.seen[-20:]
             yield event
 
     def until(self, kind: str) -> dict[str, Any]:
@@ -94,9 +98,9 @@ class Side:
         for event in events:
             self.events.setdefault(f"{who}: {event['type']}", []).append(event)
 
-    def wait(self, path: str, is_true: Callable[[Any], bool]) -> None:
+    def wait(self, path: str, is_true: Callable[[Any], bool], address: str = "") -> None:
         """Until it is true of a page. Mesos does much of its work once a second."""
-        address = self.agent if path.startswith("/slave(1)") else self.master
+        address = address or (self.agent if path.startswith("/slave(1)") else self.master)
         deadline_s = time.monotonic() + TIMEOUT_S
         while not is_true(page := self.ask(address, path).document):
             assert time.monotonic() < deadline_s, (path, page)

@@ -1,18 +1,18 @@
 """The story that both clusters are told: frameworks come, run tasks of all kinds, and leave."""
 
 import json
-import shlex
-import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from tests.conformance.against_mesos import second_story
 from tests.conformance.against_mesos.a_framework import (
-    DISCOVERY,
+    CAPABILITIES,
     LABELS,
     Framework,
     a_task,
     amounts,
+    an_executor,
     launch,
 )
 from tests.conformance.against_mesos.questions import (
@@ -25,8 +25,6 @@ from tests.conformance.against_mesos.side import Side
 
 RESOURCES: Final = "cpus:2;mem:2048;disk:2048;ports:[31000-32000]"
 """Of the only agent."""
-EXECUTOR: Final = Path(__file__).parent / "an_executor.py"
-CAPABILITIES: Final = ("MULTI_ROLE", "RESERVATION_REFINEMENT", "PARTITION_AWARE")
 ENDED: Final = 6
 """Tasks that have ended when the clusters are compared."""
 PORTS: Final = {"range": [{"begin": 31000, "end": 31001}]}
@@ -59,6 +57,7 @@ def tell(side: Side, folder: Path) -> None:
     side.wait("/slaves", lambda page: not page["slaves"][0]["used_resources"]["cpus"])
     side.wait("/slave(1)/state", lambda state: not state["frameworks"])
     ask_everything(side, "ended")
+    second_story.tell(side, folder)
     give_orders(side)
     send_invalid_calls(side)
     side.note_events("scheduler", modern.stream.seen)
@@ -81,7 +80,7 @@ def _modern_framework(side: Side, report: Path) -> Framework:
         checkpoint=True,
     )
     offer = modern.offer()
-    executor = _executor(report, modern.id)
+    executor = an_executor(report, modern.id)
     ports = {"name": "ports", "type": "RANGES", "ranges": PORTS}
     check = {"type": "COMMAND", "command": {"value": "true"}, "delay_seconds": 0}
     sleeper = {
@@ -116,7 +115,7 @@ def _old_framework(side: Side, report: Path) -> Framework:
     """Without capabilities, as all frameworks were."""
     old = Framework(side, "old")
     offer = old.offer()
-    executor = _executor(report, old.id)
+    executor = an_executor(report, old.id)
     tasks = (
         a_task("old-sleeper", offer, "sleep 1000"),
         a_task("old-finished", offer, "true"),
@@ -143,21 +142,6 @@ def _end_offers(side: Side, framework: Framework) -> None:
     declined = [{"value": offer["id"]} for offer in offers]
     framework.call("DECLINE", decline={"offer_ids": declined, "filters": {"refuse_seconds": 0}})
     side.wait("/state", lambda state: not _offers(state, framework))
-
-
-def _executor(report: Path, framework_id: str) -> dict[str, Any]:
-    program = shlex.join([sys.executable, str(EXECUTOR), str(report)])
-    return {
-        "type": "CUSTOM",
-        "executor_id": {"value": "mine"},
-        "name": "mine",
-        "source": "somewhere",
-        "framework_id": {"value": framework_id},
-        "resources": amounts(0.1, 32),
-        "command": {"value": f"exec {program}"},
-        "labels": LABELS,
-        "discovery": DISCOVERY,
-    }
 
 
 def _ended(state: Any) -> int:

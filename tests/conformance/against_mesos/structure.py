@@ -1,7 +1,7 @@
 """Describes the structure of a JSON document, so that answers of two clusters can be compared.
 
 A structure maps paths to what is there: `tasks[sleeper].state` to `TASK_RUNNING`, and
-`tasks[sleeper].name` to `text`.
+`tasks[sleeper].name` to `'sleeper'`. Ids, times and the like are reduced to their kind.
 """
 
 import re
@@ -15,9 +15,17 @@ _NAMES: Final = ("task_id", "id", "name", "executor_id", "state", "key")
 _CONSTANT: Final = re.compile(r"[A-Z][A-Z_0-9]+|\*")
 _SAME: Final = re.compile(r"[a-z*/-]{1,40}")
 """Names that the story has given, unlike ids, numbers and times."""
+_WITH_DIGIT: Final = re.compile(r"\S*[0-9]\S*")
+"""Words that are ids, addresses or paths."""
 _OF_OFFERS: Final = re.compile(r"offers\[")
 """Offers come in other parts each time."""
-_AMOUNTS: Final = re.compile(r"resources|allocated|offered|reserved|consumed|limits|weight")
+_MEASURED: Final = re.compile(
+    r"time(stamp|_seconds)?(\.nanoseconds)?$|pid$|\.port$|statistics|^body\.[^.]*/|load_|_bytes$"
+    r"|_total$"
+)
+"""Numbers that differ from run to run, such as times and metrics."""
+_CHOSEN: Final = re.compile(r"uuid|hostname|\.user$|Date$|Stream-Id$")
+"""Texts that a cluster or its machine chooses, and that need not have a digit."""
 
 
 def structure_of(document: Any) -> Structure:
@@ -57,9 +65,13 @@ def _kind_of(value: Any, path: str) -> str:
         return str(value).lower()
     if isinstance(value, int | float):
         shape = "integer" if isinstance(value, int) else "number"
-        is_amount = _AMOUNTS.search(path) and not _OF_OFFERS.search(path)
-        return f"{shape} {value:g}" if is_amount else shape
-    return value if _CONSTANT.fullmatch(value) else "text" if value else "empty text"
+        varies = _MEASURED.search(path) or _OF_OFFERS.search(path)
+        return shape if varies else f"{shape} {value:g}"
+    if not value:
+        return "empty text"
+    if _CHOSEN.search(path):
+        return "text"
+    return value if _CONSTANT.fullmatch(value) else repr(_WITH_DIGIT.sub("#", value))
 
 
 def differences(theirs: Structure, ours: Structure) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""Answers, events and errors have the structure of those of a real Mesos 1.11.0."""
+"""Answers, events and errors are those of a real Mesos 1.11.0."""
 
 from contextlib import closing
 from pathlib import Path
