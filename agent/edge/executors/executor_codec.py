@@ -18,6 +18,7 @@ from agent.executor_messages import (
 from agent.state import AgentState
 from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.executor import executor_pb2
+from trimast.edge.mesos.attribute_types import fit_attributes
 from trimast.edge.mesos.listed import listed_framework
 from trimast.edge.mesos.resource_formats import fit_resources
 from trimast.edge.wire.agent_codec import agent_info_to_proto
@@ -144,6 +145,7 @@ def _describe(proto: executor_pb2.Event.Subscribed, message: Subscribed, state: 
     key = ExecutorKey(framework_id, info.executor_id)
     proto.container_id.value = container_id(key.process_key, message.fence)
     fit_resources(proto.agent_info.resources)
+    fit_attributes(proto.agent_info.attributes)
     executor = state.executors.get(key)
     tasks = () if executor is None else (state.tasks[each] for each in executor.tasks)
     fit_resources(proto.executor_info.resources, role=next((task.role for task in tasks), ""))

@@ -17,6 +17,7 @@ from agent.edge.mesos.holdings import (
 )
 from agent.held.task import Phase, Task
 from agent.state import AgentState
+from trimast.edge.mesos.attribute_types import attributes_document
 from trimast.edge.mesos.endpoints import add_endpoint, listing_answer
 from trimast.edge.mesos.facts import AGENT, AGENT_CAPABILITIES, state_name, version_document
 from trimast.edge.mesos.flat_resources import (
@@ -96,7 +97,7 @@ def _document(
         "reserved_resources_allocated": reserved_by_role(used),
         "unreserved_resources_allocated": unreserved_resources(used),
         "resource_providers": (),
-        "attributes": {a.name: a.text for a in state.info.attributes},
+        "attributes": attributes_document(state.info.attributes),
         "flags": dict(flags),
         "frameworks": (_framework(state, *each, directory) for each in held.items()),
         "completed_frameworks": (_framework(state, *each, directory) for each in completed.items()),

@@ -22,6 +22,7 @@ from agent.reports.container_status import status_of_executor, status_of_task
 from agent.state import AgentState
 from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.agent import agent_pb2
+from trimast.edge.mesos.attribute_types import fit_attributes
 from trimast.edge.mesos.calls import Steps
 from trimast.edge.mesos.listed import (
     listed_executor,
@@ -45,6 +46,7 @@ Usage = Mapping[tuple[TaskKey, int], TaskUsage]
 def fill_agent(state: AgentState, message: _Response.GetAgent) -> None:
     message.agent_info.CopyFrom(agent_info_to_proto(state.info))
     fit_resources(message.agent_info.resources)
+    fit_attributes(message.agent_info.attributes)
     if state.agent_id is not None:
         message.agent_info.id.value = state.agent_id
 

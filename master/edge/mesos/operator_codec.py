@@ -14,6 +14,7 @@ from master.views.executors_of import ExecutorIds
 from master.views.role_shares import RoleShares, shares_of_offers
 from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.master import master_pb2
+from trimast.edge.mesos.attribute_types import fit_attributes
 from trimast.edge.mesos.facts import AGENT, AGENT_CAPABILITIES
 from trimast.edge.mesos.listed import (
     listed_executor,
@@ -56,6 +57,7 @@ def agent_to_proto(
     )
     message.agent_info.id.value = agent.agent_id
     fit_resources(message.agent_info.resources)
+    fit_attributes(message.agent_info.attributes)
     for name in AGENT_CAPABILITIES:
         message.capabilities.add(type=mesos_pb2.AgentInfo.Capability.Type.Value(name))
     if agent.changed_at_ms != agent.admitted_at_ms:
@@ -94,6 +96,7 @@ def framework_to_proto(
     message.offer_constraints.SetInParent()
     for offer in message.offers:
         fit_resources(offer.resources)
+        fit_attributes(offer.attributes)
         for executor_id in executors.get(AgentId(offer.agent_id.value), ()):
             offer.executor_ids.add(value=executor_id)
     if is_over:

@@ -50,6 +50,7 @@ from master.views.executors_of import executors_of
 from protos.mesos.v1.scheduler import scheduler_pb2
 from trimast.edge.access.principal import current_principal
 from trimast.edge.large_input import read_input, size_of
+from trimast.edge.mesos.attribute_types import fit_attributes
 from trimast.edge.mesos.calls import Refusal, accepted_type, read_call
 from trimast.edge.mesos.endpoints import add_endpoint
 from trimast.edge.mesos.facts import MASTER
@@ -267,6 +268,7 @@ def _fit_offers(event: scheduler_pb2.Event, leader: ActiveLeader) -> None:
         for executor_id in executors.get(AgentId(offer.agent_id.value), ()):
             offer.executor_ids.add(value=executor_id)
         fit_resources(offer.resources, framework.info.capabilities)
+        fit_attributes(offer.attributes)
         if "MULTI_ROLE" not in framework.info.capabilities:
             offer.ClearField("allocation_info")
 

@@ -26,6 +26,8 @@ from trimast.cli.local_cluster.free_ports import free_ports
 FOLDER: Final = Path(os.environ.get("REAL_MESOS") or Path(sys.prefix) / "mesos")
 """Holds the installation, 280 MB."""
 VERSION: Final = "1.11.0"
+ATTRIBUTES: Final = "rack:top;generation:3;slots:[1-2]"
+"""Of its agent."""
 START_WITHIN_S: Final = 40.0
 _INSIDE: Final = Path(__file__).parent / "inside_mesos"
 _SYSTEM: Final = ("debian", "12", "x86_64")
@@ -116,6 +118,7 @@ def _environment(folder: Path, resources: str, port: int) -> Mapping[str, str]:
         "MESOS_WORK_DIR": str(folder / "work"),
         "MESOS_NUM_SLAVES": "1",
         "MESOS_RESOURCES": resources,
+        "MESOS_ATTRIBUTES": ATTRIBUTES,
         "MESOS_LAUNCHER_DIR": str(programs),
         "MESOS_LAUNCHER": "posix",
         "MESOS_ISOLATION": "posix/cpu,posix/mem",

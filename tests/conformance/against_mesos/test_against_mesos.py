@@ -31,7 +31,8 @@ def test_trimast_answers_like_a_real_mesos(start_cluster: StartCluster, tmp_path
         folder.mkdir()
     with real_mesos.running(RESOURCES, tmp_path / "mesos.log") as address:
         mesos = heard(Side(address, address), folders[0])
-    cluster = start_cluster(masters=1, agents=1, resources=RESOURCES)
+    settings = f'[agent]\nattributes = "{real_mesos.ATTRIBUTES}"\n'
+    cluster = start_cluster(masters=1, agents=1, resources=RESOURCES, settings=settings)
     trimast = heard(Side(cluster.masters[0].http, cluster.agents[0].http), folders[1])
     found, on_purpose = compare(mesos, trimast), rows_on_purpose()
     faults = [each for each in found if not any(row.covers(each) for row in on_purpose)]

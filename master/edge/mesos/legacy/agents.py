@@ -12,6 +12,7 @@ from master.views.role_shares import (
     shares_of_offers,
     shares_of_tasks,
 )
+from trimast.edge.mesos.attribute_types import attributes_document
 from trimast.edge.mesos.facts import AGENT, AGENT_CAPABILITIES
 from trimast.edge.mesos.flat_resources import (
     flat_resources,
@@ -65,7 +66,7 @@ def _agent_document(view: RegistryView, agent: AgentRecord, offered: Resources) 
         "id": agent.agent_id,
         "hostname": info.hostname,
         "port": info.http_port,
-        "attributes": {attribute.name: _value(attribute.text) for attribute in info.attributes},
+        "attributes": attributes_document(info.attributes),
         "pid": f"{AGENT}@{info.hostname}:{info.http_port}",
         "registered_time": agent.admitted_at_ms / 1000,
         "resources": flat_resources(total),
@@ -86,12 +87,3 @@ def _agent_document(view: RegistryView, agent: AgentRecord, offered: Resources) 
 
 def _of_roles(shares: RoleShares) -> list[dict[str, Any]]:
     return [row for role, amount in shares.items() for row in resource_documents(amount, role)]
-
-
-def _value(text: str) -> str | float:
-    """In Mesos, attributes may be numbers; here they are always text."""
-    try:
-        number = float(text)
-    except ValueError:
-        return text
-    return number if text[:1] in "-0123456789" and abs(number) < 1e15 else text
