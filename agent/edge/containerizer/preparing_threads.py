@@ -15,7 +15,7 @@ from agent.effects import StartProcess
 from agent.events import StartFailed
 from trimast.edge.fatal import own_task
 
-AT_ONCE_MAX: Final = 8
+AT_ONCE_MAX: Final = 32
 """How many tasks a thread prepares before the first of them is ordered."""
 _THREADS: Final = 2
 
