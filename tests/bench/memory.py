@@ -22,17 +22,25 @@ from typing import Final
 
 from tests.bench import nomad
 from tests.bench.other_build import AGAINST, checkouts
+from tests.bench.processes import rss_mib
 from trimast.cli.local_cluster.cluster_file import load
 from trimast.cli.local_cluster.processes import keepers_under, launchers_under, servers_under
 
-PACKAGES: Final = ("agent", "master", "protos", "replication", "trimast")
+PROGRAMS: Final = ("master.__main__", "agent.__main__", "agent.launcher.keeper")
 
 
 @dataclass(frozen=True, slots=True)
 class AtRest:
+    """
+    Attributes:
+        one_master_mib: its resident set, with all that it shares here: so much it needs on a
+            machine of its own.
+    """
+
     name: str
     masters_mib: float
     agents_mib: float
+    one_master_mib: float
 
 
 def pss_mib(pids: Iterable[int]) -> float:
@@ -46,11 +54,12 @@ def _pss_kib(pid: int) -> int:
 
 def of_checkout(checkout: str, folder: Path, rest_s: float) -> AtRest:
     environment = {**os.environ, "PYTHONPATH": checkout}
+    environment.pop("PYTHONDONTWRITEBYTECODE", None)
     command = [sys.executable, "-P", "-m", "trimast.cli"]
     place = ["--dir", str(folder)]
     # Processes that compile it themselves keep some of the memory that this takes.
-    packages = [str(Path(checkout, name)) for name in PACKAGES]
-    subprocess.run([sys.executable, "-m", "compileall", "-q", *packages], check=True)
+    for name in PROGRAMS:
+        subprocess.run([sys.executable, "-P", "-c", f"import {name}"], env=environment, check=True)
     subprocess.run([*command, "up", *place], env=environment, check=True, capture_output=True)
     try:
         time.sleep(rest_s)
@@ -59,16 +68,19 @@ def of_checkout(checkout: str, folder: Path, rest_s: float) -> AtRest:
         masters = {each.process.pid for each in cluster.masters if each.process is not None}
         groups = (servers_under(folder), launchers_under(folder), keepers_under(folder))
         all_pids = {process.pid for group in groups for process in group}
-        return AtRest(checkout, pss_mib(masters), pss_mib(all_pids - masters))
+        return AtRest(
+            checkout, pss_mib(masters), pss_mib(all_pids - masters), rss_mib(min(masters))
+        )
     finally:
-        subprocess.run([*command, "down", "--delete", *place], env=environment, check=True)
+        subprocess.run([*command, "down", *place], env=environment, check=True)
 
 
 async def of_nomad(folder: Path, rest_s: float) -> AtRest:
     async with nomad.running(folder) as peer:
         await asyncio.sleep(rest_s)
         groups = (peer.servers, peer.clients)
-        return AtRest("Nomad", *(pss_mib(each.pid for each in group) for group in groups))
+        servers, clients = (pss_mib(each.pid for each in group) for group in groups)
+        return AtRest("Nomad", servers, clients, rss_mib(peer.servers[0].pid))
 
 
 def main() -> None:
@@ -101,6 +113,8 @@ def main() -> None:
             f"  {masters:.2f} x and {agents:.2f} x {other.name} "
             f"({other.masters_mib} MiB, {other.agents_mib} MiB)"
         )
+    for each in found:
+        print(f"one master alone: {each.one_master_mib:.0f} MiB, {each.name}")
 
 
 if __name__ == "__main__":
