@@ -65,7 +65,7 @@ def job_from_fields(fields: Mapping[str, Any]) -> JobInfo:
             "max_failed", integer_from(0, COUNT_MAX), 0 if is_together else COUNT_MAX
         ),
         lost_after_ms=table.duration(
-            "lost_after", 15_000 if is_service else 30_000, may_be_never=True
+            "lost_after", 13_000 if is_service else 28_000, may_be_never=True
         ),
         priority=table.take("priority", integer_from(-100, 100), 0),
         where=table.take("where", _constraints, ()),

@@ -183,8 +183,8 @@ _HOW_MANY: Final[Mapping[str, Schema]] = {
     ),
     **_duration(
         "lost_after",
-        "When instances on a silent agent are replaced, or `never`. By default after 30s, and those"
-        " of services after 15s.",
+        "When instances on a silent agent are replaced, or `never`. By default after 28s, and those"
+        " of services after 13s.",
         may_be_never=True,
     ),
     "update": UPDATE,

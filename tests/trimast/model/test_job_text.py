@@ -15,7 +15,7 @@ LEAST = {"name": "j", "command": ["true"]}
 
 def test_a_command_is_enough() -> None:
     job = job_from_fields(LEAST)
-    assert (job.count, job.retries, job.lost_after_ms) == (1, 0, 30_000)
+    assert (job.count, job.retries, job.lost_after_ms) == (1, 0, 28_000)
     assert job.placement is Placement.PACK
     assert job.template.resources == Resources.of({"cpus": 100, "mem": 32_000})
     assert (job.template.command.value, job.template.command.shell) == ("true", False)
@@ -23,7 +23,7 @@ def test_a_command_is_enough() -> None:
 
 def test_services_have_other_defaults() -> None:
     job = job_from_fields({**LEAST, "service": True})
-    assert (job.retries, job.lost_after_ms, job.placement) == (None, 15_000, Placement.SPREAD)
+    assert (job.retries, job.lost_after_ms, job.placement) == (None, 13_000, Placement.SPREAD)
 
 
 def test_all_fields_are_read() -> None:
