@@ -8,6 +8,7 @@ import stat
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
+from random import Random
 
 import pytest
 
@@ -28,6 +29,7 @@ from tests.agent.edge.waiting import until
 from tests.agent.launcher.rig import is_alive
 from tests.agent.one_agent import KEY, OTHER
 from tests.other_user import own_name
+from trimast.cli.local_cluster.free_ports import free_ports
 from trimast.model.container import PortMapping
 
 Tell = Callable[[Story], None]
@@ -97,7 +99,8 @@ def test_a_container_can_have_a_terminal(tell: Tell) -> None:
 
 def test_a_container_behind_a_bridge_has_an_address_also_for_the_next_agent(tell: Tell) -> None:
     async def story(node: ContainerNode) -> None:
-        node.start("sleep 60", ports=(PortMapping(41_060, 80),))
+        [port] = free_ports(1, Random())
+        node.start("sleep 60", ports=(PortMapping(port, 80),))
         started = await node.next(ev.ProcessStarted)
         assert started.address.startswith("10.")
         await node.restart()
