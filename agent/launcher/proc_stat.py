@@ -8,6 +8,7 @@ FLAGS = 6
 """The kernel's PF_ flags, see include/linux/sched.h."""
 USER_TICKS, SYSTEM_TICKS, REAPED_USER_TICKS, REAPED_SYSTEM_TICKS = 11, 12, 13, 14
 START_TICKS = 19
+CODE_START, ENVIRONMENT_START, ENVIRONMENT_END = 23, 47, 48
 GONE = (b"Z", b"X", b"x")
 """States of a process that has ended, but has not been reaped."""
 

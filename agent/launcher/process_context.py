@@ -1,13 +1,25 @@
 """Reads the environment, user, limits and namespaces of a task's process, for exec processes."""
 
+import errno
 import os
+import time
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
 from agent.launcher.messages import Restrictions, User
+from agent.launcher.proc_stat import (
+    CODE_START,
+    ENVIRONMENT_END,
+    ENVIRONMENT_START,
+    GONE,
+    STATE,
+    stat_of,
+)
 from agent.launcher.processes import process_facts
 
+LOADING_MAX_S: Final = 5.0
+_RETRY_S: Final = 0.001
 _NAMESPACES: Final = ("ipc", "uts", "net", "mnt", "pid")
 _TASK_PID: Final = "2"
 """The pid of a task in a pid namespace of its own: see `namespaces.py`."""
@@ -32,8 +44,7 @@ class ProcessContext:
 def context_of(pid: int) -> ProcessContext:
     """Raises OSError if there is no such process, or if it may not be inspected."""
     pid = _task_itself(pid)
-    with open(f"/proc/{pid}/environ", "rb") as file:
-        variables = [pair.partition(b"=") for pair in file.read().split(b"\0") if b"=" in pair]
+    variables = [pair.partition(b"=") for pair in _environ_of(pid).split(b"\0") if b"=" in pair]
     status = _status_of(pid)
     bounding_set = int(status["CapBnd"], 16)
     restrictions = Restrictions(
@@ -49,6 +60,27 @@ def context_of(pid: int) -> ProcessContext:
     environment = {name: value for name, _, value in variables}
     own = tuple(name for name in _NAMESPACES if _namespace(pid, name) != _namespace("self", name))
     return ProcessContext(pid, environment, user, restrictions, own)
+
+
+def _environ_of(pid: int) -> bytes:
+    """A process that is just starting a program seems to have none, so this may wait for it."""
+    end_s = time.monotonic() + LOADING_MAX_S
+    while True:
+        with open(f"/proc/{pid}/environ", "rb") as file:
+            text = file.read()
+        if text or _has_no_variables(pid):
+            return text
+        if time.monotonic() > end_s:
+            raise OSError(errno.EAGAIN, "the task is still starting its program")
+        time.sleep(_RETRY_S)
+
+
+def _has_no_variables(pid: int) -> bool:
+    """The kernel notes where the code of a program begins only after it has placed them."""
+    stat = stat_of(pid)
+    if stat is None or stat[STATE] in GONE:
+        raise ProcessLookupError(errno.ESRCH, "the task has just ended")
+    return stat[CODE_START] != b"0" and stat[ENVIRONMENT_START] == stat[ENVIRONMENT_END]
 
 
 def _task_itself(pid: int) -> int:
@@ -69,7 +101,7 @@ def _first_task_inside(pid: int) -> int:
         for second in _children_of({first}):
             if _status_of(second).get("NSpid", "").split()[-1:] == [_TASK_PID]:
                 return second
-    raise ProcessLookupError(3, "the task has just ended")
+    raise ProcessLookupError(errno.ESRCH, "the task has just ended")
 
 
 def _is_of_launcher(pid: int) -> bool:

@@ -26,6 +26,22 @@ def test_environment_user_and_limits_are_read() -> None:
     assert like.namespaces == ()
 
 
+def test_a_process_that_starts_one_program_after_the_other_keeps_its_environment() -> None:
+    again = 'exec /bin/sh -c "$AGAIN"'
+    with subprocess.Popen(["/bin/sh", "-c", again], env={"AGAIN": again}) as process:
+        try:
+            assert all(context_of(process.pid).environment for _ in range(300))
+        finally:
+            process.kill()
+
+
+def test_an_environment_may_be_empty() -> None:
+    with subprocess.Popen(["sleep", "600"], env={}) as process:
+        like = context_of(process.pid)
+        process.kill()
+    assert like.environment == {}
+
+
 def test_limits_of_other_users_are_read_without_the_capability_for_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
