@@ -1,5 +1,6 @@
 """Connects a command to the leading master."""
 
+import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from random import Random
@@ -74,17 +75,8 @@ async def the_leader_or_a_follower(
         NoLeader: no master leads within the timeout.
     """
     finder = LeaderFinder(masters.addresses, random=Random(), identity=masters.own_identity())
-    patience_s = min(PATIENCE_S, masters.timeout_s)
     try:
-        try:
-            address = (await finder.find(patience_s)).grpc
-        except NoLeader:
-            hidden = await hidden_leader(finder)
-            if hidden is None:
-                address = (await _found(finder, masters.timeout_s - patience_s)).grpc
-            else:
-                follower, address = min(hidden.followers.items())
-                click.echo(f"trimast: {hidden}; {follower} asks it for you", err=True)
+        address = await _leader_or_follower(finder, masters.timeout_s)
         yield cluster_pb2_grpc.ClusterStub(finder.channel(address))
     finally:
         await finder.close()
@@ -120,6 +112,22 @@ async def explained(error: NoLeader, addresses: tuple[str, ...]) -> Exception:
     finally:
         await finder.close()
     return error if hidden is None else LeaderOutOfReach(str(hidden))
+
+
+async def _leader_or_follower(finder: LeaderFinder, timeout_s: float) -> str:
+    """Followers are asked again and again: they may be slow, or have no leader yet."""
+    end_s = time.monotonic() + timeout_s
+    while True:
+        try:
+            return (await finder.find(min(PATIENCE_S, end_s - time.monotonic()))).grpc
+        except NoLeader as error:
+            hidden = await hidden_leader(finder)
+            if hidden is not None:
+                follower, address = min(hidden.followers.items())
+                click.echo(f"trimast: {hidden}; {follower} asks it for you", err=True)
+                return address
+            if error.is_refusal or time.monotonic() >= end_s:
+                raise
 
 
 async def _found(finder: LeaderFinder, timeout_s: float) -> LeaderAddress:

@@ -75,11 +75,13 @@ class NoLeader(Exception):
     """
     Attributes:
         answers: text of the last answer or error of each master, by address.
+        is_refusal: the masters do not serve this user, so waiting does not help.
     """
 
     def __init__(self, answers: Mapping[str, Answer]) -> None:
         told = "; ".join(f"{address} {answer.text}" for address, answer in answers.items())
-        what = "no master serves this user" if _are_refusals(answers) else "no master leads"
+        self.is_refusal = _are_refusals(answers)
+        what = "no master serves this user" if self.is_refusal else "no master leads"
         super().__init__(f"{what}: {told or 'no master has been asked'}")
         self.answers = {address: answer.text for address, answer in answers.items()}
 

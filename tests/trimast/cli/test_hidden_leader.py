@@ -7,6 +7,10 @@ import pytest
 from protos.trimast.v1 import cluster_pb2
 from tests.trimast.cli.command import trimast
 from tests.trimast.framework.fake_master import FakeMaster, run
+from trimast.cli import asking_leader
+from trimast.cli.connecting import Masters
+from trimast.cli.hidden_leader import hidden_leader
+from trimast.edge.leader_finder import LeaderFinder
 
 NOWHERE = "127.0.0.1:1"
 HIDDEN = f"m1 leads and cannot be reached from here at {NOWHERE}; m2 and m3 say so"
@@ -30,6 +34,22 @@ def test_listings_are_forwarded_by_a_follower() -> None:
                 assert (result.code, [row["id"] for row in result.document]) == (0, ids)
                 assert result.err == f"trimast: {HIDDEN}; m2 asks it for you\n"
         assert sorted(two.cluster.asked_for_leader) == nouns
+
+    run(story())
+
+
+def test_followers_that_are_late_at_first_still_forward(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def too_late(_finder: LeaderFinder) -> None:
+        monkeypatch.setattr(asking_leader, "hidden_leader", hidden_leader)
+
+    monkeypatch.setattr(asking_leader, "hidden_leader", too_late)
+    monkeypatch.setattr(asking_leader, "PATIENCE_S", 0.01)
+
+    async def story() -> None:
+        async with FakeMaster("m2", leads=False) as two:
+            two.peers = [out_of_reach()]
+            async with asking_leader.the_leader_or_a_follower(Masters((two.address,), 10)) as stub:
+                assert (await stub.WhoLeads(cluster_pb2.WhoLeadsRequest())).master_id == "m2"
 
     run(story())
 
