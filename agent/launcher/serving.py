@@ -72,7 +72,8 @@ class Launcher:
                     self._receive(mask)
             self._start_some()
             self._supervisor.end_rests()
-            self._replace(self._supervisor.read_ends())
+            while ended := self._supervisor.read_ends():  # Again for those that cannot start.
+                self._replace(ended)
             self._journal.shrink(self._supervisor.launches)
             self._send_due(seen_s)
             self._flush()

@@ -7,6 +7,7 @@ import pytest
 from agent.launcher.launch import Launch
 from agent.launcher.lines import Lines, has_succeeded
 from agent.launcher.messages import LaunchPhase, StartTask
+from agent.launcher.outbox import DELAY_S
 from tests.agent.launcher.rig import Rig
 
 
@@ -107,3 +108,15 @@ def test_a_task_of_a_line_that_keeps_running_is_reported_without_another_event(r
     (rig.boxes / "go").touch()
     news = {(each["launch"], each["phase"]) for each in (rig.next(), rig.next())}
     assert news == {("a", "ended"), ("b", "running")}
+
+
+def test_a_task_of_a_line_that_cannot_start_is_reported_without_another_event(rig: Rig) -> None:
+    """The first task runs so long that no delayed report wakes the launcher afterwards."""
+    rig.start("a", f"until test -e $BOX/go; do sleep 0.01; done; sleep {2 * DELAY_S}")
+    rig.start("b", "true", behind="a", cgroup="cannot/be/created")
+    rig.start("c", "true", behind="b")
+    rig.say(do="list")
+    assert {rig.next()["say"], rig.next()["say"]} == {"launch", "list"}
+    (rig.boxes / "go").touch()
+    news = {(each["launch"], each["phase"]) for each in islice(iter(rig.next, None), 3)}
+    assert news == {("a", "ended"), ("b", "failed"), ("c", "returned")}
