@@ -10,9 +10,11 @@ from pathlib import Path
 from typing import Final
 
 _QUERY: Final = "--query-gpu=index,pci.bus_id,ecc.errors.uncorrected.volatile.total"
-_ROW: Final = re.compile(r"^(\d+), *([0-9a-f]+):(\w\w:\w\w\.\w), *(.*)$", re.I | re.M | re.A)
-_NO_COUNTER: Final = ("0", "N/A", "[N/A]", "[Not Supported]")
-"""No errors, or a GPU that does not count them."""
+_ADDRESS: Final = r"(?:([0-9a-f]+):(\w\w:\w\w\.\w)|\[?N/A\]?|\[Not Supported\])"
+"""A GPU that is part of the processor, as in a Jetson, has none."""
+_ROW: Final = re.compile(rf"^(\d+), *{_ADDRESS}, *(.*)$", re.I | re.M | re.A)
+_NO_COUNTER: Final = ("0", "N/A", "[N/A]", "[Not Supported]", "[Insufficient Permissions]")
+"""No errors, or a GPU that does not count them, or does not tell us."""
 
 
 class DriverFailed(Exception):
@@ -23,7 +25,7 @@ class DriverFailed(Exception):
 class Device:
     """
     Attributes:
-        address: on the PCI bus, like 0000:3b:00.0.
+        address: on the PCI bus, like 0000:3b:00.0; "" if it has none.
         fault: for people; "" if it works.
     """
 
@@ -47,6 +49,8 @@ async def devices_seen(root: Path) -> Mapping[str, Device] | None:
 
 def place_of(address: str, root: Path) -> tuple[str, ...]:
     """The NUMA node of a device, and the bridges on the way to it. Empty if unknown."""
+    if not address:
+        return ()
     try:
         device = (root / "sys/bus/pci/devices" / address).resolve(strict=True)
     except OSError:
@@ -76,13 +80,17 @@ async def _nvidia_devices() -> dict[str, Device]:
             process.kill()
         raise
     found = {
-        number: Device(f"{int(domain, 16):04x}:{rest.lower()}", _nvidia_fault(errors.strip()))
+        number: Device(_address(domain, rest), _nvidia_fault(errors.strip()))
         for number, domain, rest, errors in _ROW.findall(text)
     }
     if not found:
         first_line = text.partition("\n")[0] or f"exit code {process.returncode}"
         raise DriverFailed(f"nvidia-smi lists no GPU: {first_line}")
     return found
+
+
+def _address(domain: str, rest: str) -> str:
+    return f"{int(domain, 16):04x}:{rest.lower()}" if domain else ""
 
 
 def _nvidia_fault(errors: str) -> str:

@@ -23,6 +23,18 @@ def test_nvidia_smi_names_addresses_and_errors(
     }
 
 
+@pytest.mark.parametrize(
+    ("line", "address"),
+    [("0, [N/A], [N/A]", ""), (row(0, "[Insufficient Permissions]"), "0000:3a:00.0")],
+    ids=["not on a PCI bus", "counters are closed"],
+)
+def test_a_gpu_works_even_if_nvidia_smi_cannot_say_all_about_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, line: str, address: str
+) -> None:
+    NvidiaSmi(tmp_path, monkeypatch).lists(line)
+    assert asyncio.run(devices_seen(tmp_path)) == {"0": Device(address)}
+
+
 def test_a_driver_that_fails_is_quoted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     NvidiaSmi(tmp_path, monkeypatch).lists("Failed to initialize NVML", "more", exit_code=18)
     with pytest.raises(DriverFailed, match=r"^nvidia-smi lists no GPU: Failed to initialize NVML$"):
