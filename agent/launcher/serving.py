@@ -223,6 +223,7 @@ class Launcher:
         if known is None and self._end_by_s is None:
             self._start_in_turn(order)
         elif known is not None and known.is_reported:
+            self._supervisor.finish_start(known, order)
             self._send(report_of(known))
 
     def _start_in_turn(self, order: msg.StartTask) -> None:

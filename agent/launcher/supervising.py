@@ -33,6 +33,7 @@ from agent.launcher.processes import (
 )
 from agent.launcher.starting import Starter
 from agent.launcher.task_cgroups import TaskCgroups
+from trimast.model.quick_values import replace
 
 
 class Supervisor:
@@ -112,6 +113,15 @@ class Supervisor:
         self.launches[launch.name] = launch
         self._journal.append([started_record(launch)])
         self._watch(launch)
+
+    def finish_start(self, launch: Launch, order: StartTask) -> None:
+        """The agent has repeated its order, so it has got no report of the start. An earlier
+        launcher may have died before it had limited the CPU: see `TaskCgroups.create`."""
+        if launch.is_live and launch.cgroup and not launch.is_child:
+            try:
+                self._cgroups.limit_cpu(replace(order, cgroup=launch.cgroup))
+            except (OSError, ValueError) as error:
+                log("cpu_not_limited", launch=launch.name, error=str(error))
 
     def _watch(self, launch: Launch) -> None:
         """Watch a process that is not our child, if it still exists."""

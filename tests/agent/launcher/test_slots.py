@@ -185,3 +185,20 @@ def test_the_next_launcher_finds_a_task_in_the_cgroup_of_another(line: Rig, lost
     assert is_alive(running["pid"])
     line.say(do="signal", launch="b", number=int(signal.SIGKILL), mark="")
     await_that(lambda: not is_alive(int(output(line, "b"))))
+
+
+def test_a_task_whose_launcher_died_before_limiting_its_cpu_gets_its_limit(line: Rig) -> None:
+    bounds = BOUNDS | {"cpu_quota_us": 50_000}
+    line_up(line, "true", "exec sleep 60", bounds=bounds)
+    go(line, until="b", phase="running")
+    name, unlimited = (
+        ("cpu.cfs_quota_us", "-1") if kind_of(line) == CGROUP_1 else ("cpu.max", "max")
+    )
+    [file] = Path("/sys/fs/cgroup").glob(f"**/{line.root}/g-a/{name}")
+    line.kill()
+    file.write_text(unlimited)
+    line.run()
+    line.connect()
+    line.start("b", "exec sleep 60", behind="a", bounds=bounds)
+    report(line, "b", "running")
+    assert file.read_text().split()[0] == "50000"
