@@ -138,11 +138,12 @@ class V2Groups:
         return read_numbers(self._root, f"{name}/cgroup.procs")
 
     def is_clean(self, name: str, mem_bytes_max: int) -> bool:
-        # A task succeeds only without a kill for memory, since that ends all of its processes.
         return (
             self._controllers >= {"memory", "pids"}
             and int(read(self._root, f"{name}/pids.current")) == 1
             and int(read(self._root, f"{name}/memory.current")) <= mem_bytes_max
+            # Despite `memory.oom.group`, a process survives that is protected from the OOM killer.
+            and b"oom_kill 0" in read(self._root, f"{name}/memory.events")
             # No process can enter a cgroup that has passed controllers on to others below it.
             and not read(self._root, f"{name}/cgroup.subtree_control").strip()
         )

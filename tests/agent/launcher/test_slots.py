@@ -99,6 +99,14 @@ def test_a_failure_is_not_blamed_on_memory_that_an_earlier_task_has_lacked(line:
         assert report(line, "b")["memory"] == []
 
 
+def test_a_cgroup_is_not_passed_on_by_a_task_that_has_survived_a_kill_for_memory(line: Rig) -> None:
+    score = "/proc/self/oom_score_adj"
+    too_much = f"echo 0 > {score}; exec {sys.executable} -S -c 'x = bytearray(100 << 20)'"
+    line_up(line, f"echo -1000 > {score}; ({too_much}); true", "exit 1", restrictions={})
+    if go(line, until="a")["exit_code"] == 0:  # Not every root may protect a process.
+        assert report(line, "b")["memory"] == []
+
+
 @pytest.mark.parametrize(
     "more", [{"bounds": BOUNDS | {"pids_max": 50}}, {"restrictions": {}}, {"user": [1, 1, []]}]
 )
