@@ -4,6 +4,8 @@ from collections.abc import Collection, Iterable
 from pathlib import Path
 from typing import Final
 
+from trimast.edge.gpus import amd_gpus
+
 _ROOT: Final = Path("/")
 _CDI_FOLDERS: Final = ("etc/cdi", "var/run/cdi")
 _CONTROL: Final = ("dev/nvidiactl", "dev/nvidia-uvm", "dev/kfd")
@@ -22,7 +24,7 @@ def gpu_devices(gpus: Iterable[str], root: Path = _ROOT) -> list[str]:
         return []
     if any(any((root / folder).glob("nvidia*")) for folder in _CDI_FOLDERS):
         return [f"nvidia.com/gpu={gpu}" for gpu in chosen]
-    rendering = sorted((root / "dev/dri").glob("renderD*")) if (root / "dev/kfd").exists() else []
+    rendering = amd_gpus(root / "dev")
     own = [root / f"dev/nvidia{gpu}" for gpu in chosen]
     own += [rendering[int(gpu)] for gpu in chosen if int(gpu) < len(rendering)]
     shared = [root / name for name in _CONTROL]

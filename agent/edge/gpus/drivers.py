@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from trimast.edge.gpus import amd_gpus
+
 _QUERY: Final = "--query-gpu=index,pci.bus_id,ecc.errors.uncorrected.volatile.total"
 _ADDRESS: Final = r"(?:([0-9a-f]+):(\w\w:\w\w\.\w)|\[?N/A\]?|\[Not Supported\])"
 """A GPU that is part of the processor, as in a Jetson, has none."""
@@ -102,7 +104,7 @@ def _nvidia_fault(errors: str) -> str:
 
 def _amd_devices(root: Path) -> dict[str, Device]:
     found: dict[str, Device] = {}
-    for number, path in enumerate(sorted((root / "dev/dri").glob("renderD*"))):
+    for number, path in enumerate(amd_gpus(root / "dev")):
         device = (root / "sys/class/drm" / path.name / "device").resolve()
         has_errors = any(map(_has_errors, device.glob("ras/*_err_count")))
         found[str(number)] = Device(device.name, "it has uncorrected errors" if has_errors else "")

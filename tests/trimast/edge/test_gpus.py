@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from trimast.edge.gpus import gpus_found
+from trimast.edge.gpus import amd_gpus, gpus_found
 
 
 @pytest.mark.parametrize(
@@ -21,3 +21,15 @@ def test_gpus_have_their_numbers(tmp_path: Path, files: list[str], gpus: tuple[s
     for name in files:
         (tmp_path / name).touch()
     assert gpus_found(tmp_path) == gpus
+
+
+def test_graphics_of_other_makers_do_not_count_for_amd(tmp_path: Path) -> None:
+    devices = tmp_path / "dev"
+    (devices / "dri").mkdir(parents=True)
+    (devices / "kfd").touch()
+    for name, vendor in (("renderD128", "0x8086"), ("renderD129", "0x1002")):
+        (devices / "dri" / name).touch()
+        about = tmp_path / "sys/class/drm" / name / "device"
+        about.mkdir(parents=True)
+        (about / "vendor").write_text(f"{vendor}\n")
+    assert (gpus_found(devices), amd_gpus(devices)) == (("0",), [devices / "dri/renderD129"])
