@@ -24,7 +24,7 @@ def check_from_proto(message: mesos_pb2.CheckInfo) -> Check:
     kind = _KIND_OF_CHECK.get(message.type) if message.HasField("type") else None
     if kind is None:
         raise BadMessage("CheckInfo must specify 'type'")
-    _require_only(kind, {field.name for field, _ in message.ListFields()}, "check")
+    _require(kind, {field.name for field, _ in message.ListFields()}, "check")
     match kind:
         case ProbeKind.COMMAND:
             command = command_from_proto(message.command.command, "Check")
@@ -45,7 +45,7 @@ def health_check_from_proto(message: mesos_pb2.HealthCheck) -> HealthCheck:
         BadMessage: with the error text of Mesos, if it has one.
     """
     kind = _kind_of_health_check(message)
-    _require_only(kind, {field.name for field, _ in message.ListFields()}, "health check")
+    _require(kind, {field.name for field, _ in message.ListFields()}, "health check")
     match kind:
         case ProbeKind.COMMAND:
             probe = Probe(kind, command_from_proto(message.command, "Health check"))
@@ -151,12 +151,10 @@ def _kind_of_health_check(message: mesos_pb2.HealthCheck) -> ProbeKind:
     raise BadMessage("HealthCheck must specify 'type'")
 
 
-def _require_only(kind: ProbeKind, present: set[str], what: str) -> None:
+def _require(kind: ProbeKind, present: set[str], what: str) -> None:
+    """As in Mesos, the settings for other types are ignored."""
     if kind.value not in present:
         raise BadMessage(f"Expecting '{kind.value}' to be set for {kind.name} {what}")
-    for other in ProbeKind:
-        if other is not kind and other.value in present:
-            raise BadMessage(f"Expecting '{other.value}' to be unset for {kind.name} {what}")
 
 
 def _timed(probe: Probe, message: mesos_pb2.CheckInfo | mesos_pb2.HealthCheck) -> Check:

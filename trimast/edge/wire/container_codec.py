@@ -1,4 +1,7 @@
-"""ContainerInfo <-> mesos.v1.ContainerInfo."""
+"""ContainerInfo <-> mesos.v1.ContainerInfo.
+
+`hostname`, `share_cgroups`, `shm_size` and `seccomp.unconfined` are accepted without effect.
+"""
 
 from typing import Final
 
@@ -26,6 +29,7 @@ _KNOWN: Final = {
     "volumes",
     "network_infos",
     "tty_info",
+    "hostname",
 }
 _KNOWN_OF_LINUX: Final = {
     "capability_info",
@@ -33,6 +37,9 @@ _KNOWN_OF_LINUX: Final = {
     "effective_capabilities",
     "share_pid_namespace",
     "ipc_mode",
+    "share_cgroups",
+    "shm_size",
+    "seccomp",
 }
 
 
@@ -45,6 +52,8 @@ def container_from_proto(message: mesos_pb2.ContainerInfo) -> ContainerInfo:
     for field, _ in linux.ListFields():
         if field.name not in _KNOWN_OF_LINUX:
             raise BadMessage(f"Task's linux_info uses {field.name}, which is not supported yet")
+    if linux.seccomp.profile_name:  # The task would be less confined than its framework believes.
+        raise BadMessage("Task's linux_info uses a profile of seccomp, which is not supported yet")
     image = image_from_proto(message)
     return ContainerInfo(
         rlimits=_rlimits(message.rlimit_info),

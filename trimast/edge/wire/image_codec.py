@@ -26,8 +26,10 @@ _NETWORKS: Final = {
 _TO_DOCKER: Final = {network: number for number, network in _NETWORKS.items()}
 _KNOWN_OF_DOCKER: Final = {
     *("image", "network", "port_mappings", "parameters", "force_pull_image", "privileged"),
+    "volume_driver",
 }
 _KNOWN_OF_VOLUME: Final = {"container_path", "host_path", "mode", "source"}
+_LOCAL_DRIVERS: Final = {"", "local"}
 _DEVICE_KEY: Final = "device"
 _VOLUME_KEY: Final = "volume"
 _WITHOUT_EFFECT: Final = {"memory-swap", "memory-swappiness"}
@@ -79,6 +81,8 @@ def _of_docker(message: mesos_pb2.ContainerInfo) -> ImageInfo:
     for field, _ in docker.ListFields():
         if field.name not in _KNOWN_OF_DOCKER:
             raise BadMessage(f"Task's docker uses {field.name}, which is not supported yet")
+    if docker.volume_driver not in _LOCAL_DRIVERS:
+        raise BadMessage("Task's docker must have the volume_driver 'local', or none")
     devices: list[str] = []
     volumes, parameters = _volumes(message)
     for each in docker.parameters:
@@ -176,7 +180,7 @@ def _named_volume(message: mesos_pb2.Volume) -> str:
     for field, _ in source.docker_volume.ListFields():
         if field.name not in {"name", "driver"}:
             raise BadMessage(f"Task's docker_volume uses {field.name}, which is not supported yet")
-    if source.docker_volume.driver not in {"", "local"}:
+    if source.docker_volume.driver not in _LOCAL_DRIVERS:
         raise BadMessage("Task's docker_volume must have the driver 'local', or none")
     name, path = source.docker_volume.name, message.container_path
     if not _VOLUME_NAME.fullmatch(name) or not path.startswith("/") or ":" in path:

@@ -6,8 +6,13 @@ from protos.mesos.v1 import mesos_pb2
 from trimast.edge.wire.bad_message import BadMessage
 from trimast.model.container import Network, PortMapping
 
-_NETWORKS: Final = {"": Network.HOST, **{network.value: network for network in Network}}
-_KNOWN: Final = {"name", "port_mappings"}
+_NETWORKS: Final = {
+    "": Network.HOST,
+    "mesos-bridge": Network.BRIDGE,  # As Marathon calls it.
+    **{network.value: network for network in Network},
+}
+_KNOWN: Final = {"name", "port_mappings", "labels", "groups"}
+"""The last two are for plugins of networks, of which there are none."""
 _PROTOCOLS: Final = ("tcp", "udp")
 _PORTS: Final = range(1, 65_536)
 _IPV4: Final = mesos_pb2.NetworkInfo.IPv4
@@ -21,7 +26,7 @@ def network_from_proto(message: mesos_pb2.ContainerInfo) -> Network:
         raise BadMessage("Task's container is in more than one network, which is not supported yet")
     [info] = message.network_infos
     for field, _ in info.ListFields():
-        if field.name not in _KNOWN and not _asks_for_nothing(field.name, info):
+        if field.name not in _KNOWN and not _asks_for_any_address(field.name, info):
             raise BadMessage(f"Task's network_infos uses {field.name}, which is not supported yet")
     network = _NETWORKS.get(info.name)
     if network is None:
@@ -67,8 +72,7 @@ def _port_mapping(message: mesos_pb2.ContainerInfo.DockerInfo.PortMapping) -> Po
     return PortMapping(message.host_port, message.container_port, protocol)
 
 
-def _asks_for_nothing(field: str, info: mesos_pb2.NetworkInfo) -> bool:
-    """Some frameworks always ask for any IPv4 address, and have empty labels."""
-    if field == "ip_addresses":
-        return not any(each.ip_address or each.protocol != _IPV4 for each in info.ip_addresses)
-    return field == "labels" and not info.labels.labels
+def _asks_for_any_address(field: str, info: mesos_pb2.NetworkInfo) -> bool:
+    """Some frameworks always ask for any IPv4 address."""
+    is_choosy = any(each.ip_address or each.protocol != _IPV4 for each in info.ip_addresses)
+    return field == "ip_addresses" and not is_choosy

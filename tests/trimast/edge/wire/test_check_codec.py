@@ -63,7 +63,6 @@ def test_results_survive_encoding_and_decoding(result: CheckResult) -> None:
     [
         ({}, "HealthCheck must specify 'type'"),
         ({"type": 3}, "Expecting 'tcp' to be set for TCP health check"),
-        ({"type": 3, "tcp": {"port": 1}, "http": {"port": 1}}, "'http' to be unset for TCP"),
         ({"type": 3, "tcp": {"port": 70_000}}, "'port' to be from 1 to 65535, not 70000"),
         ({"http": {"port": 1, "scheme": "ftp"}}, "Unsupported HTTP health check scheme: 'ftp'"),
         ({"http": {"port": 1, "path": "x"}}, "The path 'x' of HTTP health check must start"),
@@ -83,3 +82,9 @@ def test_times_of_more_than_a_year_are_shortened() -> None:
     message = mesos_pb2.HealthCheck(grace_period_seconds=2**31 - 1)
     message.http.port = 80
     assert health_check_from_proto(message).grace_ms == 365 * 86_400_000
+
+
+def test_settings_for_another_type_are_ignored() -> None:
+    message = mesos_pb2.HealthCheck(type=mesos_pb2.HealthCheck.TCP)
+    message.tcp.port, message.http.port = 1, 2
+    assert health_check_from_proto(message).check.probe == Probe(ProbeKind.TCP, port=1)

@@ -69,8 +69,7 @@ def rlimit(**more: int) -> Callable[[Container], None]:
     [
         (docker, "so must have docker"),
         (lambda m: setattr(m.tty_info.window_size, "rows", 65536), "more than 65535 rows"),
-        (lambda m: setattr(m, "hostname", "h"), "hostname, which is not supported yet"),
-        (lambda m: m.linux_info.seccomp.SetInParent(), "seccomp, which is not supported yet"),
+        (lambda m: setattr(m.linux_info.seccomp, "profile_name", "p"), "a profile of seccomp"),
         (rlimit(soft=1, hard=2), "no type"),
         (rlimit(type=RLimit.RLMT_CPU, soft=1), "both soft and hard, or neither"),
         (rlimit(type=RLimit.RLMT_CPU, soft=3, hard=2), "soft limit above its hard one"),
@@ -94,3 +93,10 @@ def test_duplicates_are_refused() -> None:
         rlimit(type=RLimit.RLMT_CPU, soft=1, hard=2)(message)
     with pytest.raises(BadMessage, match="CPU is there twice"):
         container_from_proto(message)
+
+
+def test_some_settings_are_accepted_without_effect() -> None:
+    message = Container(type=Container.MESOS, hostname="mine")
+    linux = message.linux_info
+    linux.share_cgroups, linux.shm_size, linux.seccomp.unconfined = False, 16, True
+    assert container_from_proto(message) == ContainerInfo()

@@ -61,7 +61,6 @@ def first_volume(**more: str) -> Callable[[Container], None]:
         (lambda m: setattr(m.docker, "network", Docker.USER), "network HOST, BRIDGE or NONE"),
         (lambda m: setattr(m.docker, "image", "--privileged"), "must be a name like"),
         (lambda m: setattr(m.docker, "image", "a b"), "must be a name like"),
-        (lambda m: setattr(m.docker, "volume_driver", "x"), "uses volume_driver"),
         (lambda m: m.docker.parameters.add(key="-v", value="x"), "whose key is no option"),
         (lambda m: m.docker.parameters.add(key="env", value="a\nb"), "with an invalid value"),
         (lambda m: m.docker.parameters.add(key="volume", value="/a:/b:z"), "neither ro nor rw"),
@@ -143,3 +142,12 @@ def test_volumes_can_name_their_source() -> None:
     image = container_from_proto(message).image
     assert image is not None
     assert image.volumes == (Volume("/data", "/srv/data"), Volume("/cache", "cache"))
+
+
+def test_the_only_driver_of_volumes_is_the_local_one() -> None:
+    message = container_to_proto(ContainerInfo(image=OF_DOCKER))
+    message.docker.volume_driver = "local"
+    assert container_from_proto(message).image == OF_DOCKER
+    message.docker.volume_driver = "rexray"
+    with pytest.raises(BadMessage, match="volume_driver 'local'"):
+        container_from_proto(message)

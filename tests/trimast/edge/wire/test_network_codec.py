@@ -24,6 +24,11 @@ Address = mesos_pb2.NetworkInfo.IPAddress
         ([Info()], Network.HOST),
         ([Info(name="host")], Network.HOST),
         ([Info(name="none")], Network.NONE),
+        ([Info(name="mesos-bridge")], Network.BRIDGE),
+        (
+            [Info(groups=["g"], labels=mesos_pb2.Labels(labels=[mesos_pb2.Label(key="k")]))],
+            Network.HOST,
+        ),
         (
             [Info(name="bridge", ip_addresses=[Address()], labels=mesos_pb2.Labels())],
             Network.BRIDGE,
@@ -40,7 +45,6 @@ def test_a_task_has_the_network_that_it_names(infos: list[Info], network: Networ
         ([Info(), Info()], "more than one network"),
         ([Info(name="calico")], "must be 'host', 'bridge' or 'none', not 'calico'"),
         ([Info(ip_addresses=[Address(ip_address="10.0.0.1")])], "uses ip_addresses"),
-        ([Info(groups=["g"])], "uses groups"),
     ],
 )
 def test_other_networks_are_refused(infos: list[Info], fault: str) -> None:
