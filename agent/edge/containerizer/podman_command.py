@@ -256,7 +256,9 @@ def _allowed_device(device: str, rules: PodmanRules) -> str:
 
 def _allowed_parameter(key: str, value: str, rules: PodmanRules) -> str:
     name = value.partition(":")[0] if key == "volume" else value
-    if not {key, f"{key}={name}"} & set(rules.parameters):
+    # Marathon adds this label to every task. Nothing here reads it.
+    is_harmless = key == "label" and value.startswith("MESOS_TASK_ID=")
+    if not is_harmless and not {key, f"{key}={name}"} & set(rules.parameters):
         allowed = ", ".join(rules.parameters) or "none"
         raise CannotStart(
             f"parameter {key}={name} of docker is not allowed on this agent, only {allowed};"

@@ -247,6 +247,13 @@ def test_parameters_have_to_be_allowed(
         words(tmp_path, image, rules=rules)
 
 
+def test_the_label_that_marathon_adds_is_always_allowed(tmp_path: Path) -> None:
+    image = ImageInfo("alpine", parameters=(("label", "MESOS_TASK_ID=web.1"),))
+    assert "--label=MESOS_TASK_ID=web.1" in words(tmp_path, image)
+    with pytest.raises(CannotStart, match="see --podman-parameters"):
+        words(tmp_path, ImageInfo("alpine", parameters=(("label", "other=1"),)))
+
+
 def test_the_gpus_of_a_container_are_counted_from_0() -> None:
     command = CommandInfo("train", environment=gpu_variables(("2", "3")))
     task = replace(task_info(KEY), command=command)
