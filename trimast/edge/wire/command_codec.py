@@ -40,8 +40,17 @@ def _variable(variable: mesos_pb2.Environment.Variable) -> tuple[str, str]:
     name = variable.name
     if not name or "=" in name:
         raise BadMessage(f"Environment variable {name!r} must have a name without '='")
-    if variable.HasField("secret") or not variable.HasField("value"):
+    if variable.type == variable.SECRET:
+        raise BadMessage(
+            f"Environment variable '{name}' is of type 'SECRET', which is not supported: masters"
+            " keep all variables in their log. Use the type 'VALUE', or a file on the agents"
+        )
+    if not variable.HasField("value"):
         raise BadMessage(f"Environment variable '{name}' of type 'VALUE' must have a value set")
+    if variable.HasField("secret"):
+        raise BadMessage(
+            f"Environment variable '{name}' of type 'VALUE' must not have a secret set"
+        )
     return intern(name), variable.value
 
 

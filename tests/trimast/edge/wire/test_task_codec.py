@@ -106,3 +106,14 @@ def test_invalid_tasks_are_refused_with_the_reason(change: Change, fault: str) -
     change(message)
     with pytest.raises(BadMessage, match=fault):
         task_info_from_proto(message)
+
+
+def test_a_secret_variable_is_refused_as_such() -> None:
+    message = task_info_to_proto(with_image())
+    variable = message.command.environment.variables.add(name="KEY", value="a")
+    variable.secret.value.data = b"hunter2"
+    with pytest.raises(BadMessage, match="'KEY' of type 'VALUE' must not have a secret set"):
+        task_info_from_proto(message)
+    variable.type = variable.SECRET
+    with pytest.raises(BadMessage, match="'KEY' is of type 'SECRET', which is not supported"):
+        task_info_from_proto(message)
