@@ -139,6 +139,8 @@ def _fault_of_task(
         return "Task is in the network 'bridge', which a master does not know yet: update it first"
     executor = task.executor
     is_own_process = executor is not None and executor.kind is ExecutorKind.CUSTOM
+    if is_own_process and image is not None and state.registry.jobs.rules < 11:
+        return "Task has an image for its executor, which a master does not know: update it first"
     if executor is not None and not is_own_process and volumes_in(executor.resources):
         return "Persistent volumes are not supported for the default executor"
     return fault_of_executor(state, stream, task)

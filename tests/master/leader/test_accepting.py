@@ -33,6 +33,7 @@ from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OfferId, TaskId
 from trimast.model.refusal import RefusalReason
 from trimast.model.resources import NOTHING, Resources
 from trimast.model.status_update import StatusReason
+from trimast.model.task import NO_COMMAND
 from trimast.model.task_lifecycle import TaskState
 
 SECOND = TaskId("t2")
@@ -219,4 +220,16 @@ def test_commands_for_a_custom_executor_wait_for_the_update_of_all_masters(rules
     cluster.registry.jobs.rules = rules
     task = replace(a_task(), executor=ExecutorInfo(ExecutorId("x"), command=CommandInfo("serve")))
     cluster.feed(OffersAccepted(STREAM, (offer.offer_id,), (TaskGroup((task,)),), 0))
+    assert bool(cluster.registry.tasks) == (rules >= 11)
+
+
+@pytest.mark.parametrize("rules", [10, 11])
+def test_images_for_a_custom_executor_wait_for_the_update_of_all_masters(rules: int) -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    offer = cluster.next_offer()
+    cluster.registry.jobs.rules = rules
+    executor = ExecutorInfo(ExecutorId("x"), command=CommandInfo("serve"))
+    container = ContainerInfo(image=ImageInfo("alpine"))
+    task = replace(a_task(), command=NO_COMMAND, executor=executor, container=container)
+    cluster.accept(task, offers=[offer.offer_id])
     assert bool(cluster.registry.tasks) == (rules >= 11)

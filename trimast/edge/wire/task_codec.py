@@ -47,7 +47,7 @@ def task_info_from_proto(message: mesos_pb2.TaskInfo) -> TaskInfo:
         raise BadMessage("Task uses no resources")
     container = _container_from_proto(message)
     has_image = container is not None and container.image is not None
-    if has_image:
+    if has_image and not is_custom:  # A custom executor decides what to do with the container.
         _refuse_beside_image(message)
     return TaskInfo(
         task_id=TaskId(message.task_id.value),
@@ -122,8 +122,6 @@ def _container_from_proto(message: mesos_pb2.TaskInfo) -> ContainerInfo | None:
 
 def _refuse_beside_image(message: mesos_pb2.TaskInfo) -> None:
     """Refuse settings that would take effect outside of the container."""
-    if message.HasField("executor") and message.executor.type != _DEFAULT:
-        raise BadMessage("Task with an image must not have a custom executor")
     if message.check.HasField("command") or message.health_check.HasField("command"):
         raise BadMessage("Task with an image can be checked by HTTP and TCP, not by a command yet")
 

@@ -52,7 +52,7 @@ def test_a_task_with_an_image_needs_no_command() -> None:
     assert task_info_from_proto(task_info_to_proto(with_image())) == with_image()
 
 
-def test_a_task_with_an_image_has_no_command_checks_and_no_custom_executor() -> None:
+def test_a_task_with_an_image_has_no_command_checks() -> None:
     message = task_info_to_proto(with_image())
     message.health_check.command.value = "true"
     with pytest.raises(BadMessage, match="by HTTP and TCP, not by a command"):
@@ -61,12 +61,14 @@ def test_a_task_with_an_image_has_no_command_checks_and_no_custom_executor() -> 
     message.command.shell = True
     with pytest.raises(BadMessage, match="has no value"):
         task_info_from_proto(message)
+
+
+def test_a_custom_executor_gets_the_image_of_its_task() -> None:
     message = task_info_to_proto(with_image())
     message.ClearField("command")
     message.executor.executor_id.value = "e"
     message.executor.command.value = "x"
-    with pytest.raises(BadMessage, match="must not have a custom executor"):
-        task_info_from_proto(message)
+    assert task_info_from_proto(message).container == with_image().container
 
 
 Change = Callable[[mesos_pb2.TaskInfo], object]
