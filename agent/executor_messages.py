@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from agent.held.executor import ExecutorNotes
 from trimast.model.checks import CheckResult
 from trimast.model.ids import FrameworkId, TaskId
+from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
@@ -15,6 +16,7 @@ class ExecutorStatus:
     """
     Attributes:
         uuid: 16 bytes, chosen by the executor. A repeated status has the same.
+        ip_address: of the task, if the executor has given it one.
     """
 
     task_id: TaskId
@@ -27,6 +29,8 @@ class ExecutorStatus:
     labels: tuple[tuple[str, str], ...] = ()
     timestamp_ms: int = 0
     check: CheckResult | None = None
+    limitation: Resources | None = None
+    ip_address: str = ""
 
 
 @dataclass(frozen=True, slots=True)

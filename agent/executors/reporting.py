@@ -4,6 +4,8 @@ An executor repeats a status until it is acknowledged. That happens once the mas
 the status: from then on, its delivery does not depend on this machine.
 """
 
+from dataclasses import replace
+
 from agent.checkpoints.records import ReportMade
 from agent.effects import AgentEffect, SendToExecutor
 from agent.events import ExecutorReported
@@ -51,6 +53,7 @@ def _report(
 ) -> ReportMade:
     assert state.agent_id is not None
     labels = tuple(label for label in status.labels if label[0] != GPUS_LABEL)  # Only we know.
+    container = status_of_executor(state, executor)
     update = StatusUpdate(
         framework_id=task.key.framework_id,
         task_id=task.key.task_id,
@@ -68,7 +71,8 @@ def _report(
         check=status.check,
         data=status.data,
         labels=labels + gpu_labels(task.notes.gpus),
-        container=status_of_executor(state, executor),
+        limitation=status.limitation,
+        container=replace(container, ip_address=status.ip_address or container.ip_address),
     )
     task.stream.add(update)
     task.state = update.state

@@ -24,6 +24,7 @@ from trimast.edge.mesos.resource_formats import fit_resources
 from trimast.edge.wire.agent_codec import agent_info_to_proto
 from trimast.edge.wire.bad_message import BadMessage
 from trimast.edge.wire.executor_codec import executor_info_to_proto
+from trimast.edge.wire.resources_codec import check_few, resources_from_proto
 from trimast.edge.wire.status_codec import (
     EXIT_CODE_LABEL,
     SIGNAL_LABEL,
@@ -31,6 +32,7 @@ from trimast.edge.wire.status_codec import (
     status_from_proto,
 )
 from trimast.edge.wire.task_codec import task_info_to_proto
+from trimast.model.addresses import address_in
 from trimast.model.ids import ExecutorId, ExecutorKey, FrameworkId, TaskId, TaskKey, fault_of_id
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
@@ -41,6 +43,8 @@ MESSAGE_BYTES_MAX: Final = 1024 * 1024
 
 _Call = executor_pb2.Call
 _Event = executor_pb2.Event
+_ADDRESS_CHARS_MAX: Final = 64
+"""One of IPv6 may end with any text."""
 _MS_IN_NS: Final = 1_000_000
 _BODIES: Final = {_Call.SUBSCRIBE: "subscribe", _Call.UPDATE: "update", _Call.MESSAGE: "message"}
 _MASTERS_WORDS: Final = {TaskState.UNREACHABLE, TaskState.UNKNOWN}
@@ -188,6 +192,8 @@ def _check_status(call: executor_pb2.Call, status: mesos_pb2.TaskStatus) -> None
         )
     if status.ByteSize() > STATUS_BYTES_MAX:
         raise BadMessage(f"a status must not have more than {STATUS_BYTES_MAX} bytes")
+    check_few(status.limitation.resources)
+    resources_from_proto(status.limitation.resources)
 
 
 def _state(status: mesos_pb2.TaskStatus) -> TaskState:
@@ -204,6 +210,7 @@ def _status(call: executor_pb2.Call, status: mesos_pb2.TaskStatus, now_ms: int) 
         if label.key not in {EXIT_CODE_LABEL, SIGNAL_LABEL}  # Only the agent sets these.
     )
     update = status_from_proto(kept, FrameworkId(call.framework_id.value))
+    address = "" if update.container is None else update.container.ip_address
     return ExecutorStatus(
         update.task_id,
         update.state,
@@ -215,4 +222,6 @@ def _status(call: executor_pb2.Call, status: mesos_pb2.TaskStatus, now_ms: int) 
         data=update.data,
         labels=update.labels,
         timestamp_ms=update.timestamp_ms if status.HasField("timestamp") else now_ms,
+        limitation=update.limitation,
+        ip_address=address_in(address[:_ADDRESS_CHARS_MAX]) or "",
     )

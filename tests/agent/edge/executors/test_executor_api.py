@@ -36,6 +36,7 @@ STATUS = {
 }
 UPDATE = {**WHO, "type": "UPDATE", "update": {"status": STATUS}}
 JSON = {"Content-Type": "application/json"}
+MEMORY = {"name": "mem", "type": "SCALAR", "scalar": {"value": 32}}
 NOBODY = 65_534
 
 
@@ -182,6 +183,7 @@ def test_invalid_calls_get_the_errors_of_mesos(
         ({"source": "SOURCE_AGENT"}, "invalid source, expecting 'SOURCE_EXECUTOR'"),
         ({"state": "TASK_STAGING"}, "Received TASK_STAGING from executor x"),
         ({"executor_id": {"value": "y"}}, "does not match ExecutorID in TaskStatus: y"),
+        ({"limitation": {"resources": [{**MEMORY, "scalar": {"value": -1}}]}}, "mem"),
         ({"message": "x" * 70_000}, "a status must not have more than 65536 bytes"),
     ],
 )
