@@ -39,6 +39,9 @@ from trimast.model.task_lifecycle import TaskState
 
 STATUS_BYTES_MAX: Final = 64 * 1024
 """Every status is written to the log of the masters."""
+LAST_STATUS_BYTES_MAX: Final = 512 * 1024
+"""The last one may carry a result, and without it the task would never end. Masters keep up to 100
+statuses of a task, but only one of these."""
 MESSAGE_BYTES_MAX: Final = 1024 * 1024
 
 _Call = executor_pb2.Call
@@ -190,8 +193,11 @@ def _check_status(call: executor_pb2.Call, status: mesos_pb2.TaskStatus) -> None
         raise BadMessage(
             f"Received TASK_{state.name} from executor {executor_id} which is not allowed"
         )
-    if status.ByteSize() > STATUS_BYTES_MAX:
-        raise BadMessage(f"a status must not have more than {STATUS_BYTES_MAX} bytes")
+    if status.ByteSize() > (LAST_STATUS_BYTES_MAX if state.is_terminal else STATUS_BYTES_MAX):
+        raise BadMessage(
+            f"a status must not have more than {STATUS_BYTES_MAX} bytes, and the last one of a task"
+            f" not more than {LAST_STATUS_BYTES_MAX}"
+        )
     check_few(status.limitation.resources)
     resources_from_proto(status.limitation.resources)
 

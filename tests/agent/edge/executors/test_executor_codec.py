@@ -7,6 +7,7 @@ from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.executor import executor_pb2
 from tests.agent.executors.one_executor import EXECUTOR, agent_with_executor
 from tests.agent.one_agent import KEY, of_type, on_disk, uuid
+from trimast.edge.wire.bad_message import BadMessage
 from trimast.edge.wire.resources_codec import resources_to_proto
 from trimast.model.agent_link import StatusReports
 from trimast.model.resources import Resources
@@ -45,3 +46,15 @@ def test_an_address_replaces_that_of_the_agent(said: str, is_taken: bool) -> Non
     container = report_of(call).container
     assert container is not None
     assert (container.ip_address == said, container.pid != 0) == (is_taken, True)
+
+
+def test_only_the_last_status_may_be_large() -> None:
+    call = an_update()
+    call.update.status.data = bytes(300_000)
+    assert len(report_of(call).data) == 300_000
+    call.update.status.state = mesos_pb2.TASK_RUNNING
+    with pytest.raises(BadMessage, match="not have more than 65536 bytes"):
+        check_call(call)
+    call.update.status.state, call.update.status.data = mesos_pb2.TASK_FINISHED, bytes(600_000)
+    with pytest.raises(BadMessage, match="not more than 524288"):
+        check_call(call)
