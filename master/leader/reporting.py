@@ -1,6 +1,7 @@
 """Handles status reports of agents: commits them first, then delivers them to frameworks."""
 
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 
 from master.leader.delivering import deliver
 from master.leader.effects import CloseAgentLink, LeaderEffect, SendOrder
@@ -14,7 +15,7 @@ from trimast.model.agent_link import ReportsTaken, StatusReports
 from trimast.model.ids import FrameworkId, TaskId
 from trimast.model.job import JOBS
 from trimast.model.refusal import RefusalReason, Refused
-from trimast.model.status_update import StatusUpdate
+from trimast.model.status_update import LATER_REASONS, StatusUpdate
 
 _NEWS_TO_NO_FRAMEWORK = {RefusalReason.NOTHING_TO_DO, RefusalReason.TASK_UNKNOWN}
 
@@ -27,12 +28,20 @@ def on_agent_reported(state: LeaderState, event: StatusReports, now_ms: int) -> 
     if any(update.agent_id != link.agent_id for update in event.reports):
         reason = f"{link.agent_id} sent reports for another agent"
         return [CloseAgentLink(link.link_id, reason)]
-    of_jobs = [update for update in event.reports if update.framework_id == JOBS]
-    others = [update for update in event.reports if update.framework_id != JOBS]
+    reports = [_noted(state, update) for update in event.reports]
+    of_jobs = [update for update in reports if update.framework_id == JOBS]
+    others = [update for update in reports if update.framework_id != JOBS]
     effects: list[LeaderEffect] = []
     if of_jobs:
         effects += on_instances_reported(state, link.link_id, of_jobs, now_ms)
     return [*effects, *(propose(state, report, now_ms) for report in _by_launch(others))]
+
+
+def _noted(state: LeaderState, update: StatusUpdate) -> StatusUpdate:
+    """With a reason that all masters know."""
+    if state.registry.jobs.rules < 11 and update.reason in LATER_REASONS:
+        return replace(update, reason=None)
+    return update
 
 
 def _by_launch(updates: Iterable[StatusUpdate]) -> list[ReportTask]:

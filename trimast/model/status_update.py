@@ -24,30 +24,57 @@ class StatusReason(StrEnum):
     """Named as in `mesos.v1.TaskStatus.Reason`, without its prefix."""
 
     AGENT_DISCONNECTED = "agent_disconnected"
+    AGENT_DRAINING = "agent_draining"
     AGENT_REMOVED = "agent_removed"
+    AGENT_REMOVED_BY_OPERATOR = "agent_removed_by_operator"
     AGENT_REREGISTERED = "agent_reregistered"
     AGENT_RESTARTED = "agent_restarted"
     AGENT_UNKNOWN = "agent_unknown"
     COMMAND_EXECUTOR_FAILED = "command_executor_failed"
-    CONTAINER_LIMITATION_MEMORY = "container_limitation_memory"
-    CONTAINER_LIMITATION_DISK = "container_limitation_disk"
     CONTAINER_LAUNCH_FAILED = "container_launch_failed"
+    CONTAINER_LIMITATION = "container_limitation"
+    CONTAINER_LIMITATION_DISK = "container_limitation_disk"
+    CONTAINER_LIMITATION_MEMORY = "container_limitation_memory"
+    CONTAINER_PREEMPTED = "container_preempted"
+    CONTAINER_UPDATE_FAILED = "container_update_failed"
     EXECUTOR_REGISTRATION_TIMEOUT = "executor_registration_timeout"
     EXECUTOR_REREGISTRATION_TIMEOUT = "executor_reregistration_timeout"
     EXECUTOR_TERMINATED = "executor_terminated"
     EXECUTOR_UNREGISTERED = "executor_unregistered"
     FRAMEWORK_REMOVED = "framework_removed"
+    GC_ERROR = "gc_error"
+    INVALID_FRAMEWORKID = "invalid_frameworkid"
     INVALID_OFFERS = "invalid_offers"
+    IO_SWITCHBOARD_EXITED = "io_switchboard_exited"
     MASTER_DISCONNECTED = "master_disconnected"
     MAX_COMPLETION_TIME_REACHED = "max_completion_time_reached"
     RECONCILIATION = "reconciliation"
+    RESOURCES_UNKNOWN = "resources_unknown"
     TASK_CHECK_STATUS_UPDATED = "task_check_status_updated"
     TASK_GROUP_INVALID = "task_group_invalid"
+    TASK_GROUP_UNAUTHORIZED = "task_group_unauthorized"
     TASK_HEALTH_CHECK_STATUS_UPDATED = "task_health_check_status_updated"
     TASK_INVALID = "task_invalid"
     TASK_KILLED_DURING_LAUNCH = "task_killed_during_launch"
     TASK_UNAUTHORIZED = "task_unauthorized"
     TASK_UNKNOWN = "task_unknown"
+
+
+LATER_REASONS: Final = frozenset(
+    {
+        StatusReason.AGENT_DRAINING,
+        StatusReason.AGENT_REMOVED_BY_OPERATOR,
+        StatusReason.CONTAINER_LIMITATION,
+        StatusReason.CONTAINER_PREEMPTED,
+        StatusReason.CONTAINER_UPDATE_FAILED,
+        StatusReason.GC_ERROR,
+        StatusReason.INVALID_FRAMEWORKID,
+        StatusReason.IO_SWITCHBOARD_EXITED,
+        StatusReason.RESOURCES_UNKNOWN,
+        StatusReason.TASK_GROUP_UNAUTHORIZED,
+    }
+)
+"""Masters know them from version 11 of the rules on. Earlier ones would drop them."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,9 @@
 """Reports are committed first, and then delivered until acknowledged."""
 
+from dataclasses import replace
 from itertools import pairwise
+
+import pytest
 
 from master.leader.effects import CloseAgentLink, Propose, SendOrder, SendUpdate
 from master.leader.events import FrameworkDisconnected, ReportAcknowledged
@@ -18,6 +21,7 @@ from tests.master.led_cluster import (
 )
 from trimast.model.agent_link import ReportsTaken, StatusReports
 from trimast.model.ids import AgentId, TaskId
+from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 
 
@@ -170,3 +174,12 @@ def test_reports_of_one_launch_are_one_command() -> None:
         cluster.feed(ReportAcknowledged(STREAM, TASK, report.uuid))
     assert cluster.registry.tasks == {}
     assert cluster.index == before + 2, "one command for all reports, one for the acknowledgements"
+
+
+@pytest.mark.parametrize(("rules", "reason"), [(10, None), (11, StatusReason.GC_ERROR)])
+def test_a_reason_is_kept_once_all_masters_know_it(rules: int, reason: StatusReason | None) -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    report = a_report(TaskState.FAILED, 2, fence=cluster.running_task())
+    cluster.registry.jobs.rules = rules
+    [update] = updates_in(cluster.report(replace(report, reason=StatusReason.GC_ERROR)))
+    assert update.reason is reason

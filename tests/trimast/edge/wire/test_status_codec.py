@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from protos.mesos.v1 import mesos_pb2
 from trimast.edge.wire.bad_message import BadMessage
 from trimast.edge.wire.status_codec import (
     status_from_proto,
@@ -109,3 +110,7 @@ def test_limitations_and_pauses_survive_encoding_and_decoding() -> None:
     update = replace(an_update(TaskState.FAILED), limitation=mem, is_paused=True)
     assert status_report_from_proto(status_report_to_proto(update)) == update
     assert status_to_proto(update).limitation.resources[0].scalar.value == 64.5
+
+
+def test_every_reason_of_mesos_is_known() -> None:
+    assert {f"REASON_{each.name}" for each in StatusReason} == {*mesos_pb2.TaskStatus.Reason.keys()}
