@@ -44,6 +44,7 @@ stateDiagram-v2
 * **STAGING**: committed, and sent to the agent. **STARTING**: the agent is preparing it.
 * **RUNNING** may follow RUNNING, for a new result of a health check.
 * **KILLING**: asked to stop, and not reported as finished any more.
+* Custom executors may report STARTING, RUNNING and KILLING in any order.
 * **UNREACHABLE**: the agent is not connected. When it is back, its report about the task counts.
 
 ## Instances of jobs

@@ -8,6 +8,7 @@ from master.registry.ended import short_update
 from master.registry.outcome import Applied, Outcome, refused
 from master.registry.records import KillOrder, TaskRecord
 from master.registry.state import RegistryState
+from trimast.model.executor import ExecutorKind
 from trimast.model.ids import FrameworkId, TaskId
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.resources import Resources
@@ -17,6 +18,7 @@ from trimast.model.task_lifecycle import NEXT_STATES, TaskState
 REPORTS_MAX: Final = 100
 """Limit of unacknowledged reports for each task; the oldest are dropped first."""
 EARLIER_MAX: Final = 5
+_LIVE_STATES: Final = frozenset({TaskState.STARTING, TaskState.RUNNING, TaskState.KILLING})
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +60,8 @@ class ReportTask(Command):
                 update = replace(
                     update, state=TaskState.KILLED
                 )  # Some programs exit with 0 when they are killed.
-            if update.state not in NEXT_STATES[task_state]:
+            is_free = _has_free_order(state, known) and update.state in _LIVE_STATES
+            if update.state not in NEXT_STATES[task_state] and not is_free:
                 detail = f"{update.task_id} cannot change from {task_state} to {update.state}"
                 refusal = refused(RefusalReason.NOTHING_TO_DO, detail)
                 continue
@@ -147,6 +150,13 @@ class OrderKill(Command):
 
     def __str__(self) -> str:
         return f"kill task {self.task_id} of {self.framework_id}"
+
+
+def _has_free_order(state: RegistryState, task: TaskRecord) -> bool:
+    """As in Mesos, a custom executor may report the states of a live task in any order, such as
+    STARTING when it starts the task again."""
+    executor = task.info.executor
+    return executor is not None and executor.kind is ExecutorKind.CUSTOM and state.jobs.rules >= 11
 
 
 def _take_reports(

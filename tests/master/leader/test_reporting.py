@@ -20,8 +20,11 @@ from tests.master.led_cluster import (
     updates_in,
 )
 from trimast.model.agent_link import ReportsTaken, StatusReports
-from trimast.model.ids import AgentId, TaskId
+from trimast.model.command import CommandInfo
+from trimast.model.executor import ExecutorInfo
+from trimast.model.ids import AgentId, ExecutorId, TaskId
 from trimast.model.status_update import StatusReason
+from trimast.model.task import NO_COMMAND
 from trimast.model.task_lifecycle import TaskState
 
 
@@ -183,3 +186,16 @@ def test_a_reason_is_kept_once_all_masters_know_it(rules: int, reason: StatusRea
     cluster.registry.jobs.rules = rules
     [update] = updates_in(cluster.report(replace(report, reason=StatusReason.GC_ERROR)))
     assert update.reason is reason
+
+
+@pytest.mark.parametrize(("rules", "is_custom"), [(10, True), (11, False), (11, True)])
+def test_a_custom_executor_may_start_its_task_again(rules: int, is_custom: bool) -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    executor = ExecutorInfo(ExecutorId("x"), command=CommandInfo("serve"))
+    task = replace(a_task(), command=NO_COMMAND, executor=executor) if is_custom else a_task()
+    fence = cluster.running_task(task)
+    cluster.registry.jobs.rules = rules
+    updates = updates_in(cluster.report(a_report(TaskState.STARTING, 2, fence=fence)))
+    assert bool(updates) == (rules >= 11 and is_custom)
+    cluster.report(a_report(TaskState.FINISHED, 3, fence=fence))
+    assert updates_in(cluster.report(a_report(TaskState.RUNNING, 4, fence=fence))) == []
