@@ -65,6 +65,7 @@ Order = (
     | agent_link.TurnedAway
     | agent_link.ExecutorMessage
     | agent_link.ShutDownExecutor
+    | agent_link.FrameworkChanged
     | agent_link.KeepVolumes
     | AccessRules
     | UnreadableOrder

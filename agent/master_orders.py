@@ -100,6 +100,9 @@ def _obey(
             return on_keep_volumes(order)
         case AccessRules() as order:
             return [fx.KeepAccessRules(order)]
+        case agent_link.FrameworkChanged() as order:
+            state.note_framework(order.framework_id, order.framework)
+            return []
         case ExecutorMessage() as order:
             return on_forward_to_executor(state, order)
         case ShutDownExecutor() as order:

@@ -2,16 +2,20 @@
 
 from collections import deque
 
-from master.leader.effects import LeaderEffect
+from master.leader.effects import LeaderEffect, SendOrder
 from master.leader.events import CommandDecided, FrameworkUpdateRequested
+from master.leader.long_answers import answer_each
 from master.leader.offering import resume_offers_to, withdraw_lost_roles
 from master.leader.proposing import propose
 from master.leader.requests import NOT_SUBSCRIBED, answer_request
 from master.leader.state import LeaderState
 from master.presence.frameworks import FrameworkStream, ProposedUpdate
+from master.registry.ended import short_framework
 from master.registry.frameworks import AdmitFramework
 from master.registry.outcome import refused
+from trimast.model.agent_link import FrameworkChanged
 from trimast.model.framework import FrameworkInfo
+from trimast.model.ids import AgentId, TaskId
 from trimast.model.refusal import RefusalReason, Refused
 
 
@@ -41,7 +45,27 @@ def on_framework_updated(
     stream.subscription = framework.subscription
     effects = withdraw_lost_roles(state, stream.framework_id, now_ms)
     resume_offers_to(state, stream.framework_id, update.suppressed, now_ms)
+    effects += _tell_agents(state, stream, now_ms)
     return [*effects, *answer_request(update.request, event.outcome)]
+
+
+def _tell_agents(state: LeaderState, stream: FrameworkStream, now_ms: int) -> list[LeaderEffect]:
+    """Those with its tasks, a few at a time. One that is away learns it with its next task."""
+    framework_id = stream.framework_id
+    order = FrameworkChanged(
+        framework_id, short_framework(state.registry.frameworks[framework_id].info)
+    )
+    told: set[AgentId] = set()
+
+    def tell(task_id: TaskId, _now_ms: int) -> list[LeaderEffect]:
+        task = state.registry.tasks.get((framework_id, task_id))
+        if task is None or task.agent_id in told:
+            return []
+        told.add(task.agent_id)
+        link = state.agents.active_link(task.agent_id)
+        return [] if link is None else [SendOrder(link.link_id, order)]
+
+    return answer_each(stream, state.registry.task_ids_of(framework_id), tell, now_ms)
 
 
 def abandon_updates(stream: FrameworkStream) -> list[LeaderEffect]:

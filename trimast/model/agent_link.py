@@ -145,6 +145,14 @@ class ShutDownExecutor:
 
 
 @dataclass(frozen=True, slots=True)
+class FrameworkChanged:
+    """A framework with tasks on the agent has updated itself. Only for the agent's listings."""
+
+    framework_id: FrameworkId
+    framework: FrameworkInfo
+
+
+@dataclass(frozen=True, slots=True)
 class KeepVolumes:
     """All volumes that the agent must keep or destroy, oldest first."""
 
@@ -182,6 +190,7 @@ Order = (
     | ReportsTaken
     | ExecutorMessage
     | ShutDownExecutor
+    | FrameworkChanged
     | KeepVolumes
     | AccessRules
     | Ping

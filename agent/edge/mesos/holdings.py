@@ -125,7 +125,7 @@ def framework_of(
 ) -> FrameworkInfo:
     """Of a framework without executors, only the user is known after a restart of the agent."""
     of_executor = next((h.executor.notes.framework for h in held if h.executor is not None), None)
-    known = of_executor or state.frameworks.get(framework_id)
+    known = state.frameworks.get(framework_id) or of_executor
     users = (task.user for holding in held for task in holding.tasks if task.user)
     return known or FrameworkInfo("", next(users, ""))
 

@@ -94,6 +94,7 @@ class MasterMessage(_message.Message):
     SHUTDOWN_FIELD_NUMBER: _builtins.int
     KEEP_VOLUMES_FIELD_NUMBER: _builtins.int
     ACCESS_FIELD_NUMBER: _builtins.int
+    FRAMEWORK_CHANGED_FIELD_NUMBER: _builtins.int
     epoch: _builtins.int
     """The epoch of the leader. Agents reject lower epochs than they have seen."""
     @_builtins.property
@@ -118,6 +119,8 @@ class MasterMessage(_message.Message):
     def keep_volumes(self) -> Global___KeepVolumes: ...
     @_builtins.property
     def access(self) -> Global___AccessRules: ...
+    @_builtins.property
+    def framework_changed(self) -> Global___FrameworkChanged: ...
     def __init__(
         self,
         *,
@@ -133,12 +136,13 @@ class MasterMessage(_message.Message):
         shutdown: Global___ShutDownExecutor | None = ...,
         keep_volumes: Global___KeepVolumes | None = ...,
         access: Global___AccessRules | None = ...,
+        framework_changed: Global___FrameworkChanged | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "keep_volumes", b"keep_volumes", "kill", b"kill", "pause", b"pause", "ping", b"ping", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "turned_away", b"turned_away", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "framework_changed", b"framework_changed", "keep_volumes", b"keep_volumes", "kill", b"kill", "pause", b"pause", "ping", b"ping", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "turned_away", b"turned_away", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "epoch", b"epoch", "keep_volumes", b"keep_volumes", "kill", b"kill", "pause", b"pause", "ping", b"ping", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "turned_away", b"turned_away", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "epoch", b"epoch", "framework_changed", b"framework_changed", "keep_volumes", b"keep_volumes", "kill", b"kill", "pause", b"pause", "ping", b"ping", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "turned_away", b"turned_away", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["welcome", "run", "kill", "taken", "ping", "turned_away", "pause", "to_executor", "shutdown", "keep_volumes", "access"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["welcome", "run", "kill", "taken", "ping", "turned_away", "pause", "to_executor", "shutdown", "keep_volumes", "access", "framework_changed"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -734,6 +738,31 @@ class ShutDownExecutor(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ShutDownExecutor: _TypeAlias = ShutDownExecutor  # noqa: Y015
+
+@_typing.final
+class FrameworkChanged(_message.Message):
+    """A framework with tasks on the agent has updated itself. Only for the agent's listings."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FRAMEWORK_ID_FIELD_NUMBER: _builtins.int
+    FRAMEWORK_FIELD_NUMBER: _builtins.int
+    framework_id: _builtins.str
+    @_builtins.property
+    def framework(self) -> _mesos_pb2.FrameworkInfo: ...
+    def __init__(
+        self,
+        *,
+        framework_id: _builtins.str = ...,
+        framework: _mesos_pb2.FrameworkInfo | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["framework", b"framework"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["framework", b"framework", "framework_id", b"framework_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FrameworkChanged: _TypeAlias = FrameworkChanged  # noqa: Y015
 
 @_typing.final
 class HeldVolume(_message.Message):

@@ -46,6 +46,7 @@ from trimast.model.access import AccessRules, Grant, KnownIdentity, Level
 from trimast.model.agent import AgentInfo
 from trimast.model.agent_link import (
     ExecutorMessage,
+    FrameworkChanged,
     KeepVolumes,
     KillTask,
     Order,
@@ -101,6 +102,7 @@ ORDERS: Final[list[Order]] = [
         has_plaintext_ended=True,
     ),
     TurnedAway("why"),
+    FrameworkChanged(FRAMEWORK, FRAMEWORK_INFO),
 ]
 
 

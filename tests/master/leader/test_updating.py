@@ -20,8 +20,12 @@ from tests.master.led_cluster import (
     STREAM,
     LedCluster,
     a_cluster_with_agent_and_framework,
+    a_task,
+    orders_in,
 )
+from trimast.model.agent_link import FrameworkChanged
 from trimast.model.framework import FrameworkInfo
+from trimast.model.ids import TaskId
 from trimast.model.refusal import RefusalReason, Refused
 
 REQUEST = 7
@@ -149,3 +153,11 @@ def test_a_framework_without_a_role_gets_no_offers_until_it_names_one() -> None:
     rescinded = cluster.feed(update(nowhere))
     assert [type(effect) for effect in rescinded][:1] == [RescindOffer]
     assert cluster.offers_within(10_000) == []
+
+
+def test_agents_with_tasks_of_the_framework_are_told_once() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    for name in ("first", "second"):
+        cluster.running_task(a_task(TaskId(name)))
+    effects = cluster.feed(update())
+    assert orders_in(effects, FrameworkChanged) == [FrameworkChanged(FRAMEWORK, RENAMED)]

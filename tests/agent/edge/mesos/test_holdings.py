@@ -2,10 +2,12 @@
 
 from dataclasses import replace
 
-from agent.edge.mesos.holdings import framework_ids, holdings
+from agent.edge.mesos.holdings import framework_ids, framework_of, holdings
 from tests.agent.executors.one_executor import EXECUTOR, agent_with_executor
-from tests.agent.one_agent import KEY, agent_with_running_task
+from tests.agent.one_agent import KEY, agent_with_running_task, said
+from trimast.model.agent_link import FrameworkChanged
 from trimast.model.command import CommandInfo
+from trimast.model.framework import FrameworkInfo
 
 
 def test_a_task_without_an_executor_has_one_that_is_named_after_it() -> None:
@@ -34,3 +36,9 @@ def test_an_executor_has_its_tasks_and_their_resources() -> None:
     assert [task.key for task in holding.tasks] == [KEY]
     assert holding.resources.covers(executor.notes.info.resources)
     assert framework_ids(state) == [KEY.framework_id]
+
+
+def test_a_framework_is_shown_as_it_has_updated_itself() -> None:
+    agent, renamed = agent_with_executor(), FrameworkInfo("renamed")
+    assert said(agent, FrameworkChanged(KEY.framework_id, renamed)) == []
+    assert framework_of(agent.state, KEY.framework_id, holdings(agent.state)) == renamed
