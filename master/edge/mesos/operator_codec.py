@@ -26,6 +26,7 @@ from trimast.edge.mesos.resource_formats import fit_resources
 from trimast.edge.wire.agent_codec import agent_info_to_proto
 from trimast.edge.wire.offer_codec import offer_to_proto
 from trimast.edge.wire.operation_codec import operation_to_proto as operation_info_to_proto
+from trimast.edge.wire.operation_codec import resources_of
 from trimast.edge.wire.operation_update_codec import operation_update_to_proto
 from trimast.edge.wire.resources_codec import allocated_to_proto, resources_to_proto
 from trimast.edge.wire.status_codec import task_state_to_proto
@@ -155,6 +156,8 @@ def operation_to_proto(record: OperationRecord) -> mesos_pb2.Operation:
         latest_status=status,
         statuses=[status],
     )
+    for resource in resources_of(message.info):
+        fit_resources([resource], role=resource.role)
     message.uuid.value = record.uuid
     return message
 
