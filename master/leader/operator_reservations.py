@@ -76,7 +76,10 @@ def _refusal(state: LeaderState, event: ConversionRequested) -> Refused | None:
     unused = account.free + account.offered
     if not unused.covers(operation.consumed):
         detail = f"{agent_id} has less than {operation.consumed} unused"
-        return refused(RefusalReason.NOT_ENOUGH_RESOURCES, detail)
+        # As in Mesos, a volume that is in use or unknown is the mistake of the caller.
+        is_volume = operation.kind is OperationKind.DESTROY
+        reason = RefusalReason.INVALID if is_volume else RefusalReason.NOT_ENOUGH_RESOURCES
+        return refused(reason, detail)
     fault = fault_of_volumes(operation, unused, state.registry.total_on(agent_id))
     if fault is None and operation.kind is OperationKind.RESERVE:
         count_use(state)

@@ -119,6 +119,7 @@ def test_the_agent_receives_new_volumes() -> None:
     effects = ask(cluster, OperationKind.DESTROY, made)
     [told] = orders_in(effects, KeepVolumes)
     assert [record.is_doomed for record in told.volumes] == [True]
+    assert answer_in(ask(cluster, OperationKind.DESTROY, made)) is RefusalReason.INVALID
 
 
 @pytest.mark.parametrize(
