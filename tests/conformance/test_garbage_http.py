@@ -221,10 +221,10 @@ def test_10_foreign_host_names_are_refused(lone: Served) -> None:
     assert status == 403
 
 
-def test_36_invalid_query_parameters_are_refused(lone: Served) -> None:
+def test_36_invalid_query_parameters_are_ignored(lone: Served) -> None:
     for query in ("limit=9223372036854775808", "limit=NaN", "offset=1e18", "limit=%00"):
         request = f"GET /tasks?{query} HTTP/1.1\r\n".encode() + HOST + b"\r\n"
-        assert ask(lone.leader, request)[0] == 400
+        assert ask(lone.leader, request)[0] == 200
     for query in ("task_id=%3Ciframe%3E", "framework_id=%ff%fe", "task_id=" + "x" * 5_000):
         request = f"GET /tasks?{query} HTTP/1.1\r\n".encode() + HOST + b"\r\n"
         status, answer = ask(lone.leader, request)

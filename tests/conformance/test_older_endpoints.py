@@ -109,8 +109,8 @@ def test_tasks_can_be_limited_ordered_and_selected(served: Served) -> None:
         assert await listed(f"{own}&offset=1&limit=1") == [names[1]]
         assert await listed(f"{own}&task_id={names[0]}") == [names[0]]
         assert set(names) <= set(await listed("limit=-1&offset=0"))
-        for wrong in ("limit=x", "order=up", "offset=-9"):
-            assert (await get(client, served.leader, f"/tasks?{wrong}")).status == 400
+        assert await listed(f"{own}&limit=x&order=up") == list(reversed(names))
+        assert await listed("offset=-9") == []
         await framework.call("TEARDOWN")
 
     served.run(story)

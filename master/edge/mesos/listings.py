@@ -1,5 +1,7 @@
 """Serves the listings of the leader that Mesos had before its v1 API, such as `/state`."""
 
+import re
+import sys
 from collections.abc import Callable, Hashable, Mapping
 from typing import Final
 
@@ -27,7 +29,7 @@ from trimast.edge.mesos.json_pieces import Pieces
 from trimast.edge.mesos.rendering import Renderer
 from trimast.model.ids import AgentId, FrameworkId, TaskId
 
-_NUMBER_MAX: Final = 2**63 - 1
+_NUMBER: Final = re.compile(r"-?[0-9]{1,19}")
 
 _Listing = tuple[Hashable, Callable[[RegistryView], Pieces]]
 """Its key, which requests for the same listing share, and what writes it."""
@@ -96,27 +98,17 @@ def _tasks(request: web.Request, _leader: ActiveLeader) -> _Listing:
 
 
 def task_query(query: Mapping[str, str]) -> TaskQuery:
-    """Raises Refusal."""
-    limit = _number(query, "limit", LIMIT_DEFAULT)
-    order = query.get("order", "des")
-    if order not in {"asc", "des"}:
-        raise Refusal(400, "order must be asc or des")
+    """As in Mesos, an invalid value counts as none, and a negative number as a very large one."""
+    limit, offset = _number(query, "limit", LIMIT_DEFAULT), _number(query, "offset", 0)
     return TaskQuery(
         framework_id=FrameworkId(query.get("framework_id", "")) or None,
         task_id=TaskId(query.get("task_id", "")) or None,
-        limit=None if limit == -1 else limit,
-        offset=max(0, _number(query, "offset", 0)),
-        oldest_first=order == "asc",
+        limit=None if limit < 0 else limit,
+        offset=sys.maxsize if offset < 0 else offset,
+        oldest_first=query.get("order") == "asc",
     )
 
 
 def _number(query: Mapping[str, str], name: str, default: int) -> int:
-    """Clients send -1 for "all"."""
     text = query.get(name, "")
-    if not text:
-        return default
-    if text == "-1":
-        return -1
-    if not (text.isascii() and text.isdecimal() and len(text) <= 19 and int(text) <= _NUMBER_MAX):
-        raise Refusal(400, f"{name} must be a whole number from -1 to {_NUMBER_MAX}")
-    return int(text)
+    return int(text) if _NUMBER.fullmatch(text) else default

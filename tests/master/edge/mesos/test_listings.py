@@ -4,7 +4,6 @@ import pytest
 
 from master.edge.mesos.legacy.tasks import TaskQuery
 from master.edge.mesos.listings import task_query
-from trimast.edge.mesos.calls import Refusal
 from trimast.model.ids import FrameworkId, TaskId
 
 
@@ -13,6 +12,7 @@ from trimast.model.ids import FrameworkId, TaskId
     [
         ({}, TaskQuery()),
         ({"limit": "-1", "offset": "0"}, TaskQuery(limit=None)),
+        ({"limit": "-2"}, TaskQuery(limit=None)),
         (
             {"limit": "5", "offset": "10", "order": "asc"},
             TaskQuery(limit=5, offset=10, oldest_first=True),
@@ -32,14 +32,11 @@ def test_task_queries_are_parsed(query: dict[str, str], meant: TaskQuery) -> Non
     "query",
     [
         {"limit": "many"},
-        {"limit": "-2"},
         {"limit": "9" * 30},
         {"offset": "1.5"},
         {"limit": "\u0661"},
         {"order": "random"},
     ],
 )
-def test_invalid_parameters_are_named(query: dict[str, str]) -> None:
-    with pytest.raises(Refusal, match=next(iter(query))) as refusal:
-        task_query(query)
-    assert refusal.value.status == 400
+def test_invalid_parameters_are_ignored(query: dict[str, str]) -> None:
+    assert task_query(query) == TaskQuery()
