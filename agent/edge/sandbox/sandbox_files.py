@@ -35,7 +35,13 @@ class FileFacts:
 def list_directory(
     place: SandboxPath, shown_as: str, most: int = ENTRIES_MAX
 ) -> tuple[list[FileFacts], int]:
-    """The first `most` entries by name, and the number of further ones. Raises OSError."""
+    """The first `most` entries by name, and the number of further ones.
+
+    As in Mesos, a file has no entries. With a slash at the end, `shown_as` must be a directory.
+    Raises OSError.
+    """
+    if not shown_as.endswith("/") and _is_file(place):
+        return [], 0
     directory = _open(place, _DIRECTORY)
     try:
         names = sorted(os.listdir(directory))
@@ -62,6 +68,14 @@ def open_file(place: SandboxPath) -> tuple[int, int]:
         os.close(file)
         raise
     return file, facts.st_size
+
+
+def _is_file(place: SandboxPath) -> bool:
+    try:
+        os.close(open_file(place)[0])
+    except OSError:
+        return False
+    return True
 
 
 def _open(place: SandboxPath, flags: int) -> int:

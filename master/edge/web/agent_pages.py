@@ -74,6 +74,7 @@ class AgentPages:
     async def folder(self, about: About) -> Any:
         """The first entries of a folder."""
         query = {**self.place(about), "limit": str(ENTRIES_MAX)}
+        query["path"] += "/"  # Otherwise a file would look like an empty folder.
         async with self.get(about, "/files/browse", TIMEOUT, query) as response:
             entries = await response.json()
             left_off = int(response.headers.get(LEFT_OFF_HEADER, 0))

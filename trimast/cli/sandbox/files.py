@@ -54,7 +54,7 @@ def files(
     if target is not None:
         _download(agent, target, path=whole, **launch)
         return
-    with asked(agent, "/files/browse", path=whole, **launch) as response:
+    with asked(agent, "/files/browse", path=f"{whole}/", **launch) as response:
         entries: list[dict[str, Any]] = json.load(response)
         left_off = response.headers.get(LEFT_OFF_HEADER)
     rows = [_row(entry, as_json) for entry in entries]

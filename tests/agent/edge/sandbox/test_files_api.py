@@ -63,6 +63,10 @@ def test_a_listing_can_be_limited(box: Path) -> None:
     assert get(box, "/files/browse", path=BOX, limit="x").status == 400
 
 
+def test_a_file_has_no_entries(box: Path) -> None:
+    assert get(box, "/files/browse", path=f"{BOX}/stdout").document == []
+
+
 def test_the_files_of_a_launch_are_chosen_by_its_fence(box: Path) -> None:
     fence = int(box.name)
     assert get(box, "/files/read", path=f"{BOX}/stdout", fence=fence).status == 200
@@ -140,7 +144,7 @@ def test_a_whole_file_is_downloaded(box: Path) -> None:
         ("/files/read", {"path": f"{BOX}/stdout", "offset": 0, "length": "NaN"}, 400),
         ("/files/read", {"path": BOX}, 400),
         ("/files/download", {"path": f"{BOX}/sub"}, 400),
-        ("/files/browse", {"path": f"{BOX}/stdout"}, 404),
+        ("/files/browse", {"path": f"{BOX}/stdout/"}, 404),
         ("/files/read", {"path": f"{BOX}/missing"}, 404),
         ("/files/read", {"path": f"{BOX}/{'x' * 300}"}, 404),
         ("/files/read", {"path": "/etc/passwd"}, 404),
