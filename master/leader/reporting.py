@@ -15,9 +15,11 @@ from trimast.model.agent_link import ReportsTaken, StatusReports
 from trimast.model.ids import FrameworkId, TaskId
 from trimast.model.job import JOBS
 from trimast.model.refusal import RefusalReason, Refused
-from trimast.model.status_update import LATER_REASONS, StatusUpdate
+from trimast.model.status_update import LATER_REASONS, StatusReason, StatusUpdate
+from trimast.model.task_lifecycle import TaskState
 
 _NEWS_TO_NO_FRAMEWORK = {RefusalReason.NOTHING_TO_DO, RefusalReason.TASK_UNKNOWN}
+_OF_KILLS = {TaskState.KILLING, TaskState.KILLED}
 
 
 def on_agent_reported(state: LeaderState, event: StatusReports, now_ms: int) -> list[LeaderEffect]:
@@ -38,10 +40,19 @@ def on_agent_reported(state: LeaderState, event: StatusReports, now_ms: int) -> 
 
 
 def _noted(state: LeaderState, update: StatusUpdate) -> StatusUpdate:
-    """With a reason that all masters know."""
-    if state.registry.jobs.rules < 11 and update.reason in LATER_REASONS:
-        return replace(update, reason=None)
+    """With a reason that all masters know. As in Mesos, frameworks learn that a drain has killed
+    their task: then they start it elsewhere."""
+    if state.registry.jobs.rules < 11:
+        return replace(update, reason=None) if update.reason in LATER_REASONS else update
+    if update.state in _OF_KILLS and update.framework_id != JOBS and _is_drained(state, update):
+        return replace(update, reason=StatusReason.AGENT_DRAINING)
     return update
+
+
+def _is_drained(state: LeaderState, update: StatusUpdate) -> bool:
+    """An agent that is only deactivated has no deadline."""
+    agent = state.registry.agents.get(update.agent_id)
+    return agent is not None and agent.drain is not None and agent.drain.deadline_ms is not None
 
 
 def _by_launch(updates: Iterable[StatusUpdate]) -> list[ReportTask]:

@@ -6,8 +6,10 @@ from itertools import pairwise
 import pytest
 
 from master.leader.effects import CloseAgentLink, Propose, SendOrder, SendUpdate
-from master.leader.events import FrameworkDisconnected, ReportAcknowledged
+from master.leader.events import CommandRequested, FrameworkDisconnected, ReportAcknowledged
 from master.presence.frameworks import StreamId
+from master.registry.agents import DrainAgent
+from master.registry.records import Drain
 from tests.master.led_cluster import (
     AGENT,
     FRAMEWORK,
@@ -199,3 +201,17 @@ def test_a_custom_executor_may_start_its_task_again(rules: int, is_custom: bool)
     assert bool(updates) == (rules >= 11 and is_custom)
     cluster.report(a_report(TaskState.FINISHED, 3, fence=fence))
     assert updates_in(cluster.report(a_report(TaskState.RUNNING, 4, fence=fence))) == []
+
+
+@pytest.mark.parametrize(
+    ("deadline_ms", "reason"), [(None, None), (1, StatusReason.AGENT_DRAINING)]
+)
+def test_a_task_that_a_drain_has_killed_says_so(
+    deadline_ms: int | None, reason: StatusReason | None
+) -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    fence = cluster.running_task()
+    cluster.registry.jobs.rules = 11
+    cluster.feed(CommandRequested(7, DrainAgent(AGENT, Drain(deadline_ms))))
+    [update] = updates_in(cluster.report(a_report(TaskState.KILLED, 2, fence=fence)))
+    assert update.reason is reason
