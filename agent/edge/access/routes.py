@@ -13,7 +13,7 @@ AGENT_ROUTES: Final = Routes(
         ("/(exec|attach)/.*", "", Verb.EXEC),
         # Calls that read files or run commands are checked by their handlers.
         ("/api/v1(/.*)?", "", Verb.VIEW),
-        ("/(state|flags|metrics|containers|monitor|system|logging)(/.*)?", "", Verb.VIEW),
+        ("/(state|flags|help|metrics|containers|monitor|system|logging)(/.*)?", "", Verb.VIEW),
         ("/usage/.*|/isolation", "GET HEAD", Verb.VIEW),
         ("/audit(/check)?", "GET HEAD", Verb.OPERATE),
     ]

@@ -25,7 +25,7 @@ MASTER_ROUTES: Final = Routes(
         ("/(maintenance|logging)(/.*)?", "GET HEAD", Verb.VIEW),
         ("/(maintenance|machine|logging)(/.*)?", "", Verb.OPERATE),
         ("/(state|state-summary|slaves|frameworks|tasks|roles)(/.*)?", "", Verb.VIEW),
-        ("/(flags|metrics|files|system)(/.*)?", "", Verb.VIEW),
+        ("/(flags|help|metrics|files|system)(/.*)?", "", Verb.VIEW),
         # The web page. What it asks for is checked where it is answered.
         ("/|/page/.*|/watch|/download", "GET HEAD", Verb.VIEW),
     ]

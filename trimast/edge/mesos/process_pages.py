@@ -33,3 +33,11 @@ def add_process_pages(
     add_endpoint(app, process, "/metrics/snapshot", showing(metrics))
     add_endpoint(app, process, "/system/stats", showing(system_stats))
     add_endpoint(app, process, "/logging/toggle", toggle)
+    add_endpoint(app, process, "/help", _help)
+
+
+async def _help(_request: web.Request) -> web.StreamResponse:
+    """Mesos describes each endpoint here, for people."""
+    return web.Response(
+        text="This is Trimast. Its docs/mesos-compatibility.md lists the endpoints of Mesos.\n"
+    )

@@ -152,6 +152,7 @@ def test_an_executor_of_a_framework_has_its_tasks() -> None:
 
 def test_flags_version_and_metrics_are_served() -> None:
     assert get("/flags")[2]["flags"]["work_dir"] == "/w"
+    assert get("/help")[0] == 200
     assert get("/slave(1)/version")[2]["version"] == "1.11.0"
     metrics = get("/metrics/snapshot?timeout=100ms")[2]
     assert metrics["slave/tasks_running"] == 1.0
