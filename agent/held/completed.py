@@ -11,6 +11,7 @@ from agent.held.executor import Executor
 from agent.held.task import Phase, Task
 from agent.held.update_stream import UpdateStream
 from trimast.model.command import CommandInfo
+from trimast.model.container import ContainerInfo, ImageInfo
 from trimast.model.ids import ExecutorKey, FrameworkId, TaskKey
 from trimast.model.quick_values import dataclass, replace
 from trimast.model.status_update import StatusUpdate
@@ -97,13 +98,17 @@ def _without_large_parts(task: Task, last: StatusUpdate | None) -> Task:
 
 
 def _outline(info: TaskInfo) -> TaskInfo:
-    """Its labels and what is for discovery, if they are short."""
+    """The name of its image; its labels and what is for discovery, if they are short."""
     labels, discovery = info.labels, info.discovery
     if labels and len(str(labels)) > CHARS_MAX:
         labels = ()
     if discovery is not None and len(str(discovery)) > CHARS_MAX:
         discovery = None
     of_executor = None if info.executor is None else info.executor.command
+    container = info.container
+    if container is not None:
+        image = container.image
+        container = ContainerInfo(image=image and ImageInfo(image.name, is_docker=image.is_docker))
     return TaskInfo(
         info.task_id,
         info.name,
@@ -111,5 +116,6 @@ def _outline(info: TaskInfo) -> TaskInfo:
         info.resources,
         CommandInfo("", user=(of_executor or info.command).user),
         labels=labels,
+        container=container,
         discovery=discovery,
     )

@@ -1,5 +1,7 @@
 """Ended tasks and executors are remembered, within limits."""
 
+from dataclasses import replace
+
 from agent.dispatch import Agent
 from agent.events import ProcessExited
 from agent.held.completed import EXECUTORS_MAX, FRAMEWORKS_MAX, Completed, CompletedExecutor
@@ -15,6 +17,7 @@ from tests.agent.one_agent import (
     uuid,
 )
 from trimast.model.agent_link import ReportsTaken
+from trimast.model.container import ContainerInfo, ImageInfo
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.task_lifecycle import TaskState
 
@@ -38,6 +41,16 @@ def test_a_failed_task_is_remembered_with_its_last_report() -> None:
     states = [TaskState.STARTING, TaskState.RUNNING, TaskState.FAILED]
     assert [update.state for update in task.stream.statuses] == states
     assert [update.exit_code for update in task.stream.unacknowledged] == [3]
+
+
+def test_of_a_container_only_the_name_of_the_image_is_remembered() -> None:
+    agent = agent_with_running_task()
+    task, image = agent.state.tasks[KEY], ImageInfo("alpine", parameters=(("env", "KEY=a"),))
+    assert task.info is not None
+    task.info = replace(task.info, container=ContainerInfo(image=image))
+    agent.state.completed.add_task(task, None, is_executor_live=False)
+    [info] = [each.info for each in completed_of(agent)[0].tasks if each.info is not None]
+    assert info.container == ContainerInfo(image=ImageInfo("alpine"))
 
 
 def test_an_executor_is_remembered_with_its_tasks() -> None:
