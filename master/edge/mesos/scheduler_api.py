@@ -250,6 +250,7 @@ class SchedulerApi:
                     if not isinstance(effect, CloseFrameworkStream):
                         event = event_from_effect(effect, heartbeat_s=heartbeat_s, master=own_info)
                         _fit_offers(event, leader)
+                        fit_resources(event.update.status.limitation.resources)
                         await stream.send(event)
                     elif effect.error:
                         note_if_refused(effect)

@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from protos.mesos.v1 import mesos_pb2
+from trimast.edge.mesos.resource_formats import fit_resources
 from trimast.edge.wire.check_codec import health_check_to_proto
 from trimast.edge.wire.container_codec import container_to_proto
 from trimast.edge.wire.discovery_codec import discovery_to_proto
@@ -40,6 +41,8 @@ def listed_health_check(check: HealthCheck) -> mesos_pb2.HealthCheck:
 def listed_status(update: StatusUpdate) -> mesos_pb2.TaskStatus:
     message = status_to_proto(update)
     message.ClearField("data")
+    if update.limitation is not None:
+        fit_resources(message.limitation.resources)
     return message
 
 

@@ -9,6 +9,7 @@ from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind
 from trimast.model.command import CommandInfo
 from trimast.model.executor import ExecutorInfo
 from trimast.model.ids import ExecutorId
+from trimast.model.resources import Resources
 from trimast.model.task_lifecycle import TaskState
 
 SECRET = "hunter2"
@@ -33,3 +34,9 @@ def test_a_status_is_listed_without_data() -> None:
     update = replace(a_report(TaskState.RUNNING, 1, fence=1), data=SECRET.encode())
     assert SECRET.encode() in status_to_proto(update).SerializeToString()
     assert SECRET.encode() not in listed_status(update).SerializeToString()
+
+
+def test_a_limitation_has_its_resources_in_the_newest_format() -> None:
+    update = replace(a_report(TaskState.FAILED, 1, fence=1), limitation=Resources.of({"mem": 1}))
+    [resource] = listed_status(update).limitation.resources
+    assert not resource.HasField("role")
