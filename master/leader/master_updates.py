@@ -1,7 +1,10 @@
 """Creates status updates of the master itself. They are never acknowledged."""
 
+from dataclasses import replace
+
 from master.leader.effects import LeaderEffect, SendUpdate
 from master.leader.state import LeaderState
+from master.registry.records import unreachable_since_ms
 from trimast.model.ids import AgentId, FrameworkId, TaskId
 from trimast.model.status_update import StatusReason, StatusSource, StatusUpdate
 from trimast.model.task_lifecycle import TaskState
@@ -17,6 +20,8 @@ def master_update(
     reason: StatusReason,
     message: str,
 ) -> StatusUpdate:
+    is_away = task_state is TaskState.UNREACHABLE
+    agent = state.registry.agents.get(agent_id) if agent_id and is_away else None
     return StatusUpdate(
         framework_id=framework_id,
         task_id=task_id,
@@ -26,6 +31,7 @@ def master_update(
         timestamp_ms=state.wall_ms(now_ms),
         reason=reason,
         message=message,
+        unreachable_ms=unreachable_since_ms(agent),
     )
 
 
@@ -50,7 +56,7 @@ def announce_tasks(
         shown = task_state or task.state
         key = task.framework_id, task.info.task_id
         update = master_update(state, now_ms, *key, agent_id, shown, reason, message)
-        effects.append(SendUpdate(stream.stream_id, update))
+        effects.append(SendUpdate(stream.stream_id, replace(update, executor_id=task.executor_id)))
     return effects
 
 

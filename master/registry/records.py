@@ -181,6 +181,10 @@ class TaskRecord:
         return Participant(self.framework_id, self.role)
 
     @property
+    def executor_id(self) -> ExecutorId | None:
+        return None if self.info.executor is None else self.info.executor.executor_id
+
+    @property
     def agent_id(self) -> AgentId:
         return self.info.agent_id
 
@@ -267,6 +271,12 @@ class OperationRecord:
         """Derived from the record, so that every leader sends the same one."""
         name = f"{self.framework_id}\n{self.operation.operation_id}\n{self.fence}"
         return hashlib.sha256(name.encode()).digest()[:16]
+
+
+def unreachable_since_ms(agent: AgentRecord | None) -> int:
+    """By the wall clock; 0 if it is reachable or unknown."""
+    is_away = agent is not None and agent.state is AgentState.UNREACHABLE
+    return agent.changed_at_ms if agent is not None and is_away else 0
 
 
 def visible_state(state: TaskState, agent: AgentRecord | None) -> TaskState:

@@ -12,11 +12,11 @@ from master.registry.outcome import Outcome
 from master.registry.records import TaskRecord
 from master.registry.state import RegistryState
 from master.registry.tasks import GiveUpTask, ReportTask
+from master.views.statuses import present_status
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.job import JOBS
 from trimast.model.refusal import Refused
-from trimast.model.status_update import StatusReason, StatusSource, StatusUpdate
-from trimast.model.task_lifecycle import TaskState
+from trimast.model.status_update import StatusUpdate
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,21 +116,9 @@ def cluster_events(
 
 
 def _all_updated(registry: RegistryState, agent_id: AgentId, wall_ms: int) -> list[ClusterEvent]:
+    agent = registry.agents.get(agent_id)
     return [
-        TaskUpdated(_as_it_is(task, registry.state_of(task), wall_ms))
+        TaskUpdated(present_status(task, agent, wall_ms))
         for task in registry.tasks_of_agent(agent_id)
         if not task.state.is_terminal
     ]
-
-
-def _as_it_is(task: TaskRecord, state: TaskState, wall_ms: int) -> StatusUpdate:
-    is_away = state is TaskState.UNREACHABLE
-    return StatusUpdate(
-        framework_id=task.framework_id,
-        task_id=task.info.task_id,
-        agent_id=task.agent_id,
-        state=state,
-        source=StatusSource.MASTER,
-        timestamp_ms=wall_ms,
-        reason=StatusReason.AGENT_REMOVED if is_away else StatusReason.AGENT_REREGISTERED,
-    )

@@ -94,6 +94,8 @@ class StatusUpdate:
         limitation: the limit that the task exceeded, such as its memory or disk.
         is_paused: the task is running but paused.
         container: None if the task does not run.
+        unreachable_ms: since when its agent is unreachable, by the wall clock; 0 if it is not. Only
+            in updates of a master that are not committed.
         data, labels: from its executor, passed to the framework. A task with GPUs has GPUS_LABEL.
     """
 
@@ -118,3 +120,4 @@ class StatusUpdate:
     limitation: Resources | None = None
     is_paused: bool = False
     container: ContainerStatus | None = None
+    unreachable_ms: int = 0

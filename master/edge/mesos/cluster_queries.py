@@ -32,17 +32,16 @@ _STEP: Final = 20
 
 def fill_tasks(tasks: _Response.GetTasks, view: RegistryView) -> Steps:
     for number, record in enumerate(view.tasks):
-        state = view.state_of(record)
-        is_away = state is TaskState.UNREACHABLE
+        is_away = view.state_of(record) is TaskState.UNREACHABLE
         role = role_of(view, record.participant)
         (tasks.unreachable_tasks if is_away else tasks.tasks).append(
-            task_to_proto(record, state, role)
+            task_to_proto(record, view.agents.get(record.agent_id), role)
         )
         if number % _STEP == 0:
             yield
     for number, record in enumerate(view.completed_tasks):
         role = role_of(view, record.participant)
-        tasks.completed_tasks.append(task_to_proto(record, record.state, role))
+        tasks.completed_tasks.append(task_to_proto(record, None, role))
         if number % _STEP == 0:
             yield
 

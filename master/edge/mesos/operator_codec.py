@@ -9,9 +9,11 @@ from master.registry.records import (
     FrameworkState,
     OperationRecord,
     TaskRecord,
+    visible_state,
 )
 from master.views.executors_of import ExecutorIds
 from master.views.role_shares import RoleShares, shares_of_offers
+from master.views.statuses import statuses_of
 from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.master import master_pb2
 from trimast.edge.mesos.attribute_types import fit_attributes
@@ -33,7 +35,6 @@ from trimast.edge.wire.status_codec import task_state_to_proto
 from trimast.model.ids import AgentId
 from trimast.model.offer import Offer
 from trimast.model.resources import Resources
-from trimast.model.task_lifecycle import TaskState
 
 _Agent = master_pb2.Response.GetAgents.Agent
 _Framework = master_pb2.Response.GetFrameworks.Framework
@@ -108,10 +109,10 @@ def framework_to_proto(
     return message
 
 
-def task_to_proto(task: TaskRecord, state: TaskState, role: str) -> mesos_pb2.Task:
+def task_to_proto(task: TaskRecord, agent: AgentRecord | None, role: str) -> mesos_pb2.Task:
     """
     Args:
-        state: as clients see it, see `RegistryState.state_of`.
+        agent: of the task; None if the registry has forgotten it.
         role: see `role_of`.
     """
     info = task.info
@@ -120,11 +121,11 @@ def task_to_proto(task: TaskRecord, state: TaskState, role: str) -> mesos_pb2.Ta
         task_id=mesos_pb2.TaskID(value=info.task_id),
         framework_id=mesos_pb2.FrameworkID(value=task.framework_id),
         agent_id=mesos_pb2.AgentID(value=info.agent_id),
-        state=task_state_to_proto(state),
+        state=task_state_to_proto(visible_state(task.state, agent)),
         resources=allocated_to_proto(info.resources, role),
     )
     fit_resources(message.resources)
-    message.statuses.extend(map(listed_status, task.statuses))
+    message.statuses.extend(map(listed_status, statuses_of(task, agent)))
     if task.latest is not None:
         message.status_update_state = task_state_to_proto(task.latest.state)
         if task.latest.uuid:

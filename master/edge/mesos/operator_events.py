@@ -37,9 +37,9 @@ def event_of(leader: LeaderState, cluster_event: ClusterEvent) -> _Event | None:
     match cluster_event:
         case TaskAdded():
             event = _Event(type=_Event.TASK_ADDED)
-            state = leader.registry.state_of(cluster_event.task)
+            agent = leader.registry.agents.get(cluster_event.task.agent_id)
             role = role_of(leader.registry, cluster_event.task.participant)
-            event.task_added.task.CopyFrom(task_to_proto(cluster_event.task, state, role))
+            event.task_added.task.CopyFrom(task_to_proto(cluster_event.task, agent, role))
         case TaskUpdated():
             event = _Event(type=_Event.TASK_UPDATED)
             update = cluster_event.update

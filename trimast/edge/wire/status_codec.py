@@ -81,6 +81,8 @@ def status_to_proto(update: StatusUpdate) -> mesos_pb2.TaskStatus:
         container_status_to_proto(update.container, message.container_status)
     if update.is_paused:
         message.labels.labels.add(key=PAUSED_LABEL, value="true")
+    if update.unreachable_ms:
+        message.unreachable_time.nanoseconds = update.unreachable_ms * 1_000_000
     return message
 
 

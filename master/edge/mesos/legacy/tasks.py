@@ -6,6 +6,7 @@ from typing import Any
 
 from master.registry.records import TaskRecord
 from master.views.registry_view import RegistryView, role_of
+from master.views.statuses import statuses_of
 from trimast.edge.mesos.facts import state_name
 from trimast.edge.mesos.flat_resources import flat_resources
 from trimast.edge.mesos.task_documents import description_document, labels_document, status_document
@@ -56,7 +57,7 @@ def task_document(view: RegistryView, task: TaskRecord) -> dict[str, Any]:
         "state": state_name(view.state_of(task)),
         "resources": flat_resources(info.resources),
         "role": role_of(view, task.participant),
-        "statuses": list(map(status_document, task.statuses)),
+        "statuses": list(map(status_document, statuses_of(task, view.agents.get(task.agent_id)))),
         **description_document(info),
     }
 
