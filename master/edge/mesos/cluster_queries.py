@@ -50,7 +50,8 @@ def fill_executors(executors: _Response.GetExecutors, view: RegistryView) -> Ste
     seen: set[tuple[str, str, str]] = set()
     for number, record in enumerate(view.tasks):
         key = record.executor_key
-        if key is not None and key not in seen and record.holds_resources:
+        is_there = record.holds_resources and view.state_of(record) is not TaskState.UNREACHABLE
+        if key is not None and key not in seen and is_there:
             seen.add(key)
             executor = executor_to_proto(record, role_of(view, record.participant))
             assert executor is not None
@@ -68,7 +69,7 @@ def fill_frameworks(frameworks: _Response.GetFrameworks, view: RegistryView) -> 
         for record in into:
             framework_id = record.framework_id
             is_over = record.state is FrameworkState.REMOVED
-            tasks = (*groups.active[framework_id], *groups.unreachable[framework_id])
+            tasks = groups.active[framework_id]
             put(
                 framework_to_proto(
                     record,

@@ -28,13 +28,13 @@ def _framework_document(
     active = groups.active.get(framework_id, [])
     unreachable = groups.unreachable.get(framework_id, [])
     completed = groups.completed.get(framework_id, [])
-    used = total_of(shares_of_tasks(view, (*active, *unreachable)).values())
+    used = total_of(shares_of_tasks(view, active).values())
     return {
         **_fields(view, framework, used, offers),
         "tasks": task_documents(view, active),
         "unreachable_tasks": task_documents(view, unreachable),
         "completed_tasks": task_documents(view, completed),
-        "executors": iter(executor_documents(view, (*active, *unreachable))),
+        "executors": iter(executor_documents(view, active)),
         "offers": map(offer_document, offers),
     }
 

@@ -72,7 +72,7 @@ def summary_page(view: RegistryView, master: Mapping[str, object]) -> Pieces:
         by_agent.setdefault(task.agent_id, Counter())[state] += 1
         by_framework.setdefault(task.framework_id, Counter())[state] += 1
         together[task.agent_id, task.framework_id] = None
-        if task.holds_resources:
+        if task.holds_resources and state is not TaskState.UNREACHABLE:
             live.setdefault(task.framework_id, []).append(task)
     on_agent: dict[AgentId, list[FrameworkId]] = {}
     of_framework: dict[FrameworkId, list[AgentId]] = {}

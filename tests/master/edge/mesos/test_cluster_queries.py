@@ -181,3 +181,9 @@ def test_many_tasks_are_written_in_small_pieces() -> None:
     pieces = list(in_slices(response, CLUSTER_QUERIES[_Call.GET_STATE](response, many), JSON))
     assert max(map(len, pieces)) < 2_000
     assert len(json.loads(b"".join(pieces))["get_state"]["get_tasks"]["tasks"]) == 500
+
+
+def test_a_framework_uses_nothing_on_an_unreachable_agent() -> None:
+    view = viewed(lambda cluster: (cluster.feed(AgentDisconnected(LINK)), cluster.wait(62_000)))
+    [framework] = answered(view, _Call.GET_FRAMEWORKS).get_frameworks.frameworks
+    assert not framework.allocated_resources
