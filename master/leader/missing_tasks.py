@@ -16,16 +16,27 @@ from trimast.model.task_lifecycle import TaskState
 
 
 def report_task_gone(state: LeaderState, task: TaskRecord, now_ms: int) -> Propose:
-    return _report(state, task, TaskState.GONE, "Task is unknown to the agent", now_ms)
+    why = "Task is unknown to the agent"
+    return _report(state, task, TaskState.GONE, StatusReason.TASK_UNKNOWN, why, now_ms)
 
 
 def report_task_removed(state: LeaderState, task: TaskRecord, now_ms: int) -> Propose:
     why = "An operator has removed the agent"
-    return _report(state, task, TaskState.GONE_BY_OPERATOR, why, now_ms)
+    end, reason = TaskState.GONE_BY_OPERATOR, StatusReason.AGENT_REMOVED_BY_OPERATOR
+    if task.framework_id == JOBS:
+        reason = StatusReason.TASK_UNKNOWN
+    elif state.registry.jobs.rules < 11 or state_known_to(state, task.framework_id, end) is not end:
+        reason = StatusReason.AGENT_REMOVED  # An older master or framework knows only this one.
+    return _report(state, task, end, reason, why, now_ms)
 
 
 def _report(
-    state: LeaderState, task: TaskRecord, task_state: TaskState, message: str, now_ms: int
+    state: LeaderState,
+    task: TaskRecord,
+    task_state: TaskState,
+    reason: StatusReason,
+    message: str,
+    now_ms: int,
 ) -> Propose:
     name = f"{task.framework_id}\n{task.info.task_id}\n{task.fence}"
     update = StatusUpdate(
@@ -38,8 +49,9 @@ def _report(
         # The report is committed and acknowledged like an agent's. The same id on every attempt
         # avoids duplicates.
         uuid=hashlib.sha256(name.encode()).digest()[:16],
-        reason=StatusReason.TASK_UNKNOWN,
+        reason=reason,
         message=message,
+        executor_id=task.executor_id,
     )
     if task.framework_id == JOBS:
         return propose(state, ReportInstances((replace(update, fence=task.fence),)), now_ms)

@@ -1,10 +1,29 @@
 """Agents that are gone for good leave the registry, and their tasks end."""
 
+from dataclasses import replace
+
+import pytest
+
 from master.leader.events import AgentDisconnected, CommandRequested
+from master.leader.missing_tasks import report_task_removed
 from master.registry.agents import RemoveAgent
 from master.registry.jobs.records import JobState
+from master.registry.tasks import GiveUpTask
 from tests.master.job_cluster import JobCluster, an_agent
-from tests.master.led_cluster import AGENT, FRAMEWORK, LINK, TASK, LedCluster
+from tests.master.led_cluster import (
+    AGENT,
+    FRAMEWORK,
+    LINK,
+    TASK,
+    LedCluster,
+    a_cluster_with_agent_and_framework,
+    a_task,
+)
+from trimast.model.command import CommandInfo
+from trimast.model.executor import ExecutorInfo
+from trimast.model.ids import ExecutorId
+from trimast.model.status_update import StatusReason
+from trimast.model.task import NO_COMMAND
 from trimast.model.task_lifecycle import TaskState
 
 LOST_MS = 62_000
@@ -53,3 +72,20 @@ def test_a_framework_learns_that_its_task_is_gone() -> None:
     task = cluster.registry.tasks[FRAMEWORK, TASK]
     assert [report.state for report in task.reports][-1] is TaskState.GONE_BY_OPERATOR
     assert AGENT not in cluster.registry.agents
+
+
+@pytest.mark.parametrize(
+    ("rules", "reason"),
+    [(10, StatusReason.AGENT_REMOVED), (11, StatusReason.AGENT_REMOVED_BY_OPERATOR)],
+)
+def test_a_framework_learns_why_its_task_is_gone(rules: int, reason: StatusReason) -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    executor = ExecutorInfo(ExecutorId("x"), command=CommandInfo("serve"))
+    cluster.running_task(replace(a_task(), command=NO_COMMAND, executor=executor))
+    cluster.feed(AgentDisconnected(LINK))
+    cluster.wait(LOST_MS)
+    cluster.registry.jobs.rules = rules
+    task = cluster.registry.tasks[FRAMEWORK, TASK]
+    command = report_task_removed(cluster.leader.state, task, cluster.now_ms).entry.command
+    assert isinstance(command, GiveUpTask)
+    assert (command.update.reason, command.update.executor_id) == (reason, "x")
