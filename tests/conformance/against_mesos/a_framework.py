@@ -49,14 +49,19 @@ class Framework:
         accept = {"offer_ids": [offer["id"]], "operations": operations}
         return self.call("ACCEPT", accept={**accept, "filters": {"refuse_seconds": 0}})
 
+    def next_status(self) -> dict[str, Any]:
+        """Read and acknowledge an update."""
+        status: dict[str, Any] = self.stream.until("UPDATE")["update"]["status"]
+        if "uuid" in status:
+            told = {key: status[key] for key in ("agent_id", "task_id", "uuid")}
+            self.call("ACKNOWLEDGE", acknowledge=told)
+        return status
+
     def hear(self, **states: str) -> None:
         """Read and acknowledge updates until these tasks have these states, without TASK_;
         "" is any state."""
         while states:
-            status = self.stream.until("UPDATE")["update"]["status"]
-            if "uuid" in status:
-                told = {key: status[key] for key in ("agent_id", "task_id", "uuid")}
-                self.call("ACKNOWLEDGE", acknowledge=told)
+            status = self.next_status()
             name = status["task_id"]["value"].replace("-", "_")
             if states.get(name) in {"", status["state"].removeprefix("TASK_")}:
                 del states[name]

@@ -11,6 +11,7 @@ import os
 import sys
 import time
 import uuid
+from collections.abc import Mapping
 
 DETAILS = {
     "message": "all is well",
@@ -20,6 +21,19 @@ DETAILS = {
     "labels": {"labels": [{"key": "said", "value": "this"}]},
     "check_status": {"type": "TCP", "tcp": {"succeeded": True}},
 }
+MEMORY = {"name": "mem", "type": "SCALAR", "scalar": {"value": 32}}
+ADDRESS = {"network_infos": [{"ip_addresses": [{"ip_address": "10.0.0.9"}]}]}
+LIMITED = {"reason": "REASON_CONTAINER_LIMITATION", "limitation": {"resources": [MEMORY]}}
+LATER: dict[str, list[tuple[str, Mapping[str, object]]]] = {
+    "addressed": [("RUNNING", {"container_status": ADDRESS, "healthy": True})],
+    "limited": [("FAILED", LIMITED)],
+    "wordy": [("FINISHED", {"data": base64.b64encode(bytes(300_000)).decode()})],
+    "restless": [
+        (state, {})
+        for state in ("STARTING", "STARTING", "KILLING", "KILLING", "RUNNING", "FINISHED")
+    ],
+}
+"""By task: statuses that follow RUNNING."""
 report = open(sys.argv[1], "a")  # noqa: SIM115  # for as long as the process lives
 address = os.environ["MESOS_AGENT_ENDPOINT"]
 ids = {
@@ -41,7 +55,7 @@ def call(kind: str, **fields: object) -> http.client.HTTPResponse:
     return connection.getresponse()
 
 
-def update(task_id: object, state: str) -> None:
+def update(task_id: object, state: str, **more: object) -> None:
     status: dict[str, object] = {
         "task_id": task_id,
         "executor_id": ids["executor_id"],
@@ -49,6 +63,7 @@ def update(task_id: object, state: str) -> None:
         "source": "SOURCE_EXECUTOR",
         "timestamp": time.time(),
         "uuid": base64.b64encode(uuid.uuid4().bytes).decode(),
+        **more,
     }
     if task_id == {"value": "detailed"}:
         status |= DETAILS
@@ -65,8 +80,11 @@ while line := stream.readline():
     note(event)
     match event["type"]:
         case "LAUNCH":
-            update(event["launch"]["task"]["task_id"], "TASK_STARTING")
-            update(event["launch"]["task"]["task_id"], "TASK_RUNNING")
+            task_id = event["launch"]["task"]["task_id"]
+            update(task_id, "TASK_STARTING")
+            update(task_id, "TASK_RUNNING")
+            for state, more in LATER.get(task_id["value"], ()):
+                update(task_id, f"TASK_{state}", **more)
         case "LAUNCH_GROUP":
             for task in event["launch_group"]["task_group"]["tasks"]:
                 update(task["task_id"], "TASK_RUNNING")

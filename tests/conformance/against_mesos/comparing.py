@@ -88,7 +88,7 @@ def sums(found: list[Difference]) -> Iterator[str]:
 
 def _place_of(step: str) -> str:
     """Without the moment in the story."""
-    return re.sub(r"^(new|running|ended|busy|order( \d+)?): ", "", step)
+    return re.sub(r"^(new|running|ended|busy|changed|odd|order( \d+)?): ", "", step)
 
 
 def _matches(pattern: str, text: str) -> bool:

@@ -74,6 +74,19 @@ def read_files(side: Side, sandbox: str) -> None:
     _call(side, "busy: agent's READ_FILE", side.agent, OF_AGENT + OPERATOR, "READ_FILE", part)
 
 
+def use_odd_pages(side: Side, sandbox: str) -> None:
+    queries = ("limit=x", "limit=-2", "offset=x", "offset=-1", "order=x", "limit=", "limit=1.5")
+    for query in queries:
+        answer = side.ask(side.master, f"/tasks?task_id=addressed&{query}")
+        side.note(f"odd: /tasks?{query}", answer)
+    file = f"{sandbox}/stdout"
+    side.note("odd: agent's /files/browse", side.ask(side.agent, f"/files/browse?path={file}"))
+    listed = {"path": file}
+    _call(side, "odd: agent's LIST_FILES", side.agent, OF_AGENT + OPERATOR, "LIST_FILES", listed)
+    side.events["odd: /help"] = [{"code": side.ask(side.master, "/help").status}]
+    side.events["odd: agent's /help"] = [{"code": side.ask(side.agent, "/help").status}]
+
+
 def use_older_pages(side: Side) -> None:
     """Clean up after a framework as operators do, with what `/slaves` lists; and change roles."""
     side.wait("/slaves", lambda page: not page["slaves"][0]["used_resources"]["cpus"])

@@ -15,7 +15,7 @@ import subprocess
 import sys
 import time
 import urllib.request
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
@@ -30,6 +30,8 @@ ATTRIBUTES: Final = "rack:top;generation:3;slots:[1-2]"
 """Of its agent."""
 START_WITHIN_S: Final = 40.0
 _INSIDE: Final = Path(__file__).parent / "inside_mesos"
+_AGENT_DIES_WITH: Final = "agent-dies"
+"""Name of a file."""
 _SYSTEM: Final = ("debian", "12", "x86_64")
 _FROM_CONDA: Final = ("python=2.7.15", "openssl=1.0.2u", "libcurl=7.64.0", "pip=20.1.1")
 _FROM_PYPI: Final = ("protobuf==3.17.3", "six==1.17.0")
@@ -72,8 +74,8 @@ def install() -> None:
 
 
 @contextlib.contextmanager
-def running(resources: str, log: Path) -> Iterator[str]:
-    """A cluster with one agent. Yields the `host:port` of both.
+def running(resources: str, log: Path) -> Iterator[tuple[str, Callable[[], None]]]:
+    """A cluster with one agent. Yields the `host:port` of both, and what kills the agent.
 
     Args:
         resources: of the agent, as in "cpus:2;mem:1024".
@@ -91,7 +93,7 @@ def running(resources: str, log: Path) -> Iterator[str]:
         try:
             address = f"127.0.0.1:{port}"
             _wait_until_it_serves(process, address, log)
-            yield address
+            yield address, (Path(folder) / _AGENT_DIES_WITH).touch
         finally:
             os.killpg(process.pid, signal.SIGKILL)
             process.wait()
@@ -116,6 +118,8 @@ def _environment(folder: Path, resources: str, port: int) -> Mapping[str, str]:
         "LIBPROCESS_IP": "127.0.0.1",
         "LIBPROCESS_PORT": str(port),
         "MESOS_WORK_DIR": str(folder / "work"),
+        "AGENT_DIES_WITH": str(folder / _AGENT_DIES_WITH),
+        "MESOS_AGENT_PING_TIMEOUT": "1secs",
         "MESOS_NUM_SLAVES": "1",
         "MESOS_RESOURCES": resources,
         "MESOS_ATTRIBUTES": ATTRIBUTES,

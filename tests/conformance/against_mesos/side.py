@@ -59,6 +59,7 @@ class Side:
 
     master: str
     agent: str
+    kill_agent: Callable[[], None]
     answers: dict[str, Answer] = field(default_factory=dict)
     events: dict[str, list[Any]] = field(default_factory=dict)
     _opened: list[http.client.HTTPResponse | http.client.HTTPConnection] = field(

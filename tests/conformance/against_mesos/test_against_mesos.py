@@ -1,40 +1,75 @@
 """Answers, events and errors are those of a real Mesos 1.11.0."""
 
+import asyncio
+import os
+import signal
+from collections.abc import Callable
 from contextlib import closing
+from functools import partial
 from pathlib import Path
+from typing import Final
 
 import pytest
 
-from tests.conformance.against_mesos import real_mesos
-from tests.conformance.against_mesos.comparing import compare, rows_on_purpose, sums
+from tests.conformance.against_mesos import last_story, real_mesos, story, third_story
+from tests.conformance.against_mesos.comparing import Difference, compare, rows_on_purpose, sums
 from tests.conformance.against_mesos.side import Side
-from tests.conformance.against_mesos.story import RESOURCES, tell
-from tests.integration.conftest import StartCluster
+from tests.conformance.against_mesos.task_settings import try_settings
+from tests.integration.conftest import end_cluster
+from trimast.cli.local_cluster.lifecycle import bring_up
+from trimast.cli.local_cluster.starting import SETTINGS_NAME
+
+SETTINGS: Final = f"""
+[master]
+agent_ping_ms = 1000
+agent_silence_max_ms = 8000
+[agent]
+attributes = "{real_mesos.ATTRIBUTES}"
+executor_idle_ms = 3000
+"""
+Story = Callable[[Side, Path], None]
+STORIES: Final[tuple[Story, ...]] = (story.tell, try_settings, third_story.tell, last_story.tell)
+"""Each begins with new clusters."""
 
 
-def heard(side: Side, folder: Path) -> Side:
+def heard(tell: Story, side: Side, folder: Path) -> Side:
     """With all that it has answered."""
+    folder.mkdir()
     with closing(side):
         tell(side, folder)
     return side
 
 
+def differences_in(tell: Story, folder: Path) -> list[Difference]:
+    local = folder / "cluster"
+    local.mkdir(parents=True)
+    with real_mesos.running(story.RESOURCES, folder / "mesos.log") as (address, kill_agent):
+        mesos = heard(tell, Side(address, address, kill_agent), folder / "mesos")
+    (local / SETTINGS_NAME).write_text(SETTINGS)
+    cluster = asyncio.run(bring_up(local, masters=1, agents=1, resources=story.RESOURCES))
+    try:
+        [master], [agent] = cluster.masters, cluster.agents
+        assert agent.process is not None
+        kill_agent = partial(os.kill, agent.process.pid, signal.SIGKILL)
+        trimast = heard(tell, Side(master.http, agent.http, kill_agent), folder / "trimast")
+    finally:
+        end_cluster(local)
+    return compare(mesos, trimast)
+
+
 @pytest.mark.long
 @pytest.mark.timeout(600)
-def test_trimast_answers_like_a_real_mesos(start_cluster: StartCluster, tmp_path: Path) -> None:
+def test_trimast_answers_like_a_real_mesos(tmp_path: Path) -> None:
     why_not = real_mesos.why_not()
     if why_not:
         pytest.skip(why_not)
     real_mesos.install()
-    folders = [tmp_path / name for name in ("mesos", "trimast")]
-    for folder in folders:
-        folder.mkdir()
-    with real_mesos.running(RESOURCES, tmp_path / "mesos.log") as address:
-        mesos = heard(Side(address, address), folders[0])
-    settings = f'[agent]\nattributes = "{real_mesos.ATTRIBUTES}"\n'
-    cluster = start_cluster(masters=1, agents=1, resources=RESOURCES, settings=settings)
-    trimast = heard(Side(cluster.masters[0].http, cluster.agents[0].http), folders[1])
-    found, on_purpose = compare(mesos, trimast), rows_on_purpose()
+    found = [
+        each
+        for number, tell in enumerate(STORIES)
+        for each in differences_in(tell, tmp_path / str(number))
+    ]
+    on_purpose = rows_on_purpose()
     faults = [each for each in found if not any(row.covers(each) for row in on_purpose)]
     report = "\n".join([*sums(faults), "", *(f"{step}  {text}" for step, text in faults)])
     assert not faults, report

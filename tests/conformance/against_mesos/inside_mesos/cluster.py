@@ -12,6 +12,7 @@ import mesos.scheduler
 from mesos.interface import mesos_pb2
 from mesos.scheduler import _scheduler
 
+PORT = os.environ["LIBPROCESS_PORT"]
 del os.environ["LD_LIBRARY_PATH"]  # Needed until here, and harmful to tasks.
 
 
@@ -37,5 +38,12 @@ getattr(ctypes.CDLL(_scheduler.__file__), initialize)(*map(ctypes.byref, (name, 
 driver = mesos.scheduler.MesosSchedulerDriver(
     mesos.interface.Scheduler(), mesos_pb2.FrameworkInfo(user="", name=""), "local"
 )
+while not os.path.exists(os.environ["AGENT_DIES_WITH"]):
+    time.sleep(0.1)
+
+# Calls process::terminate on the agent. For the master, that is the same as its death.
+library, agent = ctypes.CDLL(_scheduler.__file__), ctypes.create_string_buffer(1024)
+library._ZN7process4UPIDC1EPKc(agent, ("slave(1)@127.0.0.1:" + PORT).encode())
+library._ZN7process9terminateERKNS_4UPIDEb(agent, True)
 while True:
     time.sleep(60)

@@ -52,7 +52,7 @@ def run(task: dict[str, Any]) -> None:
     argv = ["/bin/sh", "-c", command["value"]]
     if not command.get("shell", True):
         argv = [command["value"], *command.get("arguments", [])[1:]]
-    env = os.environ | {variable["name"]: variable["value"] for variable in given}
+    env = os.environ | {variable["name"]: variable.get("value", "") for variable in given}
     process = subprocess.Popen(argv, env=env, start_new_session=True)
     processes.append(process)
     update(task, "RUNNING", **({"healthy": True} if "health_check" in task else {}))
