@@ -33,6 +33,7 @@ from trimast.edge.mesos.listed import (
 from trimast.edge.mesos.resource_formats import fit_resources
 from trimast.edge.wire.agent_codec import agent_info_to_proto
 from trimast.edge.wire.container_status_codec import container_status_to_proto
+from trimast.edge.wire.discovery_codec import discovery_to_proto
 from trimast.edge.wire.labels_codec import labels_to_proto
 from trimast.edge.wire.resources_codec import resources_to_proto
 from trimast.edge.wire.status_codec import task_state_to_proto
@@ -109,6 +110,9 @@ def _fill_executors(held: list[Holding], message: _Response.GetExecutors) -> Ste
             info.resources.extend(resources_to_proto(holding.resources))
             if holding.labels:
                 info.labels.CopyFrom(labels_to_proto(holding.labels))
+            described = holding.tasks[0].info
+            if described is not None and described.discovery is not None:
+                info.discovery.CopyFrom(discovery_to_proto(described.discovery))
         fit_resources(info.resources, role=holding.role)
         info.framework_id.value = holding.key.framework_id
         yield

@@ -28,6 +28,7 @@ from tests.agent.one_agent import (
 from trimast.edge.mesos.calls import Steps
 from trimast.model.agent_link import ReportsTaken
 from trimast.model.command import CommandInfo
+from trimast.model.discovery import DiscoveryInfo, Visibility
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
 
 Response = agent_pb2.Response
@@ -96,6 +97,15 @@ def test_an_executor_named_after_its_task_ends_with_it() -> None:
     assert not executors.executors
     [ended] = executors.completed_executors
     assert ended.executor_info.executor_id.value == KEY.task_id
+
+
+def test_an_executor_named_after_its_task_has_its_discovery() -> None:
+    state, executors = agent_with_running_task().state, Response.GetExecutors()
+    task = state.tasks[KEY]
+    assert task.info is not None
+    task.info = replace(task.info, discovery=DiscoveryInfo(Visibility.CLUSTER, name="web"))
+    filled(fill_executors(state, executors))
+    assert [each.executor_info.discovery.name for each in executors.executors] == ["web"]
 
 
 def test_the_state_contains_no_command_environment_or_data() -> None:
