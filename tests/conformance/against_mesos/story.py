@@ -58,11 +58,12 @@ def tell(side: Side, folder: Path) -> None:
     side.wait("/slave(1)/state", lambda state: not state["frameworks"])
     ask_everything(side, "ended")
     second_story.tell(side, folder)
+    watch.until("FRAMEWORK_ADDED")  # Tasks of removed frameworks have ended before this one.
     give_orders(side)
     send_invalid_calls(side)
     side.note_events("scheduler", modern.stream.seen)
     side.note_events("old scheduler", _with_one_offer(old.stream.seen))
-    side.note_events("watch", watch.seen)
+    side.note_events("watch", [_without_later_state(event) for event in watch.seen])
     for name in ("modern", "old"):
         lines = [json.loads(line) for line in (folder / name).read_text().splitlines()]
         side.note_events(f"{name} executor", lines)
@@ -133,6 +134,14 @@ def _with_one_offer(events: Sequence[Any]) -> list[Any]:
     """Chance decides whether an executor still runs at the time of a later one."""
     first = next(event for event in events if event["type"] == "OFFERS")
     return [event for event in events if event is first or event["type"] != "OFFERS"]
+
+
+def _without_later_state(event: dict[str, Any]) -> dict[str, Any]:
+    """Chance decides whether Mesos already knows a later state when it sends an early status."""
+    updated = event.get("task_updated")
+    if updated and updated["status"]["state"] in {"TASK_STARTING", "TASK_RUNNING"}:
+        return event | {"task_updated": updated | {"state": "any"}}
+    return event
 
 
 def _end_offers(side: Side, framework: Framework) -> None:

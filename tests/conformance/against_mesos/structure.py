@@ -12,6 +12,8 @@ Structure = Mapping[str, frozenset[str]]
 
 _NAMES: Final = ("task_id", "id", "name", "executor_id", "state", "key")
 """Fields that tell the items of a list apart, if both clusters give them the same values."""
+_HOLDERS: Final = ("executor_info", "framework_info", "task_added", "task")
+"""Items with such a field have its name. Otherwise one item could hide what another lacks."""
 _CONSTANT: Final = re.compile(r"[A-Z][A-Z_0-9]+|\*")
 _SAME: Final = re.compile(r"[a-z*/-]{1,40}")
 """Names that the story has given, unlike ids, numbers and times."""
@@ -51,7 +53,11 @@ def _walk(value: Any, path: str) -> Iterator[tuple[str, str]]:
 def _name_of(item: Any) -> str:
     """ "" if the item has no name that both clusters would give it."""
     if isinstance(item, dict):
-        for name in _NAMES:
+        if inner := next((item[name] for name in _HOLDERS if name in item), None):
+            return _name_of(inner)
+        if status := (item.get("update") or item.get("task_updated") or {}).get("status"):
+            return f"{status['task_id']['value']}/{status['state']}"
+        for name in ("state",) if "source" in item and "state" in item else _NAMES:
             value = item.get(name)
             if isinstance(value, dict):
                 value = value.get("value")
