@@ -21,6 +21,7 @@ from tests.conformance.scenarios import (
     subscribe,
 )
 from tests.conformance.strict_client import JSON, Client, StreamEnded, as_json
+from tests.integration.task_ports import TASK_PORTS
 
 AWARE = {"capabilities": [{"type": "PARTITION_AWARE"}]}
 
@@ -86,12 +87,14 @@ def test_24_invalid_amounts_are_refused(lone: Served, resources: list[dict[str, 
 
 
 def test_24_unusual_amounts_are_rounded_or_merged(lone: Served) -> None:
+    first = int(TASK_PORTS.partition("-")[0])
+
     async def story(client: Client) -> None:
         framework = await subscribe(client, lone.leader, **AWARE)
         odd = [
             scalar("cpus", 0.1),
             scalar("mem", "32.00000000000000000001"),
-            ranges((31_000, 31_005), (31_003, 31_009)),
+            ranges((first, first + 5), (first + 3, first + 9)),
         ]
         assert (await launched(framework, resources=odd))["state"] == "TASK_STARTING"
         await framework.call("TEARDOWN")
