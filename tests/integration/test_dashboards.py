@@ -100,9 +100,11 @@ def trimast(*arguments: str) -> str:
 
 
 def test_every_expression_is_answered_after_three_failovers(
-    start_cluster: StartCluster, tmp_path: Path
+    start_cluster: StartCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    cluster = start_cluster(masters=3, agents=2, tls=True)
+    # Some metrics exist only for each GPU.
+    monkeypatch.setattr("trimast.cli.local_cluster.starting.gpus_found", lambda: ("0",))
+    cluster = start_cluster(masters=3, agents=2, resources="cpus:4;mem:2048", tls=True)
     folder = str(cluster.folder)
     settings = CONFIGURATION.format(rules=RULES, targets=cluster.folder / "targets.json")
     with prometheus(tmp_path / "prometheus", settings) as server:
