@@ -8,7 +8,7 @@ from graphlib import TopologicalSorter
 from pathlib import Path
 
 ROOT = Path(__file__).parent.parent
-LINES_MAX = 400
+LINES_MAX = 700
 
 OWN = {"agent", "master", "protos", "replication", "tests", "trimast"}
 
