@@ -3,11 +3,11 @@
 import asyncio
 import signal
 from collections.abc import Callable
-from dataclasses import replace
 from random import Random
 from typing import Final
 
 import structlog
+from msgspec.structs import replace
 
 from agent import events as ev
 from agent.config import CLEANUP, AgentConfig

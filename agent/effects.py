@@ -8,15 +8,14 @@ from trimast.model.access import AccessRules
 from trimast.model.agent_link import AgentMessage, LinkId
 from trimast.model.checks import Probe
 from trimast.model.ids import AgentId, ExecutorId, ExecutorKey, TaskKey
-from trimast.model.quick_values import dataclass
 from trimast.model.resource_kind import VolumeName
 from trimast.model.resources import Resources
 from trimast.model.task import Limits, TaskInfo
+from trimast.model.value import Value
 from trimast.model.volume import VolumeRecord
 
 
-@dataclass(frozen=True, slots=True)
-class OpenLink:
+class OpenLink(Value):
     """Find the leader and connect to it. Retry until there is a link.
 
     Attributes:
@@ -26,22 +25,19 @@ class OpenLink:
     epoch_min: int
 
 
-@dataclass(frozen=True, slots=True)
-class CloseLink:
+class CloseLink(Value):
     link_id: LinkId
     why: str
 
 
-@dataclass(frozen=True, slots=True)
-class WriteRecords:
+class WriteRecords(Value):
     """Append them to the journal in order. `RecordsWritten` follows once they are on disk."""
 
     batch_id: int
     records: tuple[Record, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class StartProcess:
+class StartProcess(Value):
     """Ordered at most once for a key and fence, ever.
 
     Attributes:
@@ -62,8 +58,7 @@ class StartProcess:
     is_executor: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class FindProcess:
+class FindProcess(Value):
     """Find out what happened to a process from before a restart of the agent.
 
     Attributes:
@@ -78,8 +73,7 @@ class FindProcess:
     boot_id: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class TerminateProcess:
+class TerminateProcess(Value):
     """Send SIGTERM to all its processes.
 
     Attributes:
@@ -91,16 +85,14 @@ class TerminateProcess:
     by_order: bool = True
 
 
-@dataclass(frozen=True, slots=True)
-class KillProcess:
+class KillProcess(Value):
     """Send SIGKILL to all its processes."""
 
     key: TaskKey
     fence: int
 
 
-@dataclass(frozen=True, slots=True)
-class PauseProcess:
+class PauseProcess(Value):
     """Pause or resume all its processes. `ProcessPaused` follows."""
 
     key: TaskKey
@@ -108,8 +100,7 @@ class PauseProcess:
     paused: bool
 
 
-@dataclass(frozen=True, slots=True)
-class ResizeProcess:
+class ResizeProcess(Value):
     """Change the limits of a running process."""
 
     key: TaskKey
@@ -118,44 +109,38 @@ class ResizeProcess:
     limits: Limits
 
 
-@dataclass(frozen=True, slots=True)
-class CancelStart:
+class CancelStart(Value):
     """Do not start it after all. `StartFailed` follows, unless it has started already."""
 
     key: TaskKey
     fence: int
 
 
-@dataclass(frozen=True, slots=True)
-class ReleaseSandbox:
+class ReleaseSandbox(Value):
     """The masters know the end of the task, so its files may be removed when they are old."""
 
     key: TaskKey
     fence: int
 
 
-@dataclass(frozen=True, slots=True)
-class EndAgent:
+class EndAgent(Value):
     exit_code: int
     why: str
 
 
-@dataclass(frozen=True, slots=True)
-class KeepAccessRules:
+class KeepAccessRules(Value):
     """Apply them to the HTTP port, and keep them for a restart."""
 
     rules: AccessRules
 
 
-@dataclass(frozen=True, slots=True)
-class ReconcileVolumes:
+class ReconcileVolumes(Value):
     """Create or destroy persistent volumes, as each record says."""
 
     volumes: tuple[VolumeRecord, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class LinkVolumes:
+class LinkVolumes(Value):
     """Link volumes into the sandbox of an executor. `VolumesLinked` follows.
 
     Attributes:
@@ -171,21 +156,18 @@ class LinkVolumes:
     volumes: tuple[tuple[str, VolumeName], ...]
 
 
-@dataclass(frozen=True, slots=True)
-class SendToExecutor:
+class SendToExecutor(Value):
     key: ExecutorKey
     stream_id: int
     message: ExecutorMessage
 
 
-@dataclass(frozen=True, slots=True)
-class CloseExecutorStream:
+class CloseExecutorStream(Value):
     key: ExecutorKey
     stream_id: int
 
 
-@dataclass(frozen=True, slots=True)
-class RunProbe:
+class RunProbe(Value):
     """`ProbeEnded` follows, at the latest after the timeout.
 
     Attributes:

@@ -10,40 +10,34 @@ from trimast.model.agent import BrokenGpu
 from trimast.model.agent_link import KillTask, LinkId, PauseTask, RunTask
 from trimast.model.checks import CheckResult
 from trimast.model.ids import ExecutorKey, TaskId, TaskKey
-from trimast.model.quick_values import dataclass
+from trimast.model.value import Value
 from trimast.model.volume import HeldVolume
 
 
-@dataclass(frozen=True, slots=True)
-class LinkOpened:
+class LinkOpened(Value):
     """A stream to the leading master was opened. Each link has a new number."""
 
     link_id: LinkId
 
 
-@dataclass(frozen=True, slots=True)
-class LinkClosed:
+class LinkClosed(Value):
     link_id: LinkId
     why: str
 
 
-@dataclass(frozen=True, slots=True)
-class RunTasks:
+class RunTasks(Value):
     tasks: tuple[RunTask, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class KillTasks:
+class KillTasks(Value):
     tasks: tuple[KillTask, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class PauseTasks:
+class PauseTasks(Value):
     tasks: tuple[PauseTask, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class UnreadableOrder:
+class UnreadableOrder(Value):
     """An order that this version cannot read, or cannot read completely.
 
     Attributes:
@@ -72,15 +66,13 @@ Order = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class OrderReceived:
+class OrderReceived(Value):
     link_id: LinkId
     epoch: int
     order: Order
 
 
-@dataclass(frozen=True, slots=True)
-class RecordsWritten:
+class RecordsWritten(Value):
     """Every batch of records up to this one is on disk."""
 
     batch_id: int
@@ -93,8 +85,7 @@ class StopReason(StrEnum):
     AGENT_STOPS = "to_stop"
 
 
-@dataclass(frozen=True, slots=True)
-class ProcessStarted:
+class ProcessStarted(Value):
     """The process runs. After a restart of the agent, it was found again.
 
     Attributes:
@@ -110,8 +101,7 @@ class ProcessStarted:
     address: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class ProcessPaused:
+class ProcessPaused(Value):
     """All its processes are paused; or, if not `paused`, were resumed."""
 
     key: TaskKey
@@ -119,8 +109,7 @@ class ProcessPaused:
     paused: bool
 
 
-@dataclass(frozen=True, slots=True)
-class StartFailed:
+class StartFailed(Value):
     """The process could not start. There will be no other event about it.
 
     Attributes:
@@ -134,8 +123,7 @@ class StartFailed:
     is_returned: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class MemoryExceeded:
+class MemoryExceeded(Value):
     """In bytes.
 
     Attributes:
@@ -148,8 +136,7 @@ class MemoryExceeded:
     peak: int
 
 
-@dataclass(frozen=True, slots=True)
-class ProcessExited:
+class ProcessExited(Value):
     """All processes of the task have ended. Either `exit_code` or `signal` is set.
 
     Attributes:
@@ -171,8 +158,7 @@ class VanishReason(StrEnum):
     RECORDS_DAMAGED = "records_damaged"
 
 
-@dataclass(frozen=True, slots=True)
-class ProcessVanished:
+class ProcessVanished(Value):
     """The process has ended, and its exit status is unknown."""
 
     key: TaskKey
@@ -180,16 +166,14 @@ class ProcessVanished:
     why: VanishReason
 
 
-@dataclass(frozen=True, slots=True)
-class ProcessMissing:
+class ProcessMissing(Value):
     """The process was never started, and never will be."""
 
     key: TaskKey
     fence: int
 
 
-@dataclass(frozen=True, slots=True)
-class DiskExceeded:
+class DiskExceeded(Value):
     """The sandbox of a task is larger than the disk that it asked for."""
 
     key: TaskKey
@@ -197,8 +181,7 @@ class DiskExceeded:
     over: OverDisk
 
 
-@dataclass(frozen=True, slots=True)
-class DiskSpaceChanged:
+class DiskSpaceChanged(Value):
     """The disk of the work directory has too little space for new tasks, or enough again.
 
     Attributes:
@@ -208,8 +191,7 @@ class DiskSpaceChanged:
     shortage: str
 
 
-@dataclass(frozen=True, slots=True)
-class GpusChecked:
+class GpusChecked(Value):
     """
     Attributes:
         broken: all that must not get a new task now.
@@ -220,15 +202,13 @@ class GpusChecked:
     places: tuple[tuple[str, tuple[str, ...]], ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class VolumesGone:
+class VolumesGone(Value):
     """Volumes were destroyed, as ordered."""
 
     volumes: tuple[HeldVolume, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class VolumesLinked:
+class VolumesLinked(Value):
     """The volumes of a task were linked into the sandbox of its executor.
 
     Attributes:
@@ -240,8 +220,7 @@ class VolumesLinked:
     why_not: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class StopAsked:
+class StopAsked(Value):
     """An operator has asked the agent to stop.
 
     Attributes:
@@ -251,13 +230,11 @@ class StopAsked:
     end_tasks: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class DeadlinePassed:
+class DeadlinePassed(Value):
     """The time that `next_deadline_ms` last returned has come."""
 
 
-@dataclass(frozen=True, slots=True)
-class ExecutorSubscribed:
+class ExecutorSubscribed(Value):
     """
     Attributes:
         tasks: those that it has not reported about, or without an acknowledgement.
@@ -270,28 +247,24 @@ class ExecutorSubscribed:
     statuses: tuple[ExecutorStatus, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class ExecutorUnsubscribed:
+class ExecutorUnsubscribed(Value):
     key: ExecutorKey
     stream_id: int
 
 
-@dataclass(frozen=True, slots=True)
-class ExecutorReported:
+class ExecutorReported(Value):
     key: ExecutorKey
     status: ExecutorStatus
 
 
-@dataclass(frozen=True, slots=True)
-class ExecutorMessageReceived:
+class ExecutorMessageReceived(Value):
     """Data for its framework."""
 
     key: ExecutorKey
     data: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class ProbeEnded:
+class ProbeEnded(Value):
     """
     Attributes:
         number: as in `RunProbe`.

@@ -3,9 +3,9 @@
 from enum import StrEnum
 
 from trimast.model.ids import AgentId, ExecutorKey, MasterId, TaskKey
-from trimast.model.quick_values import dataclass
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
+from trimast.model.value import Value
 
 
 class OrderRefusal(StrEnum):
@@ -21,8 +21,7 @@ class OrderRefusal(StrEnum):
     UNREADABLE = "unreadable"
 
 
-@dataclass(frozen=True, slots=True)
-class RefuseOrder:
+class RefuseOrder(Value):
     """Log that an order of a master was not executed.
 
     Attributes:
@@ -36,8 +35,7 @@ class RefuseOrder:
     detail: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class NoteAdmitted:
+class NoteAdmitted(Value):
     """Log that a master has registered the agent.
 
     Attributes:
@@ -50,8 +48,7 @@ class NoteAdmitted:
     distrusted: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class NoteFound:
+class NoteFound(Value):
     """Log that a task still runs after a restart of the agent."""
 
     key: TaskKey
@@ -59,8 +56,7 @@ class NoteFound:
     pid: int
 
 
-@dataclass(frozen=True, slots=True)
-class NoteEnded:
+class NoteEnded(Value):
     key: TaskKey
     fence: int
     state: TaskState
@@ -68,13 +64,11 @@ class NoteEnded:
     reason: StatusReason | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class NoteTaken:
+class NoteTaken(Value):
     reports: int
 
 
-@dataclass(frozen=True, slots=True)
-class NoteExecutor:
+class NoteExecutor(Value):
     """Log and count an event of an executor.
 
     Attributes:

@@ -4,8 +4,9 @@ The highest epoch seen is on disk before an order of that epoch is executed. So 
 restart, the agent refuses orders of a deposed leader.
 """
 
-from dataclasses import replace
 from typing import assert_never
+
+from msgspec.structs import replace
 
 from agent import effects as fx
 from agent import events as ev

@@ -5,8 +5,9 @@ Nothing is started again, and only processes that are certainly ours are touched
 """
 
 from collections.abc import Iterable
-from dataclasses import replace
 from typing import assert_never
+
+from msgspec.structs import replace
 
 from agent.checkpoints import records as rec
 from agent.effects import AgentEffect, FindProcess, OpenLink

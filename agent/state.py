@@ -1,7 +1,7 @@
 """The state of the agent's core."""
 
 from collections import deque
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, Protocol
 
 from agent.checkpoints.records import AgentDescribed, Record
@@ -15,7 +15,7 @@ from trimast.model.agent import AgentInfo, BrokenGpu
 from trimast.model.agent_link import LinkId
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import AgentId, ExecutorKey, FrameworkId, MasterId, TaskKey
-from trimast.model.quick_values import dataclass
+from trimast.model.value import Value
 
 KNOWN_FRAMEWORKS_MAX: Final = 1_000
 
@@ -32,8 +32,7 @@ class Stamps(Protocol):
     def wall_ms(self) -> int: ...
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class AgentRules:
+class AgentRules(Value):
     """The settings that the core needs; see `config.py`."""
 
     kill_grace_ms: int = 3_000
@@ -84,13 +83,11 @@ class Stopping:
     is_done: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class EpochWritten:
+class EpochWritten(Value):
     epoch: int
 
 
-@dataclass(frozen=True, slots=True)
-class IdWritten:
+class IdWritten(Value):
     """
     Attributes:
         link_id: of the master that has given the id, and waits for the inventory.
@@ -99,21 +96,18 @@ class IdWritten:
     link_id: LinkId
 
 
-@dataclass(frozen=True, slots=True)
-class StartAllowed:
+class StartAllowed(Value):
     key: TaskKey
     fence: int
 
 
-@dataclass(frozen=True, slots=True)
-class ReportsWritten:
+class ReportsWritten(Value):
     key: TaskKey
     fence: int
     sequence: int
 
 
-@dataclass(frozen=True, slots=True)
-class ExecutorEndWritten:
+class ExecutorEndWritten(Value):
     key: TaskKey
     fence: int
 

@@ -32,7 +32,7 @@ MAY_IMPORT = {
         "agent.launcher",
         "agent.codecs",
         "trimast.edge.system_calls",
-        "trimast.model.quick_values",
+        "trimast.model.value",
     },
     "agent": {"agent", "trimast.model"},
     "protos": {"protos"},

@@ -3,17 +3,15 @@
 from agent.held.executor import ExecutorNotes
 from agent.held.task import NO_NOTES, TaskNotes
 from trimast.model.ids import AgentId, ExecutorKey, TaskKey
-from trimast.model.quick_values import dataclass
 from trimast.model.status_update import StatusUpdate
+from trimast.model.value import Value
 
 
-@dataclass(frozen=True, slots=True)
-class AgentAdmitted:
+class AgentAdmitted(Value):
     agent_id: AgentId
 
 
-@dataclass(frozen=True, slots=True)
-class AgentDescribed:
+class AgentDescribed(Value):
     """The resources and attributes that the agent last had.
 
     Attributes:
@@ -25,15 +23,13 @@ class AgentDescribed:
     attributes: tuple[tuple[str, str], ...]
 
 
-@dataclass(frozen=True, slots=True)
-class EpochSeen:
+class EpochSeen(Value):
     """On disk before an order of that epoch is executed."""
 
     epoch: int
 
 
-@dataclass(frozen=True, slots=True)
-class TaskAccepted:
+class TaskAccepted(Value):
     """On disk before the task is started.
 
     Attributes:
@@ -46,8 +42,7 @@ class TaskAccepted:
     notes: TaskNotes = NO_NOTES
 
 
-@dataclass(frozen=True, slots=True)
-class ProcessBegun:
+class ProcessBegun(Value):
     """Identifies a process, even if its pid is used again later.
 
     Attributes:
@@ -62,29 +57,25 @@ class ProcessBegun:
     boot_id: str
 
 
-@dataclass(frozen=True, slots=True)
-class ReportMade:
+class ReportMade(Value):
     """On disk before the report is sent."""
 
     update: StatusUpdate
 
 
-@dataclass(frozen=True, slots=True)
-class ReportsAcknowledged:
+class ReportsAcknowledged(Value):
     """The masters have committed these reports. If this record is lost, they are sent once more."""
 
     uuids: tuple[bytes, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class TasksEnded:
+class TasksEnded(Value):
     """Forgotten tasks, with the fence of each, so that they are never started again."""
 
     ended: tuple[tuple[TaskKey, int], ...]
 
 
-@dataclass(frozen=True, slots=True)
-class ExecutorAccepted:
+class ExecutorAccepted(Value):
     """On disk before the executor is started. `ProcessBegun` records its process."""
 
     key: ExecutorKey
@@ -92,16 +83,14 @@ class ExecutorAccepted:
     notes: ExecutorNotes
 
 
-@dataclass(frozen=True, slots=True)
-class ExecutorEnded:
+class ExecutorEnded(Value):
     """The process of the executor has ended."""
 
     key: ExecutorKey
     fence: int
 
 
-@dataclass(frozen=True, slots=True)
-class StatusesAcknowledged:
+class StatusesAcknowledged(Value):
     """Statuses of a task's executor that masters have acknowledged, but that it may repeat."""
 
     key: TaskKey

@@ -7,7 +7,7 @@ import dataclasses
 from operator import attrgetter
 from typing import Any, get_type_hints
 
-from agent.codecs.value_codec import reader_of
+from agent.codecs.value_codec import defaults_of, reader_of
 
 
 class RowCodec:
@@ -24,7 +24,7 @@ class RowCodec:
         self._get = attrgetter(*names)
         hints = get_type_hints(kind)
         self._readers = [reader_of(hints[name]) for name in names]
-        defaults = {field.name: field.default for field in dataclasses.fields(kind)}
+        defaults = dict(defaults_of(kind))
         self._defaults = [defaults[name] for name in names]
         self._least = least
 

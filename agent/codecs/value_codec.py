@@ -32,7 +32,7 @@ def to_plain(value: Any) -> Any:
     kind: Any = type(value)
     return {
         name: to_plain(item)
-        for name, default in _defaults_of(kind)
+        for name, default in defaults_of(kind)
         if (item := getattr(value, name)) != default
     }
 
@@ -43,7 +43,11 @@ to_json: Final = json.JSONEncoder(
 
 
 @cache
-def _defaults_of(kind: Any) -> tuple[tuple[str, Any], ...]:
+def defaults_of(kind: Any) -> tuple[tuple[str, Any], ...]:
+    if hasattr(kind, "__struct_fields__"):
+        names, defaults = kind.__struct_fields__, kind.__struct_defaults__
+        missing = (dataclasses.MISSING,) * (len(names) - len(defaults))
+        return tuple(zip(names, missing + defaults, strict=True))
     return tuple((field.name, field.default) for field in dataclasses.fields(kind))
 
 
@@ -70,7 +74,7 @@ def reader_of(kind: Any) -> Reader:
         return lambda plain: frozenset(map(read, plain))
     if origin is dict:
         return _dict_reader(arguments[1])
-    if isinstance(kind, type) and dataclasses.is_dataclass(kind):
+    if hasattr(kind, "__struct_fields__") or dataclasses.is_dataclass(kind):
         readers = {name: reader_of(hint) for name, hint in get_type_hints(kind).items()}
         return lambda plain: kind(**{name: readers[name](item) for name, item in plain.items()})
     if hasattr(kind, "__supertype__"):

@@ -6,8 +6,9 @@ unreadable is refused by itself, and all that can be read is done.
 """
 
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import replace
 from typing import Final, TypeVar
+
+from msgspec.structs import replace
 
 from agent import events as ev
 from agent.edge.run_order_codec import run_task_from_proto, why_unreadable

@@ -1,6 +1,6 @@
 """Hands tasks to their executors, and starts an executor for its first task."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from agent.checkpoints.records import ExecutorAccepted, ProcessBegun, Record
 from agent.effects import AgentEffect, LinkVolumes, SendToExecutor, StartProcess
@@ -57,7 +57,7 @@ def assign_executor(
     executor.tasks[task.key] = None
     executor.is_resized = True
     state.timers.cancel(Timer(TimerKind.EXECUTOR_IDLE, key))
-    if executor.ending is None and executor.notes.info == info:
+    if executor.ending is None and executor.notes.info.is_same_as(info):
         return [], ""
     return [], "An executor with the same id still runs, and is ending or has another description"
 

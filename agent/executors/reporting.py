@@ -4,7 +4,7 @@ An executor repeats a status until it is acknowledged. That happens once the mas
 the status: from then on, its delivery does not depend on this machine.
 """
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from agent.checkpoints.records import ReportMade
 from agent.effects import AgentEffect, SendToExecutor

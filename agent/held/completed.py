@@ -4,8 +4,10 @@ The limits are those of Mesos. Large parts of a task, like its command and data,
 """
 
 from collections import deque
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec.structs import replace
 
 from agent.held.executor import Executor
 from agent.held.task import Phase, Task
@@ -13,9 +15,9 @@ from agent.held.update_stream import UpdateStream
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo
 from trimast.model.ids import ExecutorKey, FrameworkId, TaskKey
-from trimast.model.quick_values import dataclass, replace
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task import TaskInfo
+from trimast.model.value import Value
 
 FRAMEWORKS_MAX: Final = 50
 EXECUTORS_MAX: Final = 150
@@ -25,8 +27,7 @@ TASKS_MAX: Final = 200
 CHARS_MAX: Final = 2_000
 
 
-@dataclass(frozen=True, slots=True)
-class CompletedExecutor:
+class CompletedExecutor(Value):
     """
     Attributes:
         key: of its process and sandbox.

@@ -1,16 +1,16 @@
 """A task as its agent knows it, from the launch until its last report is acknowledged."""
 
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
 from agent.held.update_stream import UpdateStream
 from trimast.model.checks import Check, CheckResult, HealthCheck
 from trimast.model.ids import ExecutorId, FrameworkId, TaskKey
-from trimast.model.quick_values import dataclass
 from trimast.model.status_update import StatusReason
 from trimast.model.task import Limits, TaskInfo
 from trimast.model.task_lifecycle import TaskState
+from trimast.model.value import Value
 
 GroupName = tuple[FrameworkId, ExecutorId, int]
 """Framework, executor id and fence. Tasks of a group have the same fence."""
@@ -42,8 +42,7 @@ class Kill:
     verdict: StatusReason | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class WatchNotes:
+class WatchNotes(Value):
     """The checks and the time limit of a task.
 
     Attributes:
@@ -57,16 +56,14 @@ class WatchNotes:
     user: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class OverDisk:
+class OverDisk(Value):
     """The size of a sandbox, and the disk that the task asked for."""
 
     used_bytes: int
     limit_bytes: int
 
 
-@dataclass(frozen=True, slots=True)
-class TaskNotes:
+class TaskNotes(Value):
     """The part of a task's description that is recorded for a restart of the agent.
 
     Attributes:

@@ -1,7 +1,9 @@
 """The unacknowledged reports about one task, and the newest one of each state."""
 
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec.structs import replace
 
 from trimast.model.status_update import StatusUpdate
 

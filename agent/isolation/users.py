@@ -3,17 +3,18 @@
 from collections.abc import Iterator
 from typing import Final
 
+from msgspec.structs import replace
+
 from trimast.model.agent_link import RunTask
 from trimast.model.executor import ExecutorKind
-from trimast.model.quick_values import dataclass, replace
+from trimast.model.value import Value
 
 CLIENT: Final = "client:"
 """Begins the name of a user that the agent makes for a client, as in `client:ann`. No user of a
 machine has a colon in the name."""
 
 
-@dataclass(frozen=True, slots=True)
-class TaskUsers:
+class TaskUsers(Value):
     """
     Attributes:
         allowed: their names; None for every user of the machine.

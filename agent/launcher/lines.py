@@ -5,10 +5,10 @@ agent that connects asks for all of its tasks, and learns which of them have not
 """
 
 from collections.abc import Iterable
+from dataclasses import replace
 
 from agent.launcher.launch import Launch
 from agent.launcher.messages import LaunchPhase, StartTask
-from trimast.model.quick_values import replace
 
 
 class Lines:

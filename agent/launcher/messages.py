@@ -6,12 +6,12 @@ An agent sends new kinds of orders only to launchers that list them in `Greeting
 """
 
 import signal
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any, Final
 
 from agent.launcher.bridging import Bridge
 from agent.launcher.cgroups.contract import PROCESS, Bounds, Usage
-from trimast.model.quick_values import dataclass
 
 VERSION: Final = 2
 """See `agent/edge/containerizer/first_protocol.py` for the names of version 1."""

@@ -2,6 +2,7 @@
 
 import os
 import signal
+from dataclasses import dataclass
 
 from agent.launcher.proc_stat import (
     GONE,
@@ -16,7 +17,6 @@ from agent.launcher.proc_stat import (
     stat_of,
 )
 from trimast.edge.system_calls import pidfd_open, pidfd_send_signal
-from trimast.model.quick_values import dataclass
 
 
 @dataclass(frozen=True, slots=True)

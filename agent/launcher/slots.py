@@ -6,14 +6,13 @@ docs/decisions/0041-short-tasks-share-a-slot.md.
 """
 
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from agent.launcher.launch import Launch
 from agent.launcher.messages import StartTask
 from agent.launcher.shared_memory import OwnShm
 from agent.launcher.task_cgroups import TaskCgroups
-from trimast.model.quick_values import replace
 
 AGE_MAX_S: Final = 5.0
 """An older slot is not passed on. The counters of a cgroup cannot be reset, so this is how much of

@@ -9,6 +9,7 @@ import os
 import selectors
 import signal
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 
 from agent.launcher.cgroups.contract import Bounds
 from agent.launcher.exit_status import has_succeeded, set_end_of_child, set_exit_code
@@ -33,7 +34,6 @@ from agent.launcher.processes import (
 )
 from agent.launcher.starting import Starter
 from agent.launcher.task_cgroups import TaskCgroups
-from trimast.model.quick_values import replace
 
 
 class Supervisor:

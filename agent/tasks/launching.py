@@ -5,6 +5,8 @@ A task and fence are started at most once, even if the order is repeated or the 
 
 from functools import lru_cache
 
+from msgspec.structs import replace
+
 from agent import effects as fx
 from agent.checkpoints.records import ProcessBegun, Record, TaskAccepted
 from agent.events import ProcessStarted, RunTasks, StartFailed, StopReason
@@ -25,7 +27,6 @@ from trimast.model.container import Network
 from trimast.model.executor import ExecutorKind
 from trimast.model.ids import TaskKey
 from trimast.model.job import JOBS
-from trimast.model.quick_values import replace
 from trimast.model.resource_kind import plain, without_volumes
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason

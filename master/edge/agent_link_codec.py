@@ -1,10 +1,10 @@
 """Converts between messages of agents and the leader's events and effects."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import replace
 from typing import Final, NoReturn, assert_never
 
 from google.protobuf.message import EncodeError
+from msgspec.structs import replace
 
 from master.edge.cached_messages import task_message
 from master.leader import events as ev

@@ -2,13 +2,13 @@
 
 from collections.abc import AsyncIterator
 from contextlib import aclosing
-from dataclasses import replace
 from functools import partial
 from secrets import token_bytes
 from typing import Any, Final
 
 import grpc.aio
 import structlog
+from msgspec.structs import replace
 
 from master.edge.agent_link_codec import event_from_message, messages_from_orders
 from master.edge.grpc_users import ip_address_of

@@ -4,13 +4,14 @@ A command has the name and the fields of its message. So a new one needs nothing
 """
 
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, fields
+from dataclasses import dataclass
 from operator import attrgetter, not_
 from sys import intern
 from typing import Any, Final, cast
 
 from google.protobuf.message import DecodeError, Message
 from google.protobuf.message_factory import GetMessageClass
+from msgspec.structs import fields
 
 from master.edge.converters import SENT_SOON
 from master.edge.jobs.codec import FROM_1, JOB, fill_reports, read_reports
@@ -151,7 +152,7 @@ _MORE_CONVERTERS: Final[Mapping[type, Converters]] = {
     RemoveFramework: {"retires_tasks": Converter(not_, not_)},
     StartInstances: {"version": FROM_1},
 }
-_RENAMED: Final = {
+_RENAMED: Final[dict[Any, dict[str, str]]] = {
     GiveUpTask: {"update": "report"},
     RemoveFramework: {"retires_tasks": "retires_tasks_later"},
     ReportTask: {"update": "report"},

@@ -1,10 +1,10 @@
 """Encodes and decodes snapshots of the registry, a few records at a time."""
 
 from collections.abc import Iterable, Iterator
-from dataclasses import replace
 from typing import Final
 
 from google.protobuf.message import DecodeError
+from msgspec.structs import replace
 
 from master.edge.access.codec import access_to_protos, restore_access
 from master.edge.converters import CONVERTERS

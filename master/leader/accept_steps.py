@@ -6,8 +6,9 @@ other, but large numbers of them are proposed in portions. If the leader fails i
 remaining steps are lost, as if they had never arrived.
 """
 
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from master.leader.declining import add_filter
 from master.leader.effects import LeaderEffect, LogOperation, Propose, SendOrder

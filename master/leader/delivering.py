@@ -1,8 +1,9 @@
 """Sends reports to frameworks, and repeats them until they are acknowledged."""
 
-from dataclasses import replace
 from functools import partial
 from typing import Final
+
+from msgspec.structs import replace
 
 from master.leader.chore import Chore
 from master.leader.deliveries import Delivery

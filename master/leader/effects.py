@@ -7,12 +7,11 @@ from trimast.model.agent_link import LinkId, Order
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OfferId
 from trimast.model.offer import Offer
 from trimast.model.operation_update import OperationUpdate
-from trimast.model.quick_values import dataclass
 from trimast.model.status_update import StatusUpdate
+from trimast.model.value import Value
 
 
-@dataclass(frozen=True, slots=True)
-class Propose:
+class Propose(Value):
     """
     Attributes:
         correlation_id: returned in `CommandDecided`; 0 if nothing waits for the decision.
@@ -25,14 +24,12 @@ class Propose:
 # To agents
 
 
-@dataclass(frozen=True, slots=True)
-class SendOrder:
+class SendOrder(Value):
     link_id: LinkId
     order: Order
 
 
-@dataclass(frozen=True, slots=True)
-class CloseAgentLink:
+class CloseAgentLink(Value):
     link_id: LinkId
     reason: str
 
@@ -40,26 +37,22 @@ class CloseAgentLink:
 # To frameworks
 
 
-@dataclass(frozen=True, slots=True)
-class ConfirmSubscription:
+class ConfirmSubscription(Value):
     stream_id: StreamId
     framework_id: FrameworkId
 
 
-@dataclass(frozen=True, slots=True)
-class SendOffers:
+class SendOffers(Value):
     stream_id: StreamId
     offers: tuple[Offer, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class RescindOffer:
+class RescindOffer(Value):
     stream_id: StreamId
     offer_id: OfferId
 
 
-@dataclass(frozen=True, slots=True)
-class SendUpdate:
+class SendUpdate(Value):
     """
     Attributes:
         is_repeat: sent before, but not acknowledged.
@@ -70,8 +63,7 @@ class SendUpdate:
     is_repeat: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class SendOperationUpdate:
+class SendOperationUpdate(Value):
     """
     Attributes:
         is_repeat: sent before, but not acknowledged.
@@ -82,14 +74,12 @@ class SendOperationUpdate:
     is_repeat: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class AnnounceAgentFailure:
+class AnnounceAgentFailure(Value):
     stream_id: StreamId
     agent_id: AgentId
 
 
-@dataclass(frozen=True, slots=True)
-class AnnounceExecutorEnd:
+class AnnounceExecutorEnd(Value):
     """
     Attributes:
         status: as returned by wait(2).
@@ -101,8 +91,7 @@ class AnnounceExecutorEnd:
     status: int
 
 
-@dataclass(frozen=True, slots=True)
-class SendExecutorMessage:
+class SendExecutorMessage(Value):
     """A message from an executor to its framework."""
 
     stream_id: StreamId
@@ -111,8 +100,7 @@ class SendExecutorMessage:
     data: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class ConfirmStates:
+class ConfirmStates(Value):
     """Answers a `StateCheckRequested`: updates were sent for all tasks that are in another
     state."""
 
@@ -120,20 +108,17 @@ class ConfirmStates:
     number: int
 
 
-@dataclass(frozen=True, slots=True)
-class NotifyWhenDrained:
+class NotifyWhenDrained(Value):
     """Asks for a `StreamDrained` event once all earlier messages are written to the stream."""
 
     stream_id: StreamId
 
 
-@dataclass(frozen=True, slots=True)
-class SendHeartbeat:
+class SendHeartbeat(Value):
     stream_id: StreamId
 
 
-@dataclass(frozen=True, slots=True)
-class CloseFrameworkStream:
+class CloseFrameworkStream(Value):
     """
     Attributes:
         error: sent to the framework before the stream ends; "" for none.
@@ -148,15 +133,13 @@ class CloseFrameworkStream:
 # To operators, the log and the metrics
 
 
-@dataclass(frozen=True, slots=True)
-class AnswerOperator:
+class AnswerOperator(Value):
     request: int
     outcome: Outcome
     index: int
 
 
-@dataclass(frozen=True, slots=True)
-class LogOperation:
+class LogOperation(Value):
     """Log the result of an operation. Without an operation id the framework gets no other feedback.
 
     Attributes:
@@ -170,8 +153,7 @@ class LogOperation:
     fault: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class LogAgentLoss:
+class LogAgentLoss(Value):
     """Log that an agent has disconnected, or has become unreachable.
 
     Attributes:
@@ -185,8 +167,7 @@ class LogAgentLoss:
     is_unreachable: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class CountOffers:
+class CountOffers(Value):
     """Count offers by their result.
 
     Attributes:

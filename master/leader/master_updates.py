@@ -1,6 +1,6 @@
 """Creates status updates of the master itself. They are never acknowledged."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from master.leader.effects import LeaderEffect, SendUpdate
 from master.leader.state import LeaderState

@@ -1,7 +1,8 @@
 """Reports tasks as GONE that should run on an agent, but do not."""
 
 import hashlib
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from master.leader.effects import Propose
 from master.leader.master_updates import state_known_to

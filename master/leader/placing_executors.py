@@ -40,7 +40,7 @@ def fault_of_executor(state: LeaderState, stream: FrameworkStream, task: TaskInf
             f"ExecutorInfo has an invalid FrameworkID (Actual: {executor.framework_id} vs "
             f"Expected: {stream.framework_id})"
         )
-    if any(known != executor for known in _known(state, key)):
+    if any(not known.is_same_as(executor) for known in _known(state, key)):
         return (
             "ExecutorInfo is not compatible with existing ExecutorInfo with same ExecutorID "
             f"{executor.executor_id}: they must be identical"

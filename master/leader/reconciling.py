@@ -1,7 +1,8 @@
 """Answers RECONCILE calls about tasks from the registry."""
 
-from dataclasses import replace
 from functools import partial
+
+from msgspec.structs import replace
 
 from master.leader.effects import ConfirmStates, LeaderEffect, SendUpdate
 from master.leader.events import ReconciliationRequested, StateCheckRequested

@@ -1,6 +1,6 @@
 """Answers RECONCILE_OPERATIONS calls from the registry."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from master.leader.effects import LeaderEffect, SendOperationUpdate
 from master.leader.events import OperationStatesRequested

@@ -1,7 +1,8 @@
 """Handles status reports of agents: commits them first, then delivers them to frameworks."""
 
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from master.leader.delivering import deliver
 from master.leader.effects import CloseAgentLink, LeaderEffect, SendOrder

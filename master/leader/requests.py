@@ -1,9 +1,11 @@
 """Recognises requests of clients: who waits for an answer, and whether a request is repeated."""
 
 from collections.abc import Iterable
-from dataclasses import fields, is_dataclass
+from dataclasses import is_dataclass
 from hashlib import sha256
 from typing import Any, Final
+
+from msgspec import Struct
 
 from master.leader import events as ev
 from master.leader.effects import AnswerOperator, LeaderEffect
@@ -70,12 +72,9 @@ def request_digest(event: ev.LeaderEvent) -> bytes | None:
 
 def _plain(value: Any) -> Any:
     """The content of a value, without what is different in another process."""
-    if is_dataclass(value):
-        content = [
-            _plain(getattr(value, each.name))
-            for each in fields(value)
-            if each.name not in _OF_ONE_TRY
-        ]
+    if isinstance(value, Struct) or is_dataclass(value):
+        names = type(value).__match_args__  # type: ignore[union-attr]
+        content = [_plain(getattr(value, name)) for name in names if name not in _OF_ONE_TRY]
         return type(value).__name__, content
     if isinstance(value, frozenset):
         return sorted(map(repr, value))

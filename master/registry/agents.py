@@ -1,7 +1,8 @@
 """Commands about agents: registration, how far they are trusted, and marking as unreachable."""
 
-from dataclasses import dataclass, replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from master.registry.command import Command, Commit
 from master.registry.outcome import APPLIED, Outcome, refused
@@ -18,7 +19,6 @@ from trimast.model.resources import NOTHING, Resources
 UNREACHABLE_MAX: Final = 10_000
 
 
-@dataclass(frozen=True, slots=True)
 class AdmitAgent(Command):
     """Registers an agent, or updates one that has reconnected or changed."""
 
@@ -57,7 +57,6 @@ class AdmitAgent(Command):
         return f"agent {self.agent_id} registers"
 
 
-@dataclass(frozen=True, slots=True)
 class TrustAgent(Command):
     """An operator says what an agent is believed about itself."""
 
@@ -92,7 +91,6 @@ class TrustAgent(Command):
         return f"trust agent {self.agent_id} with {what}"
 
 
-@dataclass(frozen=True, slots=True)
 class DrainAgent(Command):
     """Starts or ends the drain of an agent.
 
@@ -119,7 +117,6 @@ class DrainAgent(Command):
         return f"{'activate' if self.drain is None else 'drain'} agent {self.agent_id}"
 
 
-@dataclass(frozen=True, slots=True)
 class NoteBrokenGpus(Command):
     """Keeps which GPUs an agent has reported as broken, so that every master can show them."""
 
@@ -143,7 +140,6 @@ class NoteBrokenGpus(Command):
         return f"broken GPUs of agent {self.agent_id}: {numbers or 'none'}"
 
 
-@dataclass(frozen=True, slots=True)
 class RemoveAgent(Command):
     """An unreachable agent will never return. While it has tasks, it is only marked: the leader
     reports their end, and then repeats this command."""
@@ -175,7 +171,6 @@ class RemoveAgent(Command):
         return f"remove agent {self.agent_id}"
 
 
-@dataclass(frozen=True, slots=True)
 class MarkAgentUnreachable(Command):
     """An agent did not reconnect in time. Its tasks are UNREACHABLE until it does."""
 

@@ -1,18 +1,17 @@
 """Base of all commands of the registry: each has a rule, words for people, and a version."""
 
-from dataclasses import dataclass
 from typing import ClassVar, Final
 
 from master.registry.jobs.budget import JobBudget
 from master.registry.outcome import Outcome
 from master.registry.state import RegistryState
+from trimast.model.value import Value
 
 ALONE: Final = 1_000_000
 """The weight of a command that shares its log entry with no other."""
 
 
-@dataclass(frozen=True, slots=True)
-class Commit:
+class Commit(Value):
     """Where and when a command was committed.
 
     Attributes:
@@ -31,14 +30,13 @@ class Commit:
     is_enrolled: bool = False
 
 
-class Command:
+class Command(Value, tag=True):
     """A change of the replicated state.
 
     A subclass is a frozen dataclass, and stands beside the rules of its subject. Its message in the
     log has the same name and fields: see `master/edge/registry_codec.py`.
     """
 
-    __slots__ = ()
     SINCE: ClassVar[int] = 0
     """The first version of masters with this command: see `command_versions.py`."""
     SUBJECT: ClassVar[str] = ""
@@ -65,8 +63,7 @@ class Command:
         return 1
 
 
-@dataclass(frozen=True, slots=True)
-class Entry:
+class Entry(Value):
     """A command as it stands in the log.
 
     Attributes:

@@ -1,6 +1,5 @@
 """Every kind of command, by the subjects that they belong to."""
 
-from dataclasses import is_dataclass
 from typing import Any, Final, TypeGuard
 
 from master.registry import (
@@ -39,7 +38,7 @@ _SUBJECTS: Final = (
 
 
 def _is_command(value: Any) -> TypeGuard[type[Command]]:
-    return isinstance(value, type) and is_dataclass(value) and issubclass(value, Command)
+    return isinstance(value, type) and issubclass(value, Command) and not value.__subclasses__()
 
 
 COMMANDS: Final = tuple(

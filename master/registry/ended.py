@@ -2,8 +2,9 @@
 clients choose what they contain.
 """
 
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from master.registry.jobs.sizes import size_of_texts
 from master.registry.records import FrameworkRecord, TaskRecord

@@ -4,8 +4,6 @@ Raft alone does not do this. A deposed leader may have proposed a command that a
 commits; it was decided on a state that no longer holds.
 """
 
-from dataclasses import dataclass
-
 from master.registry.command import Command, Commit
 from master.registry.outcome import APPLIED, Outcome, refused
 from master.registry.state import RegistryState
@@ -13,7 +11,6 @@ from trimast.model.ids import MasterId
 from trimast.model.refusal import RefusalReason
 
 
-@dataclass(frozen=True, slots=True)
 class BeginEpoch(Command):
     """First command of a new leader. From here on, commands of earlier leaders are refused."""
 
@@ -28,7 +25,6 @@ class BeginEpoch(Command):
         return f"{self.leader_id} leads"
 
 
-@dataclass(frozen=True, slots=True)
 class ProveQuorum(Command):
     """Changes nothing. That it is committed proves a working quorum."""
 

@@ -1,15 +1,13 @@
 """The report of a new leader about its takeover."""
 
-from dataclasses import dataclass
-
 from master.registry.command import Command, Commit
 from master.registry.outcome import APPLIED, Outcome
 from master.registry.state import RegistryState
 from trimast.model.ids import MasterId
+from trimast.model.value import Value
 
 
-@dataclass(frozen=True, slots=True)
-class Returned:
+class Returned(Value):
     """An agent or a framework that has reconnected to the new leader.
 
     Attributes:
@@ -21,8 +19,7 @@ class Returned:
     after_ms: int
 
 
-@dataclass(frozen=True, slots=True)
-class Reconnections:
+class Reconnections(Value):
     """
     Attributes:
         expected: clients that were connected to the old leader.
@@ -41,7 +38,6 @@ class Reconnections:
         return self.returned >= self.expected
 
 
-@dataclass(frozen=True, slots=True)
 class RecordFailover(Command):
     """Publishes the course of a failover to all masters. Changes nothing in the registry.
 

@@ -1,8 +1,9 @@
 """Commands about frameworks: registration, disconnection, removal."""
 
 from collections.abc import Iterable
-from dataclasses import dataclass, replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from master.registry.command import Command, Commit
 from master.registry.outcome import APPLIED, Outcome, refused
@@ -15,7 +16,6 @@ from trimast.model.refusal import RefusalReason
 OF_ANOTHER: Final = "Changing framework's principal is not allowed."
 
 
-@dataclass(frozen=True, slots=True)
 class AdmitFramework(Command):
     """Registers a framework, or a new subscription of a known one."""
 
@@ -49,7 +49,6 @@ class AdmitFramework(Command):
         return f"framework {self.framework_id} subscribes"
 
 
-@dataclass(frozen=True, slots=True)
 class NoteFrameworkAway(Command):
     """A framework has disconnected. No effect if it has subscribed again since."""
 
@@ -69,7 +68,6 @@ class NoteFrameworkAway(Command):
         return f"framework {self.framework_id} is away"
 
 
-@dataclass(frozen=True, slots=True)
 class RemoveFramework(Command):
     """Removes a framework; its tasks are then killed.
 
@@ -103,7 +101,6 @@ class RemoveFramework(Command):
         return f"remove framework {self.framework_id}"
 
 
-@dataclass(frozen=True, slots=True)
 class RetireTasks(Command):
     """Retires tasks of a removed framework: kills running ones, forgets those that have ended."""
 

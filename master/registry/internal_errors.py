@@ -1,14 +1,11 @@
 """The notice of a leader about a request that it could not handle because of a bug."""
 
-from dataclasses import dataclass
-
 from master.registry.command import Command, Commit
 from master.registry.outcome import APPLIED, Outcome
 from master.registry.state import RegistryState
 from trimast.model.ids import MasterId
 
 
-@dataclass(frozen=True, slots=True)
 class RecordInternalError(Command):
     """Lets all masters refuse the same request for a while. Changes nothing in the registry.
 

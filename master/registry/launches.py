@@ -1,6 +1,5 @@
 """Launches of tasks, each alone or as a group."""
 
-from dataclasses import dataclass
 from itertools import islice
 
 from master.registry.command import ALONE, Command, Commit
@@ -15,7 +14,6 @@ from trimast.model.resources import Resources, total_of
 from trimast.model.task import TaskInfo
 
 
-@dataclass(frozen=True, slots=True)
 class LaunchTask(Command):
     """Launches a task on resources of an accepted offer.
 
@@ -62,7 +60,6 @@ class LaunchTask(Command):
         return f"launch task {self.task.task_id} of {self.framework_id}"
 
 
-@dataclass(frozen=True, slots=True)
 class LaunchGroup(Command):
     """Launches tasks that share an executor: all of them, or none."""
 

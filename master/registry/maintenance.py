@@ -3,7 +3,7 @@
 Agents are taken out of service by commands of their own: see `agents.py`.
 """
 
-from dataclasses import dataclass, replace
+from msgspec.structs import replace
 
 from master.registry.command import Command, Commit
 from master.registry.outcome import APPLIED, Outcome, refused
@@ -12,7 +12,6 @@ from master.registry.state import RegistryState
 from trimast.model.refusal import RefusalReason
 
 
-@dataclass(frozen=True, slots=True)
 class PlanMaintenance(Command):
     """Replaces the schedule.
 
@@ -49,7 +48,6 @@ class PlanMaintenance(Command):
         return f"plan maintenance of {len(self.machines)} machines"
 
 
-@dataclass(frozen=True, slots=True)
 class BringMachines(Command):
     """Begins or ends the maintenance of all these machines, or of none.
 

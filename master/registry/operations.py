@@ -1,6 +1,5 @@
 """Keeps the results of operations until their frameworks acknowledge them."""
 
-from dataclasses import dataclass
 from typing import Final
 
 from master.registry.command import Command, Commit
@@ -26,7 +25,6 @@ def fault_of_operation_id(
     return None
 
 
-@dataclass(frozen=True, slots=True)
 class AcknowledgeOperation(Command):
     """The framework has received the status of this operation, so the registry forgets it."""
 

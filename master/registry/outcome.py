@@ -1,6 +1,5 @@
 """Result of a command: applied, or refused with a reason."""
 
-from dataclasses import dataclass
 from typing import Final
 
 from master.registry.records import Participant, TaskRecord
@@ -8,10 +7,10 @@ from trimast.model.ids import AgentId
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.resources import NOTHING, Resources
 from trimast.model.status_update import StatusUpdate
+from trimast.model.value import Value
 
 
-@dataclass(frozen=True, slots=True)
-class Applied:
+class Applied(Value):
     """The command took effect.
 
     Attributes:

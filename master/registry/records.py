@@ -9,10 +9,10 @@ from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId
 from trimast.model.operation import Operation
 from trimast.model.quantities import NO_QUANTITIES, Quantities
-from trimast.model.quick_values import dataclass
 from trimast.model.status_update import GPUS_LABEL, StatusUpdate
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
+from trimast.model.value import Value
 
 
 class Participant(NamedTuple):
@@ -46,8 +46,7 @@ class AgentState(StrEnum):
     UNREACHABLE = "unreachable"
 
 
-@dataclass(frozen=True, slots=True)
-class Drain:
+class Drain(Value):
     """An order to move all work away from an agent.
 
     Attributes:
@@ -57,8 +56,7 @@ class Drain:
     deadline_ms: int | None
 
 
-@dataclass(frozen=True, slots=True)
-class AgentRecord:
+class AgentRecord(Value):
     """
     Attributes:
         info: as far as the agent is trusted.
@@ -99,8 +97,7 @@ class FrameworkState(StrEnum):
     REMOVED = "removed"
 
 
-@dataclass(frozen=True, slots=True)
-class FrameworkRecord:
+class FrameworkRecord(Value):
     """
     Attributes:
         subscription: number of times the framework has subscribed.
@@ -116,8 +113,7 @@ class FrameworkRecord:
     changed_at_ms: int
 
 
-@dataclass(frozen=True, slots=True)
-class KillOrder:
+class KillOrder(Value):
     """
     Attributes:
         grace_ms: None: as the task says, else the agent's default.
@@ -126,8 +122,7 @@ class KillOrder:
     grace_ms: int | None
 
 
-@dataclass(frozen=True, slots=True)
-class TaskRecord:
+class TaskRecord(Value):
     """
     Attributes:
         fence: log index of the launch. It tells two launches of the same task id apart.
@@ -197,8 +192,7 @@ class TaskRecord:
         return self.behind is None and not self.state.is_terminal
 
 
-@dataclass(frozen=True, slots=True)
-class RoleRecord:
+class RoleRecord(Value):
     """What operators have set for a role. All of it also concerns the roles below it: `eng/ml` is
     one of those below `eng`.
 
@@ -220,8 +214,7 @@ class RoleRecord:
         return self == RoleRecord(self.name, set_by=self.set_by)
 
 
-@dataclass(frozen=True, slots=True)
-class MachineId:
+class MachineId(Value):
     """A machine as Mesos names it: by its host name in lower case, its IP address, or both."""
 
     hostname: str = ""
@@ -233,8 +226,7 @@ class MachineId:
         return "{" + ",".join(f'"{name}":"{text}"' for name, text in parts if text) + "}"
 
 
-@dataclass(frozen=True, slots=True)
-class MachineRecord:
+class MachineRecord(Value):
     """A machine whose maintenance is planned or under way.
 
     Attributes:
@@ -251,8 +243,7 @@ class MachineRecord:
     is_down: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class OperationRecord:
+class OperationRecord(Value):
     """A completed operation whose framework has not acknowledged the result.
 
     Attributes:

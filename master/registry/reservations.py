@@ -1,7 +1,5 @@
 """Commands about reserved resources and persistent volumes."""
 
-from dataclasses import dataclass
-
 from master.registry.command import Command, Commit
 from master.registry.operations import fault_of_operation_id
 from master.registry.outcome import APPLIED, Outcome, refused
@@ -15,7 +13,6 @@ from trimast.model.resources import Resources
 from trimast.model.volume import HeldVolume, VolumeRecord
 
 
-@dataclass(frozen=True, slots=True)
 class ConvertResources(Command):
     """Reserves or unreserves unused resources of an agent, or creates or destroys volumes.
 
@@ -57,7 +54,6 @@ class ConvertResources(Command):
         return f"{self.operation.kind} {self.operation.resources} on agent {self.agent_id}"
 
 
-@dataclass(frozen=True, slots=True)
 class ForgetVolumes(Command):
     """The agent has deleted these volumes."""
 

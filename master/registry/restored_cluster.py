@@ -5,8 +5,10 @@ seen. The restored cluster must be newer than anything they know, or they would 
 leader.
 """
 
-from dataclasses import replace
+import dataclasses
 from typing import Final
+
+from msgspec.structs import replace
 
 from master.registry.jobs.records import JobRecord
 from master.registry.records import TaskRecord
@@ -24,7 +26,7 @@ numbers, so that storage can refuse the old ones."""
 
 def begin_restored_cluster(kept: RegistrySnapshot) -> RegistrySnapshot:
     """The same agents, frameworks and tasks, in an epoch that no agent has seen yet."""
-    return replace(
+    return dataclasses.replace(
         kept,
         epoch=kept.epoch + EPOCHS_SKIPPED,
         leader_id=None,

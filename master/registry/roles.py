@@ -1,8 +1,9 @@
 """Rules for roles: weights, limits and guarantees, as operators set them."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
 from typing import Any
+
+from msgspec.structs import replace
 
 from master.registry.command import Command, Commit
 from master.registry.outcome import APPLIED, Outcome, refused
@@ -13,10 +14,10 @@ from trimast.model.job_fields import Fields, bool_of, text_of
 from trimast.model.quantities import Quantities
 from trimast.model.refusal import RefusalReason
 from trimast.model.resources_text import quantities_from_text, scalar_milli_from_text
+from trimast.model.value import Value
 
 
-@dataclass(frozen=True, slots=True)
-class RoleChange:
+class RoleChange(Value):
     """None leaves a setting as it is."""
 
     name: str
@@ -31,7 +32,7 @@ class RoleChange:
             "guarantee": self.guarantee,
         }
         set_now = {name: value for name, value in changes.items() if value is not None}
-        return replace(role, **set_now, set_by=by)  # type: ignore[arg-type]
+        return replace(role, **set_now, set_by=by)
 
     def __str__(self) -> str:
         parts = [] if self.weight_milli is None else [f"weight {self.weight_milli / 1000:g}"]
@@ -40,7 +41,6 @@ class RoleChange:
         return f"{self.name} ({', '.join(parts)})"
 
 
-@dataclass(frozen=True, slots=True)
 class SetRoles(Command):
     """Changes all of these roles, or none.
 

@@ -5,6 +5,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, fields
 from typing import Final
 
+from msgspec.structs import replace
+
 from master.registry.access.state import AccessState
 from master.registry.ended import ended_framework, ended_task
 from master.registry.indexes import add_key, drop_key, keep_newest
@@ -29,7 +31,6 @@ from master.registry.usage import Usage, Use, count_use
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import AgentId, FrameworkId, JobName, MasterId, OperationId, TaskId
 from trimast.model.job import JOBS, instance_of
-from trimast.model.quick_values import replace
 from trimast.model.resource_kind import plain
 from trimast.model.resources import NOTHING, Resources, total_of
 from trimast.model.task_lifecycle import TaskState

@@ -1,7 +1,8 @@
 """Commands about launched tasks: reports, acknowledgements and kills."""
 
-from dataclasses import dataclass, replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from master.registry.command import Command, Commit
 from master.registry.ended import short_update
@@ -21,7 +22,6 @@ EARLIER_MAX: Final = 5
 _LIVE_STATES: Final = frozenset({TaskState.STARTING, TaskState.RUNNING, TaskState.KILLING})
 
 
-@dataclass(frozen=True, slots=True)
 class ReportTask(Command):
     """Status reports of an agent about one launch. Once committed, the masters deliver them.
 
@@ -78,7 +78,6 @@ class ReportTask(Command):
         return f"task {self.update.task_id} of {self.update.framework_id} is {self.update.state}"
 
 
-@dataclass(frozen=True, slots=True)
 class GiveUpTask(Command):
     """The agent does not have this task any more, so the masters report its end themselves."""
 
@@ -97,7 +96,6 @@ class GiveUpTask(Command):
         return f"give up task {self.update.task_id} of {self.update.framework_id}"
 
 
-@dataclass(frozen=True, slots=True)
 class AcknowledgeReport(Command):
     """The framework has received a report, so the registry forgets it.
 
@@ -132,7 +130,6 @@ class AcknowledgeReport(Command):
         return f"acknowledge a report of task {self.task_id} of {self.framework_id}"
 
 
-@dataclass(frozen=True, slots=True)
 class OrderKill(Command):
     """Asks for a task to be killed. Leaders repeat the order until the agent reports the end."""
 

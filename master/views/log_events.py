@@ -8,6 +8,8 @@ from collections.abc import Sequence
 from enum import StrEnum
 from typing import Final, assert_never
 
+from msgspec.structs import replace
+
 from master.registry.agents import (
     AdmitAgent,
     DrainAgent,
@@ -33,9 +35,9 @@ from master.registry.records import AgentRecord, TaskRecord
 from master.registry.reservations import ConvertResources
 from master.registry.state import RegistryState
 from master.registry.tasks import GiveUpTask, OrderKill, ReportTask
-from trimast.model.quick_values import dataclass, replace
 from trimast.model.refusal import Refused
 from trimast.model.status_update import StatusUpdate
+from trimast.model.value import Value
 
 DETAIL_MAX: Final = 300
 LAUNCHED: Final = "staging"
@@ -50,8 +52,7 @@ class Subject(StrEnum):
     TASK = "task"
 
 
-@dataclass(frozen=True, slots=True)
-class LogEvent:
+class LogEvent(Value):
     """A change of one agent, framework, job or task, or of the leader.
 
     Attributes:

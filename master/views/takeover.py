@@ -1,8 +1,10 @@
 """Follows the course of one failover on the new leader, until its clients have reconnected."""
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec.structs import replace
 
 from master.leader.effects import ConfirmSubscription, LeaderEffect, SendOffers, SendOrder
 from master.registry.command import Command

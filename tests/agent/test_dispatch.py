@@ -1,10 +1,10 @@
 """Random events in random order never break the agent's promises."""
 
-from dataclasses import replace
 from itertools import pairwise
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
 from agent import effects as fx
 from agent import events as ev

@@ -1,8 +1,7 @@
 """Changed resources and attributes are accepted or refused."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from agent.checkpoints.records import AgentAdmitted, AgentDescribed, Record
 from agent.effects import WriteRecords

@@ -1,8 +1,7 @@
 """The state of an agent after a restart."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from agent import effects as fx
 from agent import events as ev

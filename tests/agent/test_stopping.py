@@ -1,8 +1,7 @@
 """Stopping an agent, with or without its tasks."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from agent import events as ev
 from agent.effects import EndAgent, KillProcess, TerminateProcess

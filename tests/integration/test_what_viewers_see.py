@@ -4,13 +4,13 @@ import asyncio
 import json
 import re
 from collections.abc import AsyncIterator, Mapping
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import aiohttp
 import pytest
 from google.protobuf.message_factory import GetMessageClass
+from msgspec.structs import replace
 
 from master.edge.access.methods import VERBS
 from protos.mesos.v1.agent import agent_pb2

@@ -1,7 +1,9 @@
 """A leader with jobs and simulated agents, which run tasks until a test ends them."""
 
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Any
+
+from msgspec.structs import replace
 
 from master.leader import events as ev
 from master.leader.effects import LeaderEffect, SendOrder

@@ -1,8 +1,10 @@
 """A leader on a registry whose log commits at once, for tests."""
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import TypeVar
+
+from msgspec.structs import replace
 
 from master.leader import effects as fx
 from master.leader import events as ev

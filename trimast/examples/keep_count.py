@@ -8,7 +8,8 @@ import argparse
 import asyncio
 import sys
 from collections.abc import Sequence
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from trimast.framework import (
     FrameworkInfo,

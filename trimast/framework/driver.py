@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import dataclasses
 import random as random_module
 import re
 import secrets
@@ -10,6 +9,8 @@ from collections.abc import Awaitable, Iterable, Sequence
 from contextlib import aclosing
 from types import TracebackType
 from typing import Final, Self
+
+from msgspec.structs import replace
 
 from trimast.edge.clock import monotonic_ms
 from trimast.edge.leader_finder import LeaderAddress, LeaderFinder
@@ -160,10 +161,7 @@ class SchedulerDriver:
         if len(agents) != 1:
             raise ValueError(f"launch on one or more offers of one agent, not of {len(agents)}")
         [agent_id] = agents
-        placed = (
-            task if task.agent_id else dataclasses.replace(task, agent_id=agent_id)
-            for task in tasks
-        )
+        placed = (task if task.agent_id else replace(task, agent_id=agent_id) for task in tasks)
         if isinstance(group, str):
             group = ExecutorInfo(ExecutorId(group), ExecutorKind.DEFAULT)
         offer_ids = tuple(dict.fromkeys(offer.offer_id for offer in offers))

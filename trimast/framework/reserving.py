@@ -1,6 +1,6 @@
 """Builds operations for offers: reservations and persistent volumes."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from trimast.model.ids import OperationId
 from trimast.model.operation import Operation, OperationKind

@@ -1,13 +1,13 @@
 """Permissions: an access level allows kinds of actions, on all tasks or only on one's own."""
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from enum import IntEnum, StrEnum
 from fnmatch import fnmatchcase
 from typing import Final
 
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.identity import IdentityKind
+from trimast.model.value import Value
 
 
 class Verb(StrEnum):
@@ -67,8 +67,7 @@ ALLOWED: Final[Mapping[Level, Mapping[Verb, Extent]]] = {
 _WILDCARDS: Final = frozenset("*?[")
 
 
-@dataclass(frozen=True, slots=True)
-class Grant:
+class Grant(Value):
     """The permissions of one client.
 
     Attributes:
@@ -155,8 +154,7 @@ def why_not_run(client: str, grant: Grant | None, role: str, users: Iterable[str
     return None if why is None else f"{client}: {why}"
 
 
-@dataclass(frozen=True, slots=True)
-class KnownIdentity:
+class KnownIdentity(Value):
     """
     Attributes:
         keys: SHA-256 of each public key.
@@ -167,8 +165,7 @@ class KnownIdentity:
     keys: tuple[bytes, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class AccessRules:
+class AccessRules(Value):
     """Who may use an agent, as the masters tell it.
 
     Attributes:

@@ -1,18 +1,19 @@
 """An agent: a machine that runs tasks."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from trimast.model.attributes import Attribute
 from trimast.model.resources import NOTHING, Resources, milli_text
+from trimast.model.value import Value
 
 NOTICED_SHARE: Final = 64
 """Growth by less than a 64th is not worth a warning: a new kernel leaves some more memory."""
 
 
-@dataclass(frozen=True, slots=True)
-class AgentTraits:
+class AgentTraits(Value):
     """What decides which work an agent gets.
 
     Attributes:
@@ -59,8 +60,7 @@ class AgentTraits:
             yield f"no {each}"
 
 
-@dataclass(frozen=True, slots=True)
-class AgentInfo:
+class AgentInfo(Value):
     """An agent's description of itself, sent when it registers.
 
     Attributes:
@@ -97,8 +97,7 @@ class AgentInfo:
         return self.with_traits(AgentTraits(trusted.hostname, resources, attributes))
 
 
-@dataclass(frozen=True, slots=True)
-class BrokenGpu:
+class BrokenGpu(Value):
     """A GPU that takes no new task.
 
     Attributes:

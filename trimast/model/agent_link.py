@@ -19,17 +19,16 @@ from trimast.model.ids import (
     TaskKey,
 )
 from trimast.model.inventory import HeldTask
-from trimast.model.quick_values import dataclass
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task import TaskInfo
+from trimast.model.value import Value
 from trimast.model.volume import HeldVolume, VolumeRecord
 
 LinkId = NewType("LinkId", int)
 """Number of a connection; agent and master each count their own."""
 
 
-@dataclass(frozen=True, slots=True)
-class Welcome:
+class Welcome(Value):
     """The agent is registered.
 
     Attributes:
@@ -47,8 +46,7 @@ class Welcome:
     distrusted: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class RunTask:
+class RunTask(Value):
     """
     Attributes:
         user: the framework's, for commands that do not name one.
@@ -80,8 +78,7 @@ class RunTask:
         return TaskKey(self.framework_id, self.task.task_id)
 
 
-@dataclass(frozen=True, slots=True)
-class KillTask:
+class KillTask(Value):
     """
     Attributes:
         grace_ms: None for the task's own or the agent's default.
@@ -98,8 +95,7 @@ class KillTask:
         return TaskKey(self.framework_id, self.task_id)
 
 
-@dataclass(frozen=True, slots=True)
-class PauseTask:
+class PauseTask(Value):
     """
     Attributes:
         paused: False to resume the task.
@@ -114,15 +110,13 @@ class PauseTask:
         return TaskKey(self.framework_id, self.task_id)
 
 
-@dataclass(frozen=True, slots=True)
-class ReportsTaken:
+class ReportsTaken(Value):
     """The agent may delete these reports: they are committed, or no longer needed."""
 
     uuids: tuple[bytes, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class ExecutorMessage:
+class ExecutorMessage(Value):
     """Bytes from a framework to its executor. They may be lost."""
 
     framework_id: FrameworkId
@@ -134,8 +128,7 @@ class ExecutorMessage:
         return ExecutorKey(self.framework_id, self.executor_id)
 
 
-@dataclass(frozen=True, slots=True)
-class ShutDownExecutor:
+class ShutDownExecutor(Value):
     framework_id: FrameworkId
     executor_id: ExecutorId
 
@@ -144,23 +137,20 @@ class ShutDownExecutor:
         return ExecutorKey(self.framework_id, self.executor_id)
 
 
-@dataclass(frozen=True, slots=True)
-class FrameworkChanged:
+class FrameworkChanged(Value):
     """A framework with tasks on the agent has updated itself. Only for the agent's listings."""
 
     framework_id: FrameworkId
     framework: FrameworkInfo
 
 
-@dataclass(frozen=True, slots=True)
-class KeepVolumes:
+class KeepVolumes(Value):
     """All volumes that the agent must keep or destroy, oldest first."""
 
     volumes: tuple[VolumeRecord, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Ping:
+class Ping(Value):
     """A heartbeat, to be answered with a pong.
 
     Attributes:
@@ -170,8 +160,7 @@ class Ping:
     next_ms: int = 0
 
 
-@dataclass(frozen=True, slots=True)
-class TurnedAway:
+class TurnedAway(Value):
     """The master does not register this agent.
 
     Attributes:
@@ -198,8 +187,7 @@ Order = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class Hello:
+class Hello(Value):
     """The first message of an agent.
 
     Attributes:
@@ -225,32 +213,28 @@ class Hello:
     broken_gpus: tuple[BrokenGpu, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class BrokenGpus:
+class BrokenGpus(Value):
     """All GPUs of the agent that take no new task now. Sent after each change."""
 
     link_id: LinkId
     gpus: tuple[BrokenGpu, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class DiskSpace:
+class DiskSpace(Value):
     """The agent's disk is nearly full, so it takes no new tasks; or it has space again."""
 
     link_id: LinkId
     is_short: bool
 
 
-@dataclass(frozen=True, slots=True)
-class Inventory:
+class Inventory(Value):
     """All tasks of the agent: live ones, and ended ones with unacknowledged reports."""
 
     link_id: LinkId
     tasks: tuple[HeldTask, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class StatusReports:
+class StatusReports(Value):
     """
     Attributes:
         again: for the metrics of the agent: they were sent before.
@@ -261,15 +245,13 @@ class StatusReports:
     again: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Pong:
+class Pong(Value):
     """Answers a ping."""
 
     link_id: LinkId
 
 
-@dataclass(frozen=True, slots=True)
-class ExecutorSaid:
+class ExecutorSaid(Value):
     """Bytes from an executor to its framework. They may be lost."""
 
     link_id: LinkId
@@ -278,8 +260,7 @@ class ExecutorSaid:
     data: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class ExecutorEnded:
+class ExecutorEnded(Value):
     """
     Attributes:
         status: as returned by wait(2).
@@ -291,8 +272,7 @@ class ExecutorEnded:
     status: int
 
 
-@dataclass(frozen=True, slots=True)
-class VolumesDestroyed:
+class VolumesDestroyed(Value):
     """The agent has deleted these volumes, as ordered."""
 
     link_id: LinkId

@@ -1,11 +1,11 @@
 """Attributes of an agent's machine, such as `rack:r1;generation:3`."""
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+
+from trimast.model.value import Value
 
 
-@dataclass(frozen=True, slots=True)
-class Attribute:
+class Attribute(Value):
     name: str
     text: str
 

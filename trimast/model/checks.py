@@ -1,9 +1,9 @@
 """Health checks and checks of running tasks, and their results."""
 
-from dataclasses import dataclass
 from enum import StrEnum
 
 from trimast.model.command import CommandInfo
+from trimast.model.value import Value
 
 
 class ProbeKind(StrEnum):
@@ -14,8 +14,7 @@ class ProbeKind(StrEnum):
     TCP = "tcp"
 
 
-@dataclass(frozen=True, slots=True)
-class Probe:
+class Probe(Value):
     """One probe, run on the task's machine.
 
     Attributes:
@@ -33,8 +32,7 @@ class Probe:
     statuses: tuple[int, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class Check:
+class Check(Value):
     """A probe that is repeated; the framework receives its result when that changes.
 
     Attributes:
@@ -48,8 +46,7 @@ class Check:
     timeout_ms: int = 20_000
 
 
-@dataclass(frozen=True, slots=True)
-class HealthCheck:
+class HealthCheck(Value):
     """A check that kills the task after too many failures in a row.
 
     Attributes:
@@ -62,8 +59,7 @@ class HealthCheck:
     grace_ms: int = 10_000
 
 
-@dataclass(frozen=True, slots=True)
-class CheckResult:
+class CheckResult(Value):
     """The result of the last probe; all None if there was no probe yet or it gave no result.
 
     Attributes:

@@ -1,11 +1,10 @@
 """A command to execute: program, arguments, environment and user."""
 
-from trimast.model.quick_values import dataclass
 from trimast.model.uri import Uri
+from trimast.model.value import Value
 
 
-@dataclass(frozen=True, slots=True)
-class CommandInfo:
+class CommandInfo(Value):
     """A command to execute.
 
     Attributes:

@@ -1,9 +1,9 @@
 """Container settings that a framework can choose for a task: image, volumes, network, limits."""
 
-from dataclasses import dataclass
 from typing import Final
 
 from trimast.model.job_choices import Network as Network
+from trimast.model.value import Value
 
 _NAMES: Final = """
     CHOWN DAC_OVERRIDE DAC_READ_SEARCH FOWNER FSETID KILL SETGID SETUID SETPCAP LINUX_IMMUTABLE
@@ -16,8 +16,7 @@ CAPABILITIES: Final = tuple(_NAMES.split())
 """In the order of the kernel's numbers, from 0."""
 
 
-@dataclass(frozen=True, slots=True)
-class Rlimit:
+class Rlimit(Value):
     """
     Attributes:
         name: as in setrlimit(2), without its prefix: "NOFILE".
@@ -29,8 +28,7 @@ class Rlimit:
     hard: int | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class PortMapping:
+class PortMapping(Value):
     """Leads from a port of the machine to one of a task with an address of its own.
 
     Attributes:
@@ -42,8 +40,7 @@ class PortMapping:
     protocol: str = "tcp"
 
 
-@dataclass(frozen=True, slots=True)
-class Volume:
+class Volume(Value):
     """
     Attributes:
         container_path: absolute, or below the sandbox.
@@ -55,8 +52,7 @@ class Volume:
     read_only: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class ImageInfo:
+class ImageInfo(Value):
     """The image that a task runs in, and what it may use of the machine.
 
     Attributes:
@@ -78,8 +74,7 @@ class ImageInfo:
     parameters: tuple[tuple[str, str], ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class ContainerInfo:
+class ContainerInfo(Value):
     """
     Attributes:
         image: None means that the task uses the machine's root directory.

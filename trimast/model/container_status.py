@@ -1,10 +1,9 @@
 """The container of a running task: its id, process and address."""
 
-from trimast.model.quick_values import dataclass
+from trimast.model.value import Value
 
 
-@dataclass(frozen=True, slots=True)
-class ContainerStatus:
+class ContainerStatus(Value):
     """
     Attributes:
         container_id: given by its agent; unique for each launch in the cluster.

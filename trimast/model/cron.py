@@ -8,7 +8,6 @@ and its commands carry the result.
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from datetime import UTC, datetime, tzinfo
 from functools import lru_cache
 from typing import Final
@@ -17,6 +16,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 from cronsim import CronSim, CronSimError
 
 from trimast.model.job_choices import Overlap
+from trimast.model.value import Value
 
 _CHANGE_MS: Final = 3 * 3_600_000
 """Local times of so long before and after a change of clocks may be out of order."""
@@ -38,8 +38,7 @@ _SHORT: Final = {
 }
 
 
-@dataclass(frozen=True, slots=True)
-class Cron:
+class Cron(Value):
     """
     Attributes:
         at: minute, hour, day of the month, month and weekday, as in crontab(5).

@@ -1,7 +1,8 @@
 """Names and ports of tasks and executors for service discovery, such as Mesos-DNS."""
 
-from dataclasses import dataclass
 from enum import StrEnum
+
+from trimast.model.value import Value
 
 
 class Visibility(StrEnum):
@@ -12,8 +13,7 @@ class Visibility(StrEnum):
     EXTERNAL = "external"
 
 
-@dataclass(frozen=True, slots=True)
-class NamedPort:
+class NamedPort(Value):
     """
     Attributes:
         protocol: such as "tcp".
@@ -27,8 +27,7 @@ class NamedPort:
     labels: tuple[tuple[str, str], ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class DiscoveryInfo:
+class DiscoveryInfo(Value):
     visibility: Visibility
     name: str = ""
     environment: str = ""

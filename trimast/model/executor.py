@@ -1,12 +1,14 @@
 """An executor: a framework's program that runs tasks on an agent."""
 
-from dataclasses import dataclass, field
 from enum import StrEnum
+
+from msgspec.structs import replace
 
 from trimast.model.command import CommandInfo
 from trimast.model.discovery import DiscoveryInfo
 from trimast.model.ids import ExecutorId, FrameworkId
 from trimast.model.resources import NOTHING, Resources
+from trimast.model.value import Value
 
 
 class ExecutorKind(StrEnum):
@@ -18,16 +20,15 @@ class ExecutorKind(StrEnum):
     """Built into the agent: runs groups of tasks."""
 
 
-@dataclass(frozen=True, slots=True)
-class ExecutorInfo:
-    """
+class ExecutorInfo(Value):
+    """An executor as its framework describes it.
+
     Attributes:
         command: starts it; None for the built-in executor.
         resources: for the executor itself, reserved once for all of its tasks.
         framework_id: as sent by the framework; may be missing.
         shutdown_grace_ms: from SHUTDOWN to kill -9; None is the agent's default.
-        labels, data, source, discovery: carried for the framework, never read. Executors of earlier
-            versions lack the last two.
+        labels, data, source, discovery: stored for the framework and not interpreted.
     """
 
     executor_id: ExecutorId
@@ -35,9 +36,14 @@ class ExecutorInfo:
     command: CommandInfo | None = None
     resources: Resources = NOTHING
     name: str = ""
-    framework_id: FrameworkId | None = field(default=None, compare=False)
+    framework_id: FrameworkId | None = None
     shutdown_grace_ms: int | None = None
     labels: tuple[tuple[str, str], ...] = ()
     data: bytes = b""
-    source: str = field(default="", compare=False)
-    discovery: DiscoveryInfo | None = field(default=None, compare=False)
+    source: str = ""
+    discovery: DiscoveryInfo | None = None
+
+    def is_same_as(self, other: "ExecutorInfo") -> bool:
+        """Return whether both describe the same executor, ignoring the descriptive fields."""
+        ignored = {"framework_id": None, "source": "", "discovery": None}
+        return replace(self, **ignored) == replace(other, **ignored)

@@ -1,9 +1,10 @@
 """Puts the item of an instance into its command, where `{}` stands; `{{}}` becomes `{}`."""
 
 import re
-from dataclasses import replace
 from shlex import quote
 from typing import Final
+
+from msgspec.structs import replace
 
 from trimast.model.command import CommandInfo
 

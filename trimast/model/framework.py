@@ -1,8 +1,9 @@
 """A framework: a program that takes offers and launches tasks on them."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import Final
+
+from trimast.model.value import Value
 
 DEFAULT_ROLE = "*"
 ROLE_CHARS_MAX = 255
@@ -11,8 +12,7 @@ ROLE_SETTINGS: Final = {"weight": "1", "limit": "none", "guarantee": "none"}
 """Of a role that nobody has set up."""
 
 
-@dataclass(frozen=True, slots=True)
-class FrameworkInfo:
+class FrameworkInfo(Value):
     """A framework's description of itself, sent when it subscribes.
 
     Attributes:

@@ -2,13 +2,12 @@
 
 import hashlib
 from collections.abc import Iterable
-from dataclasses import dataclass
 
 from trimast.model.ids import FrameworkId, TaskId
+from trimast.model.value import Value
 
 
-@dataclass(frozen=True, slots=True, order=True)
-class HeldTask:
+class HeldTask(Value, order=True):
     """
     Attributes:
         fence: log index of the accept that launched the task.

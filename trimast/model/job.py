@@ -6,6 +6,8 @@ A job has `count` instances, numbered from 0. Each attempt to run an instance is
 from functools import lru_cache
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from trimast.model.attributes import Attribute
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, Network, PortMapping
@@ -16,9 +18,9 @@ from trimast.model.ids import JOBS as JOBS
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.job_choices import COUNT_MAX, Placement
 from trimast.model.ports import as_resources, ports_in, variable_of
-from trimast.model.quick_values import dataclass, replace
 from trimast.model.resources import Resources
 from trimast.model.task import TaskInfo, network_of
+from trimast.model.value import Value
 
 ITEM: Final = "TRIMAST_ITEM"
 """The variable with the item of an instance."""
@@ -26,8 +28,7 @@ PEERS: Final = "TRIMAST_PEERS"
 """The variable with the addresses of all instances, if they start together."""
 
 
-@dataclass(frozen=True, slots=True)
-class Constraint:
+class Constraint(Value):
     """A condition on the attributes of an agent, such as `rack=r1`, `os!=old` or `ssd`.
 
     Attributes:
@@ -51,8 +52,7 @@ class Constraint:
         return found is not self.is_negated
 
 
-@dataclass(frozen=True, slots=True)
-class Dependency:
+class Dependency(Value):
     """Another job that must end before this one starts.
 
     Attributes:
@@ -63,8 +63,7 @@ class Dependency:
     may_fail: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class UpdatePace:
+class UpdatePace(Value):
     """How the instances of a service are replaced by those of a new version.
 
     Attributes:
@@ -76,8 +75,7 @@ class UpdatePace:
     healthy_ms: int = 10_000
 
 
-@dataclass(frozen=True, slots=True)
-class JobInfo:
+class JobInfo(Value):
     """A job as its user describes it.
 
     Attributes:

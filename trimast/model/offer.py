@@ -1,19 +1,18 @@
 """An offer: free resources of one agent, reserved for one framework until it answers."""
 
-from dataclasses import dataclass
 from typing import Final
 
 from trimast.model.attributes import Attribute
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import AgentId, FrameworkId, OfferId
 from trimast.model.resources import Resources
+from trimast.model.value import Value
 
 REFUSE_DEFAULT_MS: Final = 5_000
 REFUSE_MAX_MS: Final = 365 * 24 * 60 * 60 * 1000
 
 
-@dataclass(frozen=True, slots=True)
-class Offer:
+class Offer(Value):
     """
     Attributes:
         hostname, http_port, attributes: of the agent; port 0 if it has no HTTP server.

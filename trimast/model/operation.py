@@ -1,13 +1,15 @@
 """Operations on offered resources other than launches: reservations and persistent volumes."""
 
-from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final
+
+from msgspec.structs import replace
 
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import OperationId, fault_of_id
 from trimast.model.resource_kind import Kind, kinds_in, rekeyed
 from trimast.model.resources import Resources
+from trimast.model.value import Value
 
 TAKEN_PATHS: Final = frozenset({"stdout", "stderr", "group"})
 """Names that every sandbox already contains."""
@@ -23,8 +25,7 @@ class OperationKind(StrEnum):
     DESTROY = "destroy"
 
 
-@dataclass(frozen=True, slots=True)
-class Operation:
+class Operation(Value):
     """
     Attributes:
         resources: with their reservation; for `CREATE` and `DESTROY` volumes.

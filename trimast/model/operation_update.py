@@ -1,10 +1,10 @@
 """Updates about operations that have an id, sent to their framework."""
 
-from dataclasses import dataclass
 from enum import StrEnum
 
 from trimast.model.ids import AgentId, FrameworkId, OperationId
 from trimast.model.resources import NOTHING, Resources
+from trimast.model.value import Value
 
 
 class OperationState(StrEnum):
@@ -34,8 +34,7 @@ class OperationState(StrEnum):
         }
 
 
-@dataclass(frozen=True, slots=True)
-class OperationUpdate:
+class OperationUpdate(Value):
     """
     Attributes:
         uuid: 16 bytes for a committed update, which is sent until the framework acknowledges it;

@@ -1,19 +1,17 @@
 """Amounts of resources that a role may use, or is sure to get."""
 
-from dataclasses import dataclass
 from typing import Final
 
 from trimast.model.resources import milli_text
+from trimast.model.value import Value
 
 
-@dataclass(frozen=True, slots=True)
-class Quantity:
+class Quantity(Value):
     name: str
     milli: int
 
 
-@dataclass(frozen=True, slots=True)
-class Quantities:
+class Quantities(Value):
     """Unlike `Resources`, these tell none (`cpus:0`) from any amount (no `cpus`).
 
     Attributes:

@@ -1,7 +1,8 @@
 """Reasons for refused requests. A refusal is a return value, not an exception."""
 
-from dataclasses import dataclass
 from enum import StrEnum
+
+from trimast.model.value import Value
 
 
 class RefusalReason(StrEnum):
@@ -27,7 +28,6 @@ class RefusalReason(StrEnum):
     UNREADABLE = "unreadable"
 
 
-@dataclass(frozen=True, slots=True)
-class Refused:
+class Refused(Value):
     reason: RefusalReason
     detail: str

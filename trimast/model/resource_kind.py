@@ -5,18 +5,17 @@ A resource reserved for role `db` has the name `disk(db)` in `Resources`, and a 
 """
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final
 from urllib.parse import quote, unquote
 
 from trimast.model.resources import Resources, Span
+from trimast.model.value import Value
 
 _MARKS: Final = frozenset("()[]{}:;,=%")
 
 
-@dataclass(frozen=True, slots=True, order=True)
-class VolumeName:
+class VolumeName(Value, order=True):
     """
     Attributes:
         container_path: where it is mounted, below the sandbox.
@@ -26,8 +25,7 @@ class VolumeName:
     container_path: str
 
 
-@dataclass(frozen=True, slots=True)
-class Kind:
+class Kind(Value):
     """
     Attributes:
         role: for which it is reserved; "" if it is not reserved.

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, Self, TypeVar
 
-from trimast.model.quick_values import dataclass
+from trimast.model.value import Value
 
 SCALAR_MILLI_MAX: Final = 10**15
 RANGE_END_MAX: Final = 2**63 - 1
@@ -12,8 +12,7 @@ Span = tuple[int, int]
 """First and last number of a range, inclusive."""
 
 
-@dataclass(frozen=True, slots=True)
-class Resources:
+class Resources(Value):
     """Never negative: subtracting too much raises `AssertionError`.
 
     Normalised, so that equal amounts compare equal: sorted by name, without empty entries, spans

@@ -6,9 +6,9 @@ from typing import Final
 from trimast.model.checks import CheckResult
 from trimast.model.container_status import ContainerStatus
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId
-from trimast.model.quick_values import dataclass
 from trimast.model.resources import Resources
 from trimast.model.task_lifecycle import TaskState
+from trimast.model.value import Value
 
 GPUS_LABEL: Final = "trimast.gpus"
 """The label with the numbers of the GPUs that an agent has given to a task, like 0,2."""
@@ -77,8 +77,7 @@ LATER_REASONS: Final = frozenset(
 """Masters know them from version 11 of the rules on. Earlier ones would drop them."""
 
 
-@dataclass(frozen=True, slots=True)
-class StatusUpdate:
+class StatusUpdate(Value):
     """The new state of one task.
 
     Attributes:

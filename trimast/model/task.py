@@ -2,14 +2,16 @@
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from trimast.model.checks import Check, HealthCheck
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, Network
 from trimast.model.discovery import DiscoveryInfo
 from trimast.model.executor import ExecutorInfo
 from trimast.model.ids import AgentId, TaskId
-from trimast.model.quick_values import dataclass, replace
 from trimast.model.resources import Resources
+from trimast.model.value import Value
 
 Limits = tuple[tuple[str, int | None], ...]
 """Limits of cpus and mem, sorted by name: thousandths, or None for unlimited."""
@@ -20,8 +22,7 @@ NO_COMMAND: Final = CommandInfo("")
 """The command of a task that a custom executor runs."""
 
 
-@dataclass(frozen=True, slots=True)
-class TaskInfo:
+class TaskInfo(Value):
     """A task as its framework describes it.
 
     Attributes:

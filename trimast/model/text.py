@@ -1,8 +1,10 @@
 """Finds text that has no form in messages between processes."""
 
 from collections.abc import Iterable
-from dataclasses import fields, is_dataclass
 from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import asdict
 
 
 def is_writable(text: str) -> bool:
@@ -22,10 +24,8 @@ def bad_text_in(value: Any) -> str | None:
     """The place of the first text that is not valid, such as `template.command.value`."""
     if isinstance(value, str):
         return None if is_writable(value) else ""
-    if is_dataclass(value):
-        parts: Iterable[tuple[str, Any]] = (
-            (each.name, getattr(value, each.name)) for each in fields(value)
-        )
+    if isinstance(value, Struct):
+        parts: Iterable[tuple[str, Any]] = asdict(value).items()
     elif isinstance(value, tuple | list | frozenset):
         parts = ((f"[{number}]", each) for number, each in enumerate(value))
     else:

@@ -1,10 +1,11 @@
 """Files and archives that are fetched into a task's sandbox before it starts."""
 
 import re
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 from urllib.parse import urlsplit
+
+from trimast.model.value import Value
 
 SCHEMES: Final = ("http", "https", "file", "trimast")
 OF_JOBS: Final = "trimast:"
@@ -38,8 +39,7 @@ _KIND_BY_ENDING: Final = {
 }
 
 
-@dataclass(frozen=True, slots=True)
-class Uri:
+class Uri(Value):
     """
     Attributes:
         value: http, https, file, `trimast:`, or the absolute path of a file. A fragment of the form

@@ -1,10 +1,9 @@
 """A persistent volume on its agent: a directory that exists from CREATE to DESTROY."""
 
-from dataclasses import dataclass
+from trimast.model.value import Value
 
 
-@dataclass(frozen=True, slots=True, order=True)
-class HeldVolume:
+class HeldVolume(Value, order=True):
     """
     Attributes:
         fence: log index of the CREATE. It tells volumes apart that had the same name.
@@ -15,8 +14,7 @@ class HeldVolume:
     fence: int
 
 
-@dataclass(frozen=True, slots=True)
-class VolumeRecord:
+class VolumeRecord(Value):
     """
     Attributes:
         is_doomed: destroyed, but its agent has not confirmed the removal yet.

@@ -2,11 +2,11 @@
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 import aiohttp
+from msgspec.structs import replace
 
 from agent.edge.containerizer.bugs import reason_of_bug
 from agent.edge.containerizer.command_line import (

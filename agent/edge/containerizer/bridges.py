@@ -8,11 +8,11 @@ import asyncio
 import json
 import os
 from collections.abc import Callable, Coroutine, Iterable
-from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
 import structlog
+from msgspec.structs import replace
 
 from agent.codecs.value_codec import from_plain, to_plain
 from agent.edge.containerizer.bridge_network import BridgeNetwork, plugin_folder, why_no_bridge

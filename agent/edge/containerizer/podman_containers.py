@@ -7,11 +7,12 @@ the task runs once its container does, and has ended once its container is remov
 import asyncio
 import os
 from collections.abc import Callable, Coroutine
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
 import structlog
+from msgspec.structs import replace
 
 from agent.edge.containerizer.bugs import reason_of_bug
 from agent.edge.containerizer.containerizer import ContainerEvent

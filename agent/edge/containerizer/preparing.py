@@ -1,5 +1,6 @@
 """Prepares the start of a task: creates its sandbox, and makes the order for the launcher."""
 
+import dataclasses
 import json
 import os
 import threading
@@ -9,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 import structlog
+from msgspec.structs import replace
 
 from agent.edge.containerizer.command_line import (
     CannotStart,
@@ -34,8 +36,8 @@ from agent.launcher.wire import MESSAGE_BYTES_MAX
 from trimast.model.container import Network, PortMapping
 from trimast.model.ids import ExecutorId, ExecutorKey, FrameworkId, TaskId, TaskKey
 from trimast.model.job import PEERS
-from trimast.model.quick_values import dataclass, replace
 from trimast.model.resource_kind import volumes_in
+from trimast.model.value import Value
 
 log = structlog.get_logger()
 
@@ -47,8 +49,7 @@ Run = tuple[TaskKey, int]
 """One start of a task: its key and its fence."""
 
 
-@dataclass(frozen=True, slots=True)
-class WantedContainer:
+class WantedContainer(Value):
     """What podman needs before the container of a task can start.
 
     Attributes:
@@ -172,9 +173,11 @@ class Preparing:
         )
         if container is None or container.image is None:
             if is_of_client and user is not None:
-                start = replace(start, own_tmp=_make_tmp(sandbox, user))
+                start = dataclasses.replace(start, own_tmp=_make_tmp(sandbox, user))
             if container is not None and container.network is Network.BRIDGE:
-                start = replace(start, bridge=self._for_bridge(launch, container.port_mappings))
+                start = dataclasses.replace(
+                    start, bridge=self._for_bridge(launch, container.port_mappings)
+                )
             return self._with_gpus(order, start), None
         return self._for_container(order, start, shared, bounds)
 

@@ -2,13 +2,12 @@
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 from typing import Final
 
 from agent.launcher.cgroups.contract import Usage
 from agent.launcher.messages import UsageReport
 from trimast.model.ids import TaskKey
-from trimast.model.quick_values import dataclass
 
 ANSWER_TIMEOUT_S: Final = 2.0
 

@@ -18,7 +18,7 @@ import structlog
 from agent.edge.sandbox.owner_file import remove_owner, write_owner
 from trimast.edge.clock import wall_ms
 from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey
-from trimast.model.quick_values import dataclass
+from trimast.model.value import Value
 
 log = structlog.get_logger()
 
@@ -34,8 +34,7 @@ TMP: Final = ".tmp"
 _LATEST: Final = "latest"
 
 
-@dataclass(frozen=True, slots=True)
-class _Old:
+class _Old(Value):
     since_ms: int
     key: TaskKey
     path: Path

@@ -1,8 +1,7 @@
 """The interface to cgroups, the same for all versions of them."""
 
+from dataclasses import dataclass
 from typing import Final, Protocol
-
-from trimast.model.quick_values import dataclass
 
 CGROUP_1: Final = "cgroup1"
 CGROUP_2: Final = "cgroup2"

@@ -1,8 +1,10 @@
 """Checks which roles and users a framework may use, by the permissions of its client."""
 
+import dataclasses
 from collections.abc import Iterator
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from master.leader.effects import CloseFrameworkStream
 from master.leader.events import FrameworkSubscribed, LeaderEvent
@@ -64,7 +66,7 @@ def of_client(event: LeaderEvent | None) -> LeaderEvent | None:
     info = event.info
     if principal.kind is not None:
         info = replace(info, principal=principal.by)
-    return replace(event, info=info, by=principal.by, is_enrolled=principal.is_enrolled)
+    return dataclasses.replace(event, info=info, by=principal.by, is_enrolled=principal.is_enrolled)
 
 
 def _info(call: scheduler_pb2.Call) -> mesos_pb2.FrameworkInfo:

@@ -8,11 +8,11 @@ import json
 import math
 import time
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import replace
 from typing import Any, Final
 
 import structlog
 from aiohttp import web
+from msgspec.structs import replace
 
 from master.edge.access.signing import BadSigningRequest, Signer, SigningRequest
 from master.edge.leader_check import LeaderCheck

@@ -1,7 +1,8 @@
 """Checks that a job survives its way to the log and to the agents, before anything changes."""
 
-from dataclasses import fields
 from typing import Any, Final, TypeVar
+
+from msgspec.structs import fields
 
 from master.edge.jobs.codec import JOB
 from trimast.edge.wire.task_codec import task_info_from_proto, task_info_to_proto

@@ -1,7 +1,8 @@
 """Jobs <-> their messages in the replicated log and in snapshots."""
 
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from master.edge.converters import CONVERTERS
 from master.registry.jobs.records import GoodVersion, Instance, JobRecord

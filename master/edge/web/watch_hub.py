@@ -11,6 +11,8 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final
 
+from msgspec import Struct, structs
+
 from master.edge.leader_check import LeaderCheck
 from master.edge.registry_log import RegistryLog
 from master.registry.failovers import RecordFailover
@@ -204,4 +206,10 @@ def event_fields(event: LogEvent) -> Mapping[str, Any]:
 
 
 def failover_fields(failover: RecordFailover) -> Mapping[str, Any]:
-    return asdict(failover)
+    return dict(_as_dict(failover))
+
+
+def _as_dict(value: Any) -> Any:
+    if isinstance(value, Struct):
+        return {name: _as_dict(each) for name, each in structs.asdict(value).items()}
+    return tuple(map(_as_dict, value)) if isinstance(value, tuple) else value

@@ -2,8 +2,9 @@
 
 from collections import Counter
 from collections.abc import Iterable
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from master.jobs.fitting import Misfit, misfit
 from master.leader.effects import LeaderEffect, SendOrder

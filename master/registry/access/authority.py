@@ -1,6 +1,6 @@
 """The authority of the cluster: its foundation, its rotation, and the end of plaintext."""
 
-from dataclasses import dataclass, replace
+from msgspec.structs import replace
 
 from master.registry.access.command import AccessCommand, nothing
 from master.registry.access.records import AuthorityRecord, IdentityRecord, TokenRecord
@@ -9,7 +9,6 @@ from master.registry.outcome import APPLIED, Outcome
 from trimast.model.access import Grant, Level
 
 
-@dataclass(frozen=True, slots=True)
 class FoundAuthority(AccessCommand):
     """Gives the cluster an authority, its first identities, and its first administrator.
 
@@ -40,7 +39,6 @@ class FoundAuthority(AccessCommand):
         return f"found the authority, with administrator {self.admin}"
 
 
-@dataclass(frozen=True, slots=True)
 class RotateAuthority(AccessCommand):
     """First step: a new authority is trusted, too. The old one still signs: who does not know the
     new one yet could not check its certificates."""
@@ -57,7 +55,6 @@ class RotateAuthority(AccessCommand):
         return "begin to rotate the authority"
 
 
-@dataclass(frozen=True, slots=True)
 class SwitchAuthority(AccessCommand):
     """Second step: the new authority signs. The old one stays trusted."""
 
@@ -71,7 +68,6 @@ class SwitchAuthority(AccessCommand):
         return "sign with the new authority"
 
 
-@dataclass(frozen=True, slots=True)
 class EndRotation(AccessCommand):
     """Third step: certificates of the old authority do not count any more."""
 
@@ -85,7 +81,6 @@ class EndRotation(AccessCommand):
         return "end the rotation of the authority"
 
 
-@dataclass(frozen=True, slots=True)
 class EndPlaintext(AccessCommand):
     """Clients without a certificate are not served any more, whatever the settings say."""
 

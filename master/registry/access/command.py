@@ -1,7 +1,5 @@
 """Base of all commands about access to the cluster."""
 
-from dataclasses import dataclass
-
 from master.registry.access.state import AccessState
 from master.registry.command import Command, Commit
 from master.registry.outcome import APPLIED, Outcome, refused
@@ -10,7 +8,6 @@ from trimast.model.refusal import RefusalReason, Refused
 
 
 class AccessCommand(Command):
-    __slots__ = ()
     SINCE = 1
     SUBJECT = "identities and permissions"
 
@@ -33,7 +30,6 @@ class AccessCommand(Command):
         raise NotImplementedError
 
 
-@dataclass(frozen=True, slots=True)
 class RecordAction(AccessCommand):
     """Notes an action that changes nothing in the registry, for the audit log.
 

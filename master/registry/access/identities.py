@@ -1,7 +1,8 @@
 """Commands about tokens, identities, and the permissions of clients."""
 
-from dataclasses import dataclass, replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from master.registry.access.command import AccessCommand, invalid, nothing
 from master.registry.access.records import IdentityRecord, TokenRecord
@@ -18,7 +19,6 @@ KEYS_MAX: Final = 16
 """Limit of the keys of a client: it has one on each machine that it logs in from."""
 
 
-@dataclass(frozen=True, slots=True)
 class CreateToken(AccessCommand):
     token: TokenRecord
 
@@ -43,7 +43,6 @@ class CreateToken(AccessCommand):
         return 4 if has_new_field else self.SINCE
 
 
-@dataclass(frozen=True, slots=True)
 class EndToken(AccessCommand):
     digest: bytes
 
@@ -56,7 +55,6 @@ class EndToken(AccessCommand):
         return "end a token"
 
 
-@dataclass(frozen=True, slots=True)
 class Enroll(AccessCommand):
     """Adds an identity, or another key to that of a client, in exchange for a token.
 
@@ -112,7 +110,6 @@ class Enroll(AccessCommand):
         return f"enroll {self.identity.kind} {self.identity.name}"
 
 
-@dataclass(frozen=True, slots=True)
 class RevokeIdentity(AccessCommand):
     """Ends an identity.
 
@@ -163,7 +160,6 @@ class RevokeIdentity(AccessCommand):
         return f"revoke {self.kind} {self.name}"
 
 
-@dataclass(frozen=True, slots=True)
 class GrantAccess(AccessCommand):
     """Replaces the permissions of a client.
 

@@ -1,13 +1,11 @@
 """Immutable records about access to the cluster."""
 
-from dataclasses import dataclass
-
 from trimast.model.agent import AgentTraits
 from trimast.model.identity import IdentityKind
+from trimast.model.value import Value
 
 
-@dataclass(frozen=True, slots=True)
-class AuthorityRecord:
+class AuthorityRecord(Value):
     """
     Attributes:
         certificate_pem: what all processes trust.
@@ -19,8 +17,7 @@ class AuthorityRecord:
     sealed_key: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class IdentityRecord:
+class IdentityRecord(Value):
     """A name that the authority has issued certificates for.
 
     A certificate is valid only for a key that is listed here, however long it says. So an identity
@@ -43,8 +40,7 @@ class IdentityRecord:
     trusted: AgentTraits | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class TokenRecord:
+class TokenRecord(Value):
     """A secret that lets one or more machines join.
 
     Attributes:

@@ -1,7 +1,9 @@
 """The part of the registry that says who may use the cluster."""
 
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec.structs import replace
 
 from master.registry.access.records import AuthorityRecord, IdentityRecord, TokenRecord
 from trimast.model.access import FULL_ACCESS, NO_RULES, AccessRules, Grant, KnownIdentity

@@ -5,17 +5,16 @@ so that all masters decide alike.
 """
 
 from collections.abc import Collection, Iterable
-from dataclasses import dataclass
 from typing import Final
 
 from master.registry.jobs.state import JobsState
 from trimast.model.ids import JobName
+from trimast.model.value import Value
 
 _MIB: Final = 1024 * 1024
 
 
-@dataclass(frozen=True, slots=True)
-class JobBudget:
+class JobBudget(Value):
     """
     Attributes:
         client_jobs, client_bytes: limits for the client of this entry.

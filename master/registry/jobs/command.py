@@ -9,7 +9,6 @@ _INSTANCES_EACH: Final = 3
 
 
 class JobCommand(Command):
-    __slots__ = ()
     SINCE = 1
     SUBJECT = "jobs"
 

@@ -1,6 +1,6 @@
 """Kills single tasks of jobs."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from master.registry.records import KillOrder, TaskRecord
 from master.registry.state import RegistryState

@@ -1,14 +1,16 @@
 """Decides what follows when an attempt of an instance has ended: a result, or another attempt."""
 
-from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import Final
 from zlib import crc32
+
+from msgspec.structs import replace
 
 from master.registry.jobs.records import Instance, StopReason
 from trimast.model.ids import AgentId
 from trimast.model.job import JobInfo
 from trimast.model.task_lifecycle import TaskState
+from trimast.model.value import Value
 
 LOSSES_MAX: Final = 5
 """An instance that loses its agent so often in a row has failed: it may be what takes them down."""
@@ -40,8 +42,7 @@ class Result(Enum):
     FAILED = auto()
 
 
-@dataclass(frozen=True, slots=True)
-class EndedAttempt:
+class EndedAttempt(Value):
     """
     Attributes:
         at_ms: when its end was committed, by the leader's wall clock.

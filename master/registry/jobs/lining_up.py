@@ -5,8 +5,6 @@ once, with the same resources, and reports both later. So the core does not wait
 Until then, the next one uses nothing.
 """
 
-from dataclasses import dataclass
-
 from master.registry.command import Commit
 from master.registry.jobs.command import JobCommand, listed, weight_of
 from master.registry.jobs.records import JobRecord
@@ -17,10 +15,10 @@ from master.registry.state import RegistryState
 from trimast.model.ids import JobName, TaskId
 from trimast.model.job import JOBS, JobInfo, instance_of
 from trimast.model.refusal import RefusalReason
+from trimast.model.value import Value
 
 
-@dataclass(frozen=True, slots=True)
-class Line:
+class Line(Value):
     """
     Attributes:
         behind: a task of the job. The first instance starts when it has ended.
@@ -31,7 +29,6 @@ class Line:
     numbers: tuple[int, ...]
 
 
-@dataclass(frozen=True, slots=True)
 class LineUpInstances(JobCommand):
     """The index of this command is the fence of all tasks, as in `StartInstances`."""
 

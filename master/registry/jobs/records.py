@@ -4,10 +4,12 @@ from collections.abc import Iterator
 from enum import StrEnum
 from typing import Final
 
+from msgspec.structs import replace
+
 from trimast.model.command import CommandInfo
 from trimast.model.ids import AgentId, JobName
 from trimast.model.job import JobInfo
-from trimast.model.quick_values import dataclass, replace
+from trimast.model.value import Value
 
 _SHOWN_CHARS: Final = 100
 """Of the command of a job of which only the result is kept."""
@@ -41,8 +43,7 @@ class StopReason(StrEnum):
     """An earlier attempt, on an agent that was unreachable, turned out to have succeeded."""
 
 
-@dataclass(frozen=True, slots=True)
-class Instance:
+class Instance(Value):
     """An open instance: running, or waiting to be started again.
 
     Attributes:
@@ -75,8 +76,7 @@ class Instance:
         return not (self.is_running or self.failures or self.losses)
 
 
-@dataclass(frozen=True, slots=True)
-class Failure:
+class Failure(Value):
     """The end of an instance that has failed for good.
 
     Attributes:
@@ -91,8 +91,7 @@ class Failure:
     exit_code: int = 1
 
 
-@dataclass(frozen=True, slots=True)
-class Success:
+class Success(Value):
     """Where an instance has succeeded, so that its output can be found."""
 
     number: int
@@ -100,8 +99,7 @@ class Success:
     agent_id: AgentId
 
 
-@dataclass(frozen=True, slots=True)
-class Schedule:
+class Schedule(Value):
     """The runs of a job with `cron`.
 
     Attributes:
@@ -117,16 +115,14 @@ class Schedule:
     skipped_why: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class GoodVersion:
+class GoodVersion(Value):
     """The version of a service before its update, to return to if the new one fails."""
 
     number: int
     info: JobInfo
 
 
-@dataclass(frozen=True, slots=True)
-class JobRecord:
+class JobRecord(Value):
     """A job and its progress.
 
     Instances below `next` are open, done, failed, or to be started `again`. So an array of a

@@ -2,6 +2,8 @@
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from master.registry.command import Commit
 from master.registry.jobs.command import JobCommand, weight_of
 from master.registry.jobs.killing import stop_task
@@ -13,7 +15,6 @@ from master.registry.records import Participant, TaskRecord
 from master.registry.state import RegistryState
 from trimast.model.ids import AgentId, TaskId
 from trimast.model.job import JOBS, instance_of, task_id_of
-from trimast.model.quick_values import dataclass, replace
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task_lifecycle import NEXT_STATES, TaskState
@@ -21,7 +22,6 @@ from trimast.model.task_lifecycle import NEXT_STATES, TaskState
 ENDS_KEPT: Final = 100
 
 
-@dataclass(frozen=True, slots=True)
 class ReportInstances(JobCommand):
     """New states of tasks of jobs, the newest of each. They need no acknowledgement."""
 

@@ -5,7 +5,6 @@ changed rule does not count at once, but from `AdoptRules` on, which the leader 
 every master knows the rule. Until then, all of them follow the earlier one.
 """
 
-from dataclasses import dataclass
 from typing import Final
 
 from master.registry.command import Command, Commit
@@ -17,7 +16,6 @@ NEWEST: Final = 11
 """A version has the number of the command version that came with it."""
 
 
-@dataclass(frozen=True, slots=True)
 class AdoptRules(Command):
     """From here on, commands change jobs by the rules of this version: see `rules.py`."""
 

@@ -4,9 +4,10 @@ The name of a run contains its due time, which the leader chooses. So a run exis
 and two leaders cannot start it twice.
 """
 
-from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Final
+
+from msgspec.structs import replace
 
 from master.registry.command import Commit
 from master.registry.jobs.budget import why_too_much
@@ -33,7 +34,6 @@ WRONG_CLOCK_MS: Final = 300_000
 _EARLIER_WRONG_CLOCK_MS: Final = 86_400_000
 
 
-@dataclass(frozen=True, slots=True)
 class RunSchedule(JobCommand):
     """Submits the run of a schedule that was due at this time, unless there was a later one.
 

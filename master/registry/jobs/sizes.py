@@ -1,12 +1,14 @@
 """Estimates the memory that a job takes on each master."""
 
 from collections.abc import Iterable
-from dataclasses import fields, is_dataclass
 from typing import Any, Final
+
+from msgspec.structs import astuple
 
 from master.registry.jobs.records import JobRecord
 from trimast.model.job import JobInfo
 from trimast.model.resources import Resources
+from trimast.model.value import Value
 
 _TEXT_BYTES: Final = 56
 """What Python needs for a text besides its characters."""
@@ -36,8 +38,8 @@ def size_of_texts(value: Any) -> int:
         return len(value)
     if isinstance(value, Resources):
         return 0
-    if is_dataclass(value):
-        return sum(size_of_texts(getattr(value, each.name)) for each in fields(value))
+    if isinstance(value, Value):
+        return sum(map(size_of_texts, astuple(value)))
     if isinstance(value, Iterable) and not isinstance(value, str):
         return sum(map(size_of_texts, value))
     return 0

@@ -3,6 +3,8 @@
 from collections.abc import Iterable, Iterator
 from itertools import repeat
 
+from msgspec.structs import replace
+
 from master.registry.command import Commit
 from master.registry.jobs.command import JobCommand, listed, weight_of
 from master.registry.jobs.records import Instance, JobRecord
@@ -13,12 +15,11 @@ from master.registry.state import RegistryState
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.job import JOBS, JobInfo, instance_of, resources_of, task_of
 from trimast.model.ports import number_of_ports
-from trimast.model.quick_values import dataclass, replace
 from trimast.model.refusal import RefusalReason
+from trimast.model.value import Value
 
 
-@dataclass(frozen=True, slots=True)
-class StartsOnAgent:
+class StartsOnAgent(Value):
     """
     Attributes:
         numbers: of the instances.
@@ -30,7 +31,6 @@ class StartsOnAgent:
     ports: tuple[int, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
 class StartInstances(JobCommand):
     """Starts instances of one job on agents. The index of this command is the fence of all tasks.
 

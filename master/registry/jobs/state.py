@@ -5,13 +5,14 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
+from msgspec.structs import replace
+
 from master.registry.indexes import drop_key
 from master.registry.jobs.records import Instance, JobRecord, JobState
 from master.registry.jobs.sizes import size_of
 from master.registry.undo import add, add_to
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.job import instance_of
-from trimast.model.quick_values import replace
 
 ENDED_JOBS_MAX: Final = 1_000
 """Jobs that have ended are kept for their users, the newest of them. If there are more, the client

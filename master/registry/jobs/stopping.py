@@ -1,6 +1,6 @@
 """Rules for attempts that the masters stop: on lost or draining agents, or of cancelled jobs."""
 
-from dataclasses import dataclass, replace
+from msgspec.structs import replace
 
 from master.registry.command import Commit
 from master.registry.jobs.command import JobCommand, listed, weight_of
@@ -17,7 +17,6 @@ from trimast.model.job import JOBS, instance_of, task_id_of
 from trimast.model.refusal import RefusalReason
 
 
-@dataclass(frozen=True, slots=True)
 class StopInstances(JobCommand):
     """Stops the running attempts of these instances; they are started again, unless the job was
     cancelled."""

@@ -1,7 +1,8 @@
 """Rules for jobs as a whole: submit, hold, release, cancel, retry, restart, forget."""
 
-from dataclasses import dataclass, replace
 from enum import StrEnum
+
+from msgspec.structs import replace
 
 from master.registry.command import Commit
 from master.registry.jobs.budget import JobBudget, make_room, why_too_much
@@ -32,7 +33,6 @@ class JobOrder(StrEnum):
     """Remove a job that has ended."""
 
 
-@dataclass(frozen=True, slots=True)
 class SubmitJob(JobCommand):
     """Adds a job to the queue. Submitting the same job again changes nothing."""
 
@@ -104,7 +104,6 @@ def _highest_attempt(state: RegistryState, name: JobName) -> int:
     return max((attempt for job, _, attempt in found if job == name), default=0)
 
 
-@dataclass(frozen=True, slots=True)
 class OrderJob(JobCommand):
     """
     Attributes:

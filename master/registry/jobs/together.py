@@ -5,7 +5,8 @@ to be started again, all of them are, also those that have already succeeded.
 """
 
 from collections.abc import Iterable
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from master.registry.jobs.killing import stop_task
 from master.registry.jobs.records import JobRecord, StopReason

@@ -5,7 +5,7 @@ The leader replaces instances of other versions, a few at a time. So a newer des
 once, whatever became of the one before.
 """
 
-from dataclasses import dataclass, replace
+from msgspec.structs import replace
 
 from master.registry.command import Commit
 from master.registry.jobs.command import JobCommand
@@ -50,7 +50,6 @@ def retry_update(state: RegistryState, job: JobRecord, at_ms: int) -> Outcome:
     return change_job(state, replace(job, rejected=None), info, at_ms)
 
 
-@dataclass(frozen=True, slots=True)
 class EndUpdate(JobCommand):
     """The update of a service to this version is over.
 

@@ -1,6 +1,5 @@
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from agent.checkpoints import records as rec
 from agent.checkpoints.record_codec import (

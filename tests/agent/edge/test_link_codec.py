@@ -1,8 +1,8 @@
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from agent.edge.link_codec import messages_from, order_from_proto
 from agent.events import KillTasks, RunTasks, UnreadableOrder

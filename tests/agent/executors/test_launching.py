@@ -1,8 +1,7 @@
 """Starting executors, and giving them their tasks."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from agent.checkpoints.records import ExecutorAccepted, ProcessBegun, TaskAccepted
 from agent.dispatch import Agent

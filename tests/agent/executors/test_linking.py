@@ -1,8 +1,7 @@
 """Tasks with volumes reach their executor once the volumes are linked."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from agent.dispatch import Agent
 from agent.effects import AgentEffect, LinkVolumes, StartProcess

@@ -1,8 +1,7 @@
 """The limits of an executor follow its tasks."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from agent.dispatch import Agent
 from agent.effects import ResizeProcess, SendToExecutor, StartProcess

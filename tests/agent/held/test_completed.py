@@ -1,6 +1,6 @@
 """Ended tasks and executors are remembered, within limits."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from agent.dispatch import Agent
 from agent.events import ProcessExited

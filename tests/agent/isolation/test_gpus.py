@@ -1,7 +1,6 @@
 """Each task has GPUs of its own."""
 
-from dataclasses import replace
-
+from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
 from agent import events as ev

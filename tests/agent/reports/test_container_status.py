@@ -1,6 +1,6 @@
 """Container id, pid and address in reports."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from agent.container_names import container_id
 from agent.effects import RunProbe

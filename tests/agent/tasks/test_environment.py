@@ -1,8 +1,7 @@
 """The variables of Mesos in the environment of tasks."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from agent.effects import StartProcess
 from agent.events import RunTasks

@@ -1,6 +1,6 @@
 """Tasks of a group end together if one of them fails."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from agent import events as ev
 from agent.dispatch import Agent

@@ -1,8 +1,7 @@
 """A task is recorded, then started, and never twice."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from agent import effects as fx
 from agent import events as ev

@@ -1,8 +1,7 @@
 """Pausing and resuming tasks."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from agent.dispatch import Agent
 from agent.effects import PauseProcess

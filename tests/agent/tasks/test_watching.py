@@ -1,6 +1,6 @@
 """Checks and time limits of running tasks."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from agent import events as ev
 from agent.dispatch import Agent

@@ -1,8 +1,7 @@
 """Conversion between messages of agents and the leader's events and effects."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from master.edge.agent_link_codec import event_from_message, messages_from_orders
 from protos.trimast.v1 import agent_link_pb2

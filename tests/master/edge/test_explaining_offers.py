@@ -1,9 +1,9 @@
 """Explanations for large clusters give way to other work."""
 
 import asyncio
-from dataclasses import replace
 
 import pytest
+from msgspec.structs import replace
 
 from master.edge import explaining_offers
 from master.edge.explaining_offers import explain_offers

@@ -1,6 +1,6 @@
 """Calls and events of a framework are counted by the names of Mesos."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from master.edge.framework_counts import FRAMEWORKS_MAX, FrameworkCounts
 from master.leader.effects import ConfirmSubscription, RescindOffer, SendHeartbeat, SendOffers

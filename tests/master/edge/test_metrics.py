@@ -1,9 +1,9 @@
 """Metrics of the log and of the registry."""
 
 import time
-from dataclasses import replace
 from typing import NoReturn
 
+from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
 from master.edge.metrics import MasterMetrics

@@ -1,9 +1,10 @@
 """Commands, snapshots and messages to agents have the bytes that version 0.1 has written."""
 
 from collections.abc import Iterator
-from dataclasses import replace
 from pathlib import Path
 from typing import Final
+
+from msgspec.structs import replace
 
 from master.edge.agent_link_codec import messages_from_orders
 from master.edge.registry_codec import command_from_bytes, command_to_bytes

@@ -1,11 +1,10 @@
 """Commands are encoded and decoded without loss, and invalid data is refused."""
 
-from dataclasses import replace
-
 import pytest
 from google.protobuf.message import DecodeError
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 from structlog.testing import capture_logs
 
 from master.edge.registry_codec import command_from_bytes, command_to_bytes

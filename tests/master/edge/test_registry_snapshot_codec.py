@@ -1,10 +1,11 @@
 """Snapshots of the registry are encoded and decoded without loss."""
 
-from dataclasses import fields, replace
+from dataclasses import fields
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from master.edge.registry_codec import command_from_bytes, command_to_bytes
 from master.edge.registry_log import RegistryLog

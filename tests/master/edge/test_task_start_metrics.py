@@ -1,7 +1,6 @@
 """Starts of tasks are measured when they are committed, and when they are reported as running."""
 
-from dataclasses import replace
-
+from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
 from master.edge.task_start_metrics import TaskStartMetrics

@@ -1,6 +1,6 @@
 """The reasons why a job waits, the most important one first."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from master.jobs.explaining import Queue, explain, why_never
 from master.jobs.fitting import Room

@@ -1,6 +1,6 @@
 """Operations and launches of an ACCEPT are executed in order."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from master.leader.effects import LogOperation, Propose, SendOrder
 from master.leader.events import AgentDisconnected, OffersAccepted

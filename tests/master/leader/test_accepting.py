@@ -1,8 +1,7 @@
 """Accepted offers are checked, and launches announced only after their commit."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from master.leader import accept_steps
 from master.leader.effects import CountOffers, Propose, SendOrder, SendUpdate

@@ -1,6 +1,6 @@
 """Broken GPUs are neither offered nor given to jobs, and the registry learns of them."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from master.leader.effects import RescindOffer
 from master.views.rows import agent_rows

@@ -1,8 +1,7 @@
 """A launch succeeds if its agent has room, whatever has become of its offer."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from master.leader.effects import AnswerOperator, RescindOffer, SendUpdate
 from master.leader.events import AgentDisconnected, KillRequested, OffersAccepted, OffersDeclined

@@ -1,8 +1,9 @@
 """Messages between frameworks and executors are forwarded or dropped."""
 
-from dataclasses import replace
+import dataclasses
 
 import pytest
+from msgspec.structs import replace
 
 from master.leader.effects import AnnounceExecutorEnd, SendExecutorMessage, SendOrder
 from master.leader.events import ExecutorShutdownRequested, FrameworkMessageReceived
@@ -75,5 +76,5 @@ def test_shutting_down_a_built_in_executor_kills_its_tasks(
     cluster.running_task(replace(a_task(), executor=executor))
     elsewhere = ExecutorShutdownRequested(STREAM, AgentId("a9"), ExecutorId(named))
     assert cluster.feed(elsewhere) == []
-    effects = cluster.feed(replace(elsewhere, agent_id=AGENT))
+    effects = cluster.feed(dataclasses.replace(elsewhere, agent_id=AGENT))
     assert orders_in(effects, KillTask) == [KillTask(FRAMEWORK, TASK, None)] * is_killed

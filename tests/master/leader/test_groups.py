@@ -1,6 +1,6 @@
 """Task groups are launched completely, or refused completely."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from master.leader.events import OffersAccepted
 from master.leader.steps import InvalidGroup, TaskGroup

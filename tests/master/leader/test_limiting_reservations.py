@@ -1,8 +1,7 @@
 """A client that is no operator cannot reserve most of the cluster."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from master.leader.effects import LogOperation
 from master.leader.events import CommandRequested, FrameworkSubscribed, OffersAccepted

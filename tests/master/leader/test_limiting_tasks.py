@@ -1,8 +1,7 @@
 """A client that never acknowledges the end of its tasks cannot fill the memory of the masters."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from master.leader.events import CommandRequested, FrameworkSubscribed, ReportAcknowledged
 from master.leader.settings import LeaderSettings

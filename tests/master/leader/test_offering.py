@@ -1,6 +1,6 @@
 """Free resources are offered to the least served framework, for a limited time."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from master.leader.effects import RescindOffer
 from master.leader.events import OffersDeclined, OffersRevived, OffersSuppressed

@@ -1,8 +1,7 @@
 """Operators reserve unused resources, and create and destroy volumes."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from master.leader.effects import AnswerOperator, LeaderEffect, RescindOffer
 from master.leader.events import AgentDisconnected, CommandRequested, ConversionRequested

@@ -1,8 +1,7 @@
 """Tasks of an executor share its resources, and must name the same executor."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from master.leader.chore import Chore
 from master.leader.events import OffersAccepted

@@ -1,6 +1,6 @@
 """Reconciliation of tasks."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from master.leader.effects import ConfirmStates
 from master.leader.events import AgentDisconnected, ReconciliationRequested, StateCheckRequested

@@ -1,8 +1,7 @@
 """Agents register, reconnect, and have their tasks reconciled."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from master.leader.effects import CloseAgentLink, RescindOffer, SendOrder, SendUpdate
 from master.leader.events import AgentDisconnected, CommandRequested, KillRequested

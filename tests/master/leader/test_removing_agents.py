@@ -1,8 +1,7 @@
 """Agents that are gone for good leave the registry, and their tasks end."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from master.leader.events import AgentDisconnected, CommandRequested
 from master.leader.missing_tasks import report_task_removed

@@ -1,9 +1,9 @@
 """Reports are committed first, and then delivered until acknowledged."""
 
-from dataclasses import replace
 from itertools import pairwise
 
 import pytest
+from msgspec.structs import replace
 
 from master.leader.effects import CloseAgentLink, Propose, SendOrder, SendUpdate
 from master.leader.events import CommandRequested, FrameworkDisconnected, ReportAcknowledged

@@ -1,8 +1,9 @@
 """Limits bind roles with all below them, and all who use resources there."""
 
-from dataclasses import replace
+import dataclasses
 
 import pytest
+from msgspec.structs import replace
 
 from master.leader.effects import AnswerOperator, RescindOffer
 from master.leader.events import OffersDeclined, OffersRevived, OffersSuppressed
@@ -160,7 +161,7 @@ def test_frameworks_get_their_share_beside_a_long_queue_of_jobs() -> None:
 
 def test_instances_of_jobs_do_not_take_the_place_of_a_frameworks_task() -> None:
     cluster = a_cluster(RoleChange("ops", guarantee=cores(3)))
-    cluster.settings = replace(cluster.settings, preempt=True)
+    cluster.settings = dataclasses.replace(cluster.settings, preempt=True)
     cluster.elect("m2")
     cluster.connect("a1", an_agent(cpus=4))
     cluster.framework_subscribes()
@@ -175,7 +176,7 @@ def test_instances_of_jobs_do_not_take_the_place_of_a_frameworks_task() -> None:
 
 def test_a_role_below_its_guarantee_gets_room_from_those_above_theirs() -> None:
     cluster = a_cluster(RoleChange("ops", guarantee=cores(2)))
-    cluster.settings = replace(cluster.settings, preempt=True)
+    cluster.settings = dataclasses.replace(cluster.settings, preempt=True)
     cluster.elect("m2")
     cluster.connect("a1", an_agent(cpus=4))
     cluster.submit(name="lender", role="eng", count=9, retries=9)

@@ -1,8 +1,7 @@
 """Frameworks subscribe, fail over and disconnect."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from master.leader import effects as fx
 from master.leader.events import (

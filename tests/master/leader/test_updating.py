@@ -1,8 +1,7 @@
 """Subscribed frameworks update themselves without a new subscription."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from master.leader.effects import AnswerOperator, LeaderEffect, RescindOffer
 from master.leader.events import (

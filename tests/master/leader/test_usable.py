@@ -1,8 +1,7 @@
 """Broken GPUs are left out of what an agent has for new tasks."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from master.leader.usable import usable_free, usable_total
 from tests.master.led_cluster import AGENT, AGENT_INFO, LINK, LedCluster

@@ -1,7 +1,8 @@
 """One command of each kind at least, with all of its fields."""
 
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from master.registry.agents import (
     AdmitAgent,

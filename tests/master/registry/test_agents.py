@@ -1,8 +1,7 @@
 """Agents with a certificate are believed as far as they are trusted."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from master.registry.access.identities import CreateToken, Enroll, RevokeIdentity
 from master.registry.agents import AdmitAgent, MarkAgentUnreachable, RemoveAgent, TrustAgent

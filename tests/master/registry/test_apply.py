@@ -1,9 +1,9 @@
 """The same commands give the same state, and commands of old leaders are refused."""
 
 from collections import Counter
-from dataclasses import replace
 
 import pytest
+from msgspec.structs import replace
 
 from master.registry.agents import AdmitAgent, MarkAgentUnreachable
 from master.registry.apply import apply

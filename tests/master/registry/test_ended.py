@@ -1,8 +1,7 @@
 """Of tasks and frameworks that have ended, the registry keeps only what is shown."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from master.edge.registry_snapshot_codec import RegistryReading, snapshot_chunks
 from master.registry.access.owners import owner_of_framework

@@ -1,8 +1,7 @@
 """Operations with an id are kept until acknowledged."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from master.edge.registry_snapshot_codec import RegistryReading, snapshot_chunks
 from master.registry import operations

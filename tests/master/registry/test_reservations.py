@@ -1,7 +1,6 @@
-from dataclasses import replace
-
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from master.edge.registry_codec import command_from_bytes, command_to_bytes
 from master.edge.registry_snapshot_codec import RegistryReading, snapshot_chunks

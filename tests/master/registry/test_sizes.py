@@ -1,6 +1,6 @@
 """The account of each framework's memory follows its tasks and operations."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from master.registry.frameworks import RemoveFramework, RetireTasks
 from master.registry.launches import LaunchTask

@@ -1,6 +1,6 @@
 """Counts for their clients what ended tasks have used."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from master.registry.tasks import ReportTask
 from master.registry.usage import DAY_MS, DAYS_KEPT, USES_MAX, Usage, Use, count_use

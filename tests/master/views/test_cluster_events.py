@@ -1,6 +1,6 @@
 """Committed commands become events for watching operators."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from master.presence.frameworks import StreamId
 from master.registry.agents import AdmitAgent, MarkAgentUnreachable

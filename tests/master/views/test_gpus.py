@@ -1,6 +1,6 @@
 """Listings show which task has which GPU."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from master.views.rows import agent_rows, task_rows
 from tests.master.led_cluster import AGENT_INFO, TASK, LedCluster, a_report, a_task

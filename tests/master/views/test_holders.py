@@ -1,6 +1,6 @@
 """The explanation why a job waits names who has the resources."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from master.views.holders import holder_of
 from master.views.job_rows import explanation

@@ -1,6 +1,6 @@
 """Events of the event stream, derived from the log."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from master.edge.registry_codec import command_to_bytes
 from master.edge.registry_log import RegistryLog

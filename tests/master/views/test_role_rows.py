@@ -1,6 +1,6 @@
 """Roles as a tree, with what they use."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from master.leader.events import AgentDisconnected
 from master.views.role_rows import RoleRow, role_rows

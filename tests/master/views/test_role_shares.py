@@ -1,8 +1,7 @@
 """Sums by role of what tasks and executors use, with their ports."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from master.registry.records import TaskRecord
 from master.registry.state import RegistryState

@@ -1,6 +1,6 @@
 """Clients get only addresses at which something answers."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from master.registry.records import AgentState
 from master.views.service_addresses import InstanceAddress, address_of, numbers_of, services_of

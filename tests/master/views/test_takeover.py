@@ -1,6 +1,6 @@
 """The report about a failover, as clients reconnect to the new leader."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from master.leader.effects import ConfirmSubscription, SendOrder
 from master.registry.failovers import Reconnections, RecordFailover, Returned

@@ -1,8 +1,7 @@
 """Use is added up by role, user or job, with tasks that still run."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from master.registry.usage import DAY_MS, Use, count_use
 from master.views.usage_rows import UsageBy, UsageRow, usage_rows

@@ -1,7 +1,9 @@
 """The processes of one machine and their launcher, which survive crashes of the agent."""
 
 from collections.abc import Callable
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
+
+from msgspec.structs import replace
 
 from agent.effects import FindProcess, StartProcess
 from agent.events import AgentEvent, ProcessExited, ProcessMissing, ProcessStarted, StartFailed

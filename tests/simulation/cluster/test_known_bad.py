@@ -1,9 +1,9 @@
 """Checks the simulation itself: variants that are known to be wrong fail within some seeds."""
 
 from collections.abc import Callable
-from dataclasses import replace
 
 import pytest
+from msgspec.structs import replace
 
 from agent.effects import FindProcess, WriteRecords
 from agent.events import ProcessMissing, RecordsWritten

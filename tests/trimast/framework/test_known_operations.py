@@ -1,6 +1,6 @@
 """Each operation ends once for its scheduler."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from trimast.framework.known_operations import KnownOperations, dropped
 from trimast.framework.reserving import reserve, tracked

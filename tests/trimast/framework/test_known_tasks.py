@@ -1,9 +1,9 @@
 """The driver's memory of its tasks, state by state."""
 
-from dataclasses import replace
 from typing import Final
 
 import pytest
+from msgspec.structs import replace
 
 from tests.trimast.framework.fake_master import AGENT, an_update, uuid
 from trimast.framework.command_task import command_task

@@ -1,8 +1,7 @@
 """The item of an instance stands in its command."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from trimast.model.command import CommandInfo
 from trimast.model.filling_in import filled, has_place

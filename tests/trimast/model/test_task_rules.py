@@ -1,8 +1,7 @@
 """Combinations that a task must not ask for."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from trimast.framework import command_task
 from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind

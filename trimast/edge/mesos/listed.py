@@ -4,8 +4,9 @@ So commands, environments and data are left out: they often contain secrets. `me
 field for the command of a task itself.
 """
 
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from protos.mesos.v1 import mesos_pb2
 from trimast.edge.mesos.resource_formats import fit_resources

@@ -6,7 +6,7 @@ as if they were written by hand. What one side has and the other lacks is an err
 
 import types
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import MISSING, Field, dataclass, fields, is_dataclass
+from dataclasses import MISSING, dataclass, fields, is_dataclass
 from enum import Enum
 from textwrap import indent
 from typing import Any, Final, Generic, TypeVar, Union, cast, get_args, get_origin, get_type_hints
@@ -14,6 +14,7 @@ from typing import Any, Final, Generic, TypeVar, Union, cast, get_args, get_orig
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
+from msgspec import NODEFAULT, Struct, structs
 
 ValueT = TypeVar("ValueT")
 MessageT = TypeVar("MessageT", bound=Message)
@@ -68,7 +69,7 @@ class MessageMap(Generic[ValueT, MessageT]):
         for name in besides:
             sent.pop(name, None)
         statements, arguments = ["pass"], []
-        for field in fields(value_type):  # type: ignore[arg-type]
+        for field in _fields_of(value_type):
             if field.name in besides:
                 continue
             target = sent.pop(renamed.get(field.name, field.name), None)
@@ -123,7 +124,7 @@ class MessageMap(Generic[ValueT, MessageT]):
             value = f"{self._named(_numbers(kind, target))}[{value}]"
         return f"{field}.extend({value})" if is_many else f"{field} = {value}"
 
-    def _reading(self, kind: Any, place: "Field[Any]", target: FieldDescriptor) -> str:
+    def _reading(self, kind: Any, place: Any, target: FieldDescriptor) -> str:
         """An expression with the value of a field."""
         field = f"message.{target.name}"
         is_there = f"message.HasField('{target.name}')" if target.has_presence else field
@@ -135,7 +136,11 @@ class MessageMap(Generic[ValueT, MessageT]):
         if is_many:
             return f"tuple({field})" if read is None else f"tuple(map({read}, {field}))"
         value = field if read is None else f"{read}({field})"
-        if target.message_type is not None and place.default is not MISSING and place.default:
+        if (
+            target.message_type is not None
+            and place.default not in (MISSING, NODEFAULT)
+            and place.default
+        ):
             return f"{value} if {is_there} else {self._named(place.default)}"
         return value
 
@@ -153,11 +158,19 @@ class MessageMap(Generic[ValueT, MessageT]):
         known = self._converters.get(kind)
         if isinstance(known, MessageMap):
             return known
-        if known is not None or not is_dataclass(kind):
+        if known is not None or not (is_dataclass(kind) or _is_struct(kind)):
             return None
         assert target.message_type is not None
         message_type = GetMessageClass(target.message_type)
         return MessageMap(cast("type[Any]", kind), message_type, self._converters)
+
+
+def _is_struct(kind: Any) -> bool:
+    return isinstance(kind, type) and issubclass(kind, Struct)
+
+
+def _fields_of(kind: Any) -> tuple[Any, ...]:
+    return structs.fields(kind) if _is_struct(kind) else fields(kind)
 
 
 def _optional(kind: Any) -> Any:

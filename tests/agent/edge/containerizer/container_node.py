@@ -6,10 +6,11 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Callable
-from dataclasses import replace
 from functools import cache
 from pathlib import Path
 from typing import Any, TypeVar
+
+from msgspec.structs import replace
 
 from agent.edge.containerizer.containerizer import ContainerEvent
 from agent.edge.containerizer.isolation_settings import IsolationSettings

@@ -11,9 +11,10 @@ import os
 import signal
 import sys
 import time
-from dataclasses import replace
 from pathlib import Path
 from random import Random
+
+from msgspec.structs import replace
 
 from agent.edge.containerizer.isolation_settings import IsolationSettings
 from agent.edge.containerizer.launcher_containerizer import LauncherContainerizer

@@ -1,9 +1,9 @@
 import os
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from agent.edge.containerizer.command_line import (
     CannotStart,

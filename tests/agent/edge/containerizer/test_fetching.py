@@ -3,10 +3,10 @@
 import asyncio
 import os
 from collections.abc import Awaitable, Callable
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from agent.edge.containerizer.client_uids import ClientUids
 from agent.edge.containerizer.containerizer import ContainerEvent

@@ -4,12 +4,12 @@ import asyncio
 import os
 import stat
 from collections.abc import Awaitable, Callable, Iterator
-from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from agent.edge.containerizer.client_uids import ClientUids
 from agent.edge.containerizer.containerizer import ContainerEvent

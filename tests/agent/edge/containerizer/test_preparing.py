@@ -1,11 +1,11 @@
 """Orders for the launcher, made from tasks."""
 
 import os
-from dataclasses import replace
 from pathlib import Path
 from typing import Any, cast
 
 import pytest
+from msgspec.structs import replace
 from structlog.testing import capture_logs
 
 from agent.edge.containerizer import preparing

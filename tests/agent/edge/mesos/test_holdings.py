@@ -1,6 +1,6 @@
 """Every task is shown with an executor."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from agent.edge.mesos.holdings import framework_ids, framework_of, holdings
 from tests.agent.executors.one_executor import EXECUTOR, agent_with_executor

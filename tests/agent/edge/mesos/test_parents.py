@@ -1,9 +1,9 @@
 """The tasks and executors that a nested container may belong to."""
 
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from agent.container_names import container_id
 from agent.dispatch import Agent

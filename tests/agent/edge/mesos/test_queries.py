@@ -1,6 +1,8 @@
 """Messages about tasks and executors are filled in steps, while the agent's state changes."""
 
-from dataclasses import replace
+import dataclasses
+
+from msgspec.structs import replace
 
 from agent.container_names import container_id
 from agent.edge.mesos.queries import (
@@ -114,7 +116,7 @@ def test_the_state_contains_no_command_environment_or_data() -> None:
     agent = agent_with_executor()
     executor = agent.state.executors[EXECUTOR]
     info = replace(executor.notes.info, command=command, data=secret.encode())
-    executor.notes = replace(executor.notes, info=info)
+    executor.notes = dataclasses.replace(executor.notes, info=info)
     message = Response.GetState()
     filled(fill_state(agent.state, message))
     [listed] = message.get_executors.executors

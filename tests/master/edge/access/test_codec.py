@@ -1,6 +1,6 @@
 """Access in snapshots: what is written is read again."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from master.edge.access.codec import access_to_protos, restore_access
 from master.registry.access.authority import RotateAuthority

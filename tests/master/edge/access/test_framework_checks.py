@@ -1,13 +1,14 @@
 """Roles and users that a framework may use, by the permissions of its client."""
 
+import dataclasses
 from collections.abc import Iterator
 from contextlib import nullcontext
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 from google.protobuf.descriptor import Descriptor
+from msgspec.structs import replace
 
 from master.edge.access.framework_checks import check_framework, note_if_refused, of_client
 from master.leader.effects import CloseFrameworkStream
@@ -101,7 +102,7 @@ def test_a_framework_subscribes_in_the_name_of_its_client(
     event = FrameworkSubscribed(StreamId(1), None, info)
     with acting_for(Principal(kind, "alice", None)):
         owned = replace(info, principal=owner)
-        expected = replace(event, info=owned, by="alice", is_enrolled=kind is not None)
+        expected = dataclasses.replace(event, info=owned, by="alice", is_enrolled=kind is not None)
         assert of_client(event) == expected
         assert of_client(None) is None
 

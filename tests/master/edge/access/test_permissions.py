@@ -1,8 +1,7 @@
 """Permissions: the orders that a client may give to the leader."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from master.edge.access.permissions import why_not_done
 from master.leader.events import CommandRequested, LeaderEvent, PauseRequested

@@ -2,10 +2,10 @@
 
 import asyncio
 import json
-from dataclasses import replace
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from master.edge.jobs.requests import DESCRIPTION_BYTES_MAX, JobRefused
 from master.registry.access.records import IdentityRecord

@@ -1,6 +1,6 @@
 """Metrics of single frameworks and roles have the names and values of Mesos."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from master.edge.framework_counts import FrameworkCounts
 from master.edge.mesos.framework_metrics import named_metrics

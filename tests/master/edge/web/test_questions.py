@@ -1,9 +1,10 @@
 """Answers to questions of the web page."""
 
 import asyncio
-from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any, cast
+
+from msgspec.structs import replace
 
 from master.edge.web.agent_pages import AgentPages
 from master.edge.web.questions import Questions

@@ -1,8 +1,7 @@
 """A port that was just given back is not used again at once, also by the next leader."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from tests.master.job_cluster import JobCluster, an_agent
 from trimast.model.agent import AgentInfo

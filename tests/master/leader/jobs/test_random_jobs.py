@@ -1,10 +1,11 @@
 """Random jobs, agents, orders and failures: the leader's accounts match, and all work gets done."""
 
-from dataclasses import replace
+import dataclasses
 from random import Random
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from master.jobs.fitting import number_fitting
 from master.registry.agents import DrainAgent
@@ -28,7 +29,7 @@ class Chaos:
     def __init__(self, seed: int) -> None:
         self.random = Random(seed)
         preempt = self.random.random() < 0.5
-        self.cluster = JobCluster(settings=replace(SETTINGS, preempt=preempt))
+        self.cluster = JobCluster(settings=dataclasses.replace(SETTINGS, preempt=preempt))
         self.infos = {AgentId(f"a{number}"): self._an_agent() for number in range(AGENTS)}
         for agent_id in self.infos:
             self._connect(agent_id)

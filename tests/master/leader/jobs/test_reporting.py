@@ -1,6 +1,6 @@
 """Ends of instances, as agents report them."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from master.leader.jobs.reporting import MESSAGE_CHARS_MAX
 from master.registry.jobs.records import JobState

@@ -1,7 +1,8 @@
 """Jobs whose instances start together: all or none, also after a failure or a loss."""
 
-from dataclasses import replace
 from typing import Any
+
+from msgspec.structs import replace
 
 from master.leader.jobs.waiting import KEPT_AFTER_MS
 from master.registry.jobs.records import JobState

@@ -1,7 +1,8 @@
 """One command about access of each kind."""
 
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from master.registry.access.authority import (
     EndPlaintext,

@@ -1,8 +1,7 @@
 """Commands about access, applied to the registry."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from master.registry.access.authority import (
     EndPlaintext,

@@ -1,8 +1,7 @@
 """A client changes only what it may at the moment when the change is committed."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from master.registry.access.identities import GrantAccess, RevokeIdentity
 from master.registry.apply import apply

@@ -1,6 +1,6 @@
 """A revoked client has nothing left with which it could return."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from master.registry.access.identities import CreateToken, Enroll, GrantAccess, RevokeIdentity
 from master.registry.outcome import Applied, Outcome

@@ -1,8 +1,7 @@
 """No client can fill the memory of the masters with jobs."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from master.edge.registry_codec import command_from_bytes, command_to_bytes
 from master.edge.registry_snapshot_codec import RegistryReading, snapshot_chunks

@@ -1,6 +1,6 @@
 """Listings contain no commands, environments and data."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from tests.master.led_cluster import a_report
 from trimast.edge.mesos.listed import listed_executor, listed_health_check, listed_status

@@ -1,6 +1,6 @@
 """Parts of tasks in the JSON of the endpoints before the v1 API."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from tests.master.led_cluster import a_task
 from trimast.edge.mesos.task_documents import description_document

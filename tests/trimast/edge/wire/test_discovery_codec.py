@@ -1,6 +1,6 @@
 """Names and ports for service discovery survive the way to agents and listings."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from protos.mesos.v1 import mesos_pb2
 from tests.master.led_cluster import a_task

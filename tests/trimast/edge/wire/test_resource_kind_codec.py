@@ -1,9 +1,8 @@
 """Conversion of reservations and volumes, in both forms of Mesos."""
 
-from dataclasses import replace
-
 import pytest
 from hypothesis import given
+from msgspec.structs import replace
 
 from protos.mesos.v1 import mesos_pb2
 from tests.trimast.model.test_resource_kind import kinds

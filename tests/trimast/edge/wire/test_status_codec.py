@@ -1,8 +1,7 @@
 """Conversion of status updates."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from protos.mesos.v1 import mesos_pb2
 from trimast.edge.wire.bad_message import BadMessage

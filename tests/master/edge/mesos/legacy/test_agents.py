@@ -1,7 +1,8 @@
 """Agents as in `/slaves`."""
 
-from dataclasses import replace
 from typing import Any
+
+from msgspec.structs import replace
 
 from master.edge.mesos.legacy.agents import agent_documents, full_agent_documents
 from master.leader.events import AgentDisconnected

@@ -1,8 +1,9 @@
 """Frameworks as in `/frameworks`."""
 
 import json
-from dataclasses import replace
 from typing import Any
+
+from msgspec.structs import replace
 
 from master.edge.mesos.legacy.pages import frameworks_page
 from master.leader.events import FrameworkDisconnected, TeardownRequested

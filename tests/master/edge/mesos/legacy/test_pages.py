@@ -1,8 +1,10 @@
 """Whole pages of the leader, such as `/state`."""
 
+import dataclasses
 import json
-from dataclasses import replace
 from typing import Any
+
+from msgspec.structs import replace
 
 from master.edge.mesos.legacy.pages import agents_page, state_page, summary_page, tasks_page
 from master.edge.mesos.legacy.tasks import TaskQuery
@@ -75,7 +77,7 @@ def test_a_large_cluster_is_written_in_small_pieces() -> None:
         )
         for n in range(5_000)
     ]
-    large = replace(view, agents={a.agent_id: a for a in agents}, tasks=tasks)
+    large = dataclasses.replace(view, agents={a.agent_id: a for a in agents}, tasks=tasks)
     pieces = list(state_page(large, {}))
     assert max(map(len, pieces)) < 4_000
     state = json.loads("".join(pieces))
@@ -83,5 +85,5 @@ def test_a_large_cluster_is_written_in_small_pieces() -> None:
 
 
 def test_the_summary_does_not_count_tasks_of_removed_frameworks() -> None:
-    [agent] = read(summary_page(replace(a_view(), frameworks={}), {}))["slaves"]
+    [agent] = read(summary_page(dataclasses.replace(a_view(), frameworks={}), {}))["slaves"]
     assert (agent["TASK_RUNNING"], agent["framework_ids"]) == (0, [])

@@ -1,8 +1,9 @@
 """Tasks as in `/tasks` and `/state`."""
 
-from dataclasses import replace
+import dataclasses
 
 import pytest
+from msgspec.structs import replace
 
 from master.edge.mesos.legacy.tasks import (
     TaskQuery,
@@ -123,7 +124,7 @@ def a_record(view: RegistryView, number: int, framework_id: str = "f1") -> TaskR
 )
 def test_tasks_are_selected_newest_first(query: TaskQuery, expected: list[str]) -> None:
     view = a_view()
-    view = replace(
+    view = dataclasses.replace(
         view,
         tasks=[a_record(view, 3), a_record(view, 4), a_record(view, 5, "f2")],
         completed_tasks=[a_record(view, 1, FRAMEWORK), a_record(view, 2)],

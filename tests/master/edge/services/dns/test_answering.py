@@ -1,12 +1,12 @@
 """DNS answers name the instances that can answer, and fit what the client accepts."""
 
 import asyncio
-from dataclasses import replace
 
 import pytest
 from dns.flags import AA, RA, TC
 from dns.message import Message, from_wire, make_query
 from dns.rcode import FORMERR, NOERROR, NOTIMP, NXDOMAIN, REFUSED, SERVFAIL, Rcode
+from msgspec.structs import replace
 
 from master.edge.services.dns.answering import Answering
 from master.edge.services.dns.hosts import HostAddresses
