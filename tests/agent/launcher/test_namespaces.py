@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.agent.launcher.rig import Rig
+from tests.agent.launcher.rig import Rig, await_that
 from tests.agent.launcher.test_executing import output
 from tests.agent.launcher.test_vforking import ended
 
@@ -28,10 +28,19 @@ def said_by(rig: Rig, name: str) -> str:
 
 @pytest.fixture
 def secret_of_ann() -> Iterator[str]:
-    """It is on the command line of a process of hers."""
-    with subprocess.Popen(["sleep", "600.25"], user=ANN, group=ANN, extra_groups=[]) as process:
+    """Return a string that is on the command line of one of Ann's processes."""
+    with subprocess.Popen(
+        ["sh", "-c", "echo; read line", "600.25"],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        user=ANN,
+        group=ANN,
+        extra_groups=[],
+    ) as process:
+        # Popen returns in the middle of execve, while /proc still shows an empty command line.
+        assert process.stdout is not None
+        process.stdout.readline()
         yield "600.25"
-        process.kill()
 
 
 def test_tasks_see_no_processes_of_other_users(rig: Rig, secret_of_ann: str) -> None:
@@ -46,8 +55,9 @@ def test_tasks_see_no_processes_of_other_users(rig: Rig, secret_of_ann: str) -> 
 def test_the_processes_of_a_task_are_visible_to_commands_in_it(
     rig: Rig, secret_of_ann: str
 ) -> None:
-    rig.start("t", "exec sleep 600.5", **task_of(BOB))
+    rig.start("t", "echo started; sleep 600.5; exit", **task_of(BOB))
     assert rig.next()["phase"] == "running"
+    await_that(lambda: said_by(rig, "t") == "started\n")
     seen = output(rig, LIST_COMMANDS, folder="/")
     assert "600.5" in seen
     assert secret_of_ann not in seen

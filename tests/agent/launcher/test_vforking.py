@@ -186,4 +186,6 @@ def test_only_one_start_at_a_time_has_no_recorded_pid(held: Rig) -> None:
     assert [held.next()["phase"] for _ in orders] == ["running"] * 4
     text = (held.folder / "journal").read_text()
     began = [(name, pid != "0") for name, pid in re.findall(r'"began","(\w+)",(\d+)', text)]
-    assert began == [(f"t{number}", has_pid) for number in range(4) for has_pid in (False, True)]
+    # Without cgroups, tasks are forked, and wait at a gate until their pids are recorded.
+    steps = (False, True) if held.has_cgroups else (True,)
+    assert began == [(f"t{number}", has_pid) for number in range(4) for has_pid in steps]
