@@ -12,7 +12,7 @@ SEEDS ?= 1000
 FUZZ_SECONDS ?= 60
 ODD_REQUESTS_SECONDS ?= 3600
 .DEFAULT_GOAL := help
-.PHONY: help setup demo test types tests test-long test-notebook test-torch test-with-pauses test-containers test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools sim soak fuzz bench bench-setup pictures protos clean
+.PHONY: help setup demo test types tests test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools sim soak fuzz bench bench-setup pictures protos clean
 
 help:
 	@echo "make demo    three masters, three agents, real work, and a leader killed in the middle"
@@ -102,8 +102,13 @@ test: setup .venv/pymesos/ready test-tools
 types:
 	$(BIN)/mypy .
 
-tests:
+# The main run comes last, so that the output ends with its summary.
+tests: test-unprivileged
 	$(BIN)/pytest -q -n 3 --no-loadscope-reorder -m "not long and not containers"
+
+# As root, run the tests that depend on privileges as an ordinary user, too.
+test-unprivileged: setup
+	$(BIN)/python -m tests.unprivileged -q -n 3 -rfE -m "not long and not containers"
 
 # What would take CI over its time: tests marked `long`. Run them before a release, and after changes of their subject.
 test-long: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/traefik
