@@ -103,7 +103,9 @@ def test_a_link_cannot_make_another_folder_the_tmp_of_a_task(rig: Rig, tmp_path:
 def test_tasks_share_no_session_keyring(rig: Rig) -> None:
     """Keys in it can be read by all who have inherited it."""
     seen = set[str]()
-    for name, uid in (("a", ANN), ("b", BOB)):
+    # /proc/keys also lists the keyrings of other processes of a uid, even after they have exited.
+    unused_uid = 10_000_000 + 2 * os.getpid()
+    for name, uid in (("a", unused_uid), ("b", unused_uid + 1)):
         rig.start(name, "grep ' _ses' /proc/keys", **task_of(uid))
         if ended(rig)["exit_code"] != 0:
             pytest.skip("this machine has no keyrings")
