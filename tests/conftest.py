@@ -17,6 +17,7 @@ import signal
 import subprocess
 import sys
 from collections import Counter
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -43,6 +44,14 @@ class _ByFile(LoadScopeScheduling):  # type: ignore[misc]
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> LoadScopeScheduling:
     return _ByFile(config, log)
+
+
+@pytest.fixture(scope="session")
+def installed_wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a virtual environment with the wheel of this checkout."""
+    from tests.wheel import install_wheel  # It imports setuptools, which most tests do not need.
+
+    return install_wheel(tmp_path_factory)
 
 
 def pytest_configure() -> None:

@@ -197,6 +197,18 @@ def test_a_file_imports_only_what_its_place_allows() -> None:
     assert faults_in(sources(), faults_of) == []
 
 
+def test_packages_that_the_wheel_moves_are_imported_with_from() -> None:
+    """The wheel would have `import trimast.master.x`, which does not bind `master`."""
+
+    def faults_of(path: Path) -> Iterator[str]:
+        for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
+            for alias in node.names if isinstance(node, ast.Import) else ():
+                if alias.name.partition(".")[0] in OWN - {"trimast"}:
+                    yield f"replace `import {alias.name}` with `from ... import ...`"
+
+    assert faults_in(sources(), faults_of) == []
+
+
 def test_no_imports_run_in_a_circle() -> None:
     """Not even for annotations: whoever reads one file of a circle must read all of them."""
     paths = {

@@ -21,6 +21,7 @@ from tests.agent.edge.waiting import until
 from tests.agent.fake_master import FakeMaster
 from tests.agent.leftover_cgroups import remove_left_groups
 from trimast.cli.local_cluster.processes import LAUNCHER_NAME
+from trimast.edge.own_modules import module_name
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 
@@ -31,8 +32,9 @@ class AgentProcess:
         directory: Path,
         masters: str,
         *more: str,
-        program: tuple[str, ...] = ("-m", "agent"),
+        program: tuple[str, ...] = (),
     ) -> None:
+        program = program or ("-m", module_name("agent"))
         self.ready_file = directory / "ready"
         self.log = directory / "log"
         self.ready_file.unlink(missing_ok=True)

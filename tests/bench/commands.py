@@ -21,7 +21,7 @@ from typing import Final
 
 from tests.bench.certificates import Quorum
 from tests.bench.other_build import AGAINST, checkouts
-from trimast.edge.own_modules import PYTHON_PATH
+from trimast.edge.own_modules import IMPORT_ROOT
 from trimast.edge.tls.identity_folder import masters_in, write_identity
 from trimast.jobs.masters import MASTERS_VARIABLE
 
@@ -68,7 +68,7 @@ def open_cluster(folder: Path) -> Iterator[dict[str, str]]:
     """Variables that name a cluster as `trimast up` starts it."""
     variables = {"XDG_STATE_HOME": str(folder)}
     command = [sys.executable, "-P", "-m", "trimast.cli"]
-    environment = {**os.environ, **variables, "PYTHONPATH": PYTHON_PATH}
+    environment = {**os.environ, **variables, "PYTHONPATH": IMPORT_ROOT}
     subprocess.run([*command, "up", "--agents", "1"], env=environment, check=True)
     try:
         yield variables

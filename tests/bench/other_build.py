@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
-from trimast.edge.own_modules import PYTHON_PATH
+from trimast.edge.own_modules import IMPORT_ROOT
 
 AGAINST: Final = "another build: a commit, or a folder with a checkout"
 
@@ -18,15 +18,15 @@ AGAINST: Final = "another build: a commit, or a folder with a checkout"
 def checkouts(other: str | None) -> Iterator[list[str]]:
     """Folders of this build and, if one is named, of the other one."""
     if other is None or Path(other).is_dir():
-        yield [PYTHON_PATH, *filter(None, [other])]
+        yield [IMPORT_ROOT, *filter(None, [other])]
         return
     with tempfile.TemporaryDirectory(prefix="trimast-build-") as folder:
-        git = ["git", "-C", PYTHON_PATH, "worktree"]
+        git = ["git", "-C", IMPORT_ROOT, "worktree"]
         subprocess.run([*git, "add", "--quiet", "--detach", folder, other], check=True)
         try:
             # The Python that it has generated may be for a newer protobuf than ours.
             subprocess.run([sys.executable, "-m", "protos.generate"], cwd=folder, check=True)
-            yield [PYTHON_PATH, folder]
+            yield [IMPORT_ROOT, folder]
         finally:
             subprocess.run([*git, "remove", "--force", folder], check=True)
 

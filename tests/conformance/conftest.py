@@ -2,15 +2,23 @@
 
 import asyncio
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
 from tests.conformance.scenarios import Served, leader_and_follower
 from tests.conformance.strict_client import Client
 from tests.integration.conftest import RESOURCES, end_cluster, start_cluster
+from tests.wheel import run_from
 from trimast.cli.local_cluster.lifecycle import bring_up
 
 __all__ = ["start_cluster"]
+
+
+@pytest.fixture(scope="package", autouse=True)
+def from_wheel(installed_wheel: Path) -> Iterator[None]:
+    """Run the processes of these tests from the installed wheel instead of the checkout."""
+    yield from run_from(installed_wheel)
 
 
 @pytest.fixture(scope="package")

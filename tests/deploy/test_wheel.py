@@ -1,15 +1,13 @@
-"""The wheel works beside packages of other projects that have the names of our folders."""
+"""The wheel works beside modules that have the names of ours or of the standard library."""
 
 import subprocess
-import sys
-import sysconfig
-import venv
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
+from tests.wheel import install_wheel, site_packages
+
 IMPORT_ALL = """
 import importlib, pkgutil, protos, trimast
 assert protos.OWNER == "somebody else"
@@ -19,27 +17,27 @@ for module in pkgutil.walk_packages(trimast.__path__, "trimast."):
 """
 
 
-def run(*command: str | Path) -> str:
-    done = subprocess.run(command, cwd="/", capture_output=True, text=True, check=False)
+def add_shadowing_modules(directory: Path) -> None:
+    """Add modules that fail when imported, as outdated backports of the standard library do."""
+    for name in ("agent", "dataclasses", "enum", "master", "pathlib", "random", "typing"):
+        (directory / f"{name}.py").write_text(f"raise ImportError('the wrong {name}')")
+
+
+def run(*command: str | Path, cwd: str | Path = "/") -> str:
+    done = subprocess.run(command, cwd=cwd, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     return done.stdout
 
 
 @pytest.fixture(scope="module")
 def programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """`bin` of a new environment with the wheel, our dependencies, and a package `protos`."""
-    folder = tmp_path_factory.mktemp("wheel")
-    pip = (sys.executable, "-m", "pip", "--disable-pip-version-check", "-q")
-    run(*pip, "wheel", "--no-deps", "--no-build-isolation", "-w", folder, ROOT)
-    [wheel] = folder.glob("*.whl")
-    venv.create(folder / "env", symlinks=True)
-    python = folder / "env" / "bin" / "python"
-    run(*pip, "--python", python, "install", "--no-deps", wheel)
-    packages = Path(run(python, "-c", "import site; print(site.getsitepackages()[0])").strip())
-    packages.joinpath("dependencies.pth").write_text(sysconfig.get_path("purelib"))
+    """Return `bin` of an environment with the wheel and with packages whose names clash."""
+    environment = install_wheel(tmp_path_factory)
+    packages = site_packages(environment)
     packages.joinpath("protos").mkdir()
     packages.joinpath("protos", "__init__.py").write_text('OWNER = "somebody else"')
-    return python.parent
+    add_shadowing_modules(packages)
+    return environment / "bin"
 
 
 def test_only_trimast_is_installed_at_the_top_level(programs: Path) -> None:
@@ -54,13 +52,17 @@ def test_every_module_can_be_imported(programs: Path) -> None:
 
 @pytest.fixture
 def cluster(programs: Path, tmp_path: Path) -> Iterator[Path]:
-    run(programs / "trimast", "up", "--masters", "1", "--agents", "1", "--dir", tmp_path)
-    yield tmp_path
-    run(programs / "trimast", "down", "--delete", "--dir", tmp_path)
+    add_shadowing_modules(tmp_path)
+    directory = tmp_path / "cluster"
+    sizes = ("--masters", "1", "--agents", "1")
+    run(programs / "trimast", "up", *sizes, "--dir", directory, cwd=tmp_path)
+    yield directory
+    run(programs / "trimast", "down", "--delete", "--dir", directory, cwd=tmp_path)
 
 
 def test_an_installed_cluster_runs_a_task(programs: Path, cluster: Path) -> None:
     hello = run(programs / "trimast", "run", "--dir", cluster, "--", "echo", "hello")
     assert hello == "hello\n"
     assert "trimast 0" in run(programs / "trimast", "--version")
-    assert "Usage" in run(programs / "trimast", "master", "--help")
+    assert "Usage" in run(programs / "trimast", "master", "--help", cwd=cluster.parent)
+    assert "PYTHONPATH" not in run(programs / "trimast", "run", "--dir", cluster, "--", "env")

@@ -7,11 +7,18 @@ from pathlib import Path
 import pytest
 
 from tests.integration.task_ports import TASK_PORTS
+from tests.wheel import run_from
 from trimast.cli.local_cluster.cluster_file import ClusterFile
 from trimast.cli.local_cluster.lifecycle import bring_down, bring_up, cluster_in
 from trimast.cli.local_cluster.starting import SETTINGS_NAME
 
 StartCluster = Callable[..., ClusterFile]
+
+
+@pytest.fixture(scope="package", autouse=True)
+def from_wheel(installed_wheel: Path) -> Iterator[None]:
+    """Run the processes of these tests from the installed wheel instead of the checkout."""
+    yield from run_from(installed_wheel)
 
 
 @pytest.fixture

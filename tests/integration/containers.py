@@ -4,6 +4,7 @@ import os
 import shutil
 import subprocess
 import sys
+import sysconfig
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -44,7 +45,7 @@ class Podman:
         self._folder = folder
         configuration = folder / "containers.conf"
         configuration.write_text(CONFIGURATION, encoding="utf-8")
-        scripts = str(Path(sys.executable).parent)
+        scripts = sysconfig.get_path("scripts")
         self._environment = {
             **os.environ,
             "CONTAINERS_CONF": str(configuration),

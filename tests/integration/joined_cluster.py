@@ -14,7 +14,6 @@ from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from tests.trimast.cli.command import ROOT
 from trimast.cli.local_cluster.processes import keepers_under, launchers_under, stop
 from trimast.cli.machines import folders
 from trimast.cli.machines.given_token import STANDARD_INPUT
@@ -86,7 +85,6 @@ class JoinedCluster:
     def _environment(self, user: str) -> dict[str, str]:
         return {
             **{name: text for name, text in os.environ.items() if "TRIMAST" not in name},
-            "PYTHONPATH": str(ROOT),
             "TRIMAST_CLUSTERS": str(self.folder / "users" / user),
         }
 

@@ -11,6 +11,8 @@ from pathlib import Path
 
 import psutil
 
+from trimast.edge.own_modules import module_name
+
 READY_WITHIN_S = 30.0
 
 
@@ -37,8 +39,9 @@ def running_master(
     folder: Path,
     *settings: str,
     open_files_max: int | None = None,
-    program: tuple[str, ...] = ("-m", "master"),
+    program: tuple[str, ...] = (),
 ) -> Iterator[LoneProcess]:
+    program = program or ("-m", module_name("master"))
     ports = ("--http-port", "0", "--grpc-port", "0", "--raft-port", "0")
     own = ("--data-dir", str(folder / "m1"), *ports)
     ready_file = folder / "master.json"
@@ -50,7 +53,7 @@ def running_master(
 def running_agent(folder: Path, *settings: str, grpc: str) -> Iterator[LoneProcess]:
     connected = ("--masters", grpc, "--http-port", "0")
     own = (*connected, "--work-dir", str(folder / "a1"), "--resources", "cpus:1;mem:64")
-    with _running(("-m", "agent"), folder / "agent.json", *own, *settings) as agent:
+    with _running(("-m", module_name("agent")), folder / "agent.json", *own, *settings) as agent:
         yield agent
 
 

@@ -16,6 +16,7 @@ import pytest
 from tests.integration.registry_client import RegistryClient
 from trimast.cli.local_cluster.cluster_file import ClusterFile, Master
 from trimast.cli.local_cluster.free_ports import free_ports
+from trimast.edge.own_modules import module_name
 
 pytestmark = pytest.mark.long
 
@@ -31,7 +32,7 @@ def a_master(folder: Path, ports: list[int]) -> Iterator["tuple[ClusterFile, Mas
     ready.unlink(missing_ok=True)
     flags = ["--data-dir", str(folder / "m1"), "--snapshot-after-bytes", "65536"]
     flags += ["--http-port", str(http), "--grpc-port", str(grpc), "--raft-port", str(raft)]
-    command = [sys.executable, "-m", "master", *flags, "--ready-file", str(ready)]
+    command = [sys.executable, "-m", module_name("master"), *flags, "--ready-file", str(ready)]
     process = subprocess.Popen(command, stderr=subprocess.DEVNULL)
     try:
         end_s = time.monotonic() + 20

@@ -13,7 +13,7 @@ from agent.launcher.terminal import set_size
 from tests.agent.edge import waiting
 from tests.integration.conftest import StartCluster
 from tests.integration.launches import Launches
-from tests.trimast.cli.command import ROOT, trimast
+from tests.trimast.cli.command import trimast
 from trimast.cli.local_cluster.cluster_file import ClusterFile
 from trimast.cli.local_cluster.lifecycle import cluster_in, kill_member, revive
 from trimast.framework import SchedulerDriver, TaskState
@@ -84,7 +84,6 @@ async def in_terminal(*arguments: str) -> tuple[int, str]:
     set_size(terminal, 7, 70)
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-P", "-m", "trimast.cli", *arguments),
-        env={**os.environ, "PYTHONPATH": str(ROOT)},
         stdin=end,
         stdout=end,
         stderr=end,
@@ -102,7 +101,6 @@ async def a_command_that_reads(master: str, box: Path) -> tuple[asyncio.subproce
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-P", "-m", "trimast.cli", "task", "exec", "t", "-i"),
         *("--master", master, "--", "sh", "-c", line),
-        env={**os.environ, "PYTHONPATH": str(ROOT)},
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.DEVNULL,

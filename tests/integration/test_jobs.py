@@ -28,17 +28,13 @@ def trimast(
     command, *rest = arguments
     return subprocess.run(
         [sys.executable, "-m", "trimast.cli", command, *rest],
-        env={"TRIMAST_MASTERS": ",".join(cluster.master_addresses), "PYTHONPATH": _python_path()},
+        env={"TRIMAST_MASTERS": ",".join(cluster.master_addresses)},
         capture_output=True,
         text=True,
         check=False,
         timeout=60,
         cwd=cwd,
     )
-
-
-def _python_path() -> str:
-    return ":".join(path for path in sys.path if path)
 
 
 def test_an_array_survives_killed_leaders_and_agents(start_cluster: StartCluster) -> None:

@@ -12,6 +12,7 @@ from urllib.request import Request, urlopen
 import pytest
 from jsonschema import Draft202012Validator  # type: ignore[import-untyped]
 
+from setup import moved
 from trimast.cli.local_cluster.cluster_file import ClusterFile
 from trimast.edge.tls.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
 
@@ -81,7 +82,7 @@ def test_answers_have_the_described_form(ask: Ask) -> None:
 
 
 def test_every_path_of_a_master_is_described_and_no_other(ask: Ask, tmp_path: Path) -> None:
-    command = [sys.executable, "-c", LIST_PATHS, str(tmp_path)]
+    command = [sys.executable, "-c", moved(LIST_PATHS), str(tmp_path)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=30, check=True)
     paths = set(done.stderr.split())
     # docs/mesos-compatibility.md describes the Mesos API, which is also served below `/master`. It

@@ -21,6 +21,7 @@ from trimast.cli.local_cluster.leader import leader_of
 from trimast.cli.local_cluster.lifecycle import bring_down, bring_up, kill_member
 from trimast.cli.local_cluster.starting import log_of, master_arguments
 from trimast.edge.grpc_channel import open_channel
+from trimast.edge.own_modules import module_name
 
 PAGES = ("state", "health", "metrics", "version", "api/v1/executor")
 REFUSAL = "this cluster belongs to root; ask for --allow-users, or run as root"
@@ -95,7 +96,7 @@ def _master_of_nobody(cluster: ClusterFile, dead: Master) -> Iterator[None]:
         Path(folder).chmod(0o777)
         own = ("--data-dir", f"{folder}/data", "--ready-file", f"{folder}/ready")
         arguments = [*master_arguments(cluster, dead), *own, "--local-dir", folder]
-        with start_as_nobody("-m", "master", *arguments) as impostor:
+        with start_as_nobody("-m", module_name("master"), *arguments) as impostor:
             try:
                 yield
             finally:

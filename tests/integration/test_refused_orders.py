@@ -9,6 +9,7 @@ from pathlib import Path
 
 from protos.mesos.v1 import mesos_pb2
 from protos.trimast.v1 import agent_link_pb2
+from setup import moved
 from tests.agent.fake_master import FakeMaster, run_task
 from tests.agent.test_main import AgentProcess
 from tests.integration.lone_processes import running_master
@@ -45,7 +46,7 @@ main()
 def tell(
     tmp_path: Path,
     story: Callable[[FakeMaster, AgentProcess], Awaitable[None]],
-    program: tuple[str, ...] = ("-m", "agent"),
+    program: tuple[str, ...] = (),
 ) -> None:
     async def main() -> None:
         async with FakeMaster() as master:
@@ -142,7 +143,7 @@ def test_an_agent_with_a_bug_gives_up_one_task_and_starts_again(tmp_path: Path) 
         assert master.links == 3
         assert agent.process.poll() is None
 
-    tell(tmp_path, story, program=("-c", AGENT_WITH_A_BUG))
+    tell(tmp_path, story, program=("-c", moved(AGENT_WITH_A_BUG)))
 
 
 def test_a_job_shows_why_an_agent_has_refused_an_instance(tmp_path: Path) -> None:
@@ -163,7 +164,7 @@ def test_a_job_shows_why_an_agent_has_refused_an_instance(tmp_path: Path) -> Non
             )
             return done.stdout
 
-        agent = AgentProcess(tmp_path, address, program=("-c", AGENT_OF_AN_EARLIER_VERSION))
+        agent = AgentProcess(tmp_path, address, program=("-c", moved(AGENT_OF_AN_EARLIER_VERSION)))
         try:
             command = ("--", "sh", "-c", "echo $TRIMAST_ITEM")
             trimast("submit", "--name", "odd", "--each-line", str(items), *command)

@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 from tests.integration.joined_cluster import until
-from tests.trimast.cli.command import ROOT
 from trimast.cli.local_cluster.processes import (
     ProcessMark,
     environment_of_children,
@@ -42,7 +41,6 @@ class OpenCluster:
             [sys.executable, "-P", "-m", "trimast.cli", *arguments],
             env={
                 **environment_of_children(),
-                "PYTHONPATH": str(ROOT),
                 "TRIMAST_CLUSTERS": str(self.folder / "none"),
                 "TRIMAST_MASTERS": GRPC,
                 **chosen,

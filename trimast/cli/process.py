@@ -10,7 +10,7 @@ from typing import NoReturn
 import click
 
 from trimast.cli.arguments import check_arguments
-from trimast.edge.own_modules import PYTHON_PATH, module_name
+from trimast.edge.own_modules import child_environment, module_command
 
 ORDERS = frozenset({"add", "remove", "replace", "list", "transfer"})
 AGENT_ORDERS = frozenset({"drain", "activate", "remove", "trust"})
@@ -83,5 +83,5 @@ def recover(arguments: tuple[str, ...]) -> None:
 def become(module: str, arguments: tuple[str, ...]) -> NoReturn:
     # Set for commands only: servers log the messages of gRPC.
     kept = {name: text for name, text in os.environ.items() if name != "GRPC_VERBOSITY"}
-    command = [sys.executable, "-P", "-m", module_name(module), *arguments]
-    os.execve(sys.executable, command, {**kept, "PYTHONPATH": PYTHON_PATH})
+    command = [*module_command(module), *arguments]
+    os.execve(sys.executable, command, child_environment(kept))

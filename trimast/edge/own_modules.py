@@ -1,18 +1,53 @@
-"""Finds the modules of Trimast for processes that start others.
+"""Builds the command lines and environments of child processes that run Trimast's own modules.
 
-In a checkout, `master` and `agent` are packages of their own. Once installed, they are in
+In a checkout, `master` and `agent` are top-level packages. Once installed, they are inside
 `trimast`: see docs/decisions/0020-packages-with-common-names.md.
+
+Neither `site-packages` nor the current directory may precede the standard library in a child's
+`sys.path`, since either can contain a module with a standard name.
 """
 
+import os
+import sys
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-PYTHON_PATH: Final = str(Path(__file__).parents[2])
-"""PYTHONPATH with which a Python with `-P` finds the same modules as this process."""
-_IS_INSTALLED: Final = Path(__file__).parents[1].joinpath("master").exists()
+IMPORT_ROOT: Final = str(Path(__file__).parents[2])
+"""The directory that contains the package `trimast`: a checkout, or `site-packages`."""
+IS_INSTALLED: Final = Path(IMPORT_ROOT, "trimast", "master").exists()
+
+_BOOTSTRAP: Final = (
+    "import runpy, sys; sys.path += sys.argv.pop(1).split(':');"
+    " runpy.run_module(sys.argv.pop(1), run_name='__main__', alter_sys=True)"
+)
 
 
 def module_name(name: str) -> str:
-    """The name for `python -m` of a module that is called `name` in a checkout."""
-    is_moved = _IS_INSTALLED and name.partition(".")[0] in {"agent", "master"}
+    """Return the importable name of the module that is called `name` in a checkout."""
+    is_moved = IS_INSTALLED and name.partition(".")[0] in {"agent", "master"}
     return f"trimast.{name}" if is_moved else name
+
+
+def module_command(name: str) -> list[str]:
+    """Return the command that runs a module. Use it with `child_environment`."""
+    return [sys.executable, "-P", "-m", module_name(name)]
+
+
+def child_environment(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return a copy of the environment in which a child imports the same Trimast as we do."""
+    if IS_INSTALLED:
+        return dict(environment)
+    paths = filter(None, [IMPORT_ROOT, *environment.get("PYTHONPATH", "").split(os.pathsep)])
+    return {**environment, "PYTHONPATH": os.pathsep.join(dict.fromkeys(paths))}
+
+
+def isolated_module_command(name: str) -> list[str]:
+    """Return the command that runs a module without `site` and without environment variables.
+
+    The process runs no start-up hooks of other packages. It can import Trimast and msgspec.
+    """
+    import msgspec  # Short commands import this module, and must not pay for msgspec.
+
+    paths = dict.fromkeys([IMPORT_ROOT, str(Path(msgspec.__file__).parents[1])])
+    return [sys.executable, "-I", "-S", "-c", _BOOTSTRAP, ":".join(paths), module_name(name)]

@@ -7,7 +7,6 @@ import argparse
 import asyncio
 import sys
 from collections.abc import Sequence
-from pathlib import Path
 
 from trimast.framework import (
     AgentId,
@@ -20,12 +19,7 @@ from trimast.framework import (
     executor_task,
 )
 
-# The agent's environment may lack the path of this package.
-ECHO = executor(
-    "echo",
-    [sys.executable, "-m", "trimast.examples.echo_executor"],
-    environment={"PYTHONPATH": str(Path(__file__).parents[2])},
-)
+ECHO = executor("echo", [sys.executable, "-P", "-m", "trimast.examples.echo_executor"])
 
 
 class RunByExecutor(Scheduler):

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import os
-import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
@@ -16,7 +15,7 @@ from agent.launcher.cgroups.contract import PROCESS
 from agent.launcher.message_codec import report_from_wire, to_wire
 from agent.launcher.wire import SOCKET_NAME, FrameReader, frame_of, to_frame
 from trimast.edge.fatal import own_task
-from trimast.edge.own_modules import PYTHON_PATH, module_name
+from trimast.edge.own_modules import isolated_module_command
 from trimast.edge.system_calls import pidfd_open, spawn_session
 
 log = structlog.get_logger()
@@ -236,15 +235,9 @@ class LauncherLink:
         try:
             if os.fstat(log_file).st_size > LOG_BYTES_MAX:
                 os.ftruncate(log_file, 0)
-            # Without `site`, whose imports would only cost memory.
-            name = module_name("agent.launcher.keeper")
-            settings = (str(self._folder), str(self._idle_s), self._cgroups_root)
-            keeper = spawn_session(
-                sys.executable,
-                [sys.executable, "-S", "-P", "-m", name, *settings],
-                {"PYTHONPATH": PYTHON_PATH},
-                files=(nothing, ready_out, log_file),
-            )
+            command = isolated_module_command("agent.launcher.keeper")
+            command += [str(self._folder), str(self._idle_s), self._cgroups_root]
+            keeper = spawn_session(command[0], command, {}, files=(nothing, ready_out, log_file))
         finally:
             for file in (log_file, nothing, ready_out):
                 os.close(file)

@@ -3,7 +3,6 @@
 import os
 import socket
 import subprocess
-import sys
 import time
 from collections.abc import Callable
 from glob import glob
@@ -14,8 +13,8 @@ from agent.launcher.cgroups.contract import PROCESS
 from agent.launcher.messages import Plain
 from agent.launcher.processes import process_facts
 from agent.launcher.wire import SOCKET_NAME, FrameReader, frame_of
+from trimast.edge.own_modules import isolated_module_command
 
-ROOT = Path(__file__).parents[3]
 BOUNDS = {"cpu_shares": 102, "mem_bytes": 32 << 20, "mem_soft_bytes": 32 << 20, "pids_max": 100}
 
 
@@ -52,10 +51,10 @@ class Rig:
             process = subprocess.Popen(
                 [
                     *self.through,
-                    *(sys.executable, "-S", "-P", "-m", self.module),
+                    *isolated_module_command(self.module),
                     *(str(self.folder), str(self.idle_s), self.root),
                 ],
-                env={"PYTHONPATH": str(ROOT)},
+                env={},
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=log,

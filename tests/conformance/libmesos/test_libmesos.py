@@ -25,7 +25,6 @@ from trimast.cli.local_cluster.leader import leader_of
 from trimast.cli.local_cluster.lifecycle import kill_member
 
 HERE = Path(__file__).parent
-ROOT = HERE.parents[2]
 TASKS = 200
 AWAY_S = 5.0
 """Starting it again takes as long, so that a leader is killed every ten seconds."""
@@ -45,7 +44,7 @@ def test_the_driver_of_libmesos_notices_no_failover(
     cluster = start_cluster(masters=3, agents=2)
     ledger = tmp_path / "ledger"
     executor = shlex.join([sys.executable, "-m", "trimast.examples.echo_executor"])
-    executor = f"PYTHONPATH={shlex.quote(str(ROOT))} exec {executor}"
+    executor = f"exec {executor}"
     with (
         proxy_to(cluster) as address,
         killed_leaders(cluster, first_after_s=AWAY_S, away_s=AWAY_S) as killed,

@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from trimast.edge.own_modules import child_environment
+
 ROOT = Path(__file__).parents[3]
 LIMIT_S = 60.0
 
@@ -32,7 +34,7 @@ async def trimast(*arguments: str, **variables: str) -> Ended:
     process = await asyncio.create_subprocess_exec(
         sys.executable,
         *("-P", "-m", "trimast.cli", *arguments),
-        env={**kept, "PYTHONPATH": str(ROOT), **variables},
+        env=child_environment(kept) | variables,
         stdin=asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,

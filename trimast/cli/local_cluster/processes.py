@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from trimast.edge.own_modules import PYTHON_PATH, module_name
+from trimast.edge.own_modules import child_environment, module_command
 
 SERVER_MODULES: Final = ("master", "agent")
 LAUNCHER_MODULE: Final = "agent.launcher"
@@ -55,8 +55,7 @@ def is_alive(process: ProcessMark | None) -> bool:
 def environment_of_children() -> dict[str, str]:
     """Our environment without TRIMAST_* settings, which are not meant for child processes."""
     kept = {name: text for name, text in os.environ.items() if not name.startswith("TRIMAST_")}
-    kept["PYTHONPATH"] = PYTHON_PATH
-    return kept
+    return child_environment(kept)
 
 
 def start_detached(module: str, arguments: Sequence[str], log: Path) -> ProcessMark:
@@ -71,7 +70,7 @@ def start_detached(module: str, arguments: Sequence[str], log: Path) -> ProcessM
     try:
         pid = spawn_session(
             sys.executable,
-            [sys.executable, "-P", "-m", module_name(module), *arguments],
+            [*module_command(module), *arguments],
             environment_of_children(),
             files=(nothing, out, out),
         )
