@@ -241,7 +241,6 @@ class RunningAgent:
             port=config.http_port,
             connections_max=connections_max,
             tls=None if identity is None else identity.server_context(),
-            plaintext=self._access.plaintext,
         )
         self._for_executors = self._http
         if identity is not None:

@@ -263,6 +263,8 @@ class AgentConfig:
             host, _, port = address.rpartition(":")
             if not host or not port.isdigit() or not 0 < int(port) < 65_536:
                 raise ValueError(f"masters must be host:port each, not {address!r}")
+        if self.identity is not None and self.open:
+            raise ValueError("identity and open cannot be combined: remove one of them")
         check_may_listen(
             "http_host", self.http_host, is_open=self.open or self.identity is not None
         )

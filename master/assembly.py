@@ -124,13 +124,8 @@ async def run_master(config: MasterConfig) -> None:
     leadership = Leadership(own_id, config.cluster, registry_log, config.leader_settings, metrics)
     registry_log.request_failed = leadership.refused_requests.add
     raft = replication_config(config)
-    if raft.tls is not None and config.raft_tls_dir is None:
-        rules = replace(
-            raft.tls,
-            is_revoked=access.is_revoked_master,
-            allows_plaintext=access.serves_plaintext,
-        )
-        raft = replace(raft, tls=rules)
+    if raft.tls is not None:
+        raft = replace(raft, tls=replace(raft.tls, is_revoked=access.is_revoked_master))
     replicated_log = await RaftLog.start(
         raft,
         registry_log,
@@ -146,7 +141,6 @@ async def run_master(config: MasterConfig) -> None:
         named_masters(config),
         lambda: replicated_log.membership().configuration,
         access.identity,
-        are_all_secured=access.are_masters_secured,
     )
     leader_check = LeaderCheck(leadership, directory, replicated_log)
     backup_sender = BackupSender(
@@ -249,7 +243,7 @@ async def run_master(config: MasterConfig) -> None:
             if peer.connected and (peer.contact_ago_ms or 0) < PEER_SILENCE_MAX_MS
         ],
         local_dir=config.local_dir,
-        identity_for_agents=access.identity_for_agents,
+        identity=access.identity,
     ).mount(app)
     forwarding = CallForwarding(leader_check, limits, turns, prometheus)
     on_epoch.append(forwarding.leader_changed)
@@ -274,7 +268,6 @@ async def run_master(config: MasterConfig) -> None:
         port=config.http_port,
         connections_max=connections.http,
         tls=None if access.identity is None else access.identity.server_context(),
-        plaintext=access.plaintext,
     )
     dns = None
     try:
@@ -314,7 +307,7 @@ async def run_master(config: MasterConfig) -> None:
         systemd.stop()
         # The log first: without leadership all streams end, and clients look for the next leader.
         await replicated_log.stop()
-        await access.stop_grpc(server, STOP_GRACE_S)
+        await server.stop(STOP_GRACE_S)
         await http.stop()
         zookeeper.stop()
         if dns is not None:

@@ -24,9 +24,7 @@ class MasterConfig:
     """Address to listen on. Beyond loopback, an identity is needed."""
     open: bool = False
     """Serve clients without a certificate beyond loopback, too. Every client that reaches the gRPC
-    port then controls the cluster and can run programs on all agents. Only for trusted networks.
-    Together with `identity`, for the time in which a cluster gets certificates: `trimast
-    secure`."""
+    port then controls the cluster and can run programs on all agents. Only for trusted networks."""
     http_port: int = 5050
     """HTTP port for operators, Prometheus and Mesos clients; 0 picks a free port. Browsers
     open no page from some ports, such as 5060, 5061 and 6000; a master there logs a warning."""
@@ -148,8 +146,8 @@ class MasterConfig:
                 raise ValueError(f"{name} must be between 0 and 65535, not {getattr(self, name)}")
         if self.identity is not None and self.raft_insecure:
             raise ValueError("identity is for the Raft port, too: leave out raft_insecure")
-        if self.raft_insecure and self.raft_tls_dir is not None:
-            raise ValueError("raft_insecure and raft_tls_dir cannot be combined")
+        if self.identity is not None and self.open:
+            raise ValueError("identity and open cannot be combined: remove one of them")
         if self.local_dir is not None and not is_loopback(self.host):
             raise ValueError(f"local_dir is only for masters on loopback, not on {self.host}")
         if self.log_level not in LOG_LEVELS:

@@ -28,14 +28,12 @@ class TlsFiles:
         certificate: for the name `trimast://<cluster_id>/master/<replica_id>`.
         key: of the certificate; only its owner may be able to read it.
         is_revoked: whether the certificate of another replica, in DER format, was revoked.
-        allows_plaintext: whether to speak with replicas that have no certificate yet.
     """
 
     ca: Path
     certificate: Path
     key: Path
     is_revoked: Callable[[bytes], bool] = lambda _certificate: False
-    allows_plaintext: Callable[[], bool] = lambda: False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

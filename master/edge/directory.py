@@ -33,7 +33,6 @@ class Directory:
         named: masters in the settings; used until the log has a configuration.
         configuration: returns the newest one that this master knows.
         identity: of this master, for connections to the others; None if they use no certificates.
-        are_all_secured: whether the other masters have certificates, too.
     """
 
     def __init__(
@@ -42,19 +41,11 @@ class Directory:
         named: Mapping[MasterId, MasterAddress],
         configuration: Callable[[], Configuration],
         identity: "OwnIdentity | None" = None,
-        *,
-        are_all_secured: Callable[[], bool] = lambda: True,
     ) -> None:
-        self._identity = identity
-        self._are_all_secured = are_all_secured
+        self.identity: Final = identity
         self.own_id: Final = own_id
         self._named = dict(named)
         self._configuration = configuration
-
-    @property
-    def identity(self) -> "OwnIdentity | None":
-        """For connections to other masters; None to connect without TLS."""
-        return self._identity if self._are_all_secured() else None
 
     @property
     def masters(self) -> Mapping[MasterId, MasterAddress]:

@@ -73,7 +73,6 @@ INTERRUPTED = 130
             "token": ("access.tokens:token", "Let machines and people join."),
             "grant": ("access.permissions:grant", "Give a client permissions."),
             "revoke": ("access.revoking:revoke", "End an identity at once."),
-            "secure": ("access.secure:secure", "Give an open cluster certificates while it works."),
             "web": ("proxy:open_web", "Open the web page with your certificate."),
             "proxy": ("proxy:proxy", "Serve tools that have no certificates."),
             "prometheus": ("prometheus:prometheus", "Print a configuration for Prometheus."),

@@ -4,7 +4,7 @@ import asyncio
 import socket
 import ssl
 from collections.abc import Awaitable, Callable
-from typing import Any, Final
+from typing import Final
 
 import structlog
 from aiohttp import web
@@ -17,8 +17,7 @@ from trimast.edge.http_connections import (
     guarded_connections,
 )
 from trimast.edge.listening import CannotListen, reason_of
-from trimast.edge.plaintext.clients import PlaintextClients
-from trimast.edge.plaintext.either_port import EitherPort
+from trimast.edge.tls_listener import TlsListener
 from trimast.model.browser_ports import REFUSED_BY_BROWSERS
 
 log = structlog.get_logger()
@@ -51,7 +50,6 @@ class HttpServer:
         connections_max: concurrent connections; see `ConnectionGuard`. With `tls`, a quarter of
             them is for clients that have not completed their handshake.
         tls: None for plain HTTP.
-        plaintext: with `tls`, serve clients without it, too.
         idle_max_s: timeout between two requests on a connection.
     """
 
@@ -63,16 +61,15 @@ class HttpServer:
         port: int,
         connections_max: int = CONNECTIONS_MAX,
         tls: ssl.SSLContext | None = None,
-        plaintext: PlaintextClients | None = None,
         idle_max_s: float = IDLE_MAX_S,
     ) -> None:
         self._idle_max_s = idle_max_s
         self._tls = tls
-        self._either: EitherPort | None = None
+        self._tls_listener: TlsListener | None = None
         if tls is not None:
-            silent_max = connections_max // 4
-            connections_max -= silent_max
-            self._either = EitherPort("HTTP", self._serve, plaintext, silent_max)
+            pending_max = connections_max // 4
+            connections_max -= pending_max
+            self._tls_listener = TlsListener("HTTP", self._serve, pending_max)
         self.host = host
         self.port = port
         self._guard = ConnectionGuard(connections_max=connections_max)
@@ -110,12 +107,12 @@ class HttpServer:
     async def _stop_listening(self) -> None:
         if self._listening is not None:
             self._listening.close()
-        if self._either is not None:
-            await self._either.stop()
+        if self._tls_listener is not None:
+            await self._tls_listener.stop()
 
     async def _listen(self) -> int:
-        if self._either is not None:
-            return self._either.start(self.host, self.port)
+        if self._tls_listener is not None:
+            return self._tls_listener.start(self.host, self.port)
         try:
             self._listening = await asyncio.get_running_loop().create_server(
                 self._connections,
@@ -128,13 +125,13 @@ class HttpServer:
             raise CannotListen("HTTP", self.host, self.port, reason_of(error)) from error
         return int(self._listening.sockets[0].getsockname()[1])
 
-    async def _serve(self, connection: socket.socket, is_tls: bool) -> None:
-        options: dict[str, Any] = {}
-        if is_tls:
-            options = {"ssl": self._tls, "ssl_handshake_timeout": TLS_HANDSHAKE_MAX_S}
+    async def _serve(self, connection: socket.socket) -> None:
         try:
             await asyncio.get_running_loop().connect_accepted_socket(
-                self._connections, connection, **options
+                self._connections,
+                connection,
+                ssl=self._tls,
+                ssl_handshake_timeout=TLS_HANDSHAKE_MAX_S,
             )
         except Exception as error:  # asyncio and OpenSSL document no complete list.
             connection.close()

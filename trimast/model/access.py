@@ -173,15 +173,12 @@ class AccessRules(Value):
         authorities_pem: all that the cluster trusts.
         identities: of masters and clients.
         grants: the permissions of clients, by name.
-        has_plaintext_ended: clients without a certificate are not served, whatever the settings
-            say.
     """
 
     version: int = 0
     authorities_pem: bytes = b""
     identities: tuple[KnownIdentity, ...] = ()
     grants: tuple[tuple[str, Grant], ...] = ()
-    has_plaintext_ended: bool = False
 
 
 NO_RULES: Final = AccessRules()

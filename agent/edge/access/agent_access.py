@@ -19,7 +19,6 @@ from trimast.edge.access.client_calls import ClientCalls
 from trimast.edge.access.http_access import HttpAccess
 from trimast.edge.http_users import serve_only
 from trimast.edge.local_users import LocalUsers
-from trimast.edge.plaintext.clients import PlaintextClients
 from trimast.model.access import AccessRules
 from trimast.model.agent_link import RunTask
 
@@ -34,7 +33,6 @@ class AgentAccess:
 
     Attributes:
         identity: None if clients are identified as users of this machine.
-        plaintext: clients without a certificate, if they are served, too. Set by `guard`.
 
     Raises:
         TlsFilesRefused
@@ -48,8 +46,6 @@ class AgentAccess:
         self._ordered = OrderedLaunches()
         self._client_calls = ClientCalls(config.client_calls_max)
         self._http: HttpAccess | None = None
-        self._is_open = config.open
-        self.plaintext: PlaintextClients | None = None
 
     def guard(
         self,
@@ -61,15 +57,10 @@ class AgentAccess:
         app.on_startup.append(AGENT_ROUTES.check)
         self._access_log.mount(app)
         add_audit_page(app, self._access_log.file)
-        users = LocalUsers(self._allow_users, registry)
         if self.identity is None:
             # Executors run as other users, and authenticate with tokens.
-            serve_only(app, users, open_paths=EXECUTOR_PATHS)
+            serve_only(app, LocalUsers(self._allow_users, registry), open_paths=EXECUTOR_PATHS)
             return
-        if self._is_open:
-            self.plaintext = PlaintextClients(
-                lambda: self._rules.rules.has_plaintext_ended, users, registry=registry
-            )
         from trimast.edge.access.identifying import Identifier
 
         cluster = self.identity.identity.cluster
@@ -79,13 +70,9 @@ class AgentAccess:
             AGENT_ROUTES,
             owner_of=owners.of_request,
             is_missing=owners.is_missing,
-            serves_plaintext=self._serves_plaintext,
         )
         app.middlewares.append(self._http.middleware)
         app.middlewares.append(self._client_calls.middleware)
-
-    def _serves_plaintext(self) -> bool:
-        return self.plaintext is not None and self.plaintext.are_served
 
     def keep(self, rules: AccessRules) -> None:
         """Apply the rules of the masters."""
@@ -94,8 +81,6 @@ class AgentAccess:
             self.identity.trust(rules.authorities_pem)
         if self._http is not None:
             self._http.end_outdated_connections()
-        if self.plaintext is not None and rules.has_plaintext_ended:
-            self.plaintext.disconnect()
 
     def note_owners(self, runs: Iterable[RunTask]) -> None:
         """Called for all tasks that a master has ordered to run."""

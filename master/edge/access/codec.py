@@ -23,7 +23,6 @@ def access_to_protos(access: AccessState) -> Iterator[pb.SnapshotAccess]:
         grants=(client_grant_to_proto(name, grant) for name, grant in access.grants.items()),
         version=access.version,
         revoked_masters=access.revoked_masters,
-        has_plaintext_ended=access.has_plaintext_ended,
         revoked_clients=(
             pb.RevokedClient(name=name, at_ms=at_ms)
             for name, at_ms in access.revoked_clients.items()
@@ -38,7 +37,6 @@ def restore_access(access: AccessState, part: pb.SnapshotAccess) -> None:
     access.authorities += tuple(map(_AUTHORITY.read, part.authorities))
     access.version += part.version
     access.revoked_masters += tuple(part.revoked_masters)
-    access.has_plaintext_ended |= part.has_plaintext_ended
     access.revoked_clients.update({each.name: each.at_ms for each in part.revoked_clients})
     for token in map(_TOKEN.read, part.tokens):
         access.tokens[token.digest] = token

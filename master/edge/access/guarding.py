@@ -22,7 +22,6 @@ from master.edge.credentials import Credentials
 from master.edge.grpc_users import GrpcUsers
 from master.leader.events import LeaderEvent
 from master.registry.access.authority import (
-    EndPlaintext,
     EndRotation,
     FoundAuthority,
     RotateAuthority,
@@ -35,12 +34,10 @@ from master.registry.outcome import Outcome
 from trimast.edge.access.access_log import AccessLog
 from trimast.edge.access.client_calls import ClientCalls
 from trimast.edge.access.http_access import HttpAccess
-from trimast.edge.access.principal import ANYBODY, Principal, Unidentified
+from trimast.edge.access.principal import Principal, Unidentified
 from trimast.edge.grpc_server import start_grpc_server
 from trimast.edge.http_users import serve_only
 from trimast.edge.local_users import LocalUsers
-from trimast.edge.plaintext.clients import PlaintextClients
-from trimast.edge.plaintext.grpc_relay import GrpcRelay
 from trimast.edge.tls.files import SEAL_FILE
 from trimast.model.access import Grant
 from trimast.model.identity import IdentityKind
@@ -71,8 +68,7 @@ class MasterAccess:
         access_log: what clients have tried and read at this master.
         client_calls: how many calls each of them has open.
         users: those of this machine who may connect.
-        plaintext: clients without a certificate, if they are served, too.
-        revoked: called when an identity was revoked, or plaintext has ended.
+        revoked: called when an identity was revoked.
 
     Raises:
         TlsFilesRefused, CredentialsRefused, UnknownUser
@@ -93,8 +89,6 @@ class MasterAccess:
         self._open: dict[asyncio.Task[Any], tuple[bytes, Principal]] = {}
         self._http: HttpAccess | None = None
         self.identity: OwnIdentity | None = None
-        self.plaintext: PlaintextClients | None = None
-        self._relay: GrpcRelay | None = None
         self.signer: Signer | None = None
         self.audit_log = AuditLog(config.data_dir)
         self.launch_log = LaunchLog(config.data_dir)
@@ -124,10 +118,6 @@ class MasterAccess:
             self._seal = Seal.in_folder(folder)
             self.signer = Signer(self.cluster, self._seal)
         self.keep_certificate()
-        if self._config.open:
-            self.plaintext = PlaintextClients(
-                lambda: self._access().has_plaintext_ended, self.users, registry=self._prometheus
-            )
 
     def keep_certificate(self) -> None:
         """Call it from time to time, and when the authority has changed."""
@@ -151,8 +141,6 @@ class MasterAccess:
         while True:
             await asyncio.sleep(CHECK_EVERY_S)
             self.keep_certificate()
-            if self.plaintext is not None and not self.plaintext.are_served:
-                self.plaintext.disconnect()  # If a snapshot said so, and not a command.
 
     def note_snapshot(self, index: int, at_ms: int) -> None:
         """See `AuditLog.note_snapshot`."""
@@ -180,24 +168,11 @@ class MasterAccess:
             return
         if isinstance(entry.command, RevokeIdentity | GrantAccess):
             self._end_outdated_calls()
-        if isinstance(entry.command, EndPlaintext) and self.plaintext is not None:
-            self.plaintext.disconnect()
-        if isinstance(entry.command, RevokeIdentity | EndPlaintext):
+        if isinstance(entry.command, RevokeIdentity):
             self.revoked()
         if isinstance(entry.command, _CHANGES_OF_AUTHORITY):
             # Not now: it writes files, and this may be one of many commands after a restart.
             asyncio.get_running_loop().call_soon(self.keep_certificate)
-
-    def serves_plaintext(self) -> bool:
-        return self.plaintext is not None and self.plaintext.are_served
-
-    def are_masters_secured(self) -> bool:
-        """While an open cluster gets certificates, its masters found the authority last."""
-        return not self.serves_plaintext() or self._access().is_founded
-
-    def identity_for_agents(self) -> "OwnIdentity | None":
-        """None while plaintext is served: some agents may have no certificate yet."""
-        return None if self.serves_plaintext() else self.identity
 
     def is_revoked_master(self, certificate: bytes) -> bool:
         """
@@ -215,20 +190,9 @@ class MasterAccess:
         """
         host, port = self._config.host, self._config.grpc_port
         credentials = None if self.identity is None else self.identity.server_credentials()
-        if self.plaintext is None or credentials is None:
-            port = await start_grpc_server(server, host=host, port=port, credentials=credentials)
-        else:
-            event = "plaintext_served" if self.serves_plaintext() else "open_ignored"
-            log.warning(event, remedy="see trimast secure status")
-            self._relay = GrpcRelay(server, credentials, self.plaintext)
-            port = await self._relay.start(host, port)
+        port = await start_grpc_server(server, host=host, port=port, credentials=credentials)
         self._grpc_users.port = port
         return port
-
-    async def stop_grpc(self, server: grpc.aio.Server, grace_s: float) -> None:
-        await server.stop(grace_s)
-        if self._relay is not None:
-            await self._relay.stop()
 
     def principal_of(self, context: _Context) -> Principal:
         """The client that has made this call. Raises Unidentified."""
@@ -236,8 +200,6 @@ class MasterAccess:
             return self._grpc_users.principal(context.peer())
         assert self._identifier is not None
         [certificate] = context.auth_context().get("x509_pem_cert", [b""])
-        if not certificate and self.serves_plaintext():
-            return ANYBODY
         if not certificate:
             raise Unidentified("the client has shown no certificate")
         principal = self._identifier.principal(certificate)
@@ -267,7 +229,6 @@ class MasterAccess:
             self._identifier,
             MASTER_ROUTES,
             with_password=(lambda _r: None) if passwords is None else passwords.principal,
-            serves_plaintext=lambda: passwords is None and self.serves_plaintext(),
         )
         app.middlewares.append(self._http.middleware)
         app.middlewares.append(self.client_calls.middleware)

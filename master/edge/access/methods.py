@@ -57,7 +57,6 @@ VERBS: Final[Mapping[str, Verb]] = {
     _CLUSTER + "ChangeMembers": Verb.OPERATE,
     _ACCESS + "Audit": Verb.OPERATE,
     _ACCESS + "CheckAudit": Verb.OPERATE,
-    _ACCESS + "ListPlaintextClients": Verb.OPERATE,
     _ACCESS + "Show": Verb.ADMIN,
     _ACCESS + "Change": Verb.ADMIN,
     _JOBS + "SetRole": Verb.ADMIN,

@@ -109,22 +109,3 @@ class AccessService(access_pb2_grpc.AccessServicer):
             last_index=found.last_index,
             digest=found.digest,
         )
-
-    async def ListPlaintextClients(  # noqa: N802 - gRPC's name
-        self, request: access_pb2.ListPlaintextClientsRequest, context: _Context
-    ) -> access_pb2.ListPlaintextClientsReply:
-        plaintext = self._access.plaintext
-        return access_pb2.ListPlaintextClientsReply(
-            cluster=self._access.cluster,
-            has_identity=self._access.identity is not None,
-            serves_plaintext=self._access.identity is None or self._access.serves_plaintext(),
-            clients=(
-                access_pb2.PlaintextClient(
-                    port=client.port,
-                    host=client.host,
-                    connections=client.connections,
-                    seen_ago_s=client.seen_ago_s,
-                )
-                for client in (() if plaintext is None else plaintext.listed())
-            ),
-        )

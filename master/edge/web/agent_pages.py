@@ -1,6 +1,6 @@
 """Reads files and figures of tasks from their agents, for browsers that cannot reach the agents."""
 
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
@@ -44,14 +44,12 @@ class AgentPages:
     given and not looked up.
 
     Args:
-        identity: returns that of this master; None to connect without TLS. Then agents allow it
+        identity: identity of this master; None to connect without TLS. Then agents allow it
             everything, and the permission is checked here, by the name of the task. Otherwise they
             learn for whom the master asks, and check whose launch it is.
     """
 
-    def __init__(
-        self, registry: RegistryState, identity: Callable[[], "OwnIdentity | None"] = lambda: None
-    ) -> None:
+    def __init__(self, registry: RegistryState, identity: "OwnIdentity | None" = None) -> None:
         self._registry = registry
         self._identity = identity
         self._session: ClientSession | None = None
@@ -112,7 +110,7 @@ class AgentPages:
         address = self._address(AgentId(about["agent_id"]))
         if self._session is None:
             self._session = ClientSession()
-        peer = HttpPeer(address, self._identity())
+        peer = HttpPeer(address, self._identity)
         url = peer.url(page).with_query(query)
         principal = current_principal()
         headers = on_behalf_of(principal.name) if principal.is_enrolled else {}
@@ -142,7 +140,7 @@ class AgentPages:
             raise AgentUnavailable("there is no such task")
         principal, owner = current_principal(), None
         what = f"the output of task {task_id} of {framework_id}"
-        if principal.is_enrolled and self._identity() is not None:
+        if principal.is_enrolled and self._identity is not None:
             why_not = principal.why_never(Verb.LOGS)
         else:
             owner = owner_of_task(self._registry, framework_id, task_id)

@@ -31,10 +31,10 @@ class WebEndpoints:
     job_requests: JobRequests
     connected: Callable[[], Sequence[str]]
     local_dir: Path | None
-    identity_for_agents: Callable[[], "OwnIdentity | None"] = lambda: None
+    identity: "OwnIdentity | None" = None
 
     def mount(self, app: web.Application) -> None:
-        agent_pages = AgentPages(self.registry_log.state, self.identity_for_agents)
+        agent_pages = AgentPages(self.registry_log.state, self.identity)
         app.on_cleanup.append(agent_pages.close)
         killer = LeaderKiller(self.local_dir)
         orders = Orders(self.leader_check, self.job_requests, killer)

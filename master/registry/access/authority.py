@@ -1,4 +1,4 @@
-"""The authority of the cluster: its foundation, its rotation, and the end of plaintext."""
+"""The authority of the cluster: its creation and its rotation."""
 
 from msgspec.structs import replace
 
@@ -79,18 +79,3 @@ class EndRotation(AccessCommand):
 
     def __str__(self) -> str:
         return "end the rotation of the authority"
-
-
-class EndPlaintext(AccessCommand):
-    """Clients without a certificate are not served any more, whatever the settings say."""
-
-    def _change(self, access: AccessState, _at_ms: int) -> Outcome:
-        if not access.is_founded:
-            return nothing("the cluster has no authority: see trimast secure begin")
-        if access.has_plaintext_ended:
-            return nothing("clients without a certificate are not served")
-        access.has_plaintext_ended = True
-        return APPLIED
-
-    def __str__(self) -> str:
-        return "end plaintext connections"

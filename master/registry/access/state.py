@@ -32,7 +32,6 @@ class AccessState:
             master that was down for long does not know all that have joined since.
         revoked_clients: when each was revoked, by the leader's clock. Their names still own their
             jobs, frameworks and output, so nobody else may get them.
-        has_plaintext_ended: masters and agents with the setting `open` ignore it.
     """
 
     authorities: tuple[AuthorityRecord, ...] = ()
@@ -42,7 +41,6 @@ class AccessState:
     grants: dict[str, Grant] = field(default_factory=dict)
     version: int = 0
     revoked_masters: tuple[bytes, ...] = ()
-    has_plaintext_ended: bool = False
     revoked_clients: dict[str, int] = field(default_factory=dict)
     _rules: AccessRules = NO_RULES
 
@@ -85,7 +83,6 @@ class AccessState:
                     if each.kind is not IdentityKind.AGENT
                 ),
                 tuple(self.grants.items()),
-                self.has_plaintext_ended,
             )
         return self._rules
 
@@ -131,6 +128,5 @@ class AccessState:
             dict(self.grants),
             self.version,
             self.revoked_masters,
-            self.has_plaintext_ended,
             dict(self.revoked_clients),
         )

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from protos.trimast.v1 import registry_access_pb2 as protos_dot_trimast_dot_v1_dot_registry__access__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1eprotos/trimast/v1/access.proto\x12\ntrimast.v1\x1a\'protos/trimast/v1/registry_access.proto\"A\n\x13\x43hangeAccessRequest\x12*\n\x07\x63ommand\x18\x01 \x01(\x0b\x32\x19.trimast.v1.AccessCommand\"\x13\n\x11\x43hangeAccessReply\"\x13\n\x11ShowAccessRequest\"\xac\x01\n\x0fShowAccessReply\x12.\n\nidentities\x18\x01 \x03(\x0b\x32\x1a.trimast.v1.IdentityRecord\x12\'\n\x06tokens\x18\x02 \x03(\x0b\x32\x17.trimast.v1.TokenRecord\x12\'\n\x06grants\x18\x03 \x03(\x0b\x32\x17.trimast.v1.ClientGrant\x12\x17\n\x0f\x61uthorities_pem\x18\x04 \x03(\x0c\"\x1d\n\x1bListPlaintextClientsRequest\"\x8a\x01\n\x19ListPlaintextClientsReply\x12\x14\n\x0chas_identity\x18\x01 \x01(\x08\x12\x18\n\x10serves_plaintext\x18\x02 \x01(\x08\x12,\n\x07\x63lients\x18\x03 \x03(\x0b\x32\x1b.trimast.v1.PlaintextClient\x12\x0f\n\x07\x63luster\x18\x04 \x01(\t\"V\n\x0fPlaintextClient\x12\x0c\n\x04port\x18\x01 \x01(\t\x12\x0c\n\x04host\x18\x02 \x01(\t\x12\x13\n\x0b\x63onnections\x18\x03 \x01(\r\x12\x12\n\nseen_ago_s\x18\x04 \x01(\r\"L\n\x0c\x41uditRequest\x12\n\n\x02\x62y\x18\x01 \x01(\t\x12\x0c\n\x04last\x18\x02 \x01(\r\x12\x10\n\x08\x61ttempts\x18\x03 \x01(\x08\x12\x10\n\x08launches\x18\x04 \x01(\x08\"\x1b\n\nAuditReply\x12\r\n\x05lines\x18\x01 \x01(\x0c\"<\n\x11\x43heckAuditRequest\x12\x13\n\x0b\x66irst_index\x18\x01 \x01(\x04\x12\x12\n\nlast_index\x18\x02 \x01(\x04\"i\n\x0f\x43heckAuditReply\x12\x0e\n\x06\x66\x61ults\x18\x01 \x03(\t\x12\r\n\x05lines\x18\x02 \x01(\x04\x12\x13\n\x0b\x66irst_index\x18\x03 \x01(\x04\x12\x12\n\nlast_index\x18\x04 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x05 \x01(\x0c\x32\x85\x03\n\x06\x41\x63\x63\x65ss\x12H\n\x06\x43hange\x12\x1f.trimast.v1.ChangeAccessRequest\x1a\x1d.trimast.v1.ChangeAccessReply\x12\x42\n\x04Show\x12\x1d.trimast.v1.ShowAccessRequest\x1a\x1b.trimast.v1.ShowAccessReply\x12;\n\x05\x41udit\x12\x18.trimast.v1.AuditRequest\x1a\x16.trimast.v1.AuditReply0\x01\x12H\n\nCheckAudit\x12\x1d.trimast.v1.CheckAuditRequest\x1a\x1b.trimast.v1.CheckAuditReply\x12\x66\n\x14ListPlaintextClients\x12\'.trimast.v1.ListPlaintextClientsRequest\x1a%.trimast.v1.ListPlaintextClientsReplyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1eprotos/trimast/v1/access.proto\x12\ntrimast.v1\x1a\'protos/trimast/v1/registry_access.proto\"A\n\x13\x43hangeAccessRequest\x12*\n\x07\x63ommand\x18\x01 \x01(\x0b\x32\x19.trimast.v1.AccessCommand\"\x13\n\x11\x43hangeAccessReply\"\x13\n\x11ShowAccessRequest\"\xac\x01\n\x0fShowAccessReply\x12.\n\nidentities\x18\x01 \x03(\x0b\x32\x1a.trimast.v1.IdentityRecord\x12\'\n\x06tokens\x18\x02 \x03(\x0b\x32\x17.trimast.v1.TokenRecord\x12\'\n\x06grants\x18\x03 \x03(\x0b\x32\x17.trimast.v1.ClientGrant\x12\x17\n\x0f\x61uthorities_pem\x18\x04 \x03(\x0c\"L\n\x0c\x41uditRequest\x12\n\n\x02\x62y\x18\x01 \x01(\t\x12\x0c\n\x04last\x18\x02 \x01(\r\x12\x10\n\x08\x61ttempts\x18\x03 \x01(\x08\x12\x10\n\x08launches\x18\x04 \x01(\x08\"\x1b\n\nAuditReply\x12\r\n\x05lines\x18\x01 \x01(\x0c\"<\n\x11\x43heckAuditRequest\x12\x13\n\x0b\x66irst_index\x18\x01 \x01(\x04\x12\x12\n\nlast_index\x18\x02 \x01(\x04\"i\n\x0f\x43heckAuditReply\x12\x0e\n\x06\x66\x61ults\x18\x01 \x03(\t\x12\r\n\x05lines\x18\x02 \x01(\x04\x12\x13\n\x0b\x66irst_index\x18\x03 \x01(\x04\x12\x12\n\nlast_index\x18\x04 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x05 \x01(\x0c\x32\x9d\x02\n\x06\x41\x63\x63\x65ss\x12H\n\x06\x43hange\x12\x1f.trimast.v1.ChangeAccessRequest\x1a\x1d.trimast.v1.ChangeAccessReply\x12\x42\n\x04Show\x12\x1d.trimast.v1.ShowAccessRequest\x1a\x1b.trimast.v1.ShowAccessReply\x12;\n\x05\x41udit\x12\x18.trimast.v1.AuditRequest\x1a\x16.trimast.v1.AuditReply0\x01\x12H\n\nCheckAudit\x12\x1d.trimast.v1.CheckAuditRequest\x1a\x1b.trimast.v1.CheckAuditReplyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -40,20 +40,14 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_SHOWACCESSREQUEST']._serialized_end=194
   _globals['_SHOWACCESSREPLY']._serialized_start=197
   _globals['_SHOWACCESSREPLY']._serialized_end=369
-  _globals['_LISTPLAINTEXTCLIENTSREQUEST']._serialized_start=371
-  _globals['_LISTPLAINTEXTCLIENTSREQUEST']._serialized_end=400
-  _globals['_LISTPLAINTEXTCLIENTSREPLY']._serialized_start=403
-  _globals['_LISTPLAINTEXTCLIENTSREPLY']._serialized_end=541
-  _globals['_PLAINTEXTCLIENT']._serialized_start=543
-  _globals['_PLAINTEXTCLIENT']._serialized_end=629
-  _globals['_AUDITREQUEST']._serialized_start=631
-  _globals['_AUDITREQUEST']._serialized_end=707
-  _globals['_AUDITREPLY']._serialized_start=709
-  _globals['_AUDITREPLY']._serialized_end=736
-  _globals['_CHECKAUDITREQUEST']._serialized_start=738
-  _globals['_CHECKAUDITREQUEST']._serialized_end=798
-  _globals['_CHECKAUDITREPLY']._serialized_start=800
-  _globals['_CHECKAUDITREPLY']._serialized_end=905
-  _globals['_ACCESS']._serialized_start=908
-  _globals['_ACCESS']._serialized_end=1297
+  _globals['_AUDITREQUEST']._serialized_start=371
+  _globals['_AUDITREQUEST']._serialized_end=447
+  _globals['_AUDITREPLY']._serialized_start=449
+  _globals['_AUDITREPLY']._serialized_end=476
+  _globals['_CHECKAUDITREQUEST']._serialized_start=478
+  _globals['_CHECKAUDITREQUEST']._serialized_end=538
+  _globals['_CHECKAUDITREPLY']._serialized_start=540
+  _globals['_CHECKAUDITREPLY']._serialized_end=645
+  _globals['_ACCESS']._serialized_start=648
+  _globals['_ACCESS']._serialized_end=933
 # @@protoc_insertion_point(module_scope)

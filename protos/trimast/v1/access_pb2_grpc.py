@@ -54,11 +54,6 @@ class AccessStub(object):
                 request_serializer=protos_dot_trimast_dot_v1_dot_access__pb2.CheckAuditRequest.SerializeToString,
                 response_deserializer=protos_dot_trimast_dot_v1_dot_access__pb2.CheckAuditReply.FromString,
                 _registered_method=True)
-        self.ListPlaintextClients = channel.unary_unary(
-                '/trimast.v1.Access/ListPlaintextClients',
-                request_serializer=protos_dot_trimast_dot_v1_dot_access__pb2.ListPlaintextClientsRequest.SerializeToString,
-                response_deserializer=protos_dot_trimast_dot_v1_dot_access__pb2.ListPlaintextClientsReply.FromString,
-                _registered_method=True)
 
 
 class AccessServicer(object):
@@ -92,13 +87,6 @@ class AccessServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def ListPlaintextClients(self, request, context):
-        """Who connects to this master without a certificate. Every master answers for itself.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
 
 def add_AccessServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -121,11 +109,6 @@ def add_AccessServicer_to_server(servicer, server):
                     servicer.CheckAudit,
                     request_deserializer=protos_dot_trimast_dot_v1_dot_access__pb2.CheckAuditRequest.FromString,
                     response_serializer=protos_dot_trimast_dot_v1_dot_access__pb2.CheckAuditReply.SerializeToString,
-            ),
-            'ListPlaintextClients': grpc.unary_unary_rpc_method_handler(
-                    servicer.ListPlaintextClients,
-                    request_deserializer=protos_dot_trimast_dot_v1_dot_access__pb2.ListPlaintextClientsRequest.FromString,
-                    response_serializer=protos_dot_trimast_dot_v1_dot_access__pb2.ListPlaintextClientsReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -236,33 +219,6 @@ class Access(object):
             '/trimast.v1.Access/CheckAudit',
             protos_dot_trimast_dot_v1_dot_access__pb2.CheckAuditRequest.SerializeToString,
             protos_dot_trimast_dot_v1_dot_access__pb2.CheckAuditReply.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def ListPlaintextClients(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_unary(
-            request,
-            target,
-            '/trimast.v1.Access/ListPlaintextClients',
-            protos_dot_trimast_dot_v1_dot_access__pb2.ListPlaintextClientsRequest.SerializeToString,
-            protos_dot_trimast_dot_v1_dot_access__pb2.ListPlaintextClientsReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -22,8 +22,6 @@ class AccessStub:
     """Actions of clients, newest last, as this master has them on its disk."""
     CheckAudit: _aio.UnaryUnaryMultiCallable[_access_pb2.CheckAuditRequest, _access_pb2.CheckAuditReply]
     """Whether the audit log of this master was changed. Every master answers for itself."""
-    ListPlaintextClients: _aio.UnaryUnaryMultiCallable[_access_pb2.ListPlaintextClientsRequest, _access_pb2.ListPlaintextClientsReply]
-    """Who connects to this master without a certificate. Every master answers for itself."""
 
 class AccessServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -57,13 +55,5 @@ class AccessServicer(metaclass=_abc_1.ABCMeta):
         context: _aio.ServicerContext[_access_pb2.CheckAuditRequest, _abc.Awaitable[_access_pb2.CheckAuditReply]],
     ) -> _abc.Awaitable[_access_pb2.CheckAuditReply]:
         """Whether the audit log of this master was changed. Every master answers for itself."""
-
-    @_abc_1.abstractmethod
-    def ListPlaintextClients(
-        self,
-        request: _access_pb2.ListPlaintextClientsRequest,
-        context: _aio.ServicerContext[_access_pb2.ListPlaintextClientsRequest, _abc.Awaitable[_access_pb2.ListPlaintextClientsReply]],
-    ) -> _abc.Awaitable[_access_pb2.ListPlaintextClientsReply]:
-        """Who connects to this master without a certificate. Every master answers for itself."""
 
 def add_AccessServicer_to_server(servicer: AccessServicer, server: _aio.Server) -> None: ...

@@ -459,11 +459,9 @@ class AccessRules(_message.Message):
     AUTHORITIES_PEM_FIELD_NUMBER: _builtins.int
     IDENTITIES_FIELD_NUMBER: _builtins.int
     GRANTS_FIELD_NUMBER: _builtins.int
-    HAS_PLAINTEXT_ENDED_FIELD_NUMBER: _builtins.int
     version: _builtins.int
     authorities_pem: _builtins.bytes
     """All trusted certificate authorities."""
-    has_plaintext_ended: _builtins.bool
     @_builtins.property
     def identities(self) -> _containers.RepeatedCompositeFieldContainer[_registry_access_pb2.IdentityRecord]:
         """Of masters and clients."""
@@ -477,11 +475,10 @@ class AccessRules(_message.Message):
         authorities_pem: _builtins.bytes = ...,
         identities: _abc.Iterable[_registry_access_pb2.IdentityRecord] | None = ...,
         grants: _abc.Iterable[_registry_access_pb2.ClientGrant] | None = ...,
-        has_plaintext_ended: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["authorities_pem", b"authorities_pem", "grants", b"grants", "has_plaintext_ended", b"has_plaintext_ended", "identities", b"identities", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["authorities_pem", b"authorities_pem", "grants", b"grants", "identities", b"identities", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

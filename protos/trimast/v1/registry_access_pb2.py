@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from protos.mesos.v1 import mesos_pb2 as protos_dot_mesos_dot_v1_dot_mesos__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\'protos/trimast/v1/registry_access.proto\x12\ntrimast.v1\x1a\x1bprotos/mesos/v1/mesos.proto\"\xe6\x03\n\rAccessCommand\x12+\n\x05\x66ound\x18\x01 \x01(\x0b\x32\x1a.trimast.v1.FoundAuthorityH\x00\x12-\n\x06rotate\x18\x02 \x01(\x0b\x32\x1b.trimast.v1.AuthorityRecordH\x00\x12/\n\x0c\x65nd_rotation\x18\x03 \x01(\x0b\x32\x17.trimast.v1.EndRotationH\x00\x12/\n\x0c\x63reate_token\x18\x04 \x01(\x0b\x32\x17.trimast.v1.TokenRecordH\x00\x12\x13\n\tend_token\x18\x05 \x01(\x0cH\x00\x12$\n\x06\x65nroll\x18\x06 \x01(\x0b\x32\x12.trimast.v1.EnrollH\x00\x12,\n\x06revoke\x18\x07 \x01(\x0b\x32\x1a.trimast.v1.RevokeIdentityH\x00\x12(\n\x05grant\x18\x08 \x01(\x0b\x32\x17.trimast.v1.GrantAccessH\x00\x12\x10\n\x06\x61\x63tion\x18\t \x01(\tH\x00\x12\x37\n\x10switch_authority\x18\n \x01(\x0b\x32\x1b.trimast.v1.SwitchAuthorityH\x00\x12\x31\n\rend_plaintext\x18\x0b \x01(\x0b\x32\x18.trimast.v1.EndPlaintextH\x00\x42\x06\n\x04what\">\n\x0f\x41uthorityRecord\x12\x17\n\x0f\x63\x65rtificate_pem\x18\x01 \x01(\x0c\x12\x12\n\nsealed_key\x18\x02 \x01(\x0c\"o\n\x0b\x41gentTraits\x12\x10\n\x08hostname\x18\x01 \x01(\t\x12%\n\tresources\x18\x02 \x03(\x0b\x32\x12.mesos.v1.Resource\x12\'\n\nattributes\x18\x03 \x03(\x0b\x32\x13.mesos.v1.Attribute\"\x8f\x01\n\x0eIdentityRecord\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0c\n\x04keys\x18\x03 \x03(\x0c\x12\x11\n\taddresses\x18\x04 \x01(\t\x12\x16\n\x0e\x65nrolled_at_ms\x18\x05 \x01(\x04\x12(\n\x07trusted\x18\x06 \x01(\x0b\x32\x17.trimast.v1.AgentTraits\"\x9d\x01\n\x0bTokenRecord\x12\x0e\n\x06\x64igest\x18\x01 \x01(\x0c\x12\x0c\n\x04kind\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x0c\n\x04uses\x18\x04 \x01(\r\x12\x12\n\nends_at_ms\x18\x05 \x01(\x04\x12(\n\x07trusted\x18\x06 \x01(\x0b\x32\x17.trimast.v1.AgentTraits\x12\x16\n\x0eis_same_person\x18\x07 \x01(\x08\"J\n\x05Grant\x12\r\n\x05level\x18\x01 \x01(\t\x12\r\n\x05roles\x18\x02 \x03(\t\x12\r\n\x05users\x18\x03 \x03(\t\x12\x14\n\x0cpriority_max\x18\x04 \x01(\r\"?\n\x0b\x43lientGrant\x12\x0e\n\x06\x63lient\x18\x01 \x01(\t\x12 \n\x05grant\x18\x02 \x01(\x0b\x32\x11.trimast.v1.Grant\"\xb9\x01\n\x0e\x46oundAuthority\x12.\n\tauthority\x18\x01 \x01(\x0b\x32\x1b.trimast.v1.AuthorityRecord\x12.\n\nidentities\x18\x02 \x03(\x0b\x32\x1a.trimast.v1.IdentityRecord\x12\r\n\x05\x61\x64min\x18\x03 \x01(\t\x12\'\n\x06tokens\x18\x04 \x03(\x0b\x32\x17.trimast.v1.TokenRecord\x12\x0f\n\x07viewers\x18\x05 \x03(\t\"\x11\n\x0fSwitchAuthority\"\r\n\x0b\x45ndRotation\"\x0e\n\x0c\x45ndPlaintext\"E\n\x06\x45nroll\x12\r\n\x05token\x18\x01 \x01(\x0c\x12,\n\x08identity\x18\x02 \x01(\x0b\x32\x1a.trimast.v1.IdentityRecord\",\n\x0eRevokeIdentity\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\"5\n\x0bGrantAccess\x12&\n\x05grant\x18\x01 \x01(\x0b\x32\x17.trimast.v1.ClientGrant\",\n\rRevokedClient\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05\x61t_ms\x18\x02 \x01(\x04\"\xbf\x02\n\x0eSnapshotAccess\x12\x30\n\x0b\x61uthorities\x18\x01 \x03(\x0b\x32\x1b.trimast.v1.AuthorityRecord\x12.\n\nidentities\x18\x02 \x03(\x0b\x32\x1a.trimast.v1.IdentityRecord\x12\'\n\x06tokens\x18\x03 \x03(\x0b\x32\x17.trimast.v1.TokenRecord\x12\'\n\x06grants\x18\x04 \x03(\x0b\x32\x17.trimast.v1.ClientGrant\x12\x0f\n\x07version\x18\x05 \x01(\x04\x12\x17\n\x0frevoked_masters\x18\x06 \x03(\x0c\x12\x1b\n\x13has_plaintext_ended\x18\x07 \x01(\x08\x12\x32\n\x0frevoked_clients\x18\x08 \x03(\x0b\x32\x19.trimast.v1.RevokedClientb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\'protos/trimast/v1/registry_access.proto\x12\ntrimast.v1\x1a\x1bprotos/mesos/v1/mesos.proto\"\xb3\x03\n\rAccessCommand\x12+\n\x05\x66ound\x18\x01 \x01(\x0b\x32\x1a.trimast.v1.FoundAuthorityH\x00\x12-\n\x06rotate\x18\x02 \x01(\x0b\x32\x1b.trimast.v1.AuthorityRecordH\x00\x12/\n\x0c\x65nd_rotation\x18\x03 \x01(\x0b\x32\x17.trimast.v1.EndRotationH\x00\x12/\n\x0c\x63reate_token\x18\x04 \x01(\x0b\x32\x17.trimast.v1.TokenRecordH\x00\x12\x13\n\tend_token\x18\x05 \x01(\x0cH\x00\x12$\n\x06\x65nroll\x18\x06 \x01(\x0b\x32\x12.trimast.v1.EnrollH\x00\x12,\n\x06revoke\x18\x07 \x01(\x0b\x32\x1a.trimast.v1.RevokeIdentityH\x00\x12(\n\x05grant\x18\x08 \x01(\x0b\x32\x17.trimast.v1.GrantAccessH\x00\x12\x10\n\x06\x61\x63tion\x18\t \x01(\tH\x00\x12\x37\n\x10switch_authority\x18\n \x01(\x0b\x32\x1b.trimast.v1.SwitchAuthorityH\x00\x42\x06\n\x04what\">\n\x0f\x41uthorityRecord\x12\x17\n\x0f\x63\x65rtificate_pem\x18\x01 \x01(\x0c\x12\x12\n\nsealed_key\x18\x02 \x01(\x0c\"o\n\x0b\x41gentTraits\x12\x10\n\x08hostname\x18\x01 \x01(\t\x12%\n\tresources\x18\x02 \x03(\x0b\x32\x12.mesos.v1.Resource\x12\'\n\nattributes\x18\x03 \x03(\x0b\x32\x13.mesos.v1.Attribute\"\x8f\x01\n\x0eIdentityRecord\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0c\n\x04keys\x18\x03 \x03(\x0c\x12\x11\n\taddresses\x18\x04 \x01(\t\x12\x16\n\x0e\x65nrolled_at_ms\x18\x05 \x01(\x04\x12(\n\x07trusted\x18\x06 \x01(\x0b\x32\x17.trimast.v1.AgentTraits\"\x9d\x01\n\x0bTokenRecord\x12\x0e\n\x06\x64igest\x18\x01 \x01(\x0c\x12\x0c\n\x04kind\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x0c\n\x04uses\x18\x04 \x01(\r\x12\x12\n\nends_at_ms\x18\x05 \x01(\x04\x12(\n\x07trusted\x18\x06 \x01(\x0b\x32\x17.trimast.v1.AgentTraits\x12\x16\n\x0eis_same_person\x18\x07 \x01(\x08\"J\n\x05Grant\x12\r\n\x05level\x18\x01 \x01(\t\x12\r\n\x05roles\x18\x02 \x03(\t\x12\r\n\x05users\x18\x03 \x03(\t\x12\x14\n\x0cpriority_max\x18\x04 \x01(\r\"?\n\x0b\x43lientGrant\x12\x0e\n\x06\x63lient\x18\x01 \x01(\t\x12 \n\x05grant\x18\x02 \x01(\x0b\x32\x11.trimast.v1.Grant\"\xb9\x01\n\x0e\x46oundAuthority\x12.\n\tauthority\x18\x01 \x01(\x0b\x32\x1b.trimast.v1.AuthorityRecord\x12.\n\nidentities\x18\x02 \x03(\x0b\x32\x1a.trimast.v1.IdentityRecord\x12\r\n\x05\x61\x64min\x18\x03 \x01(\t\x12\'\n\x06tokens\x18\x04 \x03(\x0b\x32\x17.trimast.v1.TokenRecord\x12\x0f\n\x07viewers\x18\x05 \x03(\t\"\x11\n\x0fSwitchAuthority\"\r\n\x0b\x45ndRotation\"E\n\x06\x45nroll\x12\r\n\x05token\x18\x01 \x01(\x0c\x12,\n\x08identity\x18\x02 \x01(\x0b\x32\x1a.trimast.v1.IdentityRecord\",\n\x0eRevokeIdentity\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\"5\n\x0bGrantAccess\x12&\n\x05grant\x18\x01 \x01(\x0b\x32\x17.trimast.v1.ClientGrant\",\n\rRevokedClient\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05\x61t_ms\x18\x02 \x01(\x04\"\xa2\x02\n\x0eSnapshotAccess\x12\x30\n\x0b\x61uthorities\x18\x01 \x03(\x0b\x32\x1b.trimast.v1.AuthorityRecord\x12.\n\nidentities\x18\x02 \x03(\x0b\x32\x1a.trimast.v1.IdentityRecord\x12\'\n\x06tokens\x18\x03 \x03(\x0b\x32\x17.trimast.v1.TokenRecord\x12\'\n\x06grants\x18\x04 \x03(\x0b\x32\x17.trimast.v1.ClientGrant\x12\x0f\n\x07version\x18\x05 \x01(\x04\x12\x17\n\x0frevoked_masters\x18\x06 \x03(\x0c\x12\x32\n\x0frevoked_clients\x18\x08 \x03(\x0b\x32\x19.trimast.v1.RevokedClientb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,35 +33,33 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'protos.trimast.v1.registry_
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_ACCESSCOMMAND']._serialized_start=85
-  _globals['_ACCESSCOMMAND']._serialized_end=571
-  _globals['_AUTHORITYRECORD']._serialized_start=573
-  _globals['_AUTHORITYRECORD']._serialized_end=635
-  _globals['_AGENTTRAITS']._serialized_start=637
-  _globals['_AGENTTRAITS']._serialized_end=748
-  _globals['_IDENTITYRECORD']._serialized_start=751
-  _globals['_IDENTITYRECORD']._serialized_end=894
-  _globals['_TOKENRECORD']._serialized_start=897
-  _globals['_TOKENRECORD']._serialized_end=1054
-  _globals['_GRANT']._serialized_start=1056
-  _globals['_GRANT']._serialized_end=1130
-  _globals['_CLIENTGRANT']._serialized_start=1132
-  _globals['_CLIENTGRANT']._serialized_end=1195
-  _globals['_FOUNDAUTHORITY']._serialized_start=1198
-  _globals['_FOUNDAUTHORITY']._serialized_end=1383
-  _globals['_SWITCHAUTHORITY']._serialized_start=1385
-  _globals['_SWITCHAUTHORITY']._serialized_end=1402
-  _globals['_ENDROTATION']._serialized_start=1404
-  _globals['_ENDROTATION']._serialized_end=1417
-  _globals['_ENDPLAINTEXT']._serialized_start=1419
-  _globals['_ENDPLAINTEXT']._serialized_end=1433
-  _globals['_ENROLL']._serialized_start=1435
-  _globals['_ENROLL']._serialized_end=1504
-  _globals['_REVOKEIDENTITY']._serialized_start=1506
-  _globals['_REVOKEIDENTITY']._serialized_end=1550
-  _globals['_GRANTACCESS']._serialized_start=1552
-  _globals['_GRANTACCESS']._serialized_end=1605
-  _globals['_REVOKEDCLIENT']._serialized_start=1607
-  _globals['_REVOKEDCLIENT']._serialized_end=1651
-  _globals['_SNAPSHOTACCESS']._serialized_start=1654
-  _globals['_SNAPSHOTACCESS']._serialized_end=1973
+  _globals['_ACCESSCOMMAND']._serialized_end=520
+  _globals['_AUTHORITYRECORD']._serialized_start=522
+  _globals['_AUTHORITYRECORD']._serialized_end=584
+  _globals['_AGENTTRAITS']._serialized_start=586
+  _globals['_AGENTTRAITS']._serialized_end=697
+  _globals['_IDENTITYRECORD']._serialized_start=700
+  _globals['_IDENTITYRECORD']._serialized_end=843
+  _globals['_TOKENRECORD']._serialized_start=846
+  _globals['_TOKENRECORD']._serialized_end=1003
+  _globals['_GRANT']._serialized_start=1005
+  _globals['_GRANT']._serialized_end=1079
+  _globals['_CLIENTGRANT']._serialized_start=1081
+  _globals['_CLIENTGRANT']._serialized_end=1144
+  _globals['_FOUNDAUTHORITY']._serialized_start=1147
+  _globals['_FOUNDAUTHORITY']._serialized_end=1332
+  _globals['_SWITCHAUTHORITY']._serialized_start=1334
+  _globals['_SWITCHAUTHORITY']._serialized_end=1351
+  _globals['_ENDROTATION']._serialized_start=1353
+  _globals['_ENDROTATION']._serialized_end=1366
+  _globals['_ENROLL']._serialized_start=1368
+  _globals['_ENROLL']._serialized_end=1437
+  _globals['_REVOKEIDENTITY']._serialized_start=1439
+  _globals['_REVOKEIDENTITY']._serialized_end=1483
+  _globals['_GRANTACCESS']._serialized_start=1485
+  _globals['_GRANTACCESS']._serialized_end=1538
+  _globals['_REVOKEDCLIENT']._serialized_start=1540
+  _globals['_REVOKEDCLIENT']._serialized_end=1584
+  _globals['_SNAPSHOTACCESS']._serialized_start=1587
+  _globals['_SNAPSHOTACCESS']._serialized_end=1877
 # @@protoc_insertion_point(module_scope)

@@ -37,7 +37,6 @@ class AccessCommand(_message.Message):
     GRANT_FIELD_NUMBER: _builtins.int
     ACTION_FIELD_NUMBER: _builtins.int
     SWITCH_AUTHORITY_FIELD_NUMBER: _builtins.int
-    END_PLAINTEXT_FIELD_NUMBER: _builtins.int
     end_token: _builtins.bytes
     action: _builtins.str
     @_builtins.property
@@ -56,8 +55,6 @@ class AccessCommand(_message.Message):
     def grant(self) -> Global___GrantAccess: ...
     @_builtins.property
     def switch_authority(self) -> Global___SwitchAuthority: ...
-    @_builtins.property
-    def end_plaintext(self) -> Global___EndPlaintext: ...
     def __init__(
         self,
         *,
@@ -71,13 +68,12 @@ class AccessCommand(_message.Message):
         grant: Global___GrantAccess | None = ...,
         action: _builtins.str = ...,
         switch_authority: Global___SwitchAuthority | None = ...,
-        end_plaintext: Global___EndPlaintext | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "create_token", b"create_token", "end_plaintext", b"end_plaintext", "end_rotation", b"end_rotation", "end_token", b"end_token", "enroll", b"enroll", "found", b"found", "grant", b"grant", "revoke", b"revoke", "rotate", b"rotate", "switch_authority", b"switch_authority", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "create_token", b"create_token", "end_rotation", b"end_rotation", "end_token", b"end_token", "enroll", b"enroll", "found", b"found", "grant", b"grant", "revoke", b"revoke", "rotate", b"rotate", "switch_authority", b"switch_authority", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "create_token", b"create_token", "end_plaintext", b"end_plaintext", "end_rotation", b"end_rotation", "end_token", b"end_token", "enroll", b"enroll", "found", b"found", "grant", b"grant", "revoke", b"revoke", "rotate", b"rotate", "switch_authority", b"switch_authority", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "create_token", b"create_token", "end_rotation", b"end_rotation", "end_token", b"end_token", "enroll", b"enroll", "found", b"found", "grant", b"grant", "revoke", b"revoke", "rotate", b"rotate", "switch_authority", b"switch_authority", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["found", "rotate", "end_rotation", "create_token", "end_token", "enroll", "revoke", "grant", "action", "switch_authority", "end_plaintext"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["found", "rotate", "end_rotation", "create_token", "end_token", "enroll", "revoke", "grant", "action", "switch_authority"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -342,23 +338,6 @@ class EndRotation(_message.Message):
 Global___EndRotation: _TypeAlias = EndRotation  # noqa: Y015
 
 @_typing.final
-class EndPlaintext(_message.Message):
-    """From then on, only clients with a certificate are served."""
-
-    DESCRIPTOR: _descriptor.Descriptor
-
-    def __init__(
-        self,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___EndPlaintext: _TypeAlias = EndPlaintext  # noqa: Y015
-
-@_typing.final
 class Enroll(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -455,10 +434,8 @@ class SnapshotAccess(_message.Message):
     GRANTS_FIELD_NUMBER: _builtins.int
     VERSION_FIELD_NUMBER: _builtins.int
     REVOKED_MASTERS_FIELD_NUMBER: _builtins.int
-    HAS_PLAINTEXT_ENDED_FIELD_NUMBER: _builtins.int
     REVOKED_CLIENTS_FIELD_NUMBER: _builtins.int
     version: _builtins.int
-    has_plaintext_ended: _builtins.bool
     @_builtins.property
     def authorities(self) -> _containers.RepeatedCompositeFieldContainer[Global___AuthorityRecord]:
         """The first one signs; all are trusted."""
@@ -486,12 +463,11 @@ class SnapshotAccess(_message.Message):
         grants: _abc.Iterable[Global___ClientGrant] | None = ...,
         version: _builtins.int = ...,
         revoked_masters: _abc.Iterable[_builtins.bytes] | None = ...,
-        has_plaintext_ended: _builtins.bool = ...,
         revoked_clients: _abc.Iterable[Global___RevokedClient] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["authorities", b"authorities", "grants", b"grants", "has_plaintext_ended", b"has_plaintext_ended", "identities", b"identities", "revoked_clients", b"revoked_clients", "revoked_masters", b"revoked_masters", "tokens", b"tokens", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["authorities", b"authorities", "grants", b"grants", "identities", b"identities", "revoked_clients", b"revoked_clients", "revoked_masters", b"revoked_masters", "tokens", b"tokens", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

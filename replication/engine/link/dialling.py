@@ -17,14 +17,10 @@ _CONNECT_TIMEOUT_S: Final = 1.0
 
 
 class SessionMaker(Protocol):
-    def new_session(self, dialled: str | None = None, *, is_plaintext: bool = False) -> Session: ...
+    def new_session(self, dialled: str | None = None) -> Session: ...
 
     def forget_session(self, session: Session) -> None:
         """It never connected."""
-
-    @property
-    def may_speak_plaintext(self) -> bool:
-        """Also to a peer that does not answer with TLS."""
 
 
 class Dialling:
@@ -63,19 +59,14 @@ class Dialling:
         # address in the settings is tried too; the handshake tells which replica it is.
         named = self._config.peers.get(peer, address)
         for where in itertools.cycle(dict.fromkeys((address, named))):
-            if await self._dial(peer, where) or await self._dial_without_tls(peer, where):
+            if await self._dial(peer, where):
                 delay_s = delay_min_s
             await asyncio.sleep(delay_s * (0.5 + self._random.random()))
             delay_s = min(2 * delay_s, delay_max_s)
 
-    async def _dial_without_tls(self, peer: str, address: PeerAddress) -> bool:
-        return self._sessions.may_speak_plaintext and await self._dial(
-            peer, address, is_plaintext=True
-        )
-
-    async def _dial(self, peer: str, address: PeerAddress, *, is_plaintext: bool = False) -> bool:
+    async def _dial(self, peer: str, address: PeerAddress) -> bool:
         """Connect, and return when the session has ended: whether there was one."""
-        session = self._sessions.new_session(peer, is_plaintext=is_plaintext)
+        session = self._sessions.new_session(peer)
         try:
             async with asyncio.timeout(_CONNECT_TIMEOUT_S):
                 await asyncio.get_running_loop().create_connection(

@@ -34,27 +34,19 @@ class LinkTls:
         """A TLS channel for a new session, with the current certificates."""
         self._load_if_changed()
         context = self._dialling if is_dialling else self._accepting
-        is_optional = self.allows_plaintext and not is_dialling
-        return TlsChannel(context, is_dialling=is_dialling, is_optional=is_optional)
-
-    @property
-    def allows_plaintext(self) -> bool:
-        return self._files.allows_plaintext()
+        return TlsChannel(context, is_dialling=is_dialling)
 
     def expires_in_s(self) -> float:
         """Seconds until the certificate expires; negative afterwards."""
         self._load_if_changed()
         return (self._facts.not_after - datetime.now(UTC)).total_seconds()
 
-    def fault_of(self, channel: TlsChannel | None, *, dialled: str | None) -> str | None:
+    def fault_of(self, channel: TlsChannel, *, dialled: str | None) -> str | None:
         """Why the other side may not speak Raft here; None if it may.
 
         Args:
-            channel: None for plaintext.
             dialled: id of the replica that this side connected to; None if the peer connected.
         """
-        if channel is None:
-            return None if self.allows_plaintext else "it speaks plaintext, and TLS is spoken here"
         peer = channel.peer
         if peer is None:
             return "its certificate is not for a member of a Trimast cluster"

@@ -269,6 +269,7 @@ class Net:
     def _fault_of_certificate(self, session: Session) -> str | None:
         if self._tls is None:
             return None
+        assert session.tls is not None
         return self._tls.fault_of(session.tls, dialled=session.dialled)
 
     def _refuse(self, session: Session, refusal: pb.RaftRefusal, label: str) -> None:
@@ -360,9 +361,9 @@ class Net:
 
     # For `Dialling`.
 
-    def new_session(self, dialled: str | None = None, *, is_plaintext: bool = False) -> Session:
+    def new_session(self, dialled: str | None = None) -> Session:
         tls = None
-        if self._tls is not None and not is_plaintext:
+        if self._tls is not None:
             tls = self._tls.channel(is_dialling=dialled is not None)
         session = Session(self, outbound_bytes_max=self._config.outbound_bytes_max, tls=tls)
         session.dialled = dialled
@@ -371,7 +372,3 @@ class Net:
 
     def forget_session(self, session: Session) -> None:
         self._sessions.discard(session)
-
-    @property
-    def may_speak_plaintext(self) -> bool:
-        return self._tls is not None and self._tls.allows_plaintext

@@ -128,9 +128,6 @@ class Session(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         if self._is_aborted:
             return
-        if self._tls is not None and self._tls.is_optional and not looks_like_tls(data):
-            self._tls = None
-            self._owner.ready(self)
         if self._tls is not None:
             self._decipher(self._tls, data)
         elif self.peer is None and not self._received and looks_like_tls(data):

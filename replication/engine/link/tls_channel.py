@@ -46,19 +46,15 @@ class TlsChannel:
         is_open: the handshake is done on this side. The connecting side is done before the other
             has checked its certificate.
         is_ended: the other side has closed the connection.
-        is_optional: the other side may speak plaintext instead; False once it has sent something.
     """
 
-    def __init__(
-        self, context: ssl.SSLContext, *, is_dialling: bool, is_optional: bool = False
-    ) -> None:
+    def __init__(self, context: ssl.SSLContext, *, is_dialling: bool) -> None:
         self._incoming = ssl.MemoryBIO()
         self._send_queue = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._send_queue, server_side=not is_dialling)
         self._has_received = False
         self.is_open = False
         self.is_ended = False
-        self.is_optional = is_optional
 
     @property
     def peer(self) -> Identity | None:
@@ -88,7 +84,6 @@ class TlsChannel:
         """
         if not self._has_received:
             self._has_received = True
-            self.is_optional = False
             if data[0] not in (_ALERT, _HANDSHAKE):
                 self._send_queue.write(_SPEAK_TLS)
                 raise TlsFailed(TlsFailure.PLAINTEXT, "TLS is spoken here")

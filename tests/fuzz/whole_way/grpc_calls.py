@@ -185,5 +185,4 @@ _MESSAGES: Final[Mapping[str, Callable[[KnownIds], Any]]] = {
     "Access/Show": lambda _: access_pb2.ShowAccessRequest(),
     "Access/Audit": lambda _: access_pb2.AuditRequest(by="anna", last=5),
     "Access/CheckAudit": lambda _: access_pb2.CheckAuditRequest(),
-    "Access/ListPlaintextClients": lambda _: access_pb2.ListPlaintextClientsRequest(),
 }

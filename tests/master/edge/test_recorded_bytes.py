@@ -100,7 +100,6 @@ ORDERS: Final[list[Order]] = [
         b"pem",
         (KnownIdentity(IdentityKind.CLIENT, "ann", (b"key",)),),
         (("ann", Grant(Level.DEVELOPER, ("team/*",), ("web",))),),
-        has_plaintext_ended=True,
     ),
     TurnedAway("why"),
     FrameworkChanged(FRAMEWORK, FRAMEWORK_INFO),

@@ -9,7 +9,7 @@ import grpc.aio
 from protos.trimast.v1 import access_pb2_grpc, cluster_pb2
 from trimast.cli.asking_leader import the_leader
 from trimast.cli.connecting import Masters
-from trimast.edge.grpc_channel import CHANNEL_OPTIONS, open_channel
+from trimast.edge.grpc_channel import open_channel
 
 ReplyT = TypeVar("ReplyT")
 Question = Callable[[access_pb2_grpc.AccessStub], Awaitable[ReplyT]]
@@ -32,14 +32,8 @@ async def ask_each(
 
 
 async def _ask(address: str, question: Question[ReplyT]) -> ReplyT | None:
-    """With the certificate of this user, or without if the master has none yet."""
-    for channel in (
-        open_channel(address, None),
-        grpc.aio.insecure_channel(address, options=CHANNEL_OPTIONS),
-    ):
-        async with channel:
-            try:
-                return await question(access_pb2_grpc.AccessStub(channel))
-            except grpc.aio.AioRpcError:
-                continue
-    return None
+    async with open_channel(address, None) as channel:
+        try:
+            return await question(access_pb2_grpc.AccessStub(channel))
+        except grpc.aio.AioRpcError:
+            return None

@@ -8,7 +8,7 @@ from weakref import WeakKeyDictionary
 from aiohttp import web
 
 from trimast.edge.access.access_log import asked_from, current_peer, note_read, note_refused
-from trimast.edge.access.principal import ANYBODY, Principal, Unidentified, acting_for
+from trimast.edge.access.principal import Principal, Unidentified, acting_for
 from trimast.edge.http_server import json_error
 from trimast.model.access import Verb
 from trimast.model.identity import IdentityKind
@@ -68,7 +68,6 @@ class HttpAccess:
             about something else, or the handler checks that.
         is_missing: whether the request is about a task that has no files here, or not yet. Then a
             client that may do this with its own tasks is told so, and no refusal is noted.
-        serves_plaintext: whether clients without TLS may do everything.
     """
 
     def __init__(
@@ -79,14 +78,12 @@ class HttpAccess:
         with_password: Callable[[web.Request], Principal | None] = lambda _request: None,
         owner_of: Callable[[web.Request], str | None] = lambda _request: None,
         is_missing: Callable[[web.Request], bool] = lambda _request: False,
-        serves_plaintext: Callable[[], bool] = lambda: False,
     ) -> None:
         self._identifier = identifier
         self._routes = routes
         self._with_password = with_password
         self._owner_of = owner_of
         self._is_missing = is_missing
-        self._serves_plaintext = serves_plaintext
         self._connections: WeakKeyDictionary[web.RequestHandler, tuple[bytes, Principal]] = (
             WeakKeyDictionary()
         )
@@ -130,8 +127,6 @@ class HttpAccess:
         with_password = self._with_password(request)
         if with_password is not None:
             return with_password
-        if connection is None and self._serves_plaintext():
-            return ANYBODY
         raise Unidentified(_UNKNOWN)
 
     def end_outdated_connections(self) -> None:

@@ -40,7 +40,6 @@ def access_rules_to_proto(rules: AccessRules) -> agent_link_pb2.AccessRules:
         authorities_pem=rules.authorities_pem,
         identities=identities,
         grants=(client_grant_to_proto(client, grant) for client, grant in rules.grants),
-        has_plaintext_ended=rules.has_plaintext_ended,
     )
 
 
@@ -56,5 +55,4 @@ def access_rules_from_proto(message: agent_link_pb2.AccessRules) -> AccessRules:
         message.authorities_pem,
         tuple(identities),
         tuple((client, grant) for client, grant in grants if grant is not None),
-        message.has_plaintext_ended,
     )

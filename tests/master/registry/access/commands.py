@@ -5,7 +5,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from master.registry.access.authority import (
-    EndPlaintext,
     EndRotation,
     FoundAuthority,
     RotateAuthority,
@@ -50,6 +49,5 @@ ACCESS_COMMANDS: Final[list[AccessCommand]] = [
     RotateAuthority(NEXT_AUTHORITY),
     SwitchAuthority(),
     EndRotation(),
-    EndPlaintext(),
     RecordAction("transfer-leader m2"),
 ]

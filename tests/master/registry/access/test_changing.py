@@ -3,12 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from master.registry.access.authority import (
-    EndPlaintext,
-    EndRotation,
-    RotateAuthority,
-    SwitchAuthority,
-)
+from master.registry.access.authority import EndRotation, RotateAuthority, SwitchAuthority
 from master.registry.access.command import AccessCommand, RecordAction
 from master.registry.access.identities import (
     KEYS_MAX,
@@ -178,15 +173,6 @@ def test_an_authority_is_replaced_in_three_steps() -> None:
     ):
         step.change(state, 1_000)
         assert [*state.authorities] == authorities
-
-
-def test_plaintext_ends_once_and_agents_hear_of_it() -> None:
-    assert "no authority" in why_not(AccessState(), EndPlaintext())
-    assert not founded().rules.has_plaintext_ended
-    state = founded(EndPlaintext())
-    assert state.rules.has_plaintext_ended
-    assert state.copy().has_plaintext_ended
-    assert "not served" in why_not(state, EndPlaintext())
 
 
 def test_ended_tokens_are_forgotten() -> None:

@@ -1,5 +1,4 @@
-"""Listens on a port for TLS, and for plaintext where that is served: the first byte of a client
-tells which it speaks.
+"""A TCP listener that limits the number of unfinished TLS handshakes.
 
 asyncio does not count connections until their TLS handshake is complete. This does, so that clients
 without a certificate cannot use up the open files of the process.
@@ -14,43 +13,33 @@ import structlog
 
 from trimast.edge.fatal import own_task
 from trimast.edge.listening import CannotListen, reason_of
-from trimast.edge.plaintext.clients import PlaintextClients
 
 log = structlog.get_logger()
 
-Serve = Callable[[socket.socket, bool], Awaitable[object]]
+Serve = Callable[[socket.socket], Awaitable[object]]
 
 BACKLOG: Final = 512
 FIRST_BYTE_MAX_S: Final = 10.0
-SILENT_MAX: Final = 1_000
-"""If more clients have not begun to speak, the first of them is disconnected."""
 _PAUSE_S: Final = 0.1
 _TLS_HANDSHAKE: Final = b"\x16"
 
 
-class EitherPort:
-    """
+class TlsListener:
+    """Accepts connections, and passes on those that begin with a TLS handshake.
+
     Args:
-        name: of the port, such as "gRPC".
-        serve: called with each connection, and whether it speaks TLS. Closes it, also on OSError.
-            Calls `spoke` if it continues after the TLS handshake.
-        clients: None to serve only TLS.
+        name: name of the port in errors and logs, such as "HTTP".
+        serve: performs the handshake. It owns the connection, and closes it on errors.
+        pending_max: limit of unfinished handshakes. Beyond it, the oldest one is disconnected.
     """
 
-    def __init__(
-        self,
-        name: str,
-        serve: Serve,
-        clients: PlaintextClients | None,
-        silent_max: int = SILENT_MAX,
-    ) -> None:
-        self._silent_max = silent_max
+    def __init__(self, name: str, serve: Serve, pending_max: int) -> None:
+        self._pending_max = pending_max
         self._name = name
         self._serve = serve
-        self._clients = clients
         self._listener: socket.socket | None = None
         self._accepting: asyncio.Task[None] | None = None
-        self._silent: dict[asyncio.Task[None], None] = {}
+        self._pending: dict[asyncio.Task[None], None] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
     def start(self, host: str, port: int) -> int:
@@ -87,31 +76,22 @@ class EitherPort:
                 continue
             task = own_task(self._begin(connection, str(address[0])))
             self._tasks.add(task)
-            self._silent[task] = None
+            self._pending[task] = None
             task.add_done_callback(self._tasks.discard)
-            task.add_done_callback(self._spoke)
-            if len(self._silent) > self._silent_max:
-                next(iter(self._silent)).cancel()
+            task.add_done_callback(self._forget_pending)
+            if len(self._pending) > self._pending_max:
+                next(iter(self._pending)).cancel()
 
-    def spoke(self) -> None:
-        """The client of the current call of `serve` is no longer one of the silent ones."""
-        task = asyncio.current_task()
-        assert task is not None
-        self._spoke(task)
-
-    def _spoke(self, task: asyncio.Task[None]) -> None:
-        self._silent.pop(task, None)
+    def _forget_pending(self, task: asyncio.Task[None]) -> None:
+        self._pending.pop(task, None)
 
     async def _begin(self, connection: socket.socket, host: str) -> None:
         is_served = False
         try:
             async with asyncio.timeout(FIRST_BYTE_MAX_S):
-                is_tls = await _speaks_tls(connection)
-            is_served = is_tls or (
-                self._clients is not None and self._clients.admit(self._name, connection)
-            )
+                is_served = await _speaks_tls(connection)
             if is_served:
-                await self._serve(connection, is_tls)
+                await self._serve(connection)
         except (TimeoutError, OSError) as error:
             log.debug("connection_failed", port=self._name, host=host, error=str(error))
         finally:

@@ -1,1 +1,0 @@
-"""Ports that speak both TLS and plaintext, while an open cluster gets certificates."""
