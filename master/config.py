@@ -47,10 +47,6 @@ class MasterConfig:
     join: Path | None = None
     """File of this master from `trimast tls provision`, with which it fills the folder `identity`
     at its first start. For containers; otherwise use `trimast join`."""
-    raft_tls_dir: Path | None = None
-    """Directory with this master's ca.pem, cert.pem and key.pem, as `trimast tls init` creates
-    them, for the Raft port only. Needed beyond loopback, unless there is an `identity`. Replaced
-    files take effect without a restart."""
     raft_insecure: bool = False
     """Allow plaintext between masters beyond loopback. Every client that reaches the Raft port can
     then impersonate a master and control the cluster."""

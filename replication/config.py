@@ -241,9 +241,9 @@ class ReplicationConfig:
         if open_to_others:
             raise ValueError(
                 f"the Raft link would be plaintext on {', '.join(open_to_others)}, and any "
-                "client could act as a replica. Make certificates with `trimast tls init` and name "
-                "them (tls; for a master --raft-tls-dir), or allow plaintext if the network is "
-                "closed to others (insecure; --raft-insecure)"
+                "client could act as a replica. Give each replica a certificate (tls; for "
+                "masters: `trimast init` and `trimast join`), or allow plaintext if the network "
+                "is closed to others (insecure; --raft-insecure)"
             )
 
 

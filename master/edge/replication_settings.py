@@ -49,7 +49,7 @@ def replication_config(config: MasterConfig) -> ReplicationConfig:
         },
         notes={master_id: address.note for master_id, address in masters.items()},
         advertised=_advertised(masters[MasterId(config.id)]),
-        tls=_tls_files(config.raft_tls_dir or config.identity),
+        tls=_tls_files(config.identity),
         insecure=config.raft_insecure,
         allow_users=config.allow_users,
         snapshot_after_bytes=config.snapshot_after_bytes,

@@ -31,15 +31,12 @@ def start_cluster(tmp_path: Path) -> Iterator[StartCluster]:
         masters: int = 3,
         agents: int = 1,
         resources: str = RESOURCES,
-        tls: bool = False,
         settings: str = "",
     ) -> ClusterFile:
         if settings:
             folder.mkdir(exist_ok=True)
             (folder / SETTINGS_NAME).write_text(settings)
-        return asyncio.run(
-            bring_up(folder, masters=masters, agents=agents, resources=resources, tls=tls)
-        )
+        return asyncio.run(bring_up(folder, masters=masters, agents=agents, resources=resources))
 
     yield start
     if (folder / "cluster.json").exists():

@@ -7,7 +7,7 @@ import pytest
 
 from replication.engine.disk.data_directory import DataDirectory
 from tests.trimast.cli.command import Ended, trimast
-from trimast.cli.certificate_folder import CertificateFolder
+from trimast.edge.tls.founding import found
 
 NEAR = "m1=127.0.0.1:5053/127.0.0.1:5052/127.0.0.1:5050,m2=127.0.0.1:6053/h:1/h:2"
 FAR = "m1=10.0.0.1:5053/10.0.0.1:5052/10.0.0.1:5050,m2=10.0.0.2:5053/10.0.0.2:1/10.0.0.2:2"
@@ -23,7 +23,7 @@ def started(folder: Path, peers: str, *flags: str) -> Ended:
 def test_plaintext_on_a_network_is_refused(tmp_path: Path) -> None:
     ended = started(tmp_path, FAR)
     assert ended.code == 2
-    for words in ("plaintext on 10.0.0.2,", "trimast tls init", "--raft-tls-dir"):
+    for words in ("plaintext on 10.0.0.2,", "trimast init", "--raft-insecure"):
         assert words in ended.err
 
 
@@ -39,10 +39,14 @@ def test_invalid_origins_are_named(tmp_path: Path) -> None:
     assert "jsonp_origins must be like http://10.0.0.1:5050 each, not 'm1:5050'" in ended.err
 
 
-def test_contradictory_settings_are_refused(tmp_path: Path) -> None:
-    ended = started(tmp_path, FAR, "--raft-insecure", "--raft-tls-dir", "/nowhere")
+@pytest.mark.parametrize(
+    ("flag", "words"),
+    [("--raft-insecure", "leave out raft_insecure"), ("--open", "cannot be combined")],
+)
+def test_contradictory_settings_are_refused(tmp_path: Path, flag: str, words: str) -> None:
+    ended = started(tmp_path, FAR, flag, "--identity", "/nowhere")
     assert ended.code == 2
-    assert "cannot be combined" in ended.err
+    assert words in ended.err
 
 
 @pytest.mark.parametrize(
@@ -55,8 +59,8 @@ def test_contradictory_settings_are_refused(tmp_path: Path) -> None:
 def test_certificates_of_another_master_are_refused(
     tmp_path: Path, folder: str, words: str
 ) -> None:
-    CertificateFolder(tmp_path / "tls").create("blue", ["m1", "m2"], days=30)
-    ended = started(tmp_path, NEAR, "--raft-tls-dir", str(tmp_path / "tls" / folder))
+    found("blue", {"m2": (tmp_path / "tls" / "m2", {"http": "h:2"})}, {})
+    ended = started(tmp_path, NEAR, "--identity", str(tmp_path / "tls" / folder))
     assert (ended.code, ended.err.count("\n")) == (1, 1)
     assert words in ended.err
 

@@ -67,7 +67,7 @@ FAR = {**NEAR, "c": PeerAddress("10.0.0.3", 1)}
     ],
 )
 def test_plaintext_beyond_loopback_is_refused(settings: Any, open_to_others: str) -> None:
-    with pytest.raises(ValueError, match=f"plaintext on {open_to_others}, .*trimast tls init"):
+    with pytest.raises(ValueError, match=f"plaintext on {open_to_others}, .*trimast init"):
         config(**settings)
 
 

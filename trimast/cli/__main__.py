@@ -82,7 +82,10 @@ INTERRUPTED = 130
             "master": ("process:master", "Run a master, or change the set of masters."),
             "agent": ("process:agent", "Run an agent, drain it, or trust it."),
             "completion": ("completion:completion", "Complete commands and ids in your shell."),
-            "tls": ("tls:tls", "Manage the TLS certificates of masters."),
+            "tls": (
+                "tls:tls",
+                "Provision certificates offline, or rotate the certificate authority.",
+            ),
         },
     },
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},

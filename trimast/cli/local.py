@@ -90,11 +90,6 @@ def _is_resources(_ctx: click.Context, _option: click.Parameter, text: str | Non
     help='Resources of each agent, as in "cpus:4;mem:2048".  [default: its part of the machine]',
 )
 @click.option(
-    "--tls/--no-tls",
-    default=None,
-    help="Use TLS between the masters, with new certificates.  [default: no]",
-)
-@click.option(
     "--allow-users",
     type=TextList(),
     metavar="NAME,...",
@@ -108,7 +103,6 @@ def up(
     masters: int | None,
     agents: int | None,
     resources: str | None,
-    tls: bool | None,
     allow_users: tuple[str, ...] | None,
     browse: bool,
     folder: Path,
@@ -128,7 +122,6 @@ def up(
                 masters=masters,
                 agents=agents,
                 resources=resources,
-                tls=tls,
                 allow_users=allow_users,
                 timeout_s=timeout_s,
             )

@@ -3,11 +3,12 @@
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Final
 
 from trimast.cli.local_cluster.cluster_file import BadClusterFile, default_folder, load
 from trimast.edge.tls.identity_folder import masters_in
-from trimast.edge.tls.known_clusters import known_clusters
+from trimast.edge.tls.known_clusters import IDENTITY_VARIABLE, known_clusters
 
 MASTERS_VARIABLE: Final = "TRIMAST_MASTERS"
 ADDRESS_DEFAULT: Final = "127.0.0.1:5052"
@@ -70,8 +71,9 @@ def addresses_in(text: str, where: str) -> tuple[str, ...]:
 
 
 def _of_last_login() -> tuple[str, ...]:
-    """Empty if this user has not logged in to a cluster."""
-    for folder in known_clusters():
+    """Return the masters of TRIMAST_IDENTITY or of the last login, or () if there is neither."""
+    named = os.environ.get(IDENTITY_VARIABLE)
+    for folder in [Path(named)] if named else known_clusters():
         if masters := masters_in(folder):
             return tuple(master["grpc"] for master in masters.values())
     return ()

@@ -70,14 +70,8 @@ class ClusterFile:
     name: str
     masters: tuple[Master, ...]
     agents: tuple[Agent, ...]
-    has_tls: bool = False
-    """Whether the masters use TLS between each other."""
     allow_users: tuple[str, ...] = ()
     """Users who may use it besides root and its owner."""
-
-    @property
-    def tls_folder(self) -> Path:
-        return self.folder / "tls"
 
     @property
     def members(self) -> tuple[Member, ...]:
@@ -148,7 +142,6 @@ def load(folder: Path) -> ClusterFile | None:
             name=document["name"],
             masters=tuple(Master(**_with_process(each)) for each in document["masters"]),
             agents=tuple(Agent(**_with_process(each)) for each in document["agents"]),
-            has_tls=document.get("has_tls", False),
             allow_users=tuple(document.get("allow_users", ())),
         )
     except (KeyError, TypeError) as error:
@@ -160,7 +153,6 @@ def save(cluster: ClusterFile) -> None:
     document = {
         "format": FORMAT,
         "name": cluster.name,
-        "has_tls": cluster.has_tls,
         "allow_users": cluster.allow_users,
         "masters": [asdict(master) for master in cluster.masters],
         "agents": [asdict(agent) for agent in cluster.agents],
@@ -184,8 +176,6 @@ def planned(
     masters: int,
     agents: int,
     resources: str,
-    *,
-    has_tls: bool = False,
 ) -> ClusterFile:
     """A new cluster, not started yet. Needs three ports for each master, one for each agent."""
     left = iter(f"127.0.0.1:{port}" for port in ports)
@@ -200,7 +190,6 @@ def planned(
             Agent(f"a{number}", http=next(left), resources=resources)
             for number in range(1, agents + 1)
         ),
-        has_tls=has_tls,
     )
 
 

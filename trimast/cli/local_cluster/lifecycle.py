@@ -37,10 +37,8 @@ MEMBERS_DEFAULT: Final = 3
 START_TIMEOUT_S: Final = 60.0
 GRACE_S: Final = 10.0
 KILL_WAIT_S: Final = 5.0
-OWN_FILES: Final = re.compile(r"cluster\.(json|lock)|targets\.json|logs|tls|[ma]\d+(\.ready)?")
+OWN_FILES: Final = re.compile(r"cluster\.(json|lock)|targets\.json|logs|[ma]\d+(\.ready)?")
 """Names of all files and folders in the folder of a cluster, apart from those of its user."""
-LOCAL_DAYS: Final = 3650
-"""Validity of the certificates of a local cluster, which are never renewed."""
 
 
 class WrongState(Exception):
@@ -64,7 +62,6 @@ async def bring_up(
     masters: int | None = None,
     agents: int | None = None,
     resources: str | None = None,
-    tls: bool | None = None,
     allow_users: tuple[str, ...] | None = None,
     timeout_s: float = START_TIMEOUT_S,
 ) -> ClusterFile:
@@ -73,7 +70,6 @@ async def bring_up(
     Args:
         masters, agents, resources: None keeps the cluster's; for a new one 3, 3 and an equal part
             of the machine for each agent.
-        tls: between the masters; None keeps the cluster's setting.
         allow_users: besides root and the owner; None keeps the cluster's setting.
 
     Raises:
@@ -81,7 +77,7 @@ async def bring_up(
         StartFailed: it did not become ready, and was stopped again.
     """
     with _alone(_made(folder)):
-        cluster = _prepared(folder, masters, agents, resources, tls)
+        cluster = _prepared(folder, masters, agents, resources)
         if allow_users is not None:
             cluster = dataclasses.replace(cluster, allow_users=allow_users)
         save(cluster)
@@ -202,32 +198,17 @@ def _prepared(
     masters: int | None,
     agents: int | None,
     resources: str | None,
-    tls: bool | None,
 ) -> ClusterFile:
     folder = folder.absolute()
     cluster = load(folder)
     if cluster is not None:
-        _check_fits(cluster, masters, tls)
+        _check_fits(cluster, masters)
         return _on_free_ports(_with_agents(cluster, agents, resources))
     masters = MEMBERS_DEFAULT if masters is None else masters
     agents = MEMBERS_DEFAULT if agents is None else agents
     usual = usual_ports(masters, agents) if folder == default_folder() else None
     ports = usual or free_ports(3 * masters + agents, Random())
-    cluster = planned(folder, ports, masters, agents, resources or "", has_tls=bool(tls))
-    if cluster.has_tls:
-        _make_certificates(cluster)
-    return cluster
-
-
-def _make_certificates(cluster: ClusterFile) -> None:
-    # Imported here because it takes 80 ms.
-    from trimast.cli.certificate_folder import CertificateFolder, FolderRefused
-
-    names = [master.id for master in cluster.masters]
-    try:
-        CertificateFolder(cluster.tls_folder).create(cluster.name, names, days=LOCAL_DAYS)
-    except FolderRefused as error:
-        raise WrongState(f"{error}; use another --dir, or move it away") from error
+    return planned(folder, ports, masters, agents, resources or "")
 
 
 def _made(folder: Path) -> Path:
@@ -235,11 +216,7 @@ def _made(folder: Path) -> Path:
     return folder
 
 
-def _check_fits(
-    cluster: ClusterFile,
-    masters: int | None,
-    tls: bool | None,
-) -> None:
+def _check_fits(cluster: ClusterFile, masters: int | None) -> None:
     where = f"the cluster in {cluster.folder}"
     if cluster.alive:
         dead = [member.id for member in cluster.members if member not in cluster.alive]
@@ -248,9 +225,6 @@ def _check_fits(
     remedy = "delete it first: trimast down --delete; or use another --dir"
     if masters is not None and masters != len(cluster.masters):
         raise WrongState(f"{where} has {len(cluster.masters)} masters, not {masters}; {remedy}")
-    if tls is not None and tls != cluster.has_tls:
-        state = "TLS" if cluster.has_tls else "no TLS"
-        raise WrongState(f"{where} has {state} between its masters; {remedy}")
 
 
 def _with_agents(cluster: ClusterFile, agents: int | None, resources: str | None) -> ClusterFile:

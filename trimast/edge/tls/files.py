@@ -1,4 +1,4 @@
-"""Names of the certificate files of a member, as `trimast tls` creates them."""
+"""Names of the files in an identity directory."""
 
 from typing import Final
 

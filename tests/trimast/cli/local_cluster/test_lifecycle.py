@@ -37,21 +37,6 @@ def test_a_running_cluster_is_not_started_again(tmp_path: Path) -> None:
         asyncio.run(bring_up(tmp_path))
 
 
-def test_existing_certificates_are_not_overwritten(tmp_path: Path) -> None:
-    (tmp_path / "tls").mkdir()
-    (tmp_path / "tls" / "ca-key.pem").write_text("somebody's")
-    with pytest.raises(WrongState, match=r"is not empty; .* use another --dir"):
-        asyncio.run(bring_up(tmp_path, tls=True))
-    assert (tmp_path / "tls" / "ca-key.pem").read_text() == "somebody's"
-    assert not (tmp_path / "cluster.json").exists()
-
-
-def test_tls_cannot_be_switched_on_or_off_later(tmp_path: Path) -> None:
-    a_cluster(tmp_path, runs=False)
-    with pytest.raises(WrongState, match=r"has no TLS between its masters; .* use another --dir"):
-        asyncio.run(bring_up(tmp_path, tls=True))
-
-
 def test_a_cluster_keeps_its_number_of_masters(tmp_path: Path) -> None:
     a_cluster(tmp_path, runs=False)
     with pytest.raises(WrongState, match=r"has 1 masters, not 3; .* trimast down --delete"):

@@ -12,7 +12,7 @@ def test_every_setting_is_shown_as_text() -> None:
     flags = flags_of(MasterConfig(data_dir=Path("/data"), peers=peers))
     assert (flags["data_dir"], flags["http_port"]) == ("/data", "5050")
     assert flags["peers"] == ",".join(peers)
-    assert (flags["log_json"], flags["raft_tls_dir"]) == ("false", "")
+    assert (flags["log_json"], flags["identity"]) == ("false", "")
     assert all(isinstance(text, str) for text in flags.values())
 
 

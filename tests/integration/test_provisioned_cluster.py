@@ -1,0 +1,86 @@
+"""A cluster whose identities were created offline by `trimast tls provision`."""
+
+import json
+import os
+import ssl
+import time
+import urllib.request
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from prometheus_client.parser import text_string_to_metric_families
+
+from tests.integration.joined_cluster import JoinedCluster, until
+from trimast.cli.machines import folders
+from trimast.cli.machines.starting import start
+from trimast.edge.tls.own_identity import OwnIdentity
+
+CERTIFICATE_EXPIRY = "trimast_raft_link_certificate_expiry_timestamp_seconds"
+HOSTS = {f"m{number}": f"127.79.{os.getpid() % 250}.{number}" for number in (1, 2, 3)}
+DAY_S = 86_400
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[JoinedCluster]:
+    cluster = JoinedCluster(tmp_path)
+    masters = ",".join(f"{name}={host}" for name, host in HOSTS.items())
+    target = tmp_path / "identities"
+    cluster.run("tls", "provision", "--dir", str(target), "--cluster", "prod", "--masters", masters)
+    addresses = {name: folders.addresses_at(host) for name, host in HOSTS.items()}
+    try:
+        for name in HOSTS:
+            cluster.machines.append(tmp_path / name)
+            master = folders.machine(tmp_path / name, "master")
+            master.folder.mkdir(parents=True)
+            master.write_master_settings("prod", name, addresses)
+            with master.settings.open("a") as settings:
+                settings.write(f"join = {json.dumps(str(target / 'masters' / name))}\n")
+            start(master)
+        yield cluster
+    finally:
+        cluster.close()
+
+
+def test_provisioned_masters_form_a_cluster_and_rotate_their_authority(
+    cluster: JoinedCluster,
+) -> None:
+    admin = cluster.folder / "identities" / "admin"
+    first_authority = (admin / "ca.pem").read_bytes()
+    # The first leader stores the authority in the registry, and only then knows any client.
+    assert until(lambda: all(can_scrape(cluster, host) for host in HOSTS.values()))
+    for host in HOSTS.values():
+        assert 89 * DAY_S < certificate_expiry(cluster, host) - time.time() <= 90 * DAY_S
+
+    identities = [machine / "master" / "identity" for machine in cluster.machines]
+    before = {(each / "cert.pem").read_bytes() for each in identities}
+    assert "1 of 3" in cluster.run("tls", "rotate", identity=admin)
+    assert until(lambda: all((e / "ca.pem").read_bytes() != first_authority for e in identities))
+    assert "2 of 3" in cluster.run("tls", "rotate", identity=admin)
+    assert until(lambda: before.isdisjoint((e / "cert.pem").read_bytes() for e in identities))
+    assert "3 of 3" in cluster.run("tls", "rotate", identity=admin)
+    assert until(
+        lambda: all(first_authority not in (e / "ca.pem").read_bytes() for e in identities)
+    )
+
+    # A restart keeps the new certificate, although the provisioned file still has the old one.
+    cluster.restart(cluster.machines[0])
+    assert (identities[0] / "cert.pem").read_bytes() not in before
+    assert len(json.loads(cluster.run("masters", "--json", identity=admin))) == len(HOSTS)
+
+
+def can_scrape(cluster: JoinedCluster, host: str) -> bool:
+    try:
+        return certificate_expiry(cluster, host) > 0
+    except OSError:
+        return False
+
+
+def certificate_expiry(cluster: JoinedCluster, host: str) -> float:
+    context: ssl.SSLContext = OwnIdentity(cluster.folder / "identities/monitoring").client_context()
+    context.check_hostname = False
+    url = f"https://{host}:{folders.HTTP_PORT}/metrics"
+    with urllib.request.urlopen(url, timeout=5, context=context) as response:
+        families = text_string_to_metric_families(response.read().decode())
+    [sample] = (s for family in families for s in family.samples if s.name == CERTIFICATE_EXPIRY)
+    return sample.value
