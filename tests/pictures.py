@@ -44,7 +44,7 @@ async def take_pictures() -> None:
 async def _fail_over(cluster: ClusterFile) -> None:
     """Kill the leader while all instances of a job are running."""
     async with JobClient(cluster.master_addresses, timeout_s=30) as client:
-        small = {"command": "sleep 600", "cpus": 0.01, "mem_mib": 1}
+        small = {"command": "sleep 600", "cpus": 0.01, "memory": 1}
         await client.submit({**small, "name": JOB, "count": TASKS})
         while (await client.show(JOB)).job.running < TASKS:  # noqa: ASYNC110
             await asyncio.sleep(0.1)

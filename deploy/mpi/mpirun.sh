@@ -1,7 +1,7 @@
 #!/bin/sh
-# Runs an MPI program on all instances of a job that start together:
+# Runs an MPI program on all instances of a gang-scheduled job:
 #
-#   trimast submit --count 4 --together --ports 1 --file mpirun.sh -- sh mpirun.sh python3 train.py
+#   trimast submit --count 4 --gang --ports 1 --file mpirun.sh -- sh mpirun.sh python3 train.py
 #
 # It needs MPICH on the agents, but no ssh. mpiexec runs in instance 0 and waits for its proxies at the port of
 # that instance. Each instance starts the proxy that mpiexec would otherwise start by ssh.

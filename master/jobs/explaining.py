@@ -90,14 +90,14 @@ def explain(
         yield "  they wait on agents, each for the end of another instance"
     elif not waiting:
         yield "  nothing waits"
-    elif running >= info.at_once:
-        yield f"  at most {info.at_once} instances may run at once"
+    elif running >= info.max_parallel:
+        yield f"  at most {info.max_parallel} instances may run at once"
     elif queue.next_try_ms is not None:
         at = clock_text(queue.next_try_ms)
         yield f"  {retrying} instances have ended, and start again from {at} on"
     else:
-        if info.is_together:
-            yield _explain_together(info, running, rooms)
+        if info.is_gang:
+            yield _explain_gang(info, running, rooms)
         elif retrying:
             yield f"  {retrying} instances wait for a retry"
         yield from (f"  {limit}" for limit in queue.limits)
@@ -146,16 +146,18 @@ def _explain_update(job: JobRecord, to_restart: int) -> Iterator[str]:
 
 def _pace_text(pace: UpdatePace) -> str:
     return (
-        f"at most {pace.at_once} instances at a time, and the next ones when these have been "
+        f"at most {pace.max_parallel} instances at a time, and the next ones when these have been "
         f"healthy for {duration_text(pace.healthy_ms)}"
     )
 
 
-def _explain_together(job: JobInfo, running: int, rooms: list[Room]) -> str:
+def _explain_gang(job: JobInfo, running: int, rooms: list[Room]) -> str:
     if running:
         return f"  all instances start together: {running} are being stopped first"
     fitting = (
-        number_fitting(job, room.free, min(job.count, (job.per_agent or job.count) - room.running))
+        number_fitting(
+            job, room.free, min(job.count, (job.max_per_agent or job.count) - room.running)
+        )
         for room in rooms
         if misfit(job, room) is None
     )
@@ -176,7 +178,7 @@ def _explain_agents(
     if _are_permanent(faults):
         yield "  no agent can ever run it, unless a larger or matching one is added"
     able = faults.pop(None, None)
-    if able is not None and not job.is_together and starts_soon:
+    if able is not None and not job.is_gang and starts_soon:
         yield f"  {len(able)} agents have room: instances start in a moment"
     for fault, found in sorted(faults.items(), key=lambda item: str(item[0])):
         assert fault is not None
@@ -199,13 +201,13 @@ def _explain_distrust(rooms: list[Room]) -> Iterator[str]:
 _TEXTS = {
     Misfit.UNREACHABLE: "are unreachable",
     Misfit.DRAINING: "are being drained",
-    Misfit.CONSTRAINT: "do not match `where`",
+    Misfit.CONSTRAINT: "do not match `constraints`",
     Misfit.NO_BRIDGE: (
         "have no network `bridge`, which needs root and the Debian package"
         " containernetworking-plugins"
     ),
     Misfit.TOO_SMALL: "are too small",
-    Misfit.PER_AGENT: "run as many instances as `per_agent` allows",
+    Misfit.MAX_PER_AGENT: "run as many instances as `max_per_agent` allows",
     Misfit.FAILING: "fail all of its instances, and get one now and then",
     Misfit.KEPT_FREE: "are kept free for a job that has waited for longer",
     Misfit.BUSY: "could run it but have too little free",

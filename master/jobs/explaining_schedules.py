@@ -13,13 +13,13 @@ def explain_schedule(job: JobRecord, schedule: Schedule, next_run_ms: int | None
     """
     name, cron = job.info.name, job.info.cron
     assert cron is not None
-    yield f"{name}: is a schedule, and runs its job at {cron.at} ({cron.zone})"
+    yield f"{name}: is a schedule, and runs its job at {cron.schedule} ({cron.time_zone})"
     if job.cancelled:
         yield f"  it was cancelled: {job.cancelled}"
     elif job.held:
         yield f"  it is held: {job.held}. Release it: trimast job release {name}"
     elif next_run_ms is None:
-        yield f"  no run is planned; perhaps the leader does not know the time zone {cron.zone}"
+        yield f"  no run is planned; the leader may not know the time zone {cron.time_zone}"
     elif next_run_ms:
         yield f"  next run: {time_text(next_run_ms)}"
     if schedule.skipped_ms:

@@ -18,12 +18,12 @@ class Misfit(StrEnum):
     UNREACHABLE = "unreachable"
     DRAINING = "draining"
     CONSTRAINT = "constraint"
-    """Its attributes do not match `where`."""
+    """Its attributes do not match `constraints`."""
     NO_BRIDGE = "no_bridge"
     """It cannot give tasks an address of their own."""
     TOO_SMALL = "too_small"
     """It could not run the instance even if it were idle."""
-    PER_AGENT = "per_agent"
+    MAX_PER_AGENT = "max_per_agent"
     """It runs as many instances of the job as may run on one agent."""
     FAILING = "failing"
     """All instances of the job fail there."""
@@ -82,7 +82,7 @@ def fits_in(job: JobInfo, most: Mapping[str, int]) -> bool:
 def misfit(job: JobInfo, room: Room) -> Misfit | None:
     """None if the agent can run one more instance."""
     agent = room.agent
-    if not all(constraint.accepts(agent.info.attributes) for constraint in job.where):
+    if not all(constraint.accepts(agent.info.attributes) for constraint in job.constraints):
         return Misfit.CONSTRAINT
     if not room.can_bridge and needs_bridge(job):
         return Misfit.NO_BRIDGE
@@ -92,8 +92,8 @@ def misfit(job: JobInfo, room: Room) -> Misfit | None:
         return Misfit.UNREACHABLE
     if agent.drain is not None:
         return Misfit.DRAINING
-    if job.per_agent is not None and room.running >= job.per_agent:
-        return Misfit.PER_AGENT
+    if job.max_per_agent is not None and room.running >= job.max_per_agent:
+        return Misfit.MAX_PER_AGENT
     if room.is_failing:
         return Misfit.FAILING
     if room.is_kept_free:

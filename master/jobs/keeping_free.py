@@ -30,13 +30,13 @@ def agents_to_keep(
     Returns:
         none if all of them are not enough, or if there is room already.
     """
-    count = job.count if job.is_together else 1
-    able = {None, Misfit.BUSY} if job.is_together else {Misfit.BUSY}
+    count = job.count if job.is_gang else 1
+    able = {None, Misfit.BUSY} if job.is_gang else {Misfit.BUSY}
     found = [room for room in rooms if misfit(job, room) in able]
     chosen: set[AgentId] = set()
     for room in sorted(found, key=lambda room: (missing_share(job, room), room.agent_id)):
         later = room.total - lasting.get(room.agent_id, NOTHING)
-        fits = number_fitting(job, later, min(count, job.per_agent or count))
+        fits = number_fitting(job, later, min(count, job.max_per_agent or count))
         if fits:
             chosen.add(room.agent_id)
             count -= fits

@@ -7,7 +7,7 @@ from master.jobs.fitting import Room, misfit, number_fitting
 from master.jobs.policies import Score, score
 from trimast.model.ids import AgentId
 from trimast.model.job import JobInfo
-from trimast.model.job_choices import Placement
+from trimast.model.job_choices import Strategy
 from trimast.model.ports import PortPicker, as_resources
 
 
@@ -28,7 +28,7 @@ class Placer:
         for room in rooms:
             fault = misfit(job, room)
             if fault is None:
-                self._fitting.append((score(job.placement, room), room))
+                self._fitting.append((score(job.strategy, room), room))
             if fault is None or not fault.is_permanent:
                 self._possible.add(room.agent_id)
         heapify(self._fitting)
@@ -43,10 +43,10 @@ class Placer:
         while count > 0 and self._fitting:
             _, room = heappop(self._fitting)
             # The best agent to pack stays the best until it is full.
-            at_once = self._fill(room, count) if self._job.placement is Placement.PACK else 1
-            self._take(room, at_once)
-            placed[room.agent_id] = placed.get(room.agent_id, 0) + at_once
-            count -= at_once
+            taken = self._fill(room, count) if self._job.strategy is Strategy.PACK else 1
+            self._take(room, taken)
+            placed[room.agent_id] = placed.get(room.agent_id, 0) + taken
+            count -= taken
         return placed
 
     def place_again(self, avoid: Collection[AgentId]) -> AgentId | None:
@@ -70,8 +70,8 @@ class Placer:
         return found
 
     def _fill(self, room: Room, count: int) -> int:
-        if self._job.per_agent is not None:
-            count = min(count, self._job.per_agent - room.running)
+        if self._job.max_per_agent is not None:
+            count = min(count, self._job.max_per_agent - room.running)
         return number_fitting(self._job, room.free, count)
 
     def _take(self, room: Room, count: int) -> None:
@@ -82,4 +82,4 @@ class Placer:
             room.ports += picked
         room.running += count
         if misfit(self._job, room) is None:
-            heappush(self._fitting, (score(self._job.placement, room), room))
+            heappush(self._fitting, (score(self._job.strategy, room), room))

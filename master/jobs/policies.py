@@ -5,7 +5,7 @@ from typing import Final
 from master.jobs.fitting import Room
 from trimast.model.ids import AgentId
 from trimast.model.job import JobInfo
-from trimast.model.job_choices import Placement
+from trimast.model.job_choices import Strategy
 from trimast.model.resources import Resources
 
 Score = tuple[int, int, AgentId]
@@ -14,14 +14,14 @@ Score = tuple[int, int, AgentId]
 _WHOLE: Final = 1 << 20
 
 
-def score(placement: Placement, room: Room) -> Score:
+def score(placement: Strategy, room: Room) -> Score:
     free = scarcest_free(room.total, room.free)
     match placement:
-        case Placement.PACK:
+        case Strategy.PACK:
             return free, 0, room.agent_id
-        case Placement.SPREAD:
+        case Strategy.SPREAD:
             return room.running, -free, room.agent_id
-        case Placement.BALANCE:
+        case Strategy.BALANCE:
             return -free, 0, room.agent_id
 
 

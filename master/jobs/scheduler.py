@@ -44,7 +44,7 @@ class JobScheduler:
         waiting_since_ms: when an instance of each job in the queue was last started, or when the
             job came into the queue, or was last helped in vain; wall clock.
         dependent: jobs that wait for others.
-        together: jobs in the queue whose instances start together.
+        gangs: the gang-scheduled jobs in the queue.
         untried: those of them that this round has not compared with the agents, the next one last.
         updating: services that change to a new version or are restarted, with the time since when
             each new task is healthy.
@@ -81,7 +81,7 @@ class JobScheduler:
     wake_at_ms: dict[JobName, int] = field(default_factory=dict)
     waiting_since_ms: dict[JobName, int] = field(default_factory=dict)
     dependent: set[JobName] = field(default_factory=set)
-    together: set[JobName] = field(default_factory=set)
+    gangs: set[JobName] = field(default_factory=set)
     untried: list[JobName] = field(default_factory=list)
     updating: dict[JobName, dict[TaskId, int]] = field(default_factory=dict)
     proven: dict[JobName, set[tuple[int, int]]] = field(default_factory=dict)
@@ -129,8 +129,8 @@ class JobScheduler:
         if self.startable(job, 1, wall_ms):
             self.queue.add(job.info, job.owner, job.index, running)
             self.waiting_since_ms.setdefault(name, wall_ms)
-            if job.info.is_together:
-                self.together.add(name)
+            if job.info.is_gang:
+                self.gangs.add(name)
             return
         self._leave_queue(name)
         self._wake_for_retry(job)
@@ -142,11 +142,11 @@ class JobScheduler:
         """
         if job.held or job.cancelled or job.ended_at_ms is not None:
             return []
-        if job.info.is_together:
-            return self._startable_together(job, wall_ms)
+        if job.info.is_gang:
+            return self._startable_gang(job, wall_ms)
         name = job.info.name
         running = self.jobs.number_running(name) + len(self.starting.get(name, ()))
-        return self.next_numbers(job, min(most, job.info.at_once - running), wall_ms)
+        return self.next_numbers(job, min(most, job.info.max_parallel - running), wall_ms)
 
     def next_numbers(self, job: JobRecord, most: int, wall_ms: int) -> list[int]:
         """Numbers of the instances whose turn is next, also if no more may run at once."""
@@ -168,7 +168,7 @@ class JobScheduler:
             found += islice(new, most - len(found))
         return found
 
-    def _startable_together(self, job: JobRecord, wall_ms: int) -> list[int]:
+    def _startable_gang(self, job: JobRecord, wall_ms: int) -> list[int]:
         name = job.info.name
         waiting = self.jobs.waiting.get(name, {})
         if name in self.starting or self.jobs.number_running(name):
@@ -228,7 +228,7 @@ class JobScheduler:
     def _leave_queue(self, name: JobName) -> None:
         self.queue.remove(name)
         self.waiting_since_ms.pop(name, None)
-        self.together.discard(name)
+        self.gangs.discard(name)
 
     def _must_wait(self, job: JobRecord) -> bool:
         """Once it has started, it is independent of the other jobs."""
@@ -244,7 +244,7 @@ class JobScheduler:
         waiting = islice(self.jobs.waiting.get(name, ()), WAITING_CHECKED)
         due = [self.jobs.instances[name][number].not_before_ms for number in waiting]
         if due and not (job.held or job.cancelled):
-            self.wake_at_ms[name] = max(due) if job.info.is_together else min(due)
+            self.wake_at_ms[name] = max(due) if job.info.is_gang else min(due)
         else:
             self.wake_at_ms.pop(name, None)
 

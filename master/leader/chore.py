@@ -20,7 +20,7 @@ class Chore(IntEnum):
     PROPOSE_POSTPONED = auto()
     RETIRE_TASKS = auto()
     RETRY_INSTANCES = auto()
-    START_TOGETHER = auto()
+    START_GANGS = auto()
     TAKE_OFFERS = auto()
     REPLACE_OLD_VERSIONS = auto()
     RUN_SCHEDULES = auto()

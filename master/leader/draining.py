@@ -90,7 +90,7 @@ def _may_move(state: LeaderState, name: JobName, number: int, attempt: int) -> b
         instance = state.registry.jobs.instance(name, each)
         if instance is None or (instance.attempt != before and is_instance_up(state, name, each)):
             del moved[each]
-    if len(moved) >= state.registry.jobs.records[name].info.update.at_once:
+    if len(moved) >= state.registry.jobs.records[name].info.update.max_parallel:
         return moved.get(number) == attempt
     moved[number] = attempt
     return True

@@ -39,7 +39,7 @@ def run_task(state: LeaderState, link_id: LinkId, task: TaskRecord) -> SendOrder
 
 def _peers(state: LeaderState, job: JobRecord, task: TaskRecord) -> tuple[str, ...]:
     """All tasks that start together have the same fence, so they are looked up once."""
-    if not job.info.is_together:
+    if not job.info.is_gang:
         return ()
     if state.jobs.peers[0] != task.fence:
         _, _, attempt = instance_of(task.info.task_id)

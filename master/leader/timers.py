@@ -15,7 +15,7 @@ from master.leader.jobs.placing import place_instances, retry_instances
 from master.leader.jobs.schedules import run_schedules
 from master.leader.jobs.stopping import replace_lost_instances, stop_instances
 from master.leader.jobs.taking_offers import take_offers
-from master.leader.jobs.together import start_together
+from master.leader.jobs.together import start_gangs
 from master.leader.jobs.updating import replace_old_versions
 from master.leader.jobs.waiting import help_waiting_jobs
 from master.leader.offering import allocate_resources, end_filters, rescind_expired, send_offers
@@ -140,7 +140,7 @@ _CHORES: Final[Mapping[Chore, Callable[[LeaderState, int], list[LeaderEffect]]]]
     Chore.PROPOSE_POSTPONED: propose_postponed,
     Chore.RETIRE_TASKS: retire_tasks_of_removed,
     Chore.RETRY_INSTANCES: retry_instances,
-    Chore.START_TOGETHER: start_together,
+    Chore.START_GANGS: start_gangs,
     Chore.TAKE_OFFERS: take_offers,
     Chore.REPLACE_OLD_VERSIONS: replace_old_versions,
     Chore.RUN_SCHEDULES: run_schedules,

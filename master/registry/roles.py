@@ -1,7 +1,7 @@
 """Rules for roles: weights, limits and guarantees, as operators set them."""
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Annotated, Any
 
 from msgspec.structs import replace
 
@@ -10,10 +10,10 @@ from master.registry.outcome import APPLIED, Outcome, refused
 from master.registry.records import RoleRecord
 from master.registry.state import RegistryState
 from trimast.model.framework import ROLE_CHARS_MAX, fault_of_role, roles_above
-from trimast.model.job_fields import Fields, bool_of, text_of
 from trimast.model.quantities import Quantities
 from trimast.model.refusal import RefusalReason
 from trimast.model.resources_text import quantities_from_text, scalar_milli_from_text
+from trimast.model.specs import Spec, doc, field_errors, load_spec
 from trimast.model.value import Value
 
 
@@ -92,6 +92,13 @@ def fault_of_roles(roles: Mapping[str, RoleRecord]) -> str | None:
     return None
 
 
+class _RoleSpec(Spec, frozen=True, kw_only=True):
+    weight: Annotated[int | float | str | None, doc("Weight of the role's fair share.")] = None
+    limit: Annotated[str | None, doc("Quota limit.")] = None
+    guarantee: Annotated[str | None, doc("Quota guarantee.")] = None
+    force: Annotated[bool, doc("Accept guarantees that exceed the cluster.")] = False
+
+
 def change_from_fields(name: str, given: Mapping[str, Any]) -> SetRoles:
     """Read `weight`, `limit`, `guarantee` and `force` as clients give them.
 
@@ -99,18 +106,17 @@ def change_from_fields(name: str, given: Mapping[str, Any]) -> SetRoles:
         ValueError: names the invalid field.
     """
     check_role(name)
-    fields = Fields(given)
-    change = RoleChange(
-        name,
-        fields.take("weight", _weight_milli, None),
-        fields.take("limit", _quantities, None),
-        fields.take("guarantee", _quantities, None),
-    )
-    is_forced = fields.take("force", bool_of, False)
-    fields.refuse_rest()
+    spec = load_spec(_RoleSpec, given)
+    with field_errors("weight"):
+        weight = None if spec.weight is None else _weight_milli(spec.weight)
+    with field_errors("limit"):
+        limit = None if spec.limit is None else quantities_from_text(spec.limit)
+    with field_errors("guarantee"):
+        guarantee = None if spec.guarantee is None else quantities_from_text(spec.guarantee)
+    change = RoleChange(name, weight, limit, guarantee)
     if change == RoleChange(name):
         raise ValueError("there is nothing to change: give a weight, a limit or a guarantee")
-    return SetRoles((change,), is_forced)
+    return SetRoles((change,), spec.force)
 
 
 def check_role(name: str) -> None:
@@ -127,7 +133,3 @@ def _weight_milli(value: Any) -> int:
     if not milli:
         raise ValueError(f"must be more than 0, not {value}")
     return milli
-
-
-def _quantities(value: Any) -> Quantities:
-    return quantities_from_text(text_of(value))

@@ -110,7 +110,7 @@ def job_row(registry: RegistryState, job: JobRecord) -> JobRow:
 
 
 def _times_of(job: JobInfo) -> str:
-    return f"runs at {job.cron.at} ({job.cron.zone})" if job.cron is not None else ""
+    return f"runs at {job.cron.schedule} ({job.cron.time_zone})" if job.cron is not None else ""
 
 
 def _number_outdated(registry: RegistryState, job: JobRecord) -> int:

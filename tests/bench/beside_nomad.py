@@ -57,7 +57,7 @@ class Trimast:
 
     async def submit(self, command: Sequence[str], count: int = 1) -> str:
         fields = {"name": new_name(command), "command": list(command), "count": count}
-        return await self._client.submit({**fields, "cpus": 0.01, "mem_mib": 10})
+        return await self._client.submit({**fields, "cpus": 0.01, "memory": 10})
 
     async def wait(self, name: str, count: int) -> None:
         assert (await self._client.wait(name)).job.done == count

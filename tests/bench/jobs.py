@@ -50,7 +50,7 @@ async def job_s(cluster: ClusterFile, count: int) -> float:
         "command": COMMAND,
         "count": count,
         "cpus": CPUS_A_TASK,
-        "mem_mib": 1,
+        "memory": 1,
     }
     async with JobClient(cluster.master_addresses, TIMEOUT_S) as client:
         began_s = time.perf_counter()

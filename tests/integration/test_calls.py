@@ -20,7 +20,7 @@ from trimast.jobs import JobFailed
 
 
 def where(cluster: ClusterFile) -> dict[str, Any]:
-    return {"masters": cluster.master_addresses, "mem_mib": 100}
+    return {"masters": cluster.master_addresses, "memory": 100}
 
 
 def test_calls_survive_the_leader(start_cluster: StartCluster, tmp_path: Path) -> None:

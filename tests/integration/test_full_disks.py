@@ -81,7 +81,7 @@ def test_an_agent_is_used_again_once_the_task_that_filled_its_disk_is_gone(
     def state() -> str:
         return str(json.loads(cluster.run("agents", "--json"))[0]["state"])
 
-    cluster.run("submit", "--name", "hog", "--mem-mib", "600", "--", "sh", "-c", HOG)
+    cluster.run("submit", "--name", "hog", "--memory", "600", "--", "sh", "-c", HOG)
     assert until(lambda: state() == "short_of_space")
     cluster.run("job", "cancel", "hog")
     assert until(lambda: state() == "active")

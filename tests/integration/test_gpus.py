@@ -75,7 +75,7 @@ def test_a_task_can_open_only_its_own_gpu(tmp_path: Path) -> None:
         masters = cluster_in(folder).master_addresses
         line = "for each in /dev/nvidia?; do (: < $each) 2> /dev/null && echo $each; done"
         line += '; echo "$TRIMAST_GPUS:$CUDA_VISIBLE_DEVICES"'
-        both = submit(line, count=2, together=True, cpus=0.1, resources="gpus:1", masters=masters)
+        both = submit(line, count=2, gang=True, cpus=0.1, resources="gpus:1", masters=masters)
         without = submit(line, cpus=0.1, masters=masters)
         both.wait()
         without.wait()

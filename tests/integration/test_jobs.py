@@ -133,7 +133,7 @@ def _port_of(cluster: ClusterFile, number: int) -> int:
 
 def test_a_service_changes_to_a_new_version_without_an_outage(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=1, agents=1)
-    described = ("--service", "--name", "web", "--count", "2", "--update-healthy-for", "500ms")
+    described = ("--service", "--name", "web", "--count", "2", "--update-min-healthy-time", "500ms")
     for version in ("1", "2"):
         command = ("sh", "-c", f"echo {version}; exec sleep 100")
         submitted = trimast(cluster, "submit", *described, "--", *command)

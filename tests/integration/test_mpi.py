@@ -41,7 +41,7 @@ def test_processes_of_mpi_find_each_other_and_run_in_their_own_instances(
     (tmp_path / "sum.py").write_text(PROGRAM)
     submitted = trimast(
         cluster,
-        *("submit", "--count", "4", "--together", "--ports", "1", "--per-agent", "2"),
+        *("submit", "--count", "4", "--gang", "--ports", "1", "--max-per-agent", "2"),
         *("--file", "mpirun.sh", "--file", "sum.py"),
         *("--env", f"PATH={TOOLS}:/usr/bin:/bin", "--", "sh", "mpirun.sh", "python", "sum.py"),
         cwd=tmp_path,

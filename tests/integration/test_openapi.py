@@ -32,7 +32,7 @@ config = MasterConfig(data_dir=Path(sys.argv[1]), http_port=0, grpc_port=0, raft
 asyncio.run(assembly.run_master(config))
 """
 """Prints the paths of a master's application instead of serving it. Log messages are on stdout."""
-JOB: Final = {"name": "described", "command": ["true"], "cpus": 0.01, "mem_mib": 1}
+JOB: Final = {"name": "described", "command": ["true"], "cpus": 0.01, "memory": 1}
 
 Ask = Callable[..., Any]
 

@@ -43,7 +43,7 @@ def submit_web(cluster: ClusterFile, lives: Path, version: int) -> None:
         count=3,
         ports=1,
         health={"http": "/", "interval": "200ms", "delay": "0s"},
-        update={"healthy_for": "1s"},
+        update={"min_healthy_time": "1s"},
         kill_grace="10s",
         masters=cluster.master_addresses,
     )

@@ -49,11 +49,11 @@ def test_four_processes_finish_though_one_of_their_two_machines_dies(
     job = submit(
         f"{TORCHRUN} {tmp_path}/train.py",
         count=4,
-        together=True,
+        gang=True,
         ports=1,
         retries=2,
-        place="spread",
-        mem_mib=2048,
+        strategy="spread",
+        memory=2048,
         env={"PATH": f"{TOOLS}:/usr/bin:/bin"},
         masters=cluster.master_addresses,
     )

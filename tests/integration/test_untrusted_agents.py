@@ -44,7 +44,7 @@ def test_an_agent_gets_more_work_only_when_an_operator_trusts_it(cluster: Joined
     assert believed["attributes"] == ""
     assert believed["resources"].partition(";")[0] == honest.partition(";")[0]
     assert "claims_not_trusted" in log.read_text()
-    secure = ("--name", "secure", "--where", "zone=secure", "--", "true")
+    secure = ("--name", "secure", "--constraint", "zone=secure", "--", "true")
     remedy = f"trimast agent trust {believed['id']}"
     assert remedy in cluster.run("submit", *secure) + cluster.run("explain", "job", "secure")
     cluster.run("agent", "trust", believed["id"], "--resources", "cpus:3;mem:100")

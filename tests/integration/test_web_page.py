@@ -31,7 +31,7 @@ pytestmark = needs_browser
 
 def run_tasks(cluster: ClusterFile, count: int) -> None:
     masters = ",".join(cluster.master_addresses)
-    submit(["sleep", "600"], name="long", count=count, cpus=0.01, mem_mib=8, masters=masters)
+    submit(["sleep", "600"], name="long", count=count, cpus=0.01, memory=8, masters=masters)
 
 
 def test_the_page_shows_the_new_leader_when_the_one_that_served_it_is_killed(

@@ -117,7 +117,7 @@ class JobCluster(LedCluster):
         self.feed(ev.AgentDisconnected(self._link_of(agent_id)))
 
     def submit(self, **fields: Any) -> JobName:
-        fields = {"name": "job", "command": ["true"], "cpus": 1, "mem_mib": 100, **fields}
+        fields = {"name": "job", "command": ["true"], "cpus": 1, "memory": 100, **fields}
         info = job_from_fields(fields)
         self.decide(SubmitJob(info))
         self.wait(30)

@@ -86,7 +86,7 @@ class Update:
     def begins_batch(self) -> str:
         script = f"echo $TRIMAST_JOB.{{}} >> {self.folder}/batch.ledger; sleep 0.5; echo out-{{}}"
         name = f"batch-{len(self.batches)}"
-        options = ("--name", name, "--count", str(COUNT), "--at-once", "5")
+        options = ("--name", name, "--count", str(COUNT), "--max-parallel", "5")
         self.runs("submit", *options, "--", "sh", "-c", script)
         self.batches.append(name)
         return name

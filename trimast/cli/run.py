@@ -11,12 +11,12 @@ from trimast.cli.connecting import chosen_masters, masters_options
 from trimast.cli.failing import Failed, ended_by_signals, told
 from trimast.cli.job_progress import JobWatch
 from trimast.cli.quick_jobs import QuickJobs
-from trimast.cli.submit import described, job_options
+from trimast.cli.submit import add_job_options, described
 from trimast.jobs.description import new_name
 
 
+@add_job_options(finite_only=True)
 @click.command(context_settings={"ignore_unknown_options": False})
-@job_options
 @masters_options
 @click.option("--json", "as_json", is_flag=True, help="Print the result of the job as JSON.")
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED, metavar="-- CMD ...")

@@ -34,7 +34,7 @@ def new_name(command: str | Sequence[str]) -> NewName:
     words = command.split() if isinstance(command, str) else command
     if not isinstance(words, Sequence) or not words or not isinstance(words[0], str):
         raise BadDescription(
-            "command: must be a text, or a list of texts that begins with the program"
+            "command: must be a string, or a list of strings that begins with the program"
         )
     name = Path(words[0]).name
     stem = "".join(c for c in name if c.isascii() and (c.isalnum() or c in "_-")) or "job"
@@ -66,7 +66,9 @@ def _check(field: str, value: Any) -> None:
         case None | bool() | int() | float():
             pass
         case _:
-            raise BadDescription(f"{field}: must be text, numbers, lists or tables, not {value!r}")
+            raise BadDescription(
+                f"{field}: must be a string, number, list or mapping, not {value!r}"
+            )
 
 
 def fault_of_text(text: str) -> str | None:

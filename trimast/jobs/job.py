@@ -1,5 +1,6 @@
 """Blocking functions for scripts and notebooks: submit a job, wait for it, collect its output."""
 
+import inspect
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,6 +15,8 @@ from trimast.jobs.errors import JobFailed, remedy_for, warn_about
 from trimast.jobs.fetching import fetch_files
 from trimast.jobs.masters import addresses_in
 from trimast.jobs.outputs import Outputs, collect_outputs, why_cut, why_incomplete
+from trimast.model.job_spec import ClientJobSpec
+from trimast.model.specs import fields_of
 
 _Result = TypeVar("_Result")
 
@@ -198,7 +201,7 @@ def submit(
         command: a string is a shell command; a list is a program and its arguments.
         name: default: the name of the program and six characters.
         masters: gRPC addresses; default: those that the command line would use.
-        fields: as in docs/jobs.md: `count`, `cpus`, `mem_mib`, `retries`, `items`, ...
+        fields: as in docs/jobs.md: `count`, `cpus`, `memory`, `retries`, `items`, ...
 
     Raises:
         ValueError: names the field that is wrong.
@@ -209,6 +212,20 @@ def submit(
     described = description(command, name=name, **fields)
     warn_about(ask(tuple(masters), lambda client: client.submission(described)))
     return Job(described["name"], tuple(masters))
+
+
+def _derive_signature() -> inspect.Signature:
+    """Return the signature of `submit` with a keyword per field, for `help` and for completion."""
+    written = inspect.signature(submit)
+    parameters = {name: each for name, each in written.parameters.items() if name != "fields"}
+    for name, field in fields_of(ClientJobSpec).items():
+        default = None if field.doc.default_with or field.nested else field.default
+        keyword = inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY, default=default)
+        parameters.setdefault(name, keyword)
+    return written.replace(parameters=list(parameters.values()))
+
+
+submit.__signature__ = _derive_signature()  # type: ignore[attr-defined]
 
 
 def description(

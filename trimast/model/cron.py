@@ -41,15 +41,15 @@ _SHORT: Final = {
 class Cron(Value):
     """
     Attributes:
-        at: minute, hour, day of the month, month and weekday, as in crontab(5).
-        zone: name of a time zone, such as Europe/Berlin.
-        late_max_ms: a run that was missed is started up to so much later.
+        schedule: minute, hour, day of the month, month and weekday, as in crontab(5).
+        time_zone: name of a time zone, such as Europe/Berlin.
+        max_delay_ms: maximum delay of a missed run.
     """
 
-    at: str
-    zone: str = "UTC"
-    overlap: Overlap = Overlap.SKIP
-    late_max_ms: int = 3_600_000
+    schedule: str
+    time_zone: str
+    overlap: Overlap
+    max_delay_ms: int
 
 
 def check_cron(cron: Cron) -> None:
@@ -57,9 +57,9 @@ def check_cron(cron: Cron) -> None:
     Raises:
         ValueError: names the invalid field and what would be right.
     """
-    _zone(cron.zone)
+    _zone(cron.time_zone)
     if next_due_ms(cron, 0) is None:
-        raise ValueError(f"{cron.at!r} is never due")
+        raise ValueError(f"{cron.schedule!r} is never due")
 
 
 def next_due_ms(cron: Cron, after_ms: int) -> int | None:
@@ -69,7 +69,7 @@ def next_due_ms(cron: Cron, after_ms: int) -> int | None:
 
 def last_due_ms(cron: Cron, until_ms: int, *, after_ms: int) -> int | None:
     """The newest due time up to this one, if there is one after `after_ms`."""
-    zone = _zone(cron.zone)
+    zone = _zone(cron.time_zone)
     around = [_local(until_ms + by_ms, zone) for by_ms in (-_CHANGE_MS, _CHANGE_MS)]
     is_usual = around[0].utcoffset() == around[1].utcoffset()
     begin_ms = until_ms + (1_000 if is_usual else _CHANGE_MS)
@@ -80,19 +80,19 @@ def last_due_ms(cron: Cron, until_ms: int, *, after_ms: int) -> int | None:
 
 def _dues(cron: Cron, begin_ms: int, *, is_reverse: bool = False) -> Iterator[int]:
     """Due times after this one, or before it and backwards."""
-    fields = _SHORT.get(cron.at.lower(), cron.at)
+    fields = _SHORT.get(cron.schedule.lower(), cron.schedule)
     if len(fields.split()) != 5:
         how = "minute, hour, day, month and weekday, as in '30 2 * * mon-fri'"
         raise ValueError(
-            f"{cron.at!r} must have five fields: {how}; or be one of {', '.join(_SHORT)}"
+            f"{cron.schedule!r} must have five fields: {how}; or be one of {', '.join(_SHORT)}"
         )
     try:
-        for due in CronSim(fields, _local(begin_ms, _zone(cron.zone)), reverse=is_reverse):
+        for due in CronSim(fields, _local(begin_ms, _zone(cron.time_zone)), reverse=is_reverse):
             yield round(due.timestamp()) * 1000
     except CronSimError as error:
         field = str(error).removeprefix("Bad ")
         how = f"write {_VALID.get(field, 'numbers')}, *, or as in 1-5, */10 and 1,15"
-        raise ValueError(f"{cron.at!r} has an invalid {field}: {how}") from None
+        raise ValueError(f"{cron.schedule!r} has an invalid {field}: {how}") from None
 
 
 def _local(at_ms: int, zone: tzinfo) -> datetime:
@@ -106,4 +106,4 @@ def _zone(name: str) -> tzinfo:
     try:
         return ZoneInfo(name)
     except (ZoneInfoNotFoundError, ValueError, OSError):
-        raise ValueError(f"there is no time zone {name!r}; write it like Europe/Berlin") from None
+        raise ValueError(f"unknown time zone {name!r} (example: Europe/Berlin)") from None

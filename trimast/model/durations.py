@@ -4,18 +4,19 @@ import re
 from typing import Final
 
 _UNIT_MS: Final = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
-_DURATION: Final = re.compile(r"(\d{1,9}(?:\.\d{1,3})?)(ms|s|m|h|d)", re.ASCII)
+_PART: Final = r"([0-9]{1,9}(?:\.[0-9]{1,3})?)(ms|s|m|h|d)"
+DURATION_PATTERN: Final = f"(?:{_PART}){{1,5}}"
 
 
 def duration_ms(text: str) -> int:
-    """
+    """Parse a duration such as `90s` or `1h30m`, and return it in milliseconds.
+
     Raises:
-        ValueError: the text is no duration.
+        ValueError: the string is not a duration.
     """
-    found = _DURATION.fullmatch(text.strip())
-    if found is None:
-        raise ValueError(f"{text!r} is no duration; write it like 90s, 5m, 2h or 7d")
-    return round(float(found[1]) * _UNIT_MS[found[2]])
+    if re.fullmatch(DURATION_PATTERN, text.strip()) is None:
+        raise ValueError(f"{text[:40]!r} is not a valid duration (examples: 90s, 1h30m)")
+    return sum(round(float(number) * _UNIT_MS[unit]) for number, unit in re.findall(_PART, text))
 
 
 def duration_text(milliseconds: int) -> str:

@@ -13,10 +13,9 @@ from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, Network, PortMapping
 from trimast.model.cron import Cron
 from trimast.model.filling_in import filled
-from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import JOBS as JOBS
 from trimast.model.ids import AgentId, JobName, TaskId
-from trimast.model.job_choices import COUNT_MAX, Placement
+from trimast.model.job_choices import Strategy
 from trimast.model.ports import as_resources, ports_in, variable_of
 from trimast.model.resources import Resources
 from trimast.model.task import TaskInfo, network_of
@@ -67,60 +66,60 @@ class UpdatePace(Value):
     """How the instances of a service are replaced by those of a new version.
 
     Attributes:
-        at_once: how many may be down, or not healthy for long enough, at a time.
+        max_parallel: how many may be down, or not healthy for long enough, at a time.
         healthy_ms: how long a new instance must run before the next one is replaced.
     """
 
-    at_once: int = 1
-    healthy_ms: int = 10_000
+    max_parallel: int
+    healthy_ms: int
 
 
 class JobInfo(Value):
-    """A job as its user describes it.
+    """A validated job. `JobSpec` defines the fields that users write, and their defaults.
 
     Attributes:
         template: the task of each instance, without id and agent.
         items: one for each instance, in its variable TRIMAST_ITEM; or none.
-        at_once: how many instances may run at a time.
+        max_parallel: how many instances may run at a time.
         is_service: instances are restarted whenever they end.
         retries: how often an instance is started again after a failure; None is without limit.
         max_failed: with more failed instances than this, the job is cancelled.
         lost_after_ms: how long an agent may be unreachable before its instances are replaced;
             None: for ever.
         priority: higher ones are served first.
-        where: constraints on agents; all of them must hold.
-        per_agent: how many instances may run on one agent; None is without limit.
+        constraints: constraints on agents; all of them must hold.
+        max_per_agent: how many instances may run on one agent; None is without limit.
         after: jobs that must end before this one starts.
         ports: how many ports of its agent each instance gets.
-        is_together: all instances start at the same time, or none does; and if one has to be
+        is_gang: all instances start at the same time, or none does; and if one has to be
             started again, all are.
         cron: when to start the job; None: now, and once.
         update: how a service changes to a new version.
         is_filled_in: `{}` in the command stands for the item of the instance, or for its number.
-        health_port: which of them the health check probes; None: the port in the template.
+        health_port: index of the port that the health check probes; None: that of the template.
     """
 
     name: JobName
     template: TaskInfo
-    count: int = 1
-    items: tuple[str, ...] = ()
-    at_once: int = COUNT_MAX
-    is_service: bool = False
-    retries: int | None = 0
-    max_failed: int = COUNT_MAX
-    lost_after_ms: int | None = 300_000
-    priority: int = 0
-    where: tuple[Constraint, ...] = ()
-    placement: Placement = Placement.PACK
-    per_agent: int | None = None
-    role: str = DEFAULT_ROLE
-    after: tuple[Dependency, ...] = ()
-    ports: int = 0
-    health_port: int | None = None
-    is_together: bool = False
-    update: UpdatePace = UpdatePace()
-    cron: Cron | None = None
-    is_filled_in: bool = False
+    count: int
+    items: tuple[str, ...]
+    max_parallel: int
+    is_service: bool
+    retries: int | None
+    max_failed: int
+    lost_after_ms: int | None
+    priority: int
+    constraints: tuple[Constraint, ...]
+    strategy: Strategy
+    max_per_agent: int | None
+    role: str
+    after: tuple[Dependency, ...]
+    ports: int
+    health_port: int | None
+    is_gang: bool
+    update: UpdatePace
+    cron: Cron | None
+    is_filled_in: bool
 
     def runs_like(self, other: "JobInfo") -> bool:
         """Whether the tasks of both are the same, so that none has to be replaced."""

@@ -19,7 +19,7 @@ class Network(StrEnum):
     """An address of its own, behind a bridge of the machine."""
 
 
-class Placement(StrEnum):
+class Strategy(StrEnum):
     """The best agent for the next instance, among those with room."""
 
     PACK = "pack"
@@ -35,6 +35,7 @@ class Overlap(StrEnum):
 
     SKIP = "skip"
     """The next one does not start."""
-    BOTH = "both"
+    ALLOW = "allow"
+    """Both run."""
     REPLACE = "replace"
     """The earlier one is cancelled."""

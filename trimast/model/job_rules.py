@@ -1,4 +1,4 @@
-"""Refuses descriptions of jobs that cannot work."""
+"""Rules for jobs that involve several fields, or that a JSON schema cannot express."""
 
 from typing import Final
 
@@ -15,10 +15,11 @@ from trimast.model.uri import URIS_MAX, fault_of_uri
 
 ITEMS_BYTES_MAX: Final = 900 * 1024
 AFTER_MAX: Final = 100
+SERVICE_COUNT_MAX: Final = 10_000
 SHOWN_CHARS: Final = 40
 """Of a text that is refused."""
-TOGETHER_MAX: Final = 200
-"""They are started in one event loop turn of the leader."""
+GANG_MAX: Final = 200
+"""The leader starts all instances of a gang in one event loop iteration."""
 
 
 def check_job(job: JobInfo) -> None:
@@ -32,21 +33,21 @@ def check_job(job: JobInfo) -> None:
     if fault is not None:
         raise ValueError(f"role: {fault}")
     if len(job.role) > ROLE_CHARS_MAX:
-        raise ValueError(f"role: has more than {ROLE_CHARS_MAX} characters")
+        raise ValueError(f"role: must have at most {ROLE_CHARS_MAX} characters")
     if job.items and len(job.items) != job.count:
         raise ValueError(f"count: is {job.count}, but there are {len(job.items)} items")
     if sum(len(item.encode()) for item in job.items) > ITEMS_BYTES_MAX:
-        raise ValueError(f"items: have more than {ITEMS_BYTES_MAX} bytes in all")
-    if job.is_service and job.count > 10_000:
-        raise ValueError("count: a service has at most 10000 instances")
+        raise ValueError(f"items: must have at most {ITEMS_BYTES_MAX} bytes in total")
+    if job.is_service and job.count > SERVICE_COUNT_MAX:
+        raise ValueError(f"count: a service has at most {SERVICE_COUNT_MAX} instances")
     if job.cron is not None:
         _check_schedule(job)
-    if job.is_together and job.count > TOGETHER_MAX:
-        raise ValueError(f"together: at most {TOGETHER_MAX} instances can start together")
-    if job.is_together and job.at_once < job.count:
-        raise ValueError(f"at_once: {job.at_once} is too few to start {job.count} together")
+    if job.is_gang and job.count > GANG_MAX:
+        raise ValueError(f"count: a gang has at most {GANG_MAX} instances")
+    if job.is_gang and job.max_parallel < job.count:
+        raise ValueError(f"max_parallel: must be at least `count` ({job.count}) for a gang")
     if len(job.after) > AFTER_MAX:
-        raise ValueError(f"after: has more than {AFTER_MAX} jobs")
+        raise ValueError(f"after: must list at most {AFTER_MAX} jobs")
     _check_ports(job)
     _check_command(job)
     fault = fault_of_task(job.template)
@@ -56,18 +57,20 @@ def check_job(job: JobInfo) -> None:
 
 def _check_schedule(job: JobInfo) -> None:
     if job.is_service:
-        raise ValueError("cron: a service runs all the time")
+        raise ValueError("cron: cannot be combined with `service`")
     if len(job.name) > NAME_CHARS_MAX - TIME_CHARS:
-        raise ValueError(f"name: a schedule has at most {NAME_CHARS_MAX - TIME_CHARS} characters")
+        raise ValueError(
+            f"name: the name of a cron job has at most {NAME_CHARS_MAX - TIME_CHARS} characters"
+        )
 
 
 def _check_ports(job: JobInfo) -> None:
     if not job.ports:
         return
     if network_of(job.template) is Network.NONE:
-        raise ValueError("ports: the instances have no network")
+        raise ValueError("ports: cannot be combined with the network `none`")
     if any(name == PORTS for name, _ in job.template.resources.ranges):
-        raise ValueError("ports: cannot be combined with certain ports in `resources`")
+        raise ValueError("ports: cannot be combined with fixed ports in `resources`")
 
 
 def _check_command(job: JobInfo) -> None:
@@ -79,7 +82,7 @@ def _check_command(job: JobInfo) -> None:
             raise ValueError(f"command: {text[:SHOWN_CHARS]!r} {fault}")
     for name, value in command.environment:
         if not name or "=" in name:
-            raise ValueError(f"env: {name!r} is no valid name of a variable")
+            raise ValueError(f"env: {name!r} is not a valid variable name")
         if fault := fault_of_argument(f"{name}={value}"):
             raise ValueError(f"env: {name} {fault}")
     for number, item in enumerate(job.items):

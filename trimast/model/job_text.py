@@ -1,4 +1,4 @@
-"""Reads the description of a job: the same names in TOML files, JSON and command line options."""
+"""Converts the fields of a job, as `JobSpec` defines them, to the `JobInfo` that masters store."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -7,290 +7,175 @@ from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo, Network
 from trimast.model.cron import Cron, check_cron
+from trimast.model.durations import duration_ms
 from trimast.model.filling_in import has_place
-from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.job import Constraint, Dependency, JobInfo, UpdatePace
-from trimast.model.job_choices import COUNT_MAX, PORTS_MAX, Overlap, Placement
-from trimast.model.job_fields import (
-    Fields,
-    bool_of,
-    integer_from,
-    milli_of,
-    pairs_of,
-    table_of,
-    text_of,
-    texts_of,
-)
+from trimast.model.job_choices import COUNT_MAX
 from trimast.model.job_names import ANY_END
 from trimast.model.job_rules import check_job
+from trimast.model.job_spec import (
+    MAX_DELAY_MIN,
+    CronSpec,
+    HealthSpec,
+    JobSpec,
+    UriSpec,
+    parse_duration_or_never,
+)
+from trimast.model.memory_sizes import parse_size_mib
 from trimast.model.ports import variable_of
 from trimast.model.resources import Resources
 from trimast.model.resources_text import resources_from_text
+from trimast.model.specs import field_errors, load_spec
 from trimast.model.task import TaskInfo
 from trimast.model.uri import Uri
 
-LATE_MAX_LEAST_MS: Final = 60_000
-ALWAYS: Final = "always"
 _OWN_PORT: Final = 1
-"""Stands for the port that an instance will get."""
+"""Placeholder for the port that an instance will get."""
 _TEMPLATE: Final = TaskId("template")
-"""Stands for the ids of all tasks of the job."""
+"""Placeholder for the ids of the job's tasks."""
 
 
 def job_from_fields(fields: Mapping[str, Any]) -> JobInfo:
-    """
+    """Validate the fields of a job, and return the job.
+
     Raises:
-        ValueError: a field is unknown or invalid; the text names it.
+        ValueError: names the field that is unknown or invalid, and the remedy.
     """
-    table = Fields(fields)
-    is_service = table.take("service", bool_of, default=False)
-    is_together = table.take("together", bool_of, default=False)
-    no_items: tuple[str, ...] = ()
-    items = table.take("items", _items, no_items)
-    named_count = table.take("count", integer_from(1, COUNT_MAX), None)
-    ports = table.take("ports", integer_from(0, PORTS_MAX), 0)
-    no_health: tuple[HealthCheck | None, int | None] = None, None
-    health, health_port = table.take("health", lambda value: _health(value, ports), no_health)
-    template = _template(table, health)
+    spec = load_spec(JobSpec, fields)
+    health, health_port = _build_health(spec.health, spec.ports) if spec.health else (None, None)
+    template = _build_template(spec, health)
+    with field_errors("constraints"):
+        constraints = tuple(map(constraint_from_text, spec.constraints))
     job = JobInfo(
-        name=JobName(table.take("name", text_of, "")),
+        name=JobName(spec.name or ""),
         template=template,
-        count=named_count or len(items) or 1,
-        items=items,
-        at_once=table.take("at_once", integer_from(1, COUNT_MAX), COUNT_MAX),
-        is_service=is_service,
-        retries=table.take("retries", _retries, None if is_service else 0),
-        max_failed=table.take(
-            "max_failed", integer_from(0, COUNT_MAX), 0 if is_together else COUNT_MAX
+        count=spec.count or len(spec.items) or 1,
+        items=tuple(map(str, spec.items)),
+        max_parallel=spec.max_parallel or COUNT_MAX,
+        is_service=spec.service,
+        retries=spec.retries if isinstance(spec.retries, int) else None,
+        max_failed=COUNT_MAX if spec.max_failed is None else spec.max_failed,
+        lost_after_ms=parse_duration_or_never(spec.lost_after),
+        priority=spec.priority,
+        constraints=constraints,
+        strategy=spec.strategy,
+        max_per_agent=spec.max_per_agent,
+        role=spec.role,
+        after=tuple(
+            Dependency(JobName(text.removesuffix(ANY_END)), text.endswith(ANY_END))
+            for text in spec.after
         ),
-        lost_after_ms=table.duration(
-            "lost_after", 13_000 if is_service else 28_000, may_be_never=True
-        ),
-        priority=table.take("priority", integer_from(-100, 100), 0),
-        where=table.take("where", _constraints, ()),
-        placement=table.take("place", _placement, _default_placement(is_service=is_service)),
-        per_agent=table.take("per_agent", integer_from(1, 10_000), None),
-        role=table.take("role", text_of, DEFAULT_ROLE),
-        after=table.take("after", _dependencies, ()),
-        ports=ports,
+        ports=spec.ports,
         health_port=health_port,
-        is_together=is_together,
-        update=table.take("update", _update, UpdatePace()),
-        cron=table.take("cron", _cron, None),
+        is_gang=spec.gang,
+        update=UpdatePace(spec.update.max_parallel, duration_ms(spec.update.min_healthy_time)),
+        cron=None if spec.cron is None else build_cron(spec.cron),
         # A single command may use `{}` for itself, as `find -exec` does.
-        is_filled_in=(bool(items) or named_count is not None) and has_place(template.command),
+        is_filled_in=bool(spec.items or spec.count) and has_place(template.command),
     )
-    table.refuse_rest()
     check_job(job)
     return job
 
 
-def _default_placement(*, is_service: bool) -> Placement:
-    return Placement.SPREAD if is_service else Placement.PACK
-
-
-def _items(value: Any) -> tuple[str, ...]:
-    if not isinstance(value, list):
-        raise ValueError(f"must be a list of texts or numbers, not {value!r}")
-    return tuple(str(item) if _is_number(item) else text_of(item) for item in value)
-
-
-def _is_number(value: Any) -> bool:
-    return isinstance(value, int | float) and not isinstance(value, bool)
-
-
-def _template(table: Fields, health: HealthCheck | None) -> TaskInfo:
-    command = table.take("command", _command, None)
-    if command is None:
-        raise ValueError("command: is missing; a list is a program and its arguments")
-    value, arguments = command
-    resources = Resources.of(
-        {
-            "cpus": table.take("cpus", milli_of, 100),
-            "mem": table.take("mem_mib", milli_of, 32_000),
-        }
-    )
-    image = table.take("image", text_of, "")
+def _build_template(spec: JobSpec, health: HealthCheck | None) -> TaskInfo:
+    arguments = () if isinstance(spec.command, str) else tuple(spec.command)
+    program = spec.command if isinstance(spec.command, str) else spec.command[0]
+    if not program:
+        raise ValueError("command: the program must not be empty")
     return TaskInfo(
         task_id=_TEMPLATE,
         name="",
         agent_id=AgentId(""),
-        resources=resources + table.take("resources", _resources, Resources()),
+        resources=_build_resources(spec),
         command=CommandInfo(
-            value,
+            program,
             shell=not arguments,
             arguments=arguments,
-            environment=table.take("env", pairs_of, ()),
-            user=table.take("user", text_of, ""),
-            uris=table.take("uris", _uris, ()),
+            environment=tuple(spec.env.items()),
+            user=spec.user or "",
+            uris=tuple(map(_build_uri, spec.uris)),
         ),
-        kill_grace_ms=table.duration("kill_grace", None),
-        labels=table.take("labels", pairs_of, ()),
-        container=_container(image, table.take("network", _network, Network.HOST)),
+        kill_grace_ms=None if spec.kill_grace is None else duration_ms(spec.kill_grace),
+        labels=tuple(spec.labels.items()),
+        container=_build_container(spec.image, spec.network),
         health_check=health,
-        max_completion_ms=table.duration("time_limit", None),
+        max_completion_ms=None if spec.time_limit is None else duration_ms(spec.time_limit),
     )
 
 
-def _container(image: str, network: Network) -> ContainerInfo | None:
+def _build_resources(spec: JobSpec) -> Resources:
+    def scalars(amounts: Mapping[str, float]) -> Resources:
+        return Resources.of({name: round(amount * 1000) for name, amount in amounts.items()})
+
+    memory = parse_size_mib(spec.memory) if isinstance(spec.memory, str) else spec.memory
+    with field_errors("resources"):
+        given = spec.resources
+        other = resources_from_text(given) if isinstance(given, str) else scalars(given)
+    return scalars({"cpus": spec.cpus, "mem": memory}) + other
+
+
+def _build_container(image: str, network: Network) -> ContainerInfo | None:
     if image:
         return ContainerInfo(image=ImageInfo(image, network=network))
     return None if network is Network.HOST else ContainerInfo(network=network)
 
 
-def _cron(value: Any) -> Cron:
-    """Only the times, or a table."""
-    table = Fields({"at": value} if isinstance(value, str) else table_of(value), "cron.")
-    usual = Cron("")
-    cron = Cron(
-        at=table.take("at", text_of, ""),
-        zone=table.take("zone", text_of, usual.zone),
-        overlap=table.take("overlap", _overlap, usual.overlap),
-        late_max_ms=table.duration("late_max", usual.late_max_ms) or 0,
-    )
-    table.refuse_rest()
-    check_cron(cron)
-    if cron.late_max_ms < LATE_MAX_LEAST_MS:
-        raise ValueError("late_max: must be at least 1m")
+def _build_uri(given: str | UriSpec) -> Uri:
+    spec = UriSpec(value=given) if isinstance(given, str) else given
+    return Uri(spec.value, spec.executable, spec.extract, spec.cache, spec.output_file or "")
+
+
+def build_cron(given: str | CronSpec) -> Cron:
+    """Return the validated schedule of a cron job. Raises ValueError."""
+    spec = CronSpec(schedule=given) if isinstance(given, str) else given
+    cron = Cron(spec.schedule, spec.time_zone, spec.overlap, duration_ms(spec.max_delay))
+    with field_errors("cron"):
+        check_cron(cron)
+    if cron.max_delay_ms < duration_ms(MAX_DELAY_MIN):
+        raise ValueError(f"cron.max_delay: must be at least {MAX_DELAY_MIN}")
     return cron
 
 
-def _overlap(value: Any) -> Overlap:
-    names = [overlap.value for overlap in Overlap]
-    if value not in names:
-        raise ValueError(f"must be one of {', '.join(names)}, not {value!r}")
-    return Overlap(value)
-
-
-def _update(value: Any) -> UpdatePace:
-    table = Fields(table_of(value), "update.")
-    usual = UpdatePace()
-    pace = UpdatePace(
-        at_once=table.take("at_once", integer_from(1, 10_000), usual.at_once),
-        healthy_ms=table.duration("healthy_for", usual.healthy_ms) or 0,
-    )
-    table.refuse_rest()
-    return pace
-
-
-def _health(value: Any, ports: int) -> tuple[HealthCheck, int | None]:
-    """The check, and which port of the instance it probes; None if its number is in the check."""
-    table = Fields(table_of(value), "health.")
-    http = table.take("http", text_of, "")
-    command = table.take("command", text_of, "")
-    usual: tuple[int, int | None] = (_OWN_PORT, 0) if ports and not command else (0, None)
-    port, own_port = table.take("port", lambda value: _port(value, ports), usual)
-    if http:
-        probe = Probe(ProbeKind.HTTP, port=port, path=http)
-    elif command:
-        probe = Probe(ProbeKind.COMMAND, command=CommandInfo(command))
+def _build_health(spec: HealthSpec, ports: int) -> tuple[HealthCheck, int | None]:
+    """Return the check, and the index of the instance's port that it probes, if any."""
+    port, own_port = _resolve_port(spec, ports)
+    if spec.http:
+        probe = Probe(ProbeKind.HTTP, port=port, path=spec.http)
+    elif spec.command:
+        probe = Probe(ProbeKind.COMMAND, command=CommandInfo(spec.command))
     else:
         probe = Probe(ProbeKind.TCP, port=port)
-    if not command and not port:
-        raise ValueError("port: is missing")
     check = Check(
         probe,
-        delay_ms=table.duration("delay", Check(probe).delay_ms) or 0,
-        interval_ms=table.duration("interval", Check(probe).interval_ms) or 0,
-        timeout_ms=table.duration("timeout", Check(probe).timeout_ms) or 0,
+        delay_ms=duration_ms(spec.delay),
+        interval_ms=duration_ms(spec.interval),
+        timeout_ms=duration_ms(spec.timeout),
     )
-    health = HealthCheck(
-        check,
-        failures_max=table.take(
-            "failures", integer_from(1, 1_000), HealthCheck(check).failures_max
-        ),
-        grace_ms=table.duration("grace", HealthCheck(check).grace_ms) or 0,
-    )
-    table.refuse_rest()
-    return health, own_port
+    return HealthCheck(check, spec.failures, duration_ms(spec.grace)), own_port
 
 
-def _port(value: Any, ports: int) -> tuple[int, int | None]:
-    """A number; or the name of one of the instance's own ports, such as PORT1."""
+def _resolve_port(spec: HealthSpec, ports: int) -> tuple[int, int | None]:
+    if isinstance(spec.port, int):
+        return spec.port, None
+    if spec.port is None:
+        if spec.command:
+            return 0, None
+        if not ports:
+            raise ValueError("health.port: is required, unless the job has `ports`")
+        return _OWN_PORT, 0
     names = [variable_of(position) for position in range(ports)]
-    if value in names:
-        return _OWN_PORT, names.index(value)
-    if isinstance(value, str):
+    if spec.port not in names:
         known = f"one of {', '.join(names)}" if names else "a number, because `ports` is 0"
-        raise ValueError(f"must be {known}, not {value!r}")
-    return integer_from(1, 65_535)(value), None
-
-
-def _retries(value: Any) -> int | None:
-    return None if value == ALWAYS else integer_from(0, 1_000)(value)
-
-
-def _command(value: Any) -> tuple[str, tuple[str, ...]]:
-    """The program or shell line, and the arguments; none for a shell line."""
-    if isinstance(value, str):
-        arguments: tuple[str, ...] = ()
-        value = text_of(value)
-    else:
-        arguments = texts_of(value)
-        value = arguments[0] if arguments else ""
-    if not value:
-        raise ValueError("must not be empty")
-    return value, arguments
-
-
-def _resources(value: Any) -> Resources:
-    if isinstance(value, dict):
-        return Resources.of({text_of(name): milli_of(amount) for name, amount in value.items()})
-    return resources_from_text(text_of(value))
-
-
-def _uris(value: Any) -> tuple[Uri, ...]:
-    if not isinstance(value, list):
-        raise ValueError(f"must be a list, not {value!r}")
-    return tuple(Uri(text_of(item)) if isinstance(item, str) else _uri(item) for item in value)
-
-
-def _uri(value: Any) -> Uri:
-    table = Fields(table_of(value))
-    uri = Uri(
-        table.take("value", text_of, ""),
-        executable=table.take("executable", bool_of, default=False),
-        extract=table.take("extract", bool_of, default=True),
-        cache=table.take("cache", bool_of, default=False),
-        output_file=table.take("output_file", text_of, ""),
-    )
-    table.refuse_rest()
-    return uri
-
-
-def _network(value: Any) -> Network:
-    if text_of(value) not in {network.value for network in Network}:
-        raise ValueError(f"must be host or none, not {value!r}")
-    return Network(value)
-
-
-def _placement(value: Any) -> Placement:
-    names = [placement.value for placement in Placement]
-    if value not in names:
-        raise ValueError(f"must be one of {', '.join(names)}, not {value!r}")
-    return Placement(value)
-
-
-def _constraints(value: Any) -> tuple[Constraint, ...]:
-    return tuple(constraint_from_text(text) for text in texts_of(value))
-
-
-def _dependencies(value: Any) -> tuple[Dependency, ...]:
-    return tuple(
-        Dependency(JobName(text.removesuffix(ANY_END)), text.endswith(ANY_END))
-        for text in texts_of(value)
-    )
+        raise ValueError(f"health.port: must be {known}, not {spec.port!r}")
+    return _OWN_PORT, names.index(spec.port)
 
 
 def constraint_from_text(text: str) -> Constraint:
-    """
-    Raises:
-        ValueError: the text is no constraint.
-    """
+    """Parse a constraint such as `rack=r1`. Raises ValueError."""
     name, equals, wanted = text.partition("=")
     is_negated = name.endswith("!") if equals else name.startswith("!")
     name = name.strip("!").strip()
     if not name or (equals and not wanted.strip()):
-        raise ValueError(f"{text!r} is no constraint; write it like rack=r1, os!=old or ssd")
+        raise ValueError(f"{text!r} is not a valid constraint (examples: rack=r1, os!=old, ssd)")
     return Constraint(name, wanted.strip() if equals else None, is_negated)

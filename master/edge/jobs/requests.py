@@ -185,7 +185,7 @@ def _described(description: str) -> JobInfo:
     except ValueError as error:
         raise JobRefused(RefusalReason.INVALID, str(error)) from None
     if not job.name:
-        raise JobRefused(RefusalReason.INVALID, "name: is missing")
+        raise JobRefused(RefusalReason.INVALID, "name: is required")
     return job
 
 
@@ -196,7 +196,7 @@ def fields_in(description: str) -> Mapping[str, Any]:
     try:
         fields = json.loads(description)
     except (ValueError, RecursionError) as error:
-        text = f"the description is no valid JSON: {error}"
+        text = f"the description is not valid JSON: {error}"
         raise JobRefused(RefusalReason.INVALID, text) from None
     if not isinstance(fields, dict):
         raise JobRefused(RefusalReason.INVALID, "the description must be a JSON object")

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Final
 
-from master.edge.openapi.job_description import JOB
+from master.edge.openapi.job_description import JOB_SCHEMAS
 from master.edge.openapi.schemas import (
     Schema,
     answer,
@@ -142,7 +142,7 @@ CERTIFICATE: Final = answer(
 )
 
 SCHEMAS: Final[Mapping[str, Schema]] = {
-    "Job": JOB,
+    **JOB_SCHEMAS,
     "Error": ERROR,
     "JobRow": JOB_ROW,
     "InstanceRow": INSTANCE_ROW,

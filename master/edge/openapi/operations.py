@@ -100,7 +100,7 @@ JOBS: Final[Mapping[str, Mapping[str, Operation]]] = {
             reference("Submitted"),
             400,
             409,
-            body=reference("Job"),
+            body=reference("JobSpec"),
         ),
     },
     "/jobs/{name}": {

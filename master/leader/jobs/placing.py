@@ -62,8 +62,8 @@ def update_jobs(state: LeaderState, names: Iterable[JobName], now_ms: int) -> No
         want_agents(state, now_ms)
     if is_new:
         state.do_by(Chore.TAKE_OFFERS, now_ms + TAKE_OFFERS_AFTER_MS, now_ms)
-    if is_new and state.jobs.together:
-        state.do_by(Chore.START_TOGETHER, now_ms, now_ms)
+    if is_new and state.jobs.gangs:
+        state.do_by(Chore.START_GANGS, now_ms, now_ms)
 
 
 def retry_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
@@ -109,7 +109,7 @@ def place_instances(
         job = state.registry.jobs.records.get(name)
         checks += 1
         # It may have been removed by a command that was applied, but not announced yet.
-        if job is None or job.info.is_together or not fits_in(job.info, most):
+        if job is None or job.info.is_gang or not fits_in(job.info, most):
             skipped.add(name)
             continue
         checks += len(rooms)

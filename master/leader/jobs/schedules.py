@@ -54,7 +54,7 @@ def _check(job: JobRecord, calendar_ms: int, rules: int) -> tuple[RunSchedule | 
         return None, None
     try:
         next_ms = next_due_ms(cron, calendar_ms)
-        due_ms = last_due_ms(cron, calendar_ms, after_ms=calendar_ms - cron.late_max_ms)
+        due_ms = last_due_ms(cron, calendar_ms, after_ms=calendar_ms - cron.max_delay_ms)
     except ValueError:
         return None, None  # This master does not know the time zone; `explain` says so.
     if due_ms is None or is_past(schedule, due_ms, calendar_ms, rules):

@@ -193,7 +193,7 @@ def _is_to_stop(state: LeaderState, job: JobRecord, number: int) -> bool:
 
 
 def _restarts_in_turn(job: JobRecord) -> bool:
-    return job.info.is_service and not job.info.is_together
+    return job.info.is_service and not job.info.is_gang
 
 
 def is_to_restart(state: LeaderState, job: JobRecord, number: int, instance: Instance) -> bool:

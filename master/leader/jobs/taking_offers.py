@@ -14,7 +14,7 @@ from master.leader.jobs.placing import (
     startable,
 )
 from master.leader.jobs.rooms import look_at, ready_rooms_for, room_on
-from master.leader.jobs.together import start_together
+from master.leader.jobs.together import start_gangs
 from master.leader.offering import rescind_unanswered
 from master.leader.silence import unanswered_offers
 from master.leader.state import LeaderState
@@ -52,7 +52,7 @@ def take_offers(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         if job is None or name not in jobs.queue or not fits_in(job.info, most):
             continue
         checks += len(rooms)
-        if job.info.is_together:
+        if job.info.is_gang:
             found = _room_for_all(state, job, offers, now_ms)
             together = name if found else None
         else:
@@ -67,7 +67,7 @@ def take_offers(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     effects = rescind_unanswered(state, taken, now_ms)
     if together is not None:
         jobs.untried.append(together)
-        effects += start_together(state, now_ms)
+        effects += start_gangs(state, now_ms)
     for role, agents in chosen.items():
         if agents:
             effects += place_instances(state, role, agents, now_ms)

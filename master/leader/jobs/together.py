@@ -16,22 +16,22 @@ from master.registry.jobs.records import JobRecord
 from master.registry.jobs.starting import StartInstances
 
 
-def start_together(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+def start_gangs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Try one job in each event loop turn: those of the role with the smallest share, and of these
     the ones with the highest priority, first."""
     jobs, records = state.jobs, state.registry.jobs.records
     if any(len(start.numbers) > STARTED_MAX for start in jobs.needed):
         # One at a time: the log may apply several commands in one turn.
-        state.do_again(Chore.START_TOGETHER, now_ms, is_more=True)
+        state.do_again(Chore.START_GANGS, now_ms, is_more=True)
         return []
     if not jobs.untried:
-        found = [records[name] for name in jobs.together if name in records]
+        found = [records[name] for name in jobs.gangs if name in records]
         turns = state.allocator.order.in_order(state.allocator.jobs)
         turn = {holder.role: place for place, holder in enumerate(turns)}
         found.sort(key=lambda job: (-turn.get(job.info.role, 0), job.info.priority, -job.index))
         jobs.untried = [job.info.name for job in found]
     job = records.get(jobs.untried.pop()) if jobs.untried else None
-    state.do_again(Chore.START_TOGETHER, now_ms, is_more=bool(jobs.untried))
+    state.do_again(Chore.START_GANGS, now_ms, is_more=bool(jobs.untried))
     start = _start_of(state, job, now_ms) if job is not None else None
     return [propose(state, start, now_ms)] if start is not None else []
 

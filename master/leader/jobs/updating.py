@@ -84,7 +84,7 @@ def _next_step(state: LeaderState, job: JobRecord, now_ms: int) -> StopInstances
             return EndUpdate(name, job.version)
         state.jobs.end_restart(name)
         return None
-    most = job.info.update.at_once - down
+    most = job.info.update.max_parallel - down
     if most <= 0:
         return None
     # Those that are not healthy first: nothing is lost with them.

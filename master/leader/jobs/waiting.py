@@ -122,7 +122,7 @@ def _preempt(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 def _preempt_for(state: LeaderState, name: JobName, now_ms: int) -> list[LeaderEffect]:
     job = state.registry.jobs.records.get(name)
     wall_ms = state.wall_ms(now_ms)
-    if job is None or job.info.is_together:
+    if job is None or job.info.is_gang:
         return []
     waiting = len(state.jobs.startable(job, PREEMPTED_FOR_MAX, wall_ms))
     owed = state.allocator.order.times_owed(job.info.role, job.info.template.resources, waiting)

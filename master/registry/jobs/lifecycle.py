@@ -76,7 +76,7 @@ def next_step(
             counted as a failure, and a moved instance could return to its agent.
     """
     is_done = ended.end is End.SUCCEEDED and not job.is_service
-    if is_done and not (job.is_together and instance.stopping is not None):
+    if is_done and not (job.is_gang and instance.stopping is not None):
         return Result.DONE
     waiting = replace(
         instance,

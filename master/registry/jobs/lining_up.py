@@ -80,7 +80,7 @@ def can_line_up(job: JobInfo) -> bool:
     container = job.template.container
     has_image = container is not None and container.image is not None
     has_own = bool(job.ports or job.template.resources.scalar_milli("gpus"))
-    return not (job.is_service or job.is_together or has_own or has_image)
+    return not (job.is_service or job.is_gang or has_own or has_image)
 
 
 def _is_last(state: RegistryState, job: JobRecord, task: TaskRecord) -> bool:

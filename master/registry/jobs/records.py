@@ -37,7 +37,7 @@ class StopReason(StrEnum):
     CANCELLED = "cancelled"
     UPDATED = "updated"
     """To be started again with the new version of the job."""
-    TOGETHER = "together"
+    GANG = "gang"
     """Another instance has to be started again, and the job starts them only together."""
     DONE = "done"
     """An earlier attempt, on an agent that was unreachable, turned out to have succeeded."""
@@ -200,7 +200,7 @@ class JobRecord(Value):
         template = replace(
             result.info.template, container=None, executor=None, check=None, health_check=None
         )
-        return replace(result, info=replace(result.info, template=template, where=()))
+        return replace(result, info=replace(result.info, template=template, constraints=()))
 
     @property
     def number_failed(self) -> int:

@@ -121,9 +121,9 @@ def _end_attempt(
     waiting = step if isinstance(step, Instance) and is_wanted else None
     state.jobs.set_instance(name, number, waiting)
     stopped: list[TaskRecord] = []
-    if job.info.is_together and waiting is not None and instance.stopping is None:
+    if job.info.is_gang and waiting is not None and instance.stopping is None:
         job = with_all_again(state.jobs, job)
-        stopped = stop_all(state, job, StopReason.TOGETHER)
+        stopped = stop_all(state, job, StopReason.GANG)
     state.jobs.put(job, at_ms)
     return stopped
 
@@ -133,7 +133,7 @@ def _end_replaced_attempt(
 ) -> list[TaskRecord]:
     """Its agent was unreachable, so another attempt was started. If this one has succeeded after
     all, the instance is done and the other attempt is stopped."""
-    if ended.end is not End.SUCCEEDED or job.info.is_service or job.info.is_together:
+    if ended.end is not End.SUCCEEDED or job.info.is_service or job.info.is_gang:
         return []
     replacement = task_id_of(job.info.name, number, instance.attempt)
     stopped = [stop_task(state, replacement)] if instance.is_running else []

@@ -56,7 +56,7 @@ class StartInstances(JobCommand):
             return refused(RefusalReason.JOB_UNKNOWN, self.job)
         if job.held or job.cancelled or job.schedule or job.version != self.version:
             return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} starts nothing now")
-        if job.info.is_together and not _start_together(state, job, self):
+        if job.info.is_gang and not _starts_whole_gang(state, job, self):
             detail = f"{self.job} starts all of its instances together, or none"
             return refused(RefusalReason.NOT_ENOUGH_RESOURCES, detail)
         started: list[TaskRecord] = []
@@ -80,7 +80,7 @@ class StartInstances(JobCommand):
         return weight_of(len(self.numbers))
 
 
-def _start_together(state: RegistryState, job: JobRecord, command: StartInstances) -> bool:
+def _starts_whole_gang(state: RegistryState, job: JobRecord, command: StartInstances) -> bool:
     """Whether these are all instances of the job, and there is room for each of them."""
     return are_all(state.jobs, job, command.numbers) and all(
         len(list(_ports_with_room(state, job.info, on))) == len(on.numbers) for on in command.starts

@@ -48,9 +48,9 @@ class StopInstances(JobCommand):
             else:
                 stopping = replace(instance, stopping=self.why)
                 state.jobs.set_instance(self.job, number, stopping)
-        if job.info.is_together and stopped and not job.cancelled:
+        if job.info.is_gang and stopped and not job.cancelled:
             job = with_all_again(state.jobs, job)
-            stopped += stop_all(state, job, StopReason.TOGETHER)
+            stopped += stop_all(state, job, StopReason.GANG)
         state.jobs.put(job, commit.at_ms)
         return Applied(tasks=tuple(stopped))
 

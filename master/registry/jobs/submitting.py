@@ -159,7 +159,7 @@ def _ordered(jobs: JobsState, job: JobRecord, command: OrderJob, index: int) -> 
         case JobOrder.RETRY:
             if not (job.failed or job.cancelled):
                 return job
-            if job.info.is_together:
+            if job.info.is_gang:
                 job = with_all_again(jobs, job)
             return replace(
                 job,

@@ -17,7 +17,7 @@ from trimast.model.ids import JobName
 from trimast.model.job import JobInfo
 from trimast.model.refusal import RefusalReason
 
-_FIXED = {"is_service": "service", "is_together": "together", "role": "role", "after": "after"}
+_FIXED = {"is_service": "service", "is_gang": "gang", "role": "role", "after": "after"}
 """Attributes that cannot be changed, and the names that users know."""
 
 
@@ -103,7 +103,7 @@ def _fault_of_change(job: JobRecord, info: JobInfo) -> str | None:
         return f"there is a job {name} {'with' if job.info.cron else 'without'} `cron`; {hint}"
     if info.cron is not None:
         return None
-    if info.is_together and info.count != job.info.count:
+    if info.is_gang and info.count != job.info.count:
         return f"there is a job {name} with another `count`, which start together; {hint}"
     if info.is_service:
         return None

@@ -28,45 +28,45 @@ DESCRIPTOR: _descriptor.FileDescriptor
 class JobInfo(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
-    class _Placement:
+    class _Strategy:
         ValueType = _typing.NewType("ValueType", _builtins.int)
         V: _TypeAlias = ValueType  # noqa: Y015
 
-    class _PlacementEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[JobInfo._Placement.ValueType], _builtins.type):
+    class _StrategyEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[JobInfo._Strategy.ValueType], _builtins.type):
         DESCRIPTOR: _descriptor.EnumDescriptor
-        PACK: JobInfo._Placement.ValueType  # 0
-        SPREAD: JobInfo._Placement.ValueType  # 1
-        BALANCE: JobInfo._Placement.ValueType  # 2
+        PACK: JobInfo._Strategy.ValueType  # 0
+        SPREAD: JobInfo._Strategy.ValueType  # 1
+        BALANCE: JobInfo._Strategy.ValueType  # 2
 
-    class Placement(_Placement, metaclass=_PlacementEnumTypeWrapper): ...
-    PACK: JobInfo.Placement.ValueType  # 0
-    SPREAD: JobInfo.Placement.ValueType  # 1
-    BALANCE: JobInfo.Placement.ValueType  # 2
+    class Strategy(_Strategy, metaclass=_StrategyEnumTypeWrapper): ...
+    PACK: JobInfo.Strategy.ValueType  # 0
+    SPREAD: JobInfo.Strategy.ValueType  # 1
+    BALANCE: JobInfo.Strategy.ValueType  # 2
 
     NAME_FIELD_NUMBER: _builtins.int
     TEMPLATE_FIELD_NUMBER: _builtins.int
     COUNT_FIELD_NUMBER: _builtins.int
     ITEMS_FIELD_NUMBER: _builtins.int
-    AT_ONCE_FIELD_NUMBER: _builtins.int
+    MAX_PARALLEL_FIELD_NUMBER: _builtins.int
     IS_SERVICE_FIELD_NUMBER: _builtins.int
     RETRIES_FIELD_NUMBER: _builtins.int
     MAX_FAILED_FIELD_NUMBER: _builtins.int
     LOST_AFTER_MS_FIELD_NUMBER: _builtins.int
     PRIORITY_FIELD_NUMBER: _builtins.int
-    WHERE_FIELD_NUMBER: _builtins.int
-    PLACEMENT_FIELD_NUMBER: _builtins.int
-    PER_AGENT_FIELD_NUMBER: _builtins.int
+    CONSTRAINTS_FIELD_NUMBER: _builtins.int
+    STRATEGY_FIELD_NUMBER: _builtins.int
+    MAX_PER_AGENT_FIELD_NUMBER: _builtins.int
     ROLE_FIELD_NUMBER: _builtins.int
     AFTER_FIELD_NUMBER: _builtins.int
     PORTS_FIELD_NUMBER: _builtins.int
     HEALTH_PORT_FIELD_NUMBER: _builtins.int
-    IS_TOGETHER_FIELD_NUMBER: _builtins.int
+    IS_GANG_FIELD_NUMBER: _builtins.int
     UPDATE_FIELD_NUMBER: _builtins.int
     CRON_FIELD_NUMBER: _builtins.int
     IS_FILLED_IN_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     count: _builtins.int
-    at_once: _builtins.int
+    max_parallel: _builtins.int
     is_service: _builtins.bool
     retries: _builtins.int
     """Absent: without limit."""
@@ -74,14 +74,14 @@ class JobInfo(_message.Message):
     lost_after_ms: _builtins.int
     """If absent, never."""
     priority: _builtins.int
-    placement: Global___JobInfo.Placement.ValueType
-    per_agent: _builtins.int
+    strategy: Global___JobInfo.Strategy.ValueType
+    max_per_agent: _builtins.int
     """Absent: without limit."""
     role: _builtins.str
     ports: _builtins.int
     health_port: _builtins.int
     """Which of its ports the health check probes. Absent: the one in the template."""
-    is_together: _builtins.bool
+    is_gang: _builtins.bool
     is_filled_in: _builtins.bool
     """`{}` in the command stands for the item of the instance, or for its number."""
     @_builtins.property
@@ -91,7 +91,7 @@ class JobInfo(_message.Message):
     @_builtins.property
     def items(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
-    def where(self) -> _containers.RepeatedCompositeFieldContainer[Global___JobConstraint]: ...
+    def constraints(self) -> _containers.RepeatedCompositeFieldContainer[Global___JobConstraint]: ...
     @_builtins.property
     def after(self) -> _containers.RepeatedCompositeFieldContainer[Global___JobDependency]: ...
     @_builtins.property
@@ -105,34 +105,34 @@ class JobInfo(_message.Message):
         template: _mesos_pb2.TaskInfo | None = ...,
         count: _builtins.int = ...,
         items: _abc.Iterable[_builtins.str] | None = ...,
-        at_once: _builtins.int = ...,
+        max_parallel: _builtins.int = ...,
         is_service: _builtins.bool = ...,
         retries: _builtins.int | None = ...,
         max_failed: _builtins.int = ...,
         lost_after_ms: _builtins.int | None = ...,
         priority: _builtins.int = ...,
-        where: _abc.Iterable[Global___JobConstraint] | None = ...,
-        placement: Global___JobInfo.Placement.ValueType = ...,
-        per_agent: _builtins.int | None = ...,
+        constraints: _abc.Iterable[Global___JobConstraint] | None = ...,
+        strategy: Global___JobInfo.Strategy.ValueType = ...,
+        max_per_agent: _builtins.int | None = ...,
         role: _builtins.str = ...,
         after: _abc.Iterable[Global___JobDependency] | None = ...,
         ports: _builtins.int = ...,
         health_port: _builtins.int | None = ...,
-        is_together: _builtins.bool = ...,
+        is_gang: _builtins.bool = ...,
         update: Global___JobUpdatePace | None = ...,
         cron: Global___JobCron | None = ...,
         is_filled_in: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_health_port", b"_health_port", "_lost_after_ms", b"_lost_after_ms", "_per_agent", b"_per_agent", "_retries", b"_retries", "cron", b"cron", "health_port", b"health_port", "lost_after_ms", b"lost_after_ms", "per_agent", b"per_agent", "retries", b"retries", "template", b"template", "update", b"update"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_health_port", b"_health_port", "_lost_after_ms", b"_lost_after_ms", "_max_per_agent", b"_max_per_agent", "_retries", b"_retries", "cron", b"cron", "health_port", b"health_port", "lost_after_ms", b"lost_after_ms", "max_per_agent", b"max_per_agent", "retries", b"retries", "template", b"template", "update", b"update"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_health_port", b"_health_port", "_lost_after_ms", b"_lost_after_ms", "_per_agent", b"_per_agent", "_retries", b"_retries", "after", b"after", "at_once", b"at_once", "count", b"count", "cron", b"cron", "health_port", b"health_port", "is_filled_in", b"is_filled_in", "is_service", b"is_service", "is_together", b"is_together", "items", b"items", "lost_after_ms", b"lost_after_ms", "max_failed", b"max_failed", "name", b"name", "per_agent", b"per_agent", "placement", b"placement", "ports", b"ports", "priority", b"priority", "retries", b"retries", "role", b"role", "template", b"template", "update", b"update", "where", b"where"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_health_port", b"_health_port", "_lost_after_ms", b"_lost_after_ms", "_max_per_agent", b"_max_per_agent", "_retries", b"_retries", "after", b"after", "constraints", b"constraints", "count", b"count", "cron", b"cron", "health_port", b"health_port", "is_filled_in", b"is_filled_in", "is_gang", b"is_gang", "is_service", b"is_service", "items", b"items", "lost_after_ms", b"lost_after_ms", "max_failed", b"max_failed", "max_parallel", b"max_parallel", "max_per_agent", b"max_per_agent", "name", b"name", "ports", b"ports", "priority", b"priority", "retries", b"retries", "role", b"role", "strategy", b"strategy", "template", b"template", "update", b"update"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__health_port: _TypeAlias = _typing.Literal["health_port"]  # noqa: Y015
     _WhichOneofArgType__health_port: _TypeAlias = _typing.Literal["_health_port", b"_health_port"]  # noqa: Y015
     _WhichOneofReturnType__lost_after_ms: _TypeAlias = _typing.Literal["lost_after_ms"]  # noqa: Y015
     _WhichOneofArgType__lost_after_ms: _TypeAlias = _typing.Literal["_lost_after_ms", b"_lost_after_ms"]  # noqa: Y015
-    _WhichOneofReturnType__per_agent: _TypeAlias = _typing.Literal["per_agent"]  # noqa: Y015
-    _WhichOneofArgType__per_agent: _TypeAlias = _typing.Literal["_per_agent", b"_per_agent"]  # noqa: Y015
+    _WhichOneofReturnType__max_per_agent: _TypeAlias = _typing.Literal["max_per_agent"]  # noqa: Y015
+    _WhichOneofArgType__max_per_agent: _TypeAlias = _typing.Literal["_max_per_agent", b"_max_per_agent"]  # noqa: Y015
     _WhichOneofReturnType__retries: _TypeAlias = _typing.Literal["retries"]  # noqa: Y015
     _WhichOneofArgType__retries: _TypeAlias = _typing.Literal["_retries", b"_retries"]  # noqa: Y015
     @_typing.overload
@@ -140,7 +140,7 @@ class JobInfo(_message.Message):
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__lost_after_ms) -> _WhichOneofReturnType__lost_after_ms | None: ...
     @_typing.overload
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__per_agent) -> _WhichOneofReturnType__per_agent | None: ...
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__max_per_agent) -> _WhichOneofReturnType__max_per_agent | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__retries) -> _WhichOneofReturnType__retries | None: ...
 
@@ -150,26 +150,26 @@ Global___JobInfo: _TypeAlias = JobInfo  # noqa: Y015
 class JobCron(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
-    AT_FIELD_NUMBER: _builtins.int
-    ZONE_FIELD_NUMBER: _builtins.int
+    SCHEDULE_FIELD_NUMBER: _builtins.int
+    TIME_ZONE_FIELD_NUMBER: _builtins.int
     OVERLAP_FIELD_NUMBER: _builtins.int
-    LATE_MAX_MS_FIELD_NUMBER: _builtins.int
-    at: _builtins.str
-    zone: _builtins.str
+    MAX_DELAY_MS_FIELD_NUMBER: _builtins.int
+    schedule: _builtins.str
+    time_zone: _builtins.str
     overlap: _builtins.str
     """Value of an Overlap."""
-    late_max_ms: _builtins.int
+    max_delay_ms: _builtins.int
     def __init__(
         self,
         *,
-        at: _builtins.str = ...,
-        zone: _builtins.str = ...,
+        schedule: _builtins.str = ...,
+        time_zone: _builtins.str = ...,
         overlap: _builtins.str = ...,
-        late_max_ms: _builtins.int = ...,
+        max_delay_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["at", b"at", "late_max_ms", b"late_max_ms", "overlap", b"overlap", "zone", b"zone"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["max_delay_ms", b"max_delay_ms", "overlap", b"overlap", "schedule", b"schedule", "time_zone", b"time_zone"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -179,19 +179,19 @@ Global___JobCron: _TypeAlias = JobCron  # noqa: Y015
 class JobUpdatePace(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
-    AT_ONCE_FIELD_NUMBER: _builtins.int
+    MAX_PARALLEL_FIELD_NUMBER: _builtins.int
     HEALTHY_MS_FIELD_NUMBER: _builtins.int
-    at_once: _builtins.int
+    max_parallel: _builtins.int
     healthy_ms: _builtins.int
     def __init__(
         self,
         *,
-        at_once: _builtins.int = ...,
+        max_parallel: _builtins.int = ...,
         healthy_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["at_once", b"at_once", "healthy_ms", b"healthy_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["healthy_ms", b"healthy_ms", "max_parallel", b"max_parallel"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

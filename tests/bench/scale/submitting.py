@@ -32,7 +32,7 @@ async def jobs(folder: Path, *, agents: int, tasks: int, patience_s: float) -> d
 
             started = linked.figures["started"]
             began_s = time.perf_counter()
-            small = {"command": ["true"], "cpus": 0.01, "mem_mib": 1, "count": tasks}
+            small = {"command": ["true"], "cpus": 0.01, "memory": 1, "count": tasks}
             await client.submit({**small, "name": "starts"})
             all_started = await linked.until(lambda f: f["started"] - started >= tasks, patience_s)
             took_s = time.perf_counter() - began_s

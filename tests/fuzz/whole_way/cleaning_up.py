@@ -12,7 +12,7 @@ from tests.fuzz.whole_way.fuzzed_cluster import LASTING, FuzzedCluster
 
 ENDS_WITHIN_S: Final = 30.0
 PAUSE_S: Final = 0.02
-_PROBE: Final = {"name": "probe", "command": ["true"], "cpus": 0.01, "mem_mib": 1}
+_PROBE: Final = {"name": "probe", "command": ["true"], "cpus": 0.01, "memory": 1}
 
 
 async def fault_of_work(cluster: FuzzedCluster) -> str | None:

@@ -23,7 +23,7 @@ from trimast.cli.local_cluster.lifecycle import bring_down, bring_up
 RESOURCES: Final = "cpus:4;mem:2048;disk:1024;ports:[31000-31999]"
 LASTING: Final = "lasting"
 """Name of a job and of a task that run all the time."""
-_JOB: Final = {"command": "sleep 100000", "service": True, "cpus": 0.01, "mem_mib": 1}
+_JOB: Final = {"command": "sleep 100000", "service": True, "cpus": 0.01, "memory": 1}
 _RECONNECTS: Final = re.compile(r"^trimast_agent_link_reconnects_total (\S+)$", re.M)
 LEADER_WITHIN_S: Final = 10.0
 STOP_GRACE_S: Final = 2.0

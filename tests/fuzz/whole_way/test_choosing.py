@@ -3,12 +3,12 @@
 from typing import Final
 
 from master.edge.access.methods import FOR_AGENTS, FOR_ALL, FOR_MACHINES, VERBS
-from master.edge.openapi.job_description import JOB
 from tests.fuzz.whole_way.choosing import request_of
 from tests.fuzz.whole_way.grpc_calls import METHODS
 from tests.fuzz.whole_way.odd_values import NUMBERS, OTHERS, TEXTS
 from tests.fuzz.whole_way.requests import GrpcRequest, KnownIds, Request
 from tests.fuzz.whole_way.valid_jobs import JOBS
+from trimast.model.job_spec import JobSpec
 from trimast.model.job_text import job_from_fields
 
 REQUESTS: Final = 2_000
@@ -38,5 +38,5 @@ def test_every_method_of_a_master_is_known() -> None:
 def test_the_jobs_are_valid_and_have_every_field() -> None:
     for job in JOBS:
         job_from_fields(job)
-    fields = {name for job in JOBS for name in job} | {"name", "cpus", "mem_mib"}
-    assert fields == {name for name in JOB["properties"] if not name.endswith("_ms")}
+    fields = {name for job in JOBS for name in job} | {"name", "cpus", "memory"}
+    assert fields == set(JobSpec.__struct_fields__)

@@ -5,14 +5,14 @@ from collections.abc import Mapping
 from random import Random
 from typing import Any, Final
 
-_SMALL: Final = {"cpus": 0.01, "mem_mib": 1}
+_SMALL: Final = {"cpus": 0.01, "memory": 1}
 JOBS: Final[tuple[Mapping[str, Any], ...]] = (
     {"command": ["true"]},
     {
         "command": 'echo "$A" $TRIMAST_ITEM',
         "items": ["one", "two"],
         "count": 2,
-        "at_once": 1,
+        "max_parallel": 1,
         "resources": "disk:1",
         "env": {"A": "b"},
         "user": "root",
@@ -23,16 +23,16 @@ JOBS: Final[tuple[Mapping[str, Any], ...]] = (
         "kill_grace": "1s",
         "lost_after": "1m",
         "priority": 3,
-        "where": ["rack!=r1", "!ssd"],
-        "place": "balance",
-        "per_agent": 5,
+        "constraints": ["rack!=r1", "!ssd"],
+        "strategy": "balance",
+        "max_per_agent": 5,
         "role": "*",
     },
     {
         "command": "sleep 5",
         "service": True,
         "ports": 2,
-        "update": {"at_once": 1, "healthy_for": "1s"},
+        "update": {"max_parallel": 1, "min_healthy_time": "1s"},
         "health": {
             "http": "/ready",
             "port": "PORT1",
@@ -46,10 +46,15 @@ JOBS: Final[tuple[Mapping[str, Any], ...]] = (
     {
         "command": ["true"],
         "resources": {"disk": 1},
-        "cron": {"at": "* * * * *", "zone": "UTC", "overlap": "both", "late_max": "1h"},
+        "cron": {
+            "schedule": "* * * * *",
+            "time_zone": "UTC",
+            "overlap": "allow",
+            "max_delay": "1h",
+        },
         "uris": ["file:///etc/hostname", {"value": "file:///etc/hosts", "extract": False}],
     },
-    {"command": ["true"], "count": 2, "together": True, "network": "none", "image": "busybox"},
+    {"command": ["true"], "count": 2, "gang": True, "network": "none", "image": "busybox"},
     {"command": "sleep 5", "health": {"command": "true"}},
     {"command": "true", "after": ["lasting:any"]},
 )

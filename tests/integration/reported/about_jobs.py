@@ -8,6 +8,7 @@ from tests.integration.reported.reports import Seen, User, report
 from trimast.cli.local_cluster.lifecycle import kill_member
 from trimast.cli.local_cluster.processes import send, wait_gone
 from trimast.model.cron import Cron, next_due_ms
+from trimast.model.job_choices import Overlap
 
 
 @report(3, is_slow=True)
@@ -24,7 +25,7 @@ def an_update_that_fits_nowhere_stops_nothing(user: User) -> Seen:
     service = ("submit", "--service", "--name", "web")
     user.trimast(*service, "--", "sleep", "5000")
     user.wait(lambda: bool(user.tasks("web")))
-    user.trimast(*service, "--mem-mib", "99999", "--", "sleep", "5000")
+    user.trimast(*service, "--memory", "99999", "--", "sleep", "5000")
     user.wait(lambda: not user.tasks("web"), timeout_s=5)
     says_why = "no agent can ever run it" in user.trimast("explain", "job", "web")
     return Seen((user.tasks("web"), says_why), (["web.0.0"], True))
@@ -115,6 +116,6 @@ def an_hourly_schedule_has_no_extra_run_in_spring(_user: User) -> Seen:
     at_ms = round(datetime(2026, 3, 29, 0, 0, tzinfo=UTC).timestamp()) * 1000
     dues: list[str] = []
     for _ in range(2):
-        at_ms = next_due_ms(Cron("30 * * * *", "Europe/Berlin"), at_ms) or 0
+        at_ms = next_due_ms(Cron("30 * * * *", "Europe/Berlin", Overlap.SKIP, 0), at_ms) or 0
         dues.append(f"{datetime.fromtimestamp(at_ms / 1000, UTC):%H:%M}")
     return Seen(dues, ["00:30", "01:30"])

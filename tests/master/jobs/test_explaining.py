@@ -16,7 +16,7 @@ ALONE = Queue(0, 0)
 
 
 def a_job(**fields: object) -> JobRecord:
-    described = {"name": "train", "command": "x", "cpus": 2, "mem_mib": 10, "count": 4, **fields}
+    described = {"name": "train", "command": "x", "cpus": 2, "memory": 10, "count": 4, **fields}
     return JobRecord(job_from_fields(described), index=1, submitted_at_ms=0)
 
 
@@ -66,7 +66,7 @@ def test_reservations_are_named_that_leave_too_little() -> None:
 
 
 def test_a_job_that_fits_nowhere_needs_another_agent() -> None:
-    lines = told(a_job(where=["ssd"]), a_room("a1", 4))
+    lines = told(a_job(constraints=["ssd"]), a_room("a1", 4))
     assert lines[1] == "  no agent can ever run it, unless a larger or matching one is added"
     assert told(a_job())[1].startswith("  there are no agents")
 

@@ -15,9 +15,9 @@ def test_one_instance_needs_the_agent_that_lacks_least() -> None:
 
 def test_a_job_that_starts_together_needs_room_for_all_instances() -> None:
     rooms = [a_room("a1", 1), a_room("a2", 5), a_room("a3", 8)]
-    together = a_job(cpus=4, count=4, together=True)
+    together = a_job(cpus=4, count=4, gang=True)
     assert agents_to_keep(together, rooms, {}) == {A2, A3}
-    assert agents_to_keep(a_job(cpus=4, count=7, together=True), rooms, {}) == set()
+    assert agents_to_keep(a_job(cpus=4, count=7, gang=True), rooms, {}) == set()
 
 
 def test_what_services_use_does_not_become_free() -> None:

@@ -1,4 +1,4 @@
-"""Placement policies: which agents get the instances of a job."""
+"""Strategy policies: which agents get the instances of a job."""
 
 from typing import Any
 
@@ -16,7 +16,7 @@ from trimast.model.resources import Resources
 
 
 def a_job(**fields: Any) -> JobInfo:
-    return job_from_fields({"name": "j", "command": ["x"], "cpus": 1, "mem_mib": 1, **fields})
+    return job_from_fields({"name": "j", "command": ["x"], "cpus": 1, "memory": 1, **fields})
 
 
 def a_room(name: str, free_cpus: int, cpus: int = 8, **changes: Any) -> Room:
@@ -36,23 +36,23 @@ def test_pack_fills_the_fullest_agent_first() -> None:
 
 def test_spread_uses_as_many_agents_as_possible() -> None:
     rooms = [a_room("a1", 8), a_room("a2", 2), a_room("a3", 4)]
-    assert a_placer(a_job(place="spread"), rooms).place(4) == {"a1": 2, "a3": 1, "a2": 1}
+    assert a_placer(a_job(strategy="spread"), rooms).place(4) == {"a1": 2, "a3": 1, "a2": 1}
 
 
 def test_balance_keeps_agents_equally_free() -> None:
     rooms = [a_room("a1", 8), a_room("a2", 2), a_room("a3", 4)]
-    assert a_placer(a_job(place="balance"), rooms).place(6) == {"a1": 5, "a3": 1}
+    assert a_placer(a_job(strategy="balance"), rooms).place(6) == {"a1": 5, "a3": 1}
 
 
 @pytest.mark.parametrize("policy", ["pack", "spread", "balance"])
 def test_ties_go_to_the_lowest_agent_id(policy: str) -> None:
     rooms = [a_room(name, 8) for name in ("a3", "a1", "a2")]
-    assert a_placer(a_job(place=policy), rooms).place(1) == {"a1": 1}
+    assert a_placer(a_job(strategy=policy), rooms).place(1) == {"a1": 1}
 
 
 def test_per_agent_limits_each_agent() -> None:
     rooms = [a_room("a1", 8), a_room("a2", 8)]
-    assert a_placer(a_job(per_agent=2), rooms).place(9) == {"a1": 2, "a2": 2}
+    assert a_placer(a_job(max_per_agent=2), rooms).place(9) == {"a1": 2, "a2": 2}
 
 
 def test_a_drained_agent_gets_nothing() -> None:

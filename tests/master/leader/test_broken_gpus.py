@@ -58,7 +58,7 @@ def test_instances_that_start_together_wait_for_it_too() -> None:
     cluster = JobCluster()
     agent_id = cluster.connect("a1", TWO_GPUS)
     breaks(cluster, agent_id, FIRST)
-    cluster.submit(count=2, together=True, resources="gpus:1")
+    cluster.submit(count=2, gang=True, resources="gpus:1")
     cluster.wait(2_000)
     assert cluster.all_running == []
     breaks(cluster, agent_id, ())

@@ -62,7 +62,7 @@ def test_jobs_start_only_within_the_limit_and_say_why_they_wait() -> None:
 
 def test_instances_that_start_together_do_not_exceed_a_limit() -> None:
     cluster = a_cluster(RoleChange("eng", limit=cores(3)), agents=2)
-    cluster.submit(role="eng", count=4, together=True)
+    cluster.submit(role="eng", count=4, gang=True)
     cluster.wait(3_000)
     assert cluster.all_running == []
     cluster.decide(SetRoles((RoleChange("eng", limit=cores(4)),)))

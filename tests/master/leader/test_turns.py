@@ -139,7 +139,7 @@ def test_no_turn_takes_long_while_all_instances_of_a_large_job_fail_at_once() ->
     info, digest = an_agent(cpus=TASKS_AN_AGENT, mem_mib=TASKS_AN_AGENT), inventory_digest(())
     for number in range(agents):
         cluster.feed(agent_link.Hello(LinkId(number), AgentId(f"A-{number}"), info, digest, 0))
-    fields = {"name": "job", "command": "x", "cpus": 1, "mem_mib": 1, "count": count, "retries": 3}
+    fields = {"name": "job", "command": "x", "cpus": 1, "memory": 1, "count": count, "retries": 3}
     cluster.feed(ev.CommandRequested(1, SubmitJob(job_from_fields(fields))))
     cluster.wait(10_000)
     registry = cluster.registry

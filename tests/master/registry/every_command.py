@@ -68,23 +68,28 @@ FULL_JOB: Final = job_from_fields(
         "name": "job",
         "command": ["x"],
         "items": ["a", "b"],
-        "where": ["rack=r1", "!ssd"],
+        "constraints": ["rack=r1", "!ssd"],
         "retries": 3,
         "lost_after": "never",
         "priority": -7,
-        "per_agent": 2,
-        "place": "balance",
+        "max_per_agent": 2,
+        "strategy": "balance",
         "after": ["first", "second:any"],
         "ports": 2,
-        "together": True,
-        "update": {"at_once": 3, "healthy_for": "1m"},
+        "gang": True,
+        "update": {"max_parallel": 3, "min_healthy_time": "1m"},
         "health": {"http": "/", "port": "PORT1"},
     }
 )
 _SERVICE: Final = job_from_fields(
     {"name": "j", "command": "x", "service": True, "lost_after": "1m"}
 )
-_CRON: Final = {"at": "@daily", "zone": "Asia/Tokyo", "overlap": "both", "late_max": "2m"}
+_CRON: Final = {
+    "schedule": "@daily",
+    "time_zone": "Asia/Tokyo",
+    "overlap": "allow",
+    "max_delay": "2m",
+}
 _SCHEDULE: Final = job_from_fields({"name": "j", "command": "x", "cron": _CRON, "lost_after": "5m"})
 _ENDED: Final = StatusUpdate(
     JOBS,

@@ -58,7 +58,7 @@ def test_settings_are_read_from_text() -> None:
         ("eng", {"weight": "-1"}, "weight: it must be between 0 and"),
         ("eng", {"weight": "two"}, "weight: it is not a number: 'two'"),
         ("eng", {"limit": "mem:8XB"}, "limit: mem is not a number with or without MB, GB or TB"),
-        ("eng", {"limits": "cpus:1"}, "there is no field limits; did you mean 'limit'"),
+        ("eng", {"limits": "cpus:1"}, "unknown field 'limits'; did you mean 'limit'"),
         ("eng", {"force": True}, "there is nothing to change"),
     ],
 )

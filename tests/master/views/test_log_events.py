@@ -45,7 +45,7 @@ def test_each_change_of_a_frameworks_task_is_an_event() -> None:
 def test_jobs_and_their_instances_are_events() -> None:
     cluster = JobCluster()
     cluster.connect("a1")
-    cluster.submit(name="web", command=["serve"], cpus=1, mem_mib=16)
+    cluster.submit(name="web", command=["serve"], cpus=1, memory=16)
     cluster.order(JobName("web"), JobOrder.CANCEL)
     assert story_of(cluster)[2:] == [
         "job web submitted 1 instance",

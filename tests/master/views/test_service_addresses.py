@@ -90,5 +90,5 @@ def test_instances_of_a_version_without_ports_are_not_listed() -> None:
     cluster.connect("a1", an_agent(ports=(31_000, 31_009)))
     cluster.submit(name="web", service=True)
     report(cluster, 0)
-    cluster.submit(name="web", service=True, ports=1, update={"healthy_for": "1h"})
+    cluster.submit(name="web", service=True, ports=1, update={"min_healthy_time": "1h"})
     assert hosts(cluster) == []

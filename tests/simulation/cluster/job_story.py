@@ -37,9 +37,9 @@ DESCRIPTIONS: dict[JobName, dict[str, Any]] = {
         "lost_after": "1s",
         "service": True,
         "ports": 1,
-        "update": {"healthy_for": "4s"},
+        "update": {"min_healthy_time": "4s"},
     },
-    GANG: {"count": 3, "lost_after": "1s", "together": True, "retries": "always"},
+    GANG: {"count": 3, "lost_after": "1s", "gang": True, "retries": "always"},
     SCHEDULE: {"count": 2, "lost_after": "1s", "cron": "* * * * *"},
     QUICK: {"count": 60, "lost_after": "never", "retries": "always"},
 }

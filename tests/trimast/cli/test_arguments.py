@@ -13,7 +13,10 @@ NOWHERE = ("--master", "127.0.0.1:1", "--timeout", "0")
     [
         (("job", "cancel", "caf\udce9"), r"'NAME': 'caf\xe9' is not valid UTF-8"),
         (("run", "--user", "\udce9", "--", "true"), r"'--user': '\xe9' is not"),
-        (("submit", "--where", "a", "--where", "\udce9", "--", "true"), r"'--where': '\xe9' is"),
+        (
+            ("submit", "--constraint", "a", "--constraint", "\udce9", "--", "true"),
+            r"'--constraint': '\xe9' is",
+        ),
         (("task", "kill", "t1", "--grace", "nan"), "'--grace': nan is not a number up to"),
         (("audit", "--last", "99999999999"), "'--last': 99999999999 is not a number up to"),
         (("jobs", "--timeout", "inf"), "'--timeout': inf is not a number up to"),

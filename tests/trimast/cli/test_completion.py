@@ -28,7 +28,7 @@ def completed(words: str) -> list[str]:
 
 def test_commands_and_options_are_completed() -> None:
     assert completed("trimast kill-l") == ["kill-leader"]
-    assert completed("trimast submit --at") == ["--at-once"]
+    assert completed("trimast submit --max-pa") == ["--max-parallel"]
 
 
 def test_subcommands_for_masters_and_agents_are_completed() -> None:

@@ -41,7 +41,8 @@ def test_help_needs_neither_grpc_nor_rich() -> None:
 
 HEAVY = {
     *("aiohttp", "asyncio", "cronsim", "cryptography", "ctypes", "email", "google.protobuf"),
-    *("grpc", "http.client", "logging", "rich", "structlog", "trimast.model.job", "urllib.request"),
+    *("grpc", "http.client", "logging", "msgspec", "rich", "structlog", "trimast.model.job"),
+    "urllib.request",
 }
 """Modules that take long to import. Short commands are called in loops."""
 
@@ -115,7 +116,7 @@ def test_a_group_without_a_command_prints_its_help(group: list[str]) -> None:
         (["run"], "Missing argument '-- CMD ...'"),
         (["run", "--cpus", "none", "--", "true"], "'--cpus'"),
         (["run", "--master", "here", "--", "true"], "should look like 127.0.0.1:5052"),
-        (["run", "--name", "a/b", "--", "true"], "may have letters, digits"),
+        (["run", "--name", "a/b", "--", "true"], "may contain only letters, digits"),
         (["up", "--masters", "0"], "'--masters'"),
         (["up", "--agent-resources", "lots"], "write them like cpus:4"),
         (["tasks", "--master", "a:1", "--dir", "d"], "exclude each other"),

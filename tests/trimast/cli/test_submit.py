@@ -12,16 +12,15 @@ from tests.trimast.cli.command import trimast
 from tests.trimast.framework.fake_master import FakeMaster, run
 from tests.trimast.jobs.test_client import leader
 from trimast.cli.__main__ import cli
-from trimast.cli.submit import _from_file, _lines, described, job_options, lasting_options
+from trimast.cli.submit import _from_file, _lines, add_job_options, described
 
 
 def fields_of(*arguments: str) -> dict[str, Any]:
     """The submitted fields for `true` with these options, except the name."""
     found: dict[str, Any] = {}
 
+    @add_job_options()
     @click.command()
-    @job_options
-    @lasting_options
     def submit(**options: Any) -> None:
         found.update(described(["true"], options))
 
@@ -37,12 +36,17 @@ def fields_of(*arguments: str) -> dict[str, Any]:
     [
         ("", {}),
         ("--count 3 --retries 2", {"count": 3, "retries": 2}),
+        ("--memory 512", {"memory": 512}),
+        ("--memory 2G --strategy spread", {"memory": "2G", "strategy": "spread"}),
         ("--retries always", {"retries": "always"}),
-        ("--env A=1 --where ssd", {"env": {"A": "1"}, "where": ["ssd"]}),
+        ("--env A=1 --constraint ssd", {"env": {"A": "1"}, "constraints": ["ssd"]}),
         ("--ports 1 --health /ready", {"ports": 1, "health": {"http": "/ready"}}),
-        ("--together --service", {"together": True, "service": True}),
-        ("--cron @daily --cron-zone Asia/Tokyo", {"cron": {"at": "@daily", "zone": "Asia/Tokyo"}}),
-        ("--update-at-once 2", {"update": {"at_once": 2}}),
+        ("--gang --service", {"gang": True, "service": True}),
+        (
+            "--cron @daily --cron-time-zone Asia/Tokyo",
+            {"cron": {"schedule": "@daily", "time_zone": "Asia/Tokyo"}},
+        ),
+        ("--update-max-parallel 2", {"update": {"max_parallel": 2}}),
     ],
 )
 def test_options_become_fields_of_the_job(arguments: str, fields: dict[str, Any]) -> None:
@@ -55,7 +59,7 @@ def test_a_variable_without_a_value_is_passed_on(monkeypatch: pytest.MonkeyPatch
     assert fields_of("--env", "DB_PASSWORD") == {"env": {"DB_PASSWORD": "a=b"}}
     monkeypatch.delenv("DB_PASSWORD")
     result = CliRunner().invoke(cli, ["submit", "--env", "DB_PASSWORD", "--", "true"])
-    assert "DB_PASSWORD has no value here either" in result.output
+    assert "DB_PASSWORD is not set in your environment" in result.output
 
 
 def test_lines_are_utf8_and_end_only_at_line_breaks() -> None:
@@ -82,9 +86,9 @@ def test_a_file_of_lines_is_refused_with_the_line(text: bytes, told: str, tmp_pa
     ("text", "told"),
     [
         (b'name = "\xe9"', "job.toml cannot be read"),
-        (b"command = 3", "command: must be a text, or a list of texts"),
-        (b"command = [3]", "command: must be a text, or a list of texts"),
-        (b'command = "a"\nafter = 2026-01-02', "after: must be text, numbers, lists or tables"),
+        (b"command = 3", "command: must be a string, or a list of strings"),
+        (b"command = [3]", "command: must be a string, or a list of strings"),
+        (b'command = "a"\nafter = 2026-01-02', "after: must be a string, number, list or mapping"),
     ],
 )
 def test_a_file_with_wrong_types_is_refused_with_the_field(
@@ -103,13 +107,13 @@ def test_a_file_with_wrong_types_is_refused_with_the_field(
         ('env = {A = "1", B = "2"}', {"env": ["B=3"]}, {"env": {"A": "1", "B": "3"}}),
         (
             'health = {command = "true", interval = "1s"}',
-            {"health": "/ready"},
+            {"health_http": "/ready"},
             {"health": {"http": "/ready", "interval": "1s"}},
         ),
         (
             'cron = "@daily"',
-            {"cron_zone": "Asia/Tokyo"},
-            {"cron": {"at": "@daily", "zone": "Asia/Tokyo"}},
+            {"cron_time_zone": "Asia/Tokyo"},
+            {"cron": {"schedule": "@daily", "time_zone": "Asia/Tokyo"}},
         ),
     ],
 )

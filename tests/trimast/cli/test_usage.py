@@ -13,6 +13,6 @@ def test_use_is_listed() -> None:
         numbers = {"cpu_hours": 48.0, "mem_gib_hours": 0.0, "gpu_hours": 0.0}
         assert result.document == [{"name": "user", **numbers}]
         assert wrong.code == 2
-        assert "write it like 90s, 5m, 2h or 7d" in wrong.err
+        assert "is not a valid duration (examples: 90s, 1h30m)" in wrong.err
 
     run(story())

@@ -19,7 +19,10 @@ from trimast.jobs.description import BadDescription, check_description
         ({"env": {"A": "\udcff"}}, r"env.A: '\xff' is not"),
         ({"env": {"\udcff": "a"}}, r"env: '\xff' is not"),
         ({"command": "x" * 1000 + "\udc80"}, "command: '" + "x" * 40 + r"\x80' is not"),
-        ({"cron": {"at": date(2026, 1, 2)}}, "cron.at: must be text, numbers, lists or tables"),
+        (
+            {"cron": {"schedule": date(2026, 1, 2)}},
+            "cron.schedule: must be a string, number, list or mapping",
+        ),
     ],
 )
 def test_a_fault_names_the_field(fields: dict[str, Any], told: str) -> None:

@@ -1,6 +1,7 @@
 """Names and descriptions of jobs from Python."""
 
 import asyncio
+import inspect
 
 import pytest
 
@@ -10,6 +11,7 @@ from trimast.jobs import NeverStarts, submit
 from trimast.jobs.description import new_name
 from trimast.jobs.job import description
 from trimast.model.job_names import fault_of_job_name
+from trimast.model.job_spec import ClientJobSpec
 
 
 @pytest.mark.parametrize(
@@ -39,3 +41,9 @@ def test_a_job_that_can_never_start_is_submitted_with_a_warning() -> None:
         assert jobs.received == ["submit big"]
 
     run(story())
+
+
+def test_submit_lists_every_field_as_a_keyword() -> None:
+    parameters = inspect.signature(submit).parameters
+    assert set(parameters) == {*ClientJobSpec.__struct_fields__, "masters"}
+    assert (parameters["memory"].default, parameters["retries"].default) == (32, None)

@@ -7,8 +7,13 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from trimast.model.cron import Cron, check_cron, last_due_ms, next_due_ms
+from trimast.model.job_choices import Overlap
 
 BERLIN = "Europe/Berlin"
+
+
+def cron_of(schedule: str, time_zone: str = "UTC") -> Cron:
+    return Cron(schedule, time_zone, Overlap.SKIP, 3_600_000)
 
 
 def ms(text: str, zone: str = "UTC") -> int:
@@ -43,7 +48,7 @@ def dues(cron: Cron, after: str, count: int) -> list[str]:
     ],
 )
 def test_five_fields_name_the_times(at: str, expected: list[str]) -> None:
-    assert dues(Cron(at), "2026-11-22T10:00", 2) == expected
+    assert dues(cron_of(at), "2026-11-22T10:00", 2) == expected
 
 
 @pytest.mark.parametrize(
@@ -62,40 +67,43 @@ def test_five_fields_name_the_times(at: str, expected: list[str]) -> None:
     ],
 )
 def test_schedules_follow_clock_changes(at: str, after: str, expected: list[str]) -> None:
-    assert dues(Cron(at, BERLIN), after, 2) == expected
+    assert dues(cron_of(at, BERLIN), after, 2) == expected
 
 
 def test_a_run_from_before_clocks_were_set_back_is_found_afterwards() -> None:
-    cron = Cron("30 2 * * *", BERLIN)
+    cron = cron_of("30 2 * * *", BERLIN)
     due_ms = ms("2026-10-25T00:30")
     assert last_due_ms(cron, ms("2026-10-25T01:10"), after_ms=due_ms - 1) == due_ms
 
 
 def test_the_newest_of_many_missed_times_is_found() -> None:
-    cron = Cron("*/5 * * * *")
+    cron = cron_of("*/5 * * * *")
     now = ms("2026-11-22T10:03")
     assert last_due_ms(cron, now, after_ms=ms("2026-11-01T00:00")) == ms("2026-11-22T10:00")
     assert last_due_ms(cron, now, after_ms=ms("2026-11-22T10:00")) is None
-    assert last_due_ms(Cron("0 0 1 * *"), now, after_ms=ms("2026-11-10T00:00")) is None
-    assert last_due_ms(Cron("0 0 1 * *"), now, after_ms=0) == ms("2026-11-01T00:00")
+    assert last_due_ms(cron_of("0 0 1 * *"), now, after_ms=ms("2026-11-10T00:00")) is None
+    assert last_due_ms(cron_of("0 0 1 * *"), now, after_ms=0) == ms("2026-11-01T00:00")
 
 
 @pytest.mark.parametrize(
     ("cron", "fault"),
     [
-        (Cron("* * * *"), "must have five fields"),
-        (Cron("* * * * * *"), "must have five fields"),
-        (Cron("@reboot"), "or be one of @hourly, @daily, @midnight, @weekly"),
-        (Cron("60 * * * *"), "'60 * * * *' has an invalid minute: write 0 to 59, *, or as in 1-5"),
-        (Cron("*/0 * * * *"), "has an invalid minute"),
-        (Cron("5-1 * * * *"), "has an invalid minute"),
-        (Cron("* x * * *"), "has an invalid hour: write 0 to 23"),
-        (Cron("* * * * mo"), "has an invalid day-of-week: write 0 to 7, or sun to sat"),
-        (Cron("0 0 30 2 *"), "has an invalid day-of-month: write 1 to 31, as far as the month"),
-        (Cron("0 0 31 2,4 */2"), "has an invalid day-of-month"),
-        (Cron("0 0 */30 2 6#5"), "is never due"),
-        (Cron("@daily", "Europe/Atlantis"), "there is no time zone 'Europe/Atlantis'"),
-        (Cron("@daily", "../../etc/passwd"), "there is no time zone"),
+        (cron_of("* * * *"), "must have five fields"),
+        (cron_of("* * * * * *"), "must have five fields"),
+        (cron_of("@reboot"), "or be one of @hourly, @daily, @midnight, @weekly"),
+        (
+            cron_of("60 * * * *"),
+            "'60 * * * *' has an invalid minute: write 0 to 59, *, or as in 1-5",
+        ),
+        (cron_of("*/0 * * * *"), "has an invalid minute"),
+        (cron_of("5-1 * * * *"), "has an invalid minute"),
+        (cron_of("* x * * *"), "has an invalid hour: write 0 to 23"),
+        (cron_of("* * * * mo"), "has an invalid day-of-week: write 0 to 7, or sun to sat"),
+        (cron_of("0 0 30 2 *"), "has an invalid day-of-month: write 1 to 31, as far as the month"),
+        (cron_of("0 0 31 2,4 */2"), "has an invalid day-of-month"),
+        (cron_of("0 0 */30 2 6#5"), "is never due"),
+        (cron_of("@daily", "Europe/Atlantis"), "unknown time zone 'Europe/Atlantis'"),
+        (cron_of("@daily", "../../etc/passwd"), "unknown time zone"),
     ],
 )
 def test_an_error_names_the_valid_values(cron: Cron, fault: str) -> None:
@@ -110,7 +118,7 @@ def test_an_error_names_the_valid_values(cron: Cron, fault: str) -> None:
 @pytest.mark.parametrize("at", ["* * * * *", "*/15 * * * *", "30 1-3 * * *", "45 1 * * sun"])
 def test_the_next_due_time_is_the_last_one_afterwards(at: str, zone: str) -> None:
     """Also in zones that change by half an hour, or skip a day."""
-    cron, random = Cron(at, zone), Random(at)
+    cron, random = cron_of(at, zone), Random(at)
     for _ in range(50):
         after_ms = random.randrange(1_300_000_000, 1_900_000_000) * 1000
         due_ms = next_due_ms(cron, after_ms)

@@ -103,5 +103,5 @@ def word_count(packages: Sequence[Package], ledger: Path) -> dict[str, Any]:
         "command": f"exec {shlex.join(program)} {directory} {shlex.quote(str(ledger))} {name}",
         "items": [f"{package.name} {package.directory}" for package in packages],
         "cpus": 0.5,
-        "mem_mib": 32,
+        "memory": 32,
     }

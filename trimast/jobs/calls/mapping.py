@@ -30,7 +30,7 @@ def map(  # noqa: A001 - It does what the built-in one does.
 
     Args:
         return_exceptions: return exceptions among the results, instead of raising the first one.
-        options: see `completed`: `cpus`, `mem_mib`, `retries`, `progress`, ...
+        options: see `completed`: `cpus`, `memory`, `retries`, `progress`, ...
 
     Raises:
         Exception: what a call has raised; its cause is the traceback on the agent.
@@ -70,7 +70,7 @@ def completed(
     items: Sequence[Any],
     *,
     cpus: float = 1,
-    mem_mib: float = 512,
+    memory: float | str = 512,
     retries: int = 0,
     chunk: int | None = None,
     progress: bool = True,
@@ -84,7 +84,7 @@ def completed(
     If this is interrupted or closed, the job is cancelled.
 
     Args:
-        cpus, mem_mib: for each process.
+        cpus, memory: for each process.
         retries: how often a call that has raised, or whose process has ended, is repeated.
         chunk: how many items a process gets; default: as many as keep all processors busy.
         progress: show a bar in terminals and notebooks.
@@ -106,7 +106,7 @@ def completed(
             "command": [python, "-c", START],
             "count": len(chunks),
             "cpus": cpus,
-            "mem_mib": mem_mib,
+            "memory": memory,
             "retries": retries,
             "uris": [
                 *fields.get("uris", ()),

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from master.edge.openapi.job_description import CRON, DURATION, HEALTH, JOB, NAME, UPDATE, URI
+from master.edge.openapi.job_description import JOB_SCHEMAS
 from master.edge.openapi.schemas import Schema
 from trimast.model.durations import duration_ms
 from trimast.model.job import JobInfo
@@ -16,13 +16,15 @@ from trimast.model.job_names import fault_of_job_name
 from trimast.model.job_text import job_from_fields
 
 TABLES: Final[Mapping[str, tuple[Schema, Mapping[str, Any]]]] = {
-    "": (JOB, {}),
-    "health": (HEALTH, {"port": 80}),
-    "cron": (CRON, {"at": "@daily"}),
-    "update": (UPDATE, {}),
-    "uris": (URI, {"value": "/file"}),
+    "": (JOB_SCHEMAS["JobSpec"], {}),
+    "health": (JOB_SCHEMAS["HealthSpec"], {"port": 80}),
+    "cron": (JOB_SCHEMAS["CronSpec"], {"schedule": "@daily"}),
+    "update": (JOB_SCHEMAS["UpdateSpec"], {}),
+    "uris": (JOB_SCHEMAS["UriSpec"], {"value": "/file"}),
 }
 """Each table of a description, with the fields that it needs."""
+DURATION: Final = JOB_SCHEMAS["HealthSpec"]["properties"]["delay"]["pattern"]
+NAME: Final = JOB_SCHEMAS["JobSpec"]["properties"]["name"]["pattern"]
 
 
 def read(table: str, fields: Mapping[str, Any]) -> JobInfo:
@@ -43,15 +45,16 @@ def _described(word: str) -> Iterator[Any]:
     for table, (schema, _) in TABLES.items():
         for name, of_field in schema["properties"].items():
             for each in (of_field, *of_field.get("anyOf", ())):
-                if word in each:
-                    yield pytest.param(table, name, each[word], id=f"{table}.{name}")
+                referred = JOB_SCHEMAS.get(each.get("$ref", "").rpartition("/")[2], {})
+                if word in (merged := {**referred, **each}):
+                    yield pytest.param(table, name, merged[word], id=f"{table}.{name}")
 
 
 @pytest.mark.parametrize("table", TABLES)
 def test_every_field_is_described_and_no_other(table: str) -> None:
-    with pytest.raises(ValueError, match="there is no field") as error:
+    with pytest.raises(ValueError, match="unknown field") as error:
         read(table, {"?": 1})
-    known = str(error.value).partition("there are: ")[2]
+    known = str(error.value).partition("the fields are: ")[2]
     assert set(TABLES[table][0]["properties"]) == set(known.split(", "))
 
 
@@ -71,7 +74,7 @@ def is_out_of_bounds(table: str, name: str, number: int) -> bool:
     try:
         read(table, {name: number})
     except ValueError as error:
-        return re.search(f"{name.removesuffix('_ms')}(_ms)?: must be a", str(error)) is not None
+        return re.search(f"{name}: must be a", str(error)) is not None
     return False
 
 

@@ -18,7 +18,7 @@ from trimast.model.ids import AgentId
 from trimast.model.job_text import job_from_fields
 from trimast.model.task_lifecycle import TaskState
 
-FIELDS = {"name": "job", "command": ["true"], "cpus": 1, "mem_mib": 100}
+FIELDS = {"name": "job", "command": ["true"], "cpus": 1, "memory": 100}
 LOST_MS = 62_000
 """Until an agent without a connection is unreachable."""
 

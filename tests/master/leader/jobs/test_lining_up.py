@@ -145,7 +145,7 @@ def test_after_a_failure_the_line_returns_to_the_masters() -> None:
 
 def test_at_most_so_many_run_at_once_as_the_job_allows() -> None:
     cluster = a_cluster(cpus=4)
-    cluster.submit(count=30, at_once=2)
+    cluster.submit(count=30, max_parallel=2)
     while cluster.all_running:
         assert len(cluster.all_running) <= 2
         cluster.end(cluster.all_running[0])

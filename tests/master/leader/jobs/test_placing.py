@@ -65,7 +65,7 @@ def test_an_array_uses_all_free_resources_and_continues_as_tasks_end() -> None:
 def test_at_once_limits_running_instances() -> None:
     cluster = JobCluster()
     cluster.connect("a1", an_agent(cpus=8, mem_mib=8000))
-    cluster.submit(count=5, at_once=2)
+    cluster.submit(count=5, max_parallel=2)
     assert cluster.all_running == ["job.0.0", "job.1.0"]
     cluster.end("job.0.0")
     assert cluster.all_running == ["job.1.0", "job.2.0"]

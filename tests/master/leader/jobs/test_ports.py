@@ -11,7 +11,7 @@ LOW, HIGH = an_agent(9, ports=(31_000, 31_499)), an_agent(9, ports=(31_500, 31_9
 
 
 def ports_of_new_job(cluster: JobCluster, name: str, count: int = 1) -> list[int]:
-    cluster.submit(name=name, count=count, ports=1, place="spread")
+    cluster.submit(name=name, count=count, ports=1, strategy="spread")
     return sorted(ports_in(run.task.resources)[0] for run in cluster.started[-count:])
 
 

@@ -59,11 +59,11 @@ class Chaos:
             assert len(set(ports)) == len(ports), f"{agent_id} has given a port twice"
 
     def fits_somewhere(self, job: JobInfo) -> bool:
-        most = job.count if job.is_together else 1
+        most = job.count if job.is_gang else 1
         fits = sum(
-            number_fitting(job, info.resources, job.per_agent or most)
+            number_fitting(job, info.resources, job.max_per_agent or most)
             for info in self.infos.values()
-            if all(each.accepts(info.attributes) for each in job.where)
+            if all(each.accepts(info.attributes) for each in job.constraints)
         )
         return fits >= most
 
@@ -84,16 +84,16 @@ class Chaos:
             "cpus": choice((0.5, 1, 2, 5)),
             "priority": choice((0, 0, 5, 50)),
             "retries": choice((0, 2, "always")),
-            "place": choice(("pack", "spread", "balance")),
-            "where": choice(([], [], ["rack=a"], ["rack!=a"])),
-            "per_agent": choice((None, None, 1, 2)),
-            "at_once": choice((1, 5, 100)),
+            "strategy": choice(("pack", "spread", "balance")),
+            "constraints": choice(([], [], ["rack=a"], ["rack!=a"])),
+            "max_per_agent": choice((None, None, 1, 2)),
+            "max_parallel": choice((1, 5, 100)),
             "lost_after": choice(("1s", "1m", "never")),
             "ports": choice((0, 0, 1, 3)),
             "after": choice(([], [], [f"{name}:any" for name in self.names[-1:]])),
         }
         if choice((False, False, True)):
-            fields |= {"together": True, "count": choice((2, 5)), "at_once": 100}
+            fields |= {"gang": True, "count": choice((2, 5)), "max_parallel": 100}
         self.names.append(self.cluster.submit(**fields))
 
     def _end_some(self) -> None:

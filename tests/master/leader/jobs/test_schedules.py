@@ -61,10 +61,10 @@ def test_a_schedule_runs_its_job_each_time() -> None:
 
 @pytest.mark.parametrize(
     ("overlap", "expected"),
-    [("skip", ["01:10Z"]), ("both", ["01:10Z", "01:20Z"]), ("replace", ["01:10Z", "01:20Z"])],
+    [("skip", ["01:10Z"]), ("allow", ["01:10Z", "01:20Z"]), ("replace", ["01:10Z", "01:20Z"])],
 )
 def test_a_run_can_last_longer_than_until_the_next(overlap: str, expected: list[str]) -> None:
-    cluster = scheduled({"at": "*/10 * * * *", "overlap": overlap})
+    cluster = scheduled({"schedule": "*/10 * * * *", "overlap": overlap})
     pass_time(cluster, 25, ends=False)
     assert runs(cluster) == expected
     first = "nightly@1970-01-01T01:10Z"
@@ -87,7 +87,7 @@ def test_18_of_many_missed_runs_only_the_newest_is_started() -> None:
 
 
 def test_18_a_run_that_was_missed_for_too_long_is_left_out() -> None:
-    cluster = scheduled({"at": "0 3 * * *", "late_max": "30m"})
+    cluster = scheduled({"schedule": "0 3 * * *", "max_delay": "30m"})
     cluster.now_ms += 4 * HOUR_MS
     cluster.elect("m2")
     cluster.wait(2_000)
@@ -212,4 +212,4 @@ def test_a_schedule_in_a_zone_that_this_master_does_not_know_does_no_harm(
     pass_time(cluster, 11)
     assert runs(cluster) == []
     lines = explanation(cluster.leader.state, cluster.job("nightly"))
-    assert "perhaps the leader does not know the time zone UTC" in lines[1]
+    assert "the leader may not know the time zone UTC" in lines[1]

@@ -35,7 +35,7 @@ def alive(cluster: JobCluster) -> list[str]:
 
 
 def test_instances_start_together_again_though_they_noticed_the_loss_before_the_masters() -> None:
-    cluster = with_a_dead_machine(count=2, together=True, retries=1)
+    cluster = with_a_dead_machine(count=2, gang=True, retries=1)
     cluster.end("job.1.0", state=TaskState.FAILED, wait_ms=LOST_MS)
     assert alive(cluster) == ["job.0.1", "job.1.1"]
 

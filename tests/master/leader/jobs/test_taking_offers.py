@@ -118,7 +118,7 @@ def test_jobs_that_start_together_take_offers_of_several_agents() -> None:
     crowd = Crowd()
     crowd.connect("a2", an_agent(cpus=2))
     crowd.wait(5_000)
-    crowd.submit(name="gang", count=4, together=True)
+    crowd.submit(name="gang", count=4, gang=True)
     crowd.wait(PROMPT_MS)
     assert len([each for each in crowd.all_running if each.startswith("gang")]) == 4
 

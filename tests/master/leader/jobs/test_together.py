@@ -24,7 +24,7 @@ def two_agents() -> JobCluster:
 
 
 def submit_gang(cluster: JobCluster, **fields: Any) -> JobName:
-    name = cluster.submit(**{"name": "gang", "count": 4, "together": True, **fields})
+    name = cluster.submit(**{"name": "gang", "count": 4, "gang": True, **fields})
     cluster.wait(TICK_MS)
     return name
 

@@ -167,7 +167,7 @@ def test_a_newer_submission_counts_at_once_and_returns_to_the_last_good_version(
 
 def test_an_update_goes_on_under_the_next_leader() -> None:
     cluster = a_service()
-    cluster.deploy("v2", update={"at_once": 5, "healthy_for": "1s"})
+    cluster.deploy("v2", update={"max_parallel": 5, "min_healthy_time": "1s"})
     cluster.elect("m2")
     cluster.connect("a1", an_agent(cpus=20, mem_mib=9_000))
     cluster.settle(5_000)
@@ -227,11 +227,11 @@ def test_of_a_batch_job_only_the_queue_is_changed(
     assert (cluster.job().info != before) is is_accepted
 
 
-@pytest.mark.parametrize("larger", [{"mem_mib": 99_999}, {"resources": "gpus:9"}, {"cpus": 12}])
+@pytest.mark.parametrize("larger", [{"memory": 99_999}, {"resources": "gpus:9"}, {"cpus": 12}])
 def test_a_version_without_room_stops_nothing(larger: dict[str, Any]) -> None:
     cluster = a_service()
     cluster.submit(name="other", cpus=10)
-    cluster.deploy("v2", update={"at_once": 2}, **larger)
+    cluster.deploy("v2", update={"max_parallel": 2}, **larger)
     cluster.settle(60_000)
     assert cluster.count("v1") == 5
     assert cluster.job("web").is_updating
@@ -248,7 +248,7 @@ def test_a_new_instance_may_need_the_place_of_the_old_one() -> None:
     cluster.connect("a1", an_agent(cpus=4))
     cluster.deploy(count=2, cpus=2)
     cluster.settle()
-    cluster.deploy("v2", count=2, cpus=2, update={"healthy_for": "1s"})
+    cluster.deploy("v2", count=2, cpus=2, update={"min_healthy_time": "1s"})
     cluster.settle(10_000)
     assert cluster.count("v2") == 2
 

@@ -135,7 +135,7 @@ def test_usage_is_counted_from_the_start_and_not_while_it_waits() -> None:
 
 @pytest.mark.parametrize(
     "more",
-    [{"service": True}, {"together": True}, {"ports": 1}, {"image": "busybox"}],
+    [{"service": True}, {"gang": True}, {"ports": 1}, {"image": "busybox"}],
     ids=lambda more: next(iter(more)),
 )
 def test_some_jobs_cannot_take_over_resources(more: dict[str, object]) -> None:

@@ -8,7 +8,7 @@ import pytest
 from protos.trimast.v1 import registry_jobs_pb2 as pb
 from trimast.edge.wire.message_map import Converter, MessageMap
 from trimast.model.cron import Cron
-from trimast.model.job_choices import Overlap, Placement
+from trimast.model.job_choices import Overlap, Strategy
 
 
 class Why(StrEnum):
@@ -25,14 +25,14 @@ class Stop:
 @dataclass(frozen=True)
 class Dated:
     cron: Cron
-    placement: Placement = Placement.PACK
+    strategy: Strategy = Strategy.PACK
     retries: int | None = None
 
 
 DATED = MessageMap(
     Dated,
     pb.JobInfo,
-    besides={each.name for each in pb.JobInfo.DESCRIPTOR.fields} - {"cron", "placement", "retries"},
+    besides={each.name for each in pb.JobInfo.DESCRIPTOR.fields} - {"cron", "strategy", "retries"},
 )
 
 
@@ -46,10 +46,10 @@ def test_values_come_back_as_they_were() -> None:
 
 
 def test_values_within_values_are_converted_alike() -> None:
-    dated = Dated(Cron("@daily", overlap=Overlap.BOTH), Placement.SPREAD, retries=0)
+    dated = Dated(Cron("@daily", "UTC", Overlap.ALLOW, 60_000), Strategy.SPREAD, retries=0)
     message = DATED.write(dated)
-    assert (message.cron.overlap, message.placement, message.retries) == (
-        "both",
+    assert (message.cron.overlap, message.strategy, message.retries) == (
+        "allow",
         pb.JobInfo.SPREAD,
         0,
     )
@@ -57,7 +57,7 @@ def test_values_within_values_are_converted_alike() -> None:
 
 
 def test_a_number_that_may_be_absent_is_not_zero() -> None:
-    assert not DATED.write(Dated(Cron("@daily"))).HasField("retries")
+    assert not DATED.write(Dated(Cron("@daily", "UTC", Overlap.SKIP, 60_000))).HasField("retries")
 
 
 def test_an_unknown_member_is_an_error() -> None:
@@ -83,4 +83,4 @@ def test_both_sides_have_the_same_fields() -> None:
     with pytest.raises(TypeError, match=r"RunSchedule lacks Stop\.numbers"):
         MessageMap(Stop, pb.RunSchedule)
     with pytest.raises(TypeError, match="Stop lacks healthy_ms"):
-        MessageMap(Stop, pb.JobUpdatePace, besides=("job", "numbers", "why", "at_once"))
+        MessageMap(Stop, pb.JobUpdatePace, besides=("job", "numbers", "why", "max_parallel"))

@@ -1,0 +1,14 @@
+"""The files that are generated from `JobSpec` are up to date."""
+
+from tests.job_reference import PAGE, derive_options, render_page
+from trimast.cli.job_option_table import JOB_OPTIONS
+
+REMEDY = "run python -m tests.job_reference, and commit the result"
+
+
+def test_the_tables_of_the_guide_are_current() -> None:
+    assert PAGE.read_text(encoding="utf-8") == render_page(), REMEDY
+
+
+def test_the_command_line_options_are_current() -> None:
+    assert list(JOB_OPTIONS) == list(derive_options()), REMEDY

@@ -1,0 +1,72 @@
+"""A command line option that sets a field of a job."""
+
+import os
+from typing import Any, Literal, NamedTuple
+
+import click
+
+
+class JobOption(NamedTuple):
+    """A row of the generated `JOB_OPTIONS`.
+
+    Attributes:
+        parent: the mapping that contains the field, such as "cron"; "" at the top level.
+        bounds: minimum and maximum of an integer or a number.
+    """
+
+    flag: str
+    field: str
+    help: str
+    parent: str = ""
+    kind: Literal[
+        "string", "integer", "number", "integer or string", "flag", "choice", "list", "mapping"
+    ] = "string"
+    metavar: str = ""
+    bounds: tuple[Any, Any] = (None, None)
+    choices: tuple[str, ...] = ()
+
+    @property
+    def parameter(self) -> str:
+        """The name under which click passes the value."""
+        return f"{self.parent}_{self.field}" if self.parent else self.field
+
+    def to_click(self) -> click.Option:
+        settings: dict[str, Any] = {"help": self.help, "metavar": self.metavar or None}
+        match self.kind:
+            case "integer":
+                settings |= {"type": click.IntRange(*self.bounds), "metavar": "N"}
+            case "number":
+                settings |= {"type": click.FloatRange(*self.bounds), "metavar": "N"}
+            case "flag":
+                settings |= {"is_flag": True, "default": None}
+            case "choice":
+                settings["type"] = click.Choice(self.choices)
+            case "list":
+                kind = click.Path(exists=True) if self.metavar == "PATH" else str
+                settings |= {"type": kind, "multiple": True}
+            case "mapping":
+                settings |= {"type": click.UNPROCESSED, "multiple": True}
+                settings["help"] += " NAME alone takes the value from your environment."
+            case "string" | "integer or string":
+                pass
+        return click.Option([self.flag, self.parameter], **settings)
+
+    def to_field_value(self, value: Any) -> Any:
+        """Convert the value that click has parsed to that of the field."""
+        match self.kind:
+            case "list":
+                return list(value)
+            case "mapping":
+                return dict(map(self._parse_pair, value))
+            case "integer or string" if value.isascii() and value.isdecimal():
+                return int(value)
+            case _:
+                return value
+
+    def _parse_pair(self, text: str) -> tuple[str, str]:
+        name, equals, value = text.partition("=")
+        if not name:
+            raise click.BadParameter(f"{text!r} should look like NAME=VALUE", param_hint=self.flag)
+        if not equals and name not in os.environ:
+            raise click.BadParameter(f"{name} is not set in your environment", param_hint=self.flag)
+        return name, value if equals else os.environ[name]

@@ -1,0 +1,252 @@
+"""Specs: Structs that define the fields of user input, and the validation that derives from them.
+
+msgspec decides whether a value is valid. This module words the errors, so that each one names the
+field and the accepted values.
+"""
+
+import difflib
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from enum import Enum
+from functools import cache
+from types import NoneType, UnionType
+from typing import Annotated, Any, Final, Literal, NamedTuple, TypeVar, Union, get_args, get_origin
+
+import msgspec
+from msgspec import Meta
+
+from trimast.model.text import is_writable
+
+SHOWN_CHARS_MAX: Final = 80
+"""Limit of the length of an invalid value in an error."""
+_NOUNS: Final = {str: "string", int: "integer", float: "number", dict: "mapping"}
+
+
+class Spec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Base class of specs. Annotate each field with `doc`."""
+
+
+class Doc(NamedTuple):
+    """What the reference and the command line need to know about a field, besides its type.
+
+    Attributes:
+        option: name of the command line option. "" derives it from the field; None: no option.
+        metavar: placeholder of the option's value in `--help`.
+        unit: unit of a plain number.
+        unset: what an absent field means, if its default is None.
+        default_with: other defaults, by the name of the boolean field that selects them.
+    """
+
+    option: str | None = ""
+    metavar: str = ""
+    unit: str = ""
+    unset: str = ""
+    default_with: Mapping[str, Any] = {}
+
+
+def doc(description: str, *, example: Any = None, **details: Any) -> Meta:
+    """Return the annotation of a field. `details` are the attributes of `Doc`."""
+    examples = None if example is None else [example]
+    return Meta(description=description, examples=examples, extra={"doc": Doc(**details)})
+
+
+def string_format(pattern: str, parse: Callable[[str], object]) -> Meta:
+    """Return the annotation of strings that `parse` validates.
+
+    Args:
+        pattern: describes the same strings in the JSON schema.
+        parse: raises ValueError with the remedy.
+    """
+    return Meta(extra_json_schema={"pattern": pattern}, extra={"parse": parse})
+
+
+class Alternative(NamedTuple):
+    """A member of a field's union: its plain type, and its constraints."""
+
+    type: Any
+    meta: Meta
+
+
+class Field(NamedTuple):
+    """A field of a spec. `default` is `msgspec.NODEFAULT` if the field is required."""
+
+    name: str
+    annotation: Any
+    default: Any
+    description: str
+    examples: list[Any]
+    doc: Doc
+    alternatives: tuple[Alternative, ...]
+
+    @property
+    def nested(self) -> type[Spec] | None:
+        """The spec of a mapping in this field, if there is one."""
+        return _spec_among(self.alternatives)
+
+    def describe_default(self) -> str:
+        """Return the default in words, such as "`28s`; with `service`: `13s`"."""
+        if self.default is msgspec.NODEFAULT:
+            return "required"
+        if self.doc.unset:
+            usual = self.doc.unset
+        elif isinstance(self.default, Spec):
+            usual = "see below"
+        else:
+            usual = "none" if self.default in (None, "", [], {}) else _quote(self.default)
+        others = (f"with `{flag}`: {_quote(each)}" for flag, each in self.doc.default_with.items())
+        return "; ".join((usual, *others))
+
+
+_SpecT = TypeVar("_SpecT", bound=Spec)
+
+
+@cache
+def fields_of(spec: type[Spec]) -> Mapping[str, Field]:
+    """Return the fields of a spec by name, in the order of their definition."""
+    found: dict[str, Field] = {}
+    for field in msgspec.structs.fields(spec):
+        # Python flattens nested `Annotated`, so the constraints precede the `doc`.
+        plain, *constraints, meta = get_args(field.type)
+        kind: Any = Annotated[plain, *constraints] if constraints else plain
+        factory = field.default_factory
+        default = field.default if factory is msgspec.NODEFAULT else factory()
+        found[field.name] = Field(
+            field.name,
+            kind,
+            default,
+            meta.description,
+            meta.examples or [],
+            meta.extra["doc"],
+            _alternatives(kind),
+        )
+    return found
+
+
+def load_spec(spec: type[_SpecT], given: Mapping[str, Any], prefix: str = "") -> _SpecT:
+    """Validate the given fields, and apply the defaults. A field that is None counts as absent.
+
+    Args:
+        prefix: path of a nested spec in errors, such as "health.".
+
+    Raises:
+        ValueError: names the field and the remedy.
+    """
+    fields = fields_of(spec)
+    values: dict[str, Any] = {}
+    for name, value in given.items():
+        if name not in fields:
+            raise ValueError(_describe_unknown(name, list(fields), prefix))
+        if value is not None:
+            field = fields[name]
+            values[name] = _load_value(value, field.annotation, field.alternatives, prefix + name)
+    for name, field in fields.items():
+        if name in values:
+            continue
+        if field.default is msgspec.NODEFAULT:
+            raise ValueError(
+                f"{prefix}{name}: is required, and must be {_describe(field.annotation)}"
+            )
+        for flag, default in field.doc.default_with.items():
+            if values.get(flag):
+                values[name] = default
+    return spec(**values)
+
+
+@contextmanager
+def field_errors(path: str) -> Iterator[None]:
+    """Prefix each ValueError with the path of a field."""
+    try:
+        yield
+    except ValueError as error:
+        raise ValueError(f"{path}: {error}") from None
+
+
+def _load_value(value: Any, kind: Any, alternatives: tuple[Alternative, ...], path: str) -> Any:
+    if isinstance(value, dict) and (nested := _spec_among(alternatives)):
+        return load_spec(nested, value, f"{path}.")
+    if isinstance(value, list) and get_origin(alternatives[0].type) is list:
+        [item_kind] = get_args(alternatives[0].type)
+        if _spec_among(of_items := _alternatives(item_kind)):
+            return [_load_value(item, item_kind, of_items, path) for item in value]
+    with field_errors(path):
+        _check_utf8(value)
+        try:
+            loaded = msgspec.convert(value, kind)
+        except msgspec.ValidationError:
+            raise ValueError(f"must be {_describe(kind)}, not {_shorten(value)}") from None
+        if isinstance(loaded, str):
+            for each in alternatives:
+                if each.meta.extra:
+                    each.meta.extra["parse"](loaded)
+        return loaded
+
+
+def _check_utf8(value: Any) -> None:
+    """Check a string, or the strings directly in a list or mapping. No field nests deeper."""
+    if isinstance(value, dict):
+        value = [*value, *value.values()]
+    for each in value if isinstance(value, list) else [value]:
+        if isinstance(each, str) and not is_writable(each):
+            raise ValueError(f"must be valid UTF-8, not {_shorten(each)}")
+
+
+def _alternatives(kind: Any) -> tuple[Alternative, ...]:
+    members = get_args(kind) if get_origin(kind) in (Union, UnionType) else (kind,)
+    return tuple(
+        Alternative(*get_args(each)) if get_origin(each) is Annotated else Alternative(each, Meta())
+        for each in members
+        if each is not NoneType
+    )
+
+
+def _spec_among(alternatives: tuple[Alternative, ...]) -> type[Spec] | None:
+    kinds = (each.type for each in alternatives)
+    return next((kind for kind in kinds if isinstance(kind, type) and issubclass(kind, Spec)), None)
+
+
+def _describe_unknown(name: str, known: list[str], prefix: str) -> str:
+    nearest = difflib.get_close_matches(name[:SHOWN_CHARS_MAX], known, 1)
+    hint = f"did you mean {nearest[0]!r}?" if nearest else f"the fields are: {', '.join(known)}"
+    return f"unknown field {_shorten(prefix + name)}; {hint}"
+
+
+def _describe(kind: Any) -> str:
+    """Return the accepted values in words, such as "an integer from 0 to 20"."""
+    return " or ".join(_describe_one(*each) for each in _alternatives(kind))
+
+
+def _describe_one(kind: Any, meta: Meta) -> str:
+    if kind is bool:
+        return "true or false"
+    if get_origin(kind) is Literal:
+        return " or ".join(map(repr, get_args(kind)))
+    if get_origin(kind) in (list, dict):
+        items = " or ".join(f"{_noun(each.type)}s" for each in _alternatives(get_args(kind)[-1]))
+        if get_origin(kind) is dict:
+            [(_, of_values), *_] = _alternatives(get_args(kind)[-1])
+            return f"a mapping of names to {items}{_describe_bounds(of_values)}"
+        noun = f"list of {items}"
+    elif issubclass(kind, Enum):
+        return f"one of {', '.join(each.value for each in kind)}"
+    else:
+        noun = _noun(kind) + _describe_bounds(meta)
+    if meta.min_length:
+        noun = f"non-empty {noun}"
+    return f"{'an' if noun[0] in 'aeiou' else 'a'} {noun}"
+
+
+def _noun(kind: Any) -> str:
+    return _NOUNS[dict if issubclass(kind, Spec) else kind]
+
+
+def _describe_bounds(meta: Meta) -> str:
+    return "" if meta.ge is None else f" from {meta.ge} to {meta.le}"
+
+
+def _quote(value: Any) -> str:
+    return f"`{str(value).lower() if isinstance(value, bool) else value}`"
+
+
+def _shorten(value: Any) -> str:
+    text = repr(value)
+    return text if len(text) <= SHOWN_CHARS_MAX else f"{text[:SHOWN_CHARS_MAX]}..."
