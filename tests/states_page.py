@@ -5,7 +5,6 @@ from typing import Final
 
 from master.registry.jobs.lifecycle import End, EndedAttempt, Result, next_step
 from master.registry.jobs.records import Instance, StopReason
-from master.registry.jobs.rules import NEWEST
 from trimast.model.ids import AgentId
 from trimast.model.job_text import job_from_fields
 from trimast.model.task_lifecycle import NEXT_STATES, TERMINAL_STATES, TaskState
@@ -83,7 +82,7 @@ def _instance_rows() -> str:
 
 def _row(text: str, instance: Instance, end: End) -> str:
     ended = EndedAttempt(end, AgentId("a1"), ran_ms=10, at_ms=0)
-    steps = [next_step(job, 0, instance, ended, NEWEST) for job in (_BATCH, _SERVICE)]
+    steps = [next_step(job, 0, instance, ended) for job in (_BATCH, _SERVICE)]
     return f"| {text} | {' | '.join(map(_step, steps))} |"
 
 

@@ -24,7 +24,7 @@ from master.allocator.role_node import (
     upwards,
 )
 from master.registry.records import WEIGHT_MILLI, Participant, RoleRecord
-from trimast.model.framework import DEFAULT_ROLE, roles_above
+from trimast.model.framework import roles_above
 from trimast.model.job import JOBS
 from trimast.model.resources import NOTHING, Resources
 
@@ -308,7 +308,7 @@ class RoleTree:
     def _leaf(self, participant: Participant) -> RoleNode:
         leaf = self._leaves.get(participant)
         if leaf is None:
-            group = self._group(participant.role or DEFAULT_ROLE)
+            group = self._group(participant.role)
             leaf = self._leaves[participant] = group.children[participant] = RoleNode(
                 group, participant
             )

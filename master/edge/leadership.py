@@ -30,13 +30,13 @@ from master.leader.settings import LeaderSettings
 from master.leader.state import LeaderState
 from master.leader.taking_over import take_over
 from master.registry.command import Command, Entry
-from master.registry.command_versions import why_not_proposed
 from master.registry.epochs import BeginEpoch
 from master.registry.internal_errors import RecordInternalError
 from master.registry.launches import LaunchTask
 from master.registry.outcome import Applied, Outcome, refused
 from master.registry.records import AgentState
 from master.registry.tasks import AcknowledgeReport, ReportTask
+from master.registry.versions import validate_supported
 from replication.replicated_log import (
     Committed,
     OutcomeUnknown,
@@ -339,7 +339,7 @@ class Leadership:
         if command.since <= self.registry_log.state.command_version:
             return None
         assert self._log is not None
-        why = why_not_proposed(command, self._log.membership().command_versions)
+        why = validate_supported(command, self._log.membership().command_versions)
         return None if why is None else refused(RefusalReason.MASTER_OUTDATED, why)
 
     def _decided(self, leader: ActiveLeader, effect: Propose, index: int, verdict: Outcome) -> None:

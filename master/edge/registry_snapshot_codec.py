@@ -124,7 +124,7 @@ class RegistryReading:
         if part.HasField("head"):
             state.epoch = part.head.epoch
             state.command_version = part.head.command_version
-            state.jobs.rules = part.head.job_rules
+            state.rules_version = part.head.job_rules
             has_leader = part.head.HasField("leader_id")
             state.leader_id = MasterId(part.head.leader_id) if has_leader else None
         for agent in map(_agent_from_proto, part.agents):
@@ -167,7 +167,7 @@ def _parts(snapshot: RegistrySnapshot) -> Iterable[pb.RegistrySnapshotPart]:
         epoch=snapshot.epoch,
         leader_id=snapshot.leader_id,
         command_version=snapshot.command_version,
-        job_rules=snapshot.job_rules,
+        job_rules=snapshot.rules_version,
     )
     yield pb.RegistrySnapshotPart(head=head)
     for agent in snapshot.agents:

@@ -7,7 +7,7 @@ from master.config import MasterConfig
 from master.edge.directory import MasterAddress
 from master.edge.last_members import last_members
 from master.edge.peers_text import host_and_port, peers_from_text
-from master.registry.command_versions import COMMAND_VERSION
+from master.registry.versions import COMMAND_VERSION
 from replication.config import PeerAddress, ReplicationConfig, TlsFiles
 from trimast.edge.tls.files import CA_FILE, CERTIFICATE_FILE, KEY_FILE
 from trimast.model.ids import MasterId

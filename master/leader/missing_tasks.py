@@ -26,8 +26,10 @@ def report_task_removed(state: LeaderState, task: TaskRecord, now_ms: int) -> Pr
     end, reason = TaskState.GONE_BY_OPERATOR, StatusReason.AGENT_REMOVED_BY_OPERATOR
     if task.framework_id == JOBS:
         reason = StatusReason.TASK_UNKNOWN
-    elif state.registry.jobs.rules < 11 or state_known_to(state, task.framework_id, end) is not end:
-        reason = StatusReason.AGENT_REMOVED  # An older master or framework knows only this one.
+    elif state_known_to(state, task.framework_id, end) is not end:
+        reason = (
+            StatusReason.AGENT_REMOVED
+        )  # A framework that is not partition-aware knows only this one.
     return _report(state, task, end, reason, why, now_ms)
 
 

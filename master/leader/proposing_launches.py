@@ -11,13 +11,12 @@ from master.presence.frameworks import FrameworkStream
 from master.registry.launches import LaunchGroup, LaunchTask
 from master.registry.records import Participant
 from master.registry.reservations import fault_of_parts
-from trimast.model.container import Network
 from trimast.model.executor import ExecutorKind
 from trimast.model.ids import AgentId, TaskId
 from trimast.model.resource_kind import volumes_in
 from trimast.model.resources import Resources, total_of
 from trimast.model.status_update import StatusReason
-from trimast.model.task import NO_COMMAND, TaskInfo, network_of, without_discovery
+from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
 
 Launch = TaskInfo | InvalidTask | TaskGroup | InvalidGroup
@@ -41,9 +40,7 @@ def propose_launch(
                 for task_id in ids_of(launch)
             ]
         fault = lack
-    command = (
-        None if fault is not None else _command(state, stream, launch, state.noted(accept.role))
-    )
+    command = None if fault is not None else _command(state, stream, launch, accept.role)
     if command is None:
         is_group = isinstance(launch, TaskGroup | InvalidGroup)
         reason = StatusReason.TASK_GROUP_INVALID if is_group else StatusReason.TASK_INVALID
@@ -54,7 +51,7 @@ def propose_launch(
     accept.left -= command.takes
     stream.launched_ms = now_ms
     note_answer(state, stream, now_ms)
-    holder = Participant(stream.framework_id, command.role or accept.role)
+    holder = Participant(stream.framework_id, command.role)
     state.ledger.promise(agent_id, holder, command.takes)
     for task in command.tasks:
         state.launching[stream.framework_id, task.task_id] = command
@@ -78,19 +75,13 @@ def _command(
         case TaskGroup():
             shared = role_in_executor(state, stream.framework_id, launch.tasks[0])
             role = role if shared is None else shared
-            tasks = tuple(_noted(state, task) for task in launch.tasks)
-            return LaunchGroup(stream.framework_id, tasks, shared is not None, role)
+            return LaunchGroup(stream.framework_id, launch.tasks, shared is not None, role)
         case TaskInfo():
             shared = role_in_executor(state, stream.framework_id, launch)
             role = role if shared is None else shared
-            return LaunchTask(stream.framework_id, _noted(state, launch), shared is not None, role)
+            return LaunchTask(stream.framework_id, launch, shared is not None, role)
         case _:
             return None
-
-
-def _noted(state: LeaderState, task: TaskInfo) -> TaskInfo:
-    """As all masters know it: those of earlier versions do not keep what is for discovery."""
-    return task if state.registry.jobs.rules >= 6 else without_discovery(task)
 
 
 def tasks_of(launch: Launch) -> tuple[TaskInfo, ...]:
@@ -109,19 +100,11 @@ def _fault_of(
     """Reason why the launch is invalid, whatever is left on the agent."""
     if isinstance(launch, InvalidTask | InvalidGroup):
         return launch.fault
-    is_new = isinstance(launch, TaskGroup) and any(map(_has_command_for_executor, launch.tasks))
-    if is_new and state.registry.jobs.rules < 11:
-        return "Task has a command for its executor, which a master does not know: update it first"
     for task in tasks_of(launch):
         fault = _fault_of_task(state, stream, task, agent_id)
         if fault is not None:
             return fault
     return None
-
-
-def _has_command_for_executor(task: TaskInfo) -> bool:
-    is_custom = task.executor is not None and task.executor.kind is ExecutorKind.CUSTOM
-    return is_custom and task.command != NO_COMMAND
 
 
 def _fault_of_task(
@@ -132,15 +115,8 @@ def _fault_of_task(
         return f"Task has duplicate ID: {task.task_id}"
     if task.agent_id != agent_id:
         return f"Task uses invalid agent {task.agent_id} while agent {agent_id} is expected"
-    image = None if task.container is None else task.container.image
-    if image is not None and image.parameters and state.registry.jobs.rules < 6:
-        return "Task's docker has parameters that a master does not know yet: update it first"
-    if network_of(task) is Network.BRIDGE and state.registry.jobs.rules < 7:
-        return "Task is in the network 'bridge', which a master does not know yet: update it first"
     executor = task.executor
     is_own_process = executor is not None and executor.kind is ExecutorKind.CUSTOM
-    if is_own_process and image is not None and state.registry.jobs.rules < 11:
-        return "Task has an image for its executor, which a master does not know: update it first"
     if executor is not None and not is_own_process and volumes_in(executor.resources):
         return "Persistent volumes are not supported for the default executor"
     return fault_of_executor(state, stream, task)

@@ -16,7 +16,7 @@ from trimast.model.agent_link import ReportsTaken, StatusReports
 from trimast.model.ids import FrameworkId, TaskId
 from trimast.model.job import JOBS
 from trimast.model.refusal import RefusalReason, Refused
-from trimast.model.status_update import LATER_REASONS, StatusReason, StatusUpdate
+from trimast.model.status_update import StatusReason, StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 
 _NEWS_TO_NO_FRAMEWORK = {RefusalReason.NOTHING_TO_DO, RefusalReason.TASK_UNKNOWN}
@@ -31,7 +31,7 @@ def on_agent_reported(state: LeaderState, event: StatusReports, now_ms: int) -> 
     if any(update.agent_id != link.agent_id for update in event.reports):
         reason = f"{link.agent_id} sent reports for another agent"
         return [CloseAgentLink(link.link_id, reason)]
-    reports = [_noted(state, update) for update in event.reports]
+    reports = [_with_drain_reason(state, update) for update in event.reports]
     of_jobs = [update for update in reports if update.framework_id == JOBS]
     others = [update for update in reports if update.framework_id != JOBS]
     effects: list[LeaderEffect] = []
@@ -40,11 +40,8 @@ def on_agent_reported(state: LeaderState, event: StatusReports, now_ms: int) -> 
     return [*effects, *(propose(state, report, now_ms) for report in _by_launch(others))]
 
 
-def _noted(state: LeaderState, update: StatusUpdate) -> StatusUpdate:
-    """With a reason that all masters know. As in Mesos, frameworks learn that a drain has killed
-    their task: then they start it elsewhere."""
-    if state.registry.jobs.rules < 11:
-        return replace(update, reason=None) if update.reason in LATER_REASONS else update
+def _with_drain_reason(state: LeaderState, update: StatusUpdate) -> StatusUpdate:
+    """Tell a framework that a drain has killed its task, as Mesos does."""
     if update.state in _OF_KILLS and update.framework_id != JOBS and _is_drained(state, update):
         return replace(update, reason=StatusReason.AGENT_DRAINING)
     return update

@@ -31,7 +31,7 @@ def run_task(state: LeaderState, link_id: LinkId, task: TaskRecord) -> SendOrder
             ends_with_agent,
             info,
             task.group_size,
-            task.role or (framework.info.first_role if framework is not None else ""),
+            task.role,
             framework.info.principal if framework is not None else "",
         ),
     )

@@ -179,10 +179,6 @@ class LeaderState:
         self.accepts[self._accepts_begun] = accept
         return self._accepts_begun
 
-    def noted(self, role: str) -> str:
-        """The role as commands have it: "" while a master of an earlier version cannot note it."""
-        return role if self.registry.jobs.rules >= 4 else ""
-
     def new_offer_id(self, taker: Participant, agent_id: AgentId) -> OfferId:
         return marked(self._new_id("O"), taker, agent_id, self._offer_secrets[0])
 

@@ -10,7 +10,6 @@ from master.leader.settings import LeaderSettings
 from master.leader.state import LeaderState
 from master.registry.records import AgentState, Participant
 from master.registry.state import RegistryState
-from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.job import JOBS
 
 
@@ -41,7 +40,6 @@ def take_over(
     )
     for chore in Chore:
         state.do_by(chore, now_ms + settings.tick_ms, now_ms)
-    state.do_by(Chore.ADOPT_RULES, now_ms, now_ms)  # Before the first tasks of a new cluster.
     _resume_shares(state)
     for agent in registry.agents.values():
         used = registry.used_on(agent.agent_id)
@@ -65,10 +63,8 @@ def take_over(
 def _resume_shares(state: LeaderState) -> None:
     """Copied, not counted: a loop over a million tasks would take too long for an election."""
     for framework_id, held in state.registry.held.items():
-        framework = state.registry.frameworks.get(framework_id)
-        first = DEFAULT_ROLE if framework is None else framework.info.first_role
         for role, amounts in held.items():
-            state.ledger.resume(Participant(framework_id, role or first), amounts)
+            state.ledger.resume(Participant(framework_id, role), amounts)
 
 
 def _resume_jobs(state: LeaderState, now_ms: int) -> None:

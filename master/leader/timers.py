@@ -26,7 +26,7 @@ from master.leader.removing_agents import remove_agents
 from master.leader.state import LeaderState
 from master.leader.tearing_down import retire_tasks_of_removed
 from master.registry.frameworks import RemoveFramework
-from master.registry.jobs.rules import NEWEST, AdoptRules
+from master.registry.versions import COMMAND_VERSION, AdoptRules
 from trimast.model.agent_link import Ping
 from trimast.model.ids import AgentId
 from trimast.model.job import JOBS
@@ -106,11 +106,11 @@ def remove_absent_frameworks(state: LeaderState, now_ms: int) -> list[LeaderEffe
 
 
 def adopt_rules(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Refused while a master of an older version does not know the newest rules."""
-    if state.registry.jobs.rules >= NEWEST:
+    """Propose this release's rules, until every master supports them and they are adopted."""
+    if state.registry.rules_version >= COMMAND_VERSION:
         return []
     state.do_by(Chore.ADOPT_RULES, now_ms + RULES_AGAIN_MS, now_ms)
-    return [propose(state, AdoptRules(NEWEST), now_ms)]
+    return [propose(state, AdoptRules(COMMAND_VERSION), now_ms)]
 
 
 def allocate(state: LeaderState, now_ms: int) -> list[LeaderEffect]:

@@ -268,20 +268,13 @@ class OfferLedger:
         self._changed_holders[holder] = None
 
     def _release(self, holder: Participant, resources: Resources) -> None:
-        """What earlier versions have started may be counted for another role of the framework."""
-        held, left = self.held.get(holder.framework_id, {}), resources.amounts
-        for role in (holder.role, *held):
-            has = held.get(role, NOTHING)
-            part = left if has.covers(left) else has.common(left)
-            if part.is_empty:
-                continue
-            held[role] = has - part
-            if held[role].is_empty:
-                del held[role]
-            self._changed_holders[Participant(holder.framework_id, role)] = None
-            if part is left:
-                break
-            left -= part
+        held = self.held.get(holder.framework_id, {})
+        left = held.get(holder.role, NOTHING) - resources.amounts
+        if left.is_empty:
+            held.pop(holder.role, None)
+        else:
+            held[holder.role] = left
+        self._changed_holders[holder] = None
         if not held:
             self.held.pop(holder.framework_id, None)
 

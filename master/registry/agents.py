@@ -27,11 +27,11 @@ class AdmitAgent(Command):
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         """An agent with a certificate is trusted with what it first registers with, unless an
-        operator has said something else. Before version 4 of the rules, all were believed."""
+        operator has said something else."""
         known = state.agents.get(self.agent_id)
         identity = state.access.identities.get((IdentityKind.AGENT, self.agent_id))
         info, trusted = self.info, None
-        if identity is not None and state.jobs.rules >= 4:
+        if identity is not None:
             first = info if known is None else known.info
             trusted = (identity.trusted or AgentTraits()).completed(first.traits)
             info = info.within(trusted)
@@ -59,9 +59,6 @@ class AdmitAgent(Command):
 
 class TrustAgent(Command):
     """An operator says what an agent is believed about itself."""
-
-    SINCE = 4
-    SUBJECT = "how far agents are trusted"
 
     agent_id: AgentId
     trusted: AgentTraits
@@ -98,9 +95,6 @@ class DrainAgent(Command):
         drain: None makes it accept tasks again.
     """
 
-    SINCE = 1
-    SUBJECT = "drains of agents"
-
     agent_id: AgentId
     drain: Drain | None
 
@@ -119,9 +113,6 @@ class DrainAgent(Command):
 
 class NoteBrokenGpus(Command):
     """Keeps which GPUs an agent has reported as broken, so that every master can show them."""
-
-    SINCE = 10
-    SUBJECT = "broken GPUs"
 
     agent_id: AgentId
     gpus: tuple[BrokenGpu, ...]
@@ -143,9 +134,6 @@ class NoteBrokenGpus(Command):
 class RemoveAgent(Command):
     """An unreachable agent will never return. While it has tasks, it is only marked: the leader
     reports their end, and then repeats this command."""
-
-    SINCE = 2
-    SUBJECT = "removals of agents"
 
     agent_id: AgentId
 

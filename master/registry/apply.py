@@ -28,7 +28,7 @@ def apply(state: RegistryState, index: int, entry: Entry) -> Outcome:
     try:
         state.command_version = max(version, command.since)
         state.at_ms = entry.at_ms
-        if entry.is_enrolled and isinstance(command, OWNED) and state.jobs.rules >= 3:
+        if entry.is_enrolled and isinstance(command, OWNED):
             why = why_not_changed(state, command, entry.by, state.access.grant_of(entry.by))
             if why is not None:
                 return refused(RefusalReason.NOT_ALLOWED, why)

@@ -37,10 +37,8 @@ class Command(Value, tag=True):
     log has the same name and fields: see `master/edge/registry_codec.py`.
     """
 
-    SINCE: ClassVar[int] = 0
-    """The first version of masters with this command: see `command_versions.py`."""
-    SUBJECT: ClassVar[str] = ""
-    """What users know it by, if older masters may lack it."""
+    SINCE: ClassVar[int] = 1
+    """The first command version that has this command: see `versions.py`."""
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         """Change the state, or refuse to, from whatever state there is.

@@ -14,6 +14,7 @@ from master.registry import (
     reservations,
     roles,
     tasks,
+    versions,
 )
 from master.registry.access import authority, identities
 from master.registry.access import command as access_command
@@ -21,7 +22,6 @@ from master.registry.command import Command
 from master.registry.jobs import (
     lining_up,
     reporting,
-    rules,
     schedules,
     starting,
     stopping,
@@ -32,8 +32,8 @@ from master.registry.jobs import (
 _SUBJECTS: Final = (
     *(epochs, agents, frameworks, launches, tasks, reservations, operations, roles),
     maintenance,
-    *(submitting, starting, lining_up, reporting, stopping, updating, schedules, rules),
-    *(authority, identities, access_command, failovers, internal_errors),
+    *(submitting, starting, lining_up, reporting, stopping, updating, schedules),
+    *(authority, identities, access_command, failovers, internal_errors, versions),
 )
 
 

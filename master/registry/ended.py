@@ -26,19 +26,14 @@ ITEMS_MAX: Final = 10
 _Labels = tuple[tuple[str, str], ...]
 
 
-def ended_task(task: TaskRecord, *, has_container: bool = True) -> TaskRecord:
+def ended_task(task: TaskRecord) -> TaskRecord:
     """What listings show of it. The same record if it is short, as most are.
 
     Its reports stay whole until they are acknowledged, and so does the latest one.
-
-    Args:
-        has_container: False before version 5 of the rules.
     """
     info, latest = _short_info(task.info), task.latest
     if latest is not None and not task.reports:
         latest = short_update(latest)
-        if latest.container is not None and not has_container:
-            latest = replace(latest, container=None)
     if info is task.info and latest is task.latest:
         return task
     return replace(task, info=info, latest=latest)
@@ -62,7 +57,6 @@ def short_framework(info: FrameworkInfo) -> FrameworkInfo:
 
 
 def _short_info(info: TaskInfo) -> TaskInfo:
-    """Valid like that of a new task: snapshots are read by the same rules."""
     command, resources = _short_command(info.command), _short_resources(info.resources)
     container, executor = info.container, info.executor
     has_more = bool(info.data or info.labels or container or executor or info.discovery)

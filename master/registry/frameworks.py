@@ -69,18 +69,15 @@ class NoteFrameworkAway(Command):
 
 
 class RemoveFramework(Command):
-    """Removes a framework; its tasks are then killed.
+    """Removes a framework; `RetireTasks` commands then kill its tasks, in batches.
 
     Attributes:
         subscription: no effect if the framework has subscribed again since this one; None: always
             remove.
-        retires_tasks: retire all tasks in this command, as older masters did. Otherwise
-            `RetireTasks` commands follow, since a framework may have a hundred thousand tasks.
     """
 
     framework_id: FrameworkId
     subscription: int | None
-    retires_tasks: bool = False
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         """Its tasks keep their resources until their agents report that they have ended."""
@@ -89,8 +86,6 @@ class RemoveFramework(Command):
             return refused(RefusalReason.FRAMEWORK_UNKNOWN, self.framework_id)
         if self.subscription not in (None, known.subscription):
             return refused(RefusalReason.NOTHING_TO_DO, f"{self.framework_id} has subscribed again")
-        if self.retires_tasks:
-            _retire(state, self.framework_id, state.task_ids_of(self.framework_id))
         state.forget_operations_of(self.framework_id)  # No framework is left to receive them.
         state.complete_framework(
             replace(known, state=FrameworkState.REMOVED, changed_at_ms=commit.at_ms)

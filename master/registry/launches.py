@@ -8,6 +8,7 @@ from master.registry.records import AgentState, TaskRecord, executor_key
 from master.registry.reservations import fault_of_parts
 from master.registry.state import RegistryState
 from trimast.model.executor import ExecutorKind
+from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import FrameworkId
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.resources import Resources, total_of
@@ -21,14 +22,13 @@ class LaunchTask(Command):
         task: its fence is the log index of this command.
         shares_executor: the executor already runs other tasks and holds its own resources. Refused
             if it has ended since.
-        role: whose share of the cluster it uses; "" while a master of an earlier version does not
-            know roles.
+        role: whose share of the cluster it uses.
     """
 
     framework_id: FrameworkId
     task: TaskInfo
     shares_executor: bool = False
-    role: str = ""
+    role: str = DEFAULT_ROLE
 
     @property
     def takes(self) -> Resources:
@@ -66,7 +66,7 @@ class LaunchGroup(Command):
     framework_id: FrameworkId
     tasks: tuple[TaskInfo, ...]
     shares_executor: bool = False
-    role: str = ""
+    role: str = DEFAULT_ROLE
 
     def __post_init__(self) -> None:
         if not self.tasks:

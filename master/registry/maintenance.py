@@ -19,9 +19,6 @@ class PlanMaintenance(Command):
         machines: each once. Those that are down stay down.
     """
 
-    SINCE = 7
-    SUBJECT = "maintenance of machines"
-
     machines: tuple[MachineRecord, ...]
 
     def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
@@ -54,9 +51,6 @@ class BringMachines(Command):
     Attributes:
         is_down: False removes them from the schedule.
     """
-
-    SINCE = 7
-    SUBJECT = "maintenance of machines"
 
     machines: tuple[MachineId, ...]
     is_down: bool

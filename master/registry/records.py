@@ -5,7 +5,7 @@ from enum import StrEnum
 from typing import Final, NamedTuple
 
 from trimast.model.agent import AgentInfo, AgentTraits, BrokenGpu
-from trimast.model.framework import FrameworkInfo
+from trimast.model.framework import DEFAULT_ROLE, FrameworkInfo
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId
 from trimast.model.operation import Operation
 from trimast.model.quantities import NO_QUANTITIES, Quantities
@@ -20,7 +20,6 @@ class Participant(NamedTuple):
 
     Attributes:
         framework_id: `JOBS` for jobs.
-        role: "" for what earlier versions have started; it counts for `*`.
     """
 
     framework_id: FrameworkId
@@ -134,7 +133,7 @@ class TaskRecord(Value):
         sequence: number of the newest report accepted from the agent; 0 before the first.
         kill: set once the task is to be killed.
         group_size: number of tasks that the executor must receive together; 0 for a single task.
-        role: whose share of the cluster it uses; "" if an earlier version has started it.
+        role: whose share of the cluster it uses.
         may_lack_reports: the cluster was restored from a backup, which may lack reports. The next
             report may have any later number.
         behind: the task before it on its agent, whose resources it gets when that one has ended;
@@ -152,7 +151,7 @@ class TaskRecord(Value):
     kill: KillOrder | None = None
     may_lack_reports: bool = False
     group_size: int = 0
-    role: str = ""
+    role: str = DEFAULT_ROLE
     behind: TaskId | None = None
     earlier: tuple[StatusUpdate, ...] = ()
 

@@ -48,9 +48,6 @@ class SetRoles(Command):
         is_forced: a limit may be below what the role uses now. The leader decides about that.
     """
 
-    SINCE = 4
-    SUBJECT = "settings of roles"
-
     changes: tuple[RoleChange, ...]
     is_forced: bool = False
 

@@ -36,7 +36,7 @@ class RegistrySnapshot:
     operations: list[OperationRecord] = field(default_factory=list)
     jobs: list[tuple[JobRecord, list[tuple[int, Instance]]]] = field(default_factory=list)
     command_version: int = 0
-    job_rules: int = 0
+    rules_version: int = 0
     past_jobs: list[JobRecord] = field(default_factory=list)
     access: AccessState = field(default_factory=AccessState)
     roles: list[RoleRecord] = field(default_factory=list)
@@ -62,7 +62,7 @@ def capture(state: RegistryState) -> RegistrySnapshot:
             for name, job in state.jobs.records.items()
         ],
         state.command_version,
-        state.jobs.rules,
+        state.rules_version,
         list(state.jobs.past.values()),
         state.access.copy(),
         list(state.roles.values()),

@@ -28,7 +28,6 @@ from master.registry.records import (
 from master.registry.sizes import RECORD_BYTES, extra_size_of, size_of_operation
 from master.registry.undo import Changes, add, add_to, undoable
 from master.registry.usage import Usage, Use, count_use
-from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import AgentId, FrameworkId, JobName, MasterId, OperationId, TaskId
 from trimast.model.job import JOBS, instance_of
 from trimast.model.resource_kind import plain
@@ -62,6 +61,7 @@ class RegistryState:
             `sizes.py`. Jobs have an account of their own.
         next_of: the task of a job that is lined up behind each task of a job.
         command_version: the newest one of all applied commands: every master has to know it.
+        rules_version: the version of the rules that commands follow; see `versions.py`.
         changes: takes back those of a command that has failed halfway. All dicts note theirs.
     """
 
@@ -86,7 +86,8 @@ class RegistryState:
     jobs: JobsState = field(default_factory=JobsState)
     access: AccessState = field(default_factory=AccessState)
     next_of: dict[TaskId, TaskId] = field(default_factory=dict)
-    command_version: int = 0
+    command_version: int = 1
+    rules_version: int = 1
     _keys_of_agent: dict[AgentId, dict[TaskKey, None]] = field(default_factory=dict)
     _keys_of_framework: dict[FrameworkId, dict[TaskKey, None]] = field(default_factory=dict)
     _with_reports_of: dict[FrameworkId, dict[TaskId, None]] = field(default_factory=dict)
@@ -194,7 +195,7 @@ class RegistryState:
         else:
             framework = self.frameworks.get(task.framework_id)
             name = task.framework_id if framework is None else framework.info.name
-        return Use(task.role or DEFAULT_ROLE, self.owner_of(task), name)
+        return Use(task.role, self.owner_of(task), name)
 
     def bytes_taken_by(self, framework_id: FrameworkId) -> int:
         """About how much memory its tasks and operations take on each master."""
@@ -272,7 +273,7 @@ class RegistryState:
         """
         before = self.tasks[task.key]
         has_ended = before.holds_resources > task.holds_resources
-        kept = self._shortened(task) if has_ended else task
+        kept = ended_task(task) if has_ended else task
         self.tasks[task.key] = kept
         self._note_size(task.framework_id, before, kept)
         if bool(before.reports) is not bool(task.reports):
@@ -292,9 +293,7 @@ class RegistryState:
         return freed
 
     def _count_use(self, task: TaskRecord, used: Resources) -> None:
-        if self.jobs.rules >= 4:
-            use = self.use_of(task)
-            count_use(self.usage, use, used.amounts, task.launched_at_ms, self.at_ms)
+        count_use(self.usage, self.use_of(task), used.amounts, task.launched_at_ms, self.at_ms)
 
     def _note_reports(self, task: TaskRecord) -> None:
         owner, task_id = task.key
@@ -342,14 +341,9 @@ class RegistryState:
             Resources that it released.
         """
         freed = self.drop_task(task)
-        self.completed_tasks[task.key, task.fence] = self._shortened(task)
+        self.completed_tasks[task.key, task.fence] = ended_task(task)
         keep_newest(self.completed_tasks, COMPLETED_TASKS_MAX)
         return freed
-
-    def _shortened(self, task: TaskRecord) -> TaskRecord:
-        """Before version 4 of the rules, tasks stayed as they were launched."""
-        rules = self.jobs.rules
-        return ended_task(task, has_container=rules >= 6) if rules >= 4 else task
 
     def drop_task(self, task: TaskRecord) -> Resources:
         """Remove a task that has ended. Returns the resources that it released."""
@@ -381,16 +375,11 @@ class RegistryState:
         assert follower.info.resources == ended.info.resources
         self.tasks[JOBS, next_id] = replace(follower, behind=None, launched_at_ms=self.at_ms)
         self._count_use(ended, ended.info.resources)
-        if follower.role != ended.role:  # An earlier version has started it, and noted none.
-            self._release(ended, ended.info.resources.amounts)
-            self._hold(follower)
         return True
 
     def complete_framework(self, framework: FrameworkRecord) -> None:
         del self.frameworks[framework.framework_id]
-        if self.jobs.rules >= 4:
-            framework = ended_framework(framework)
-        self.completed_frameworks[framework.framework_id] = framework
+        self.completed_frameworks[framework.framework_id] = ended_framework(framework)
         keep_newest(self.completed_frameworks, COMPLETED_FRAMEWORKS_MAX)
 
     def _of_executor(self, task: TaskRecord) -> Resources:

@@ -60,7 +60,7 @@ class ReportTask(Command):
                 update = replace(
                     update, state=TaskState.KILLED
                 )  # Some programs exit with 0 when they are killed.
-            is_free = _has_free_order(state, known) and update.state in _LIVE_STATES
+            is_free = _has_free_order(known) and update.state in _LIVE_STATES
             if update.state not in NEXT_STATES[task_state] and not is_free:
                 detail = f"{update.task_id} cannot change from {task_state} to {update.state}"
                 refusal = refused(RefusalReason.NOTHING_TO_DO, detail)
@@ -149,11 +149,11 @@ class OrderKill(Command):
         return f"kill task {self.task_id} of {self.framework_id}"
 
 
-def _has_free_order(state: RegistryState, task: TaskRecord) -> bool:
+def _has_free_order(task: TaskRecord) -> bool:
     """As in Mesos, a custom executor may report the states of a live task in any order, such as
     STARTING when it starts the task again."""
     executor = task.info.executor
-    return executor is not None and executor.kind is ExecutorKind.CUSTOM and state.jobs.rules >= 11
+    return executor is not None and executor.kind is ExecutorKind.CUSTOM
 
 
 def _take_reports(
@@ -174,7 +174,7 @@ def _take_reports(
         latest=newest,
         sequence=sequence,
         may_lack_reports=may_lack_reports,
-        earlier=_earlier(task, updates) if state.jobs.rules >= 6 else (),
+        earlier=_earlier(task, updates),
     )
     return Applied(task, _put_back(state, task), tuple(updates))
 

@@ -11,12 +11,11 @@ from master.registry.records import (
     FrameworkRecord,
     FrameworkState,
     OperationRecord,
-    Participant,
     TaskRecord,
     visible_state,
 )
 from master.registry.state import RegistryState
-from trimast.model.framework import DEFAULT_ROLE, FrameworkInfo
+from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.job import JOBS
 from trimast.model.offer import Offer
@@ -71,15 +70,6 @@ class RegistryView:
 
     def framework_of(self, framework_id: FrameworkId) -> FrameworkRecord | None:
         return self.frameworks.get(framework_id) or self.completed_frameworks.get(framework_id)
-
-
-def role_of(registry: RegistryState | RegistryView, holder: Participant) -> str:
-    """The role of tasks and executors, also if an earlier version has started them."""
-    if holder.role:
-        return holder.role
-    known = registry.frameworks.get(holder.framework_id)
-    known = known or registry.completed_frameworks.get(holder.framework_id)
-    return DEFAULT_ROLE if known is None else known.info.first_role
 
 
 def _frameworks(registry: RegistryState) -> dict[FrameworkId, FrameworkRecord]:

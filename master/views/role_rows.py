@@ -8,7 +8,6 @@ from master.leader.state import LeaderState
 from master.registry.jobs.state import JobsState
 from master.registry.records import Participant, RoleRecord
 from master.registry.state import RegistryState
-from master.views.registry_view import role_of
 from trimast.model.framework import roles_above
 from trimast.model.ids import FrameworkId
 from trimast.model.resource_kind import reserved_amounts
@@ -60,7 +59,7 @@ def role_rows(registry: RegistryState, leader: LeaderState | None) -> list[RoleR
             for row in rows.path(name):
                 row.all_frameworks.add(framework.framework_id)
     for holder, amount in _used(registry, leader).items():
-        for row in rows.path(role_of(registry, holder)):
+        for row in rows.path(holder.role):
             row.allocated += amount
     for role, offers in _offered(leader).items():
         offered = total_scalars(offers).amounts

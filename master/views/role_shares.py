@@ -8,7 +8,7 @@ from typing import Any
 from master.registry.records import ExecutorKey, TaskRecord
 from master.registry.state import RegistryState
 from master.views.grouping import STEP
-from master.views.registry_view import RegistryView, role_of
+from master.views.registry_view import RegistryView
 from trimast.model.framework import roles_above
 from trimast.model.ids import AgentId
 from trimast.model.offer import Offer
@@ -27,7 +27,7 @@ def shares_of_tasks(
     executors: set[ExecutorKey] = set()
     for task in tasks:
         for held in _held_by(task, executors):
-            counts.setdefault(role_of(registry, task.participant), Counter())[held] += 1
+            counts.setdefault(task.role, Counter())[held] += 1
     return {role: _sum(count) for role, count in counts.items()}
 
 
@@ -77,7 +77,7 @@ def ports_by_role(view: RegistryView) -> Generator[Any, None, RolePorts]:
     for number, task in enumerate(view.tasks, 1):
         for held in _held_by(task, executors):
             if held.ranges:
-                _count_ports(ports.used, held, role_of(view, task.participant))
+                _count_ports(ports.used, held, task.role)
                 _count_ports(reserved_in_use, held)
         if number % STEP == 0:
             yield ""

@@ -15,7 +15,6 @@ from master.presence.frameworks import StreamId
 from master.registry.apply import apply
 from master.registry.command import Entry
 from master.registry.epochs import BeginEpoch
-from master.registry.jobs.rules import NEWEST
 from master.registry.outcome import Outcome
 from master.registry.roles import change_from_fields
 from master.registry.state import RegistryState
@@ -100,7 +99,6 @@ class LedCluster:
     log: list[Entry] = field(default_factory=list)
 
     def __post_init__(self) -> None:
-        self.registry.jobs.rules = NEWEST  # So that the leader has no rules to propose.
         self.elect()
 
     def elect(self, leader_id: str = "m1") -> None:

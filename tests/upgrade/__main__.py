@@ -4,6 +4,9 @@ Processes are replaced one by one in the documented order: masters, agents, then
 master leads once while others are of the other build. Tasks, jobs and a schedule run meanwhile.
 Fails if a task is lost, started twice or restarted, if a result is wrong, if the states of the
 masters differ, if new rules apply before all masters know them, or if a log has an error.
+
+If both builds have the same command version, the copy of this one gets the next, so that the
+masters always adopt new rules. Builds from before format 1 cannot be upgraded.
 """
 
 import itertools
@@ -22,7 +25,6 @@ from urllib.request import urlopen
 
 from master.disaster.edge.data_directories import look_at
 from master.disaster.edge.registry_reading import registry_after
-from master.registry.jobs.rules import NEWEST
 from tests.integration.joined_cluster import until
 from tests.upgrade.builds import ROOT, Build, earlier_build, this_build
 from trimast.cli.drilling.task_ledger import SCRIPT, read_ledger
@@ -111,7 +113,7 @@ class Update:
             assert self.metric(name, "state_digests_mismatched_total") == 0, (
                 f"{name} has another state"
             )
-        say(f"{what}: works; job rules {self.job_rules()}")
+        say(f"{what}: works; rules {self.rules_version()}")
 
     def metric(self, master_id: str, name: str) -> float:
         [master] = (each for each in self.cluster.masters if each.id == master_id)
@@ -120,14 +122,14 @@ class Update:
         [value] = (line.split()[1] for line in lines if line.startswith(f"trimast_log_{name} "))
         return float(value)
 
-    def job_rules(self) -> int:
+    def rules_version(self) -> int:
         """The version that applies according to the log of a master."""
         for _ in range(READ_TRIES):
             findings = look_at(self.folder / "m1").findings
             assert findings.log is not None
             # The master may remove a snapshot while it is read.
             with suppress(FileNotFoundError):
-                return registry_after(findings, findings.log.commit_index).jobs.rules
+                return registry_after(findings, findings.log.commit_index).rules_version
         raise AssertionError("the registry of m1 cannot be read")
 
     def jobs(self) -> dict[str, Any]:
@@ -184,7 +186,7 @@ def update_while_it_works(update: Update, old: Build, new: Build) -> None:
     service = update.serving()
     with frameworks(old, update.folder):
         update.works("the earlier build")
-        old_rules = update.job_rules()
+        old_rules = update.rules_version()
         update.replaces("m1", new)
         update.runs("transfer-leader", "--to", "m2")
         update.works("a new master follows an old leader")
@@ -199,9 +201,9 @@ def update_while_it_works(update: Update, old: Build, new: Build) -> None:
         update.replaces("m2", new)
         update.runs("transfer-leader", "--to", "m3")
         update.works("the last old master leads new ones")
-        assert update.job_rules() == old_rules, "not all masters know the new rules"
+        assert update.rules_version() == old_rules, "not all masters know the new rules"
         update.replaces("m3", new)
-        assert until(lambda: update.job_rules() == NEWEST)
+        assert until(lambda: update.rules_version() > old_rules)
         update.works("all masters are new, all agents old")
         for agent in AGENTS:
             batch = update.begins_batch()
@@ -241,7 +243,7 @@ def say(text: str) -> None:
 def main(commit: str) -> None:
     with TemporaryDirectory(prefix="trimast-upgrade-") as scratch:
         old = earlier_build(commit, Path(scratch, "old"))
-        new = this_build(Path(scratch, "new"))
+        new = this_build(Path(scratch, "new"), old)
         say("both builds are installed")
         with cluster_of(old, Path(scratch, "restarted")) as update:
             update.submits_endless_work()

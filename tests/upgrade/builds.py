@@ -18,6 +18,8 @@ OFTEN: Final = {"digest_every_entries": 20, "snapshot_after_entries": 50, "trail
 their states and send each other snapshots only after thousands of entries."""
 
 TIMEOUT_S: Final = 300
+_VERSIONS: Final = Path("master", "registry", "versions.py")
+_VERSION: Final = re.compile(r"(?m)^(COMMAND_VERSION: Final = )(\d+)$")
 
 
 class CommandFailed(Exception):
@@ -54,17 +56,22 @@ def earlier_build(commit: str, folder: Path) -> Build:
     archive = folder.with_suffix(".tar")
     output_of("git", "-C", ROOT, "archive", "--output", archive, commit, ".", ":!tests")
     output_of("tar", "-x", "-C", folder, "-f", archive)
+    if not (folder / _VERSIONS).exists():
+        raise CommandFailed(f"{commit} is older than format 1 and cannot be upgraded")
     output_of(sys.executable, "-m", "venv", folder / ".venv")
     python = folder / ".venv" / "bin" / "python"
     output_of(python, "-m", "pip", "install", "-q", "--no-compile", "-e", folder)
     return _comparing_often(Build(folder, python))
 
 
-def this_build(folder: Path) -> Build:
-    """The working tree as it is now."""
+def this_build(folder: Path, earlier: Build) -> Build:
+    """Return a copy of the working tree, with a higher command version than `earlier`."""
     for package in PACKAGES:
         ignored = shutil.ignore_patterns("__pycache__")
         shutil.copytree(ROOT / package, folder / package, ignore=ignored)
+    version = max(_command_version(folder), _command_version(earlier.folder) + 1)
+    text = (folder / _VERSIONS).read_text(encoding="utf-8")
+    (folder / _VERSIONS).write_text(_VERSION.sub(rf"\g<1>{version}", text), encoding="utf-8")
     return _comparing_often(Build(folder, Path(sys.executable)))
 
 
@@ -83,6 +90,11 @@ def output_of(*command: str | Path, environment: dict[str, str] | None = None) -
         shown = " ".join(map(str, command))
         raise CommandFailed(f"{shown}: exit code {done.returncode}\n{done.stdout}{done.stderr}")
     return done.stdout
+
+
+def _command_version(folder: Path) -> int:
+    [(_, version)] = _VERSION.findall((folder / _VERSIONS).read_text(encoding="utf-8"))
+    return int(version)
 
 
 def _comparing_often(build: Build) -> Build:

@@ -34,11 +34,6 @@ class FrameworkInfo(Value):
     labels: tuple[tuple[str, str], ...] = ()
 
     @property
-    def first_role(self) -> str:
-        """Earlier versions offered it resources for no other role."""
-        return next(iter(self.roles), DEFAULT_ROLE)
-
-    @property
     def is_partition_aware(self) -> bool:
         return "PARTITION_AWARE" in self.capabilities
 
@@ -53,7 +48,7 @@ def roles_above(role: str) -> Iterator[str]:
 def fault_of_role(role: str) -> str | None:
     """Why `role` is not a valid name of a role; None if it is valid. The rules are those of Mesos.
 
-    Logs may have longer ones, so those who accept new ones also compare with `ROLE_CHARS_MAX`.
+    Callers that accept new roles also compare the length with `ROLE_CHARS_MAX`.
     """
     if role == DEFAULT_ROLE:
         return None

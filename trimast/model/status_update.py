@@ -60,23 +60,6 @@ class StatusReason(StrEnum):
     TASK_UNKNOWN = "task_unknown"
 
 
-LATER_REASONS: Final = frozenset(
-    {
-        StatusReason.AGENT_DRAINING,
-        StatusReason.AGENT_REMOVED_BY_OPERATOR,
-        StatusReason.CONTAINER_LIMITATION,
-        StatusReason.CONTAINER_PREEMPTED,
-        StatusReason.CONTAINER_UPDATE_FAILED,
-        StatusReason.GC_ERROR,
-        StatusReason.INVALID_FRAMEWORKID,
-        StatusReason.IO_SWITCHBOARD_EXITED,
-        StatusReason.RESOURCES_UNKNOWN,
-        StatusReason.TASK_GROUP_UNAUTHORIZED,
-    }
-)
-"""Masters know them from version 11 of the rules on. Earlier ones would drop them."""
-
-
 class StatusUpdate(Value):
     """The new state of one task.
 

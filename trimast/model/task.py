@@ -2,8 +2,6 @@
 
 from typing import Final
 
-from msgspec.structs import replace
-
 from trimast.model.checks import Check, HealthCheck
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, Network
@@ -55,13 +53,3 @@ def network_of(task: TaskInfo) -> Network:
     if container is None:
         return Network.HOST
     return container.network if container.image is None else container.image.network
-
-
-def without_discovery(task: TaskInfo) -> TaskInfo:
-    """As masters of earlier versions know it."""
-    executor = task.executor
-    if executor is not None and (executor.source or executor.discovery is not None):
-        executor = replace(executor, source="", discovery=None)
-    if executor is task.executor and task.discovery is None:
-        return task
-    return replace(task, executor=executor, discovery=None)

@@ -128,7 +128,7 @@ def _framework(
     if "MULTI_ROLE" in info.capabilities:
         document["roles"] = info.roles
     else:
-        document["role"] = info.first_role
+        document["role"] = next(iter(info.roles), "*")
     return document
 
 

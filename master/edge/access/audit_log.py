@@ -17,7 +17,7 @@ NAME: Final = "audit.jsonl"
 REASON_MAX: Final = 300
 ACTION_MAX: Final = 1_000
 _WHOLE_ENTRY: Final = 1 << 32
-"""A place behind all commands of a log entry. Earlier versions wrote one command of each."""
+"""A place behind all commands of a log entry."""
 _INDEX: Final = re.compile(rb', "index": (\d+), "place": (\d+), "by": ')
 
 
@@ -133,5 +133,5 @@ class _Range:
 
 
 def _place_of(record: Mapping[str, Any]) -> tuple[int, int]:
-    index, place = record.get("index"), record.get("place", _WHOLE_ENTRY)
+    index, place = record.get("index"), record.get("place")
     return (index, place) if isinstance(index, int) and isinstance(place, int) else (0, 0)

@@ -25,7 +25,6 @@ from trimast.edge.clock import wall_ms
 from trimast.edge.large_input import read_input
 from trimast.model.agent import AgentTraits
 from trimast.model.attributes import attributes_from_text
-from trimast.model.container import Network
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, FrameworkId, JobName, TaskId
@@ -34,7 +33,6 @@ from trimast.model.job_names import LAST
 from trimast.model.job_text import job_from_fields
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.resources_text import resources_from_text
-from trimast.model.task import network_of
 
 log = structlog.get_logger()
 
@@ -59,9 +57,6 @@ class JobRequests:
 
     async def submit(self, leader: ActiveLeader, description: str) -> JobName:
         job = await read_input(len(description), _described, description)
-        if network_of(job.template) is Network.BRIDGE and leader.state.registry.jobs.rules < 7:
-            text = "network: a master does not know `bridge` yet: update it first"
-            raise JobRefused(RefusalReason.INVALID, text)
         principal = current_principal()
         if job.role == DEFAULT_ROLE and principal.grant is not None:
             job = replace(job, role=principal.grant.default_role(principal.name))

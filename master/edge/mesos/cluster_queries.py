@@ -13,7 +13,7 @@ from master.edge.mesos.operator_codec import (
 from master.registry.records import ExecutorKey, FrameworkRecord, FrameworkState, TaskRecord
 from master.views.executors_of import executors_of
 from master.views.grouping import group
-from master.views.registry_view import RegistryView, role_of
+from master.views.registry_view import RegistryView
 from master.views.role_shares import (
     offers_by_agent,
     shares_of_offers,
@@ -33,14 +33,14 @@ _STEP: Final = 20
 def fill_tasks(tasks: _Response.GetTasks, view: RegistryView) -> Steps:
     for number, record in enumerate(view.tasks):
         is_away = view.state_of(record) is TaskState.UNREACHABLE
-        role = role_of(view, record.participant)
+        role = record.role
         (tasks.unreachable_tasks if is_away else tasks.tasks).append(
             task_to_proto(record, view.agents.get(record.agent_id), role)
         )
         if number % _STEP == 0:
             yield
     for number, record in enumerate(view.completed_tasks):
-        role = role_of(view, record.participant)
+        role = record.role
         tasks.completed_tasks.append(task_to_proto(record, None, role))
         if number % _STEP == 0:
             yield
@@ -53,7 +53,7 @@ def fill_executors(executors: _Response.GetExecutors, view: RegistryView) -> Ste
         is_there = record.holds_resources and view.state_of(record) is not TaskState.UNREACHABLE
         if key is not None and key not in seen and is_there:
             seen.add(key)
-            executor = executor_to_proto(record, role_of(view, record.participant))
+            executor = executor_to_proto(record, record.role)
             assert executor is not None
             executors.executors.append(executor)
         if number % _STEP == 0:

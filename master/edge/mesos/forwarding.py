@@ -156,7 +156,7 @@ class CallForwarding:
         self._forwarded.labels("answered").inc()
         if is_stream:
             return await self._streams.forward(request, answer, address)
-        if answer.status in {307, 503}:  # 307: a master of an earlier version no longer leads.
+        if answer.status == 503:
             raise Refusal(503, text.decode(errors="replace") or "Leadership has changed")
         kept = {n: answer.headers[n] for n in _ANSWER_HEADERS if n in answer.headers}
         return web.Response(status=answer.status, body=text or None, headers=kept)

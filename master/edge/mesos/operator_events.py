@@ -21,7 +21,7 @@ from master.views.cluster_events import (
     TaskUpdated,
 )
 from master.views.executors_of import executors_of
-from master.views.registry_view import OF_JOBS, role_of
+from master.views.registry_view import OF_JOBS
 from master.views.role_shares import shares_of_offers, shares_of_tasks
 from protos.mesos.v1.master import master_pb2
 from trimast.edge.mesos.listed import listed_status
@@ -38,7 +38,7 @@ def event_of(leader: LeaderState, cluster_event: ClusterEvent) -> _Event | None:
         case TaskAdded():
             event = _Event(type=_Event.TASK_ADDED)
             agent = leader.registry.agents.get(cluster_event.task.agent_id)
-            role = role_of(leader.registry, cluster_event.task.participant)
+            role = cluster_event.task.role
             event.task_added.task.CopyFrom(task_to_proto(cluster_event.task, agent, role))
         case TaskUpdated():
             event = _Event(type=_Event.TASK_UPDATED)
@@ -95,10 +95,7 @@ def _framework_event(
     offers = leader.ledger.offers_to(framework_id)
     message = framework_to_proto(
         record,
-        held={
-            role or record.info.first_role: amount
-            for role, amount in leader.registry.held.get(framework_id, {}).items()
-        },
+        held=dict(leader.registry.held.get(framework_id, {})),
         offers=offers,
         executors=executors_of(framework_id, leader.registry.tasks_of_executor),
         connected=framework_id == JOBS or framework_id in leader.frameworks.stream_of,

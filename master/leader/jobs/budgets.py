@@ -5,16 +5,8 @@ from master.registry.jobs.budget import JobBudget
 from trimast.model.access import FOR_OPERATORS, Grant
 
 
-def budget_for(state: LeaderState, grant: Grant | None) -> JobBudget | None:
-    """
-    Args:
-        grant: the permissions of the client.
-
-    Returns:
-        None while a master of an earlier version follows rules without limits.
-    """
-    if state.registry.jobs.rules < 3:
-        return None
+def budget_for(state: LeaderState, grant: Grant | None) -> JobBudget:
+    """Return the limits on jobs for a user with these permissions."""
     settings = state.settings
     jobs, size = settings.jobs_max, settings.job_bytes_max
     if grant is not None and grant.is_operator:

@@ -33,7 +33,7 @@ def line_up_behind(
     state: LeaderState, tasks: Iterable[TaskRecord], now_ms: int
 ) -> list[LeaderEffect]:
     """Let further instances of their jobs follow these running tasks."""
-    if state.registry.jobs.rules < LineUpInstances.SINCE or not state.settings.place_jobs:
+    if not state.settings.place_jobs:
         return []
     by_job: dict[JobName, list[TaskRecord]] = {}
     for task in tasks:
@@ -100,7 +100,7 @@ def _next_of(
     if not lines:
         return None
     placed = tuple(Line(behind, tuple(each)) for behind, each in lines.items())
-    command = LineUpInstances(name, placed, state.noted(job.info.role))
+    command = LineUpInstances(name, placed, job.info.role)
     state.jobs.lines.begin(command)
     return command
 

@@ -194,7 +194,7 @@ def start_on(
         starts.append(on)
     # The next start of this turn must not exceed a limit.
     state.allocator.order.set_used(holder, state.ledger.held_by(holder))
-    start = StartInstances(name, tuple(starts), job.version, state.noted(job.info.role))
+    start = StartInstances(name, tuple(starts), job.version, job.info.role)
     state.jobs.begin_start(job.info, start)
     state.jobs.update(name, state.wall_ms(now_ms))
     return start

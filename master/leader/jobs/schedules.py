@@ -26,8 +26,7 @@ def run_schedules(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     effects: list[LeaderEffect] = []
     for name in due[:CHECKED_MAX]:
         job = state.registry.jobs.records.get(name)
-        rules = state.registry.jobs.rules
-        run, next_ms = _check(job, calendar_ms, rules) if job is not None else (None, None)
+        run, next_ms = _check(job, calendar_ms) if job is not None else (None, None)
         if run is not None:
             assert job is not None
             budget = budget_for(state, state.registry.access.grant_of(job.owner))
@@ -47,7 +46,7 @@ def on_schedule_run(state: LeaderState, command: RunSchedule, now_ms: int) -> li
     return []
 
 
-def _check(job: JobRecord, calendar_ms: int, rules: int) -> tuple[RunSchedule | None, int | None]:
+def _check(job: JobRecord, calendar_ms: int) -> tuple[RunSchedule | None, int | None]:
     """The run that is due now, and the time of the next one."""
     cron, schedule = job.info.cron, job.schedule
     if cron is None or schedule is None or job.held or job.cancelled:
@@ -57,6 +56,6 @@ def _check(job: JobRecord, calendar_ms: int, rules: int) -> tuple[RunSchedule | 
         due_ms = last_due_ms(cron, calendar_ms, after_ms=calendar_ms - cron.max_delay_ms)
     except ValueError:
         return None, None  # This master does not know the time zone; `explain` says so.
-    if due_ms is None or is_past(schedule, due_ms, calendar_ms, rules):
+    if due_ms is None or is_past(schedule, due_ms, calendar_ms):
         return None, next_ms
     return RunSchedule(job.info.name, due_ms), next_ms

@@ -8,8 +8,7 @@ from trimast.model.refusal import RefusalReason, Refused
 
 
 class AccessCommand(Command):
-    SINCE = 1
-    SUBJECT = "identities and permissions"
+    """A command that changes identities or permissions."""
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         """On a copy, since permissions do not note their changes. They change rarely."""

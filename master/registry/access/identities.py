@@ -37,11 +37,6 @@ class CreateToken(AccessCommand):
     def __str__(self) -> str:
         return f"create a token for {self.token.name or f'{self.token.kind}s'}"
 
-    @property
-    def since(self) -> int:
-        has_new_field = self.token.trusted is not None or self.token.is_same_person
-        return 4 if has_new_field else self.SINCE
-
 
 class EndToken(AccessCommand):
     digest: bytes
@@ -121,9 +116,7 @@ class RevokeIdentity(AccessCommand):
     name: str
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
-        """Before version 3 of the rules, tokens stayed, and clients that had never logged in.
-        Before version 4, others could get the name."""
-        if state.jobs.rules < 3 or self.kind is IdentityKind.MASTER:
+        if self.kind is IdentityKind.MASTER:
             return AccessCommand.apply(self, state, commit)
         access = state.access.copy()
         is_known = (self.kind, self.name) in access.identities
@@ -139,21 +132,18 @@ class RevokeIdentity(AccessCommand):
             return invalid(f"there is no {self.kind} {self.name}: see trimast access")
         if (self.kind, self.name) in access.identities:
             access.remove_identity((self.kind, self.name))
-        if self.kind is IdentityKind.CLIENT and state.jobs.rules >= 4:
+        if self.kind is IdentityKind.CLIENT:
             access.revoked_clients[self.name] = commit.at_ms
         access.version += 1
         state.access = access
         return APPLIED
 
     def _change(self, access: AccessState, _at_ms: int) -> Outcome:
+        """Revoke a master. Revoking one twice is not an error."""
         name = (self.kind, self.name)
         if name not in access.identities:
             return nothing(f"there is no {self.kind} {self.name}")
-        if self.kind is IdentityKind.CLIENT and _is_last_admin(access, self.name):
-            return _last_admin(self.name)
         access.remove_identity(name)
-        if self.kind is IdentityKind.CLIENT:
-            access.grants.pop(self.name, None)
         return APPLIED
 
     def __str__(self) -> str:
@@ -183,10 +173,6 @@ class GrantAccess(AccessCommand):
         else:
             access.grants[client] = grant
         return APPLIED
-
-    @property
-    def since(self) -> int:
-        return 4 if self.grant is not None and self.grant.priority_max else self.SINCE
 
     def __str__(self) -> str:
         if self.grant is None:

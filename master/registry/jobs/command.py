@@ -9,8 +9,7 @@ _INSTANCES_EACH: Final = 3
 
 
 class JobCommand(Command):
-    SINCE = 1
-    SUBJECT = "jobs"
+    """A command that changes jobs."""
 
 
 def weight_of(instances: int) -> int:

@@ -67,14 +67,9 @@ def end_of(state: TaskState) -> End:
 
 
 def next_step(
-    job: JobInfo, number: int, instance: Instance, ended: EndedAttempt, rules: int
+    job: JobInfo, number: int, instance: Instance, ended: EndedAttempt
 ) -> Instance | Result:
-    """The result of the instance; or the instance, waiting for its next attempt.
-
-    Args:
-        rules: before version 2, a long attempt also gave back all `retries`, each end of a service
-            counted as a failure, and a moved instance could return to its agent.
-    """
+    """The result of the instance; or the instance, waiting for its next attempt."""
     is_done = ended.end is End.SUCCEEDED and not job.is_service
     if is_done and not (job.is_gang and instance.stopping is not None):
         return Result.DONE
@@ -87,7 +82,7 @@ def next_step(
         losses=0,
     )
     if instance.stopping is not None:
-        is_moved = instance.stopping is StopReason.MOVED and rules >= 2
+        is_moved = instance.stopping is StopReason.MOVED
         return _avoid(waiting, ended.agent_id) if is_moved else waiting
     if ended.end is End.LOST and instance.is_lined_up:
         return replace(waiting, losses=instance.losses)
@@ -95,12 +90,12 @@ def next_step(
         waiting = _avoid(replace(waiting, losses=instance.losses + 1), ended.agent_id)
         if waiting.losses < LOSSES_MAX:
             return waiting
-    if rules >= 2 and job.is_service and ended.end in _NO_FAILURES:
+    if job.is_service and ended.end in _NO_FAILURES:
         again_ms = ended.at_ms + FIRST_DELAY_MS
         return replace(waiting, failures=0, forgiven=0, not_before_ms=again_ms)
     failures, forgiven = instance.failures + 1, instance.forgiven
     if ended.ran_ms >= HEALTHY_MS:
-        failures, forgiven = (failures, instance.failures) if rules >= 2 else (1, 0)
+        forgiven = instance.failures
     if not job.is_service and _is_final(job, ended.end, failures):
         return Result.FAILED
     if ended.end is End.FAILED:

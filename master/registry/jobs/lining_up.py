@@ -12,6 +12,7 @@ from master.registry.jobs.starting import open_instances, start_attempt, with_at
 from master.registry.outcome import Applied, Outcome, refused
 from master.registry.records import AgentState, TaskRecord
 from master.registry.state import RegistryState
+from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import JobName, TaskId
 from trimast.model.job import JOBS, JobInfo, instance_of
 from trimast.model.refusal import RefusalReason
@@ -32,12 +33,9 @@ class Line(Value):
 class LineUpInstances(JobCommand):
     """The index of this command is the fence of all tasks, as in `StartInstances`."""
 
-    SINCE = 5
-    SUBJECT = "instances that wait on their agent"
-
     job: JobName
     lines: tuple[Line, ...]
-    role: str = ""
+    role: str = DEFAULT_ROLE
 
     @property
     def numbers(self) -> tuple[int, ...]:

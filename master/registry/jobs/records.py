@@ -106,7 +106,7 @@ class Schedule(Value):
         last_due_ms: of the newest run, also if it was skipped; at first, when it was submitted.
         runs: jobs that were started, oldest first.
         skipped_ms: when the last run was due that was skipped; 0: none.
-        skipped_why: "" before version 4 of the rules.
+        skipped_why: the reason why that run was skipped.
     """
 
     last_due_ms: int
@@ -189,18 +189,20 @@ class JobRecord(Value):
     def result(self) -> "JobRecord":
         """The record of an ended job without what takes much memory."""
         program = CommandInfo(self.info.template.command.value[:_SHOWN_CHARS])
-        template = replace(self.info.template, command=program, labels=(), data=b"")
-        info = replace(self.info, template=template, items=(), after=())
-        return replace(self, info=info, failures=self.failures[-1:], good=None, rejected=None)
-
-    @property
-    def lean_result(self) -> "JobRecord":
-        """The same without any text that may be long."""
-        result = self.result
         template = replace(
-            result.info.template, container=None, executor=None, check=None, health_check=None
+            self.info.template,
+            command=program,
+            labels=(),
+            data=b"",
+            container=None,
+            executor=None,
+            check=None,
+            health_check=None,
         )
-        return replace(result, info=replace(result.info, template=template, constraints=()))
+        info = replace(self.info, template=template, items=(), after=(), where=())
+        return replace(
+            self, info=info, failures=self.failures[-1:], good=None, rejected=None, met=()
+        )
 
     @property
     def number_failed(self) -> int:

@@ -37,7 +37,7 @@ class ReportInstances(JobCommand):
             if task is None or task.fence != update.fence or not _is_new(task, update):
                 continue
             update = replace(update, agent_id=task.agent_id)
-            if update.state is TaskState.KILLED and task.kill is None and state.jobs.rules >= 2:
+            if update.state is TaskState.KILLED and task.kill is None:
                 update = _unhealthy(task, update)
             taken.append(update)
             if update.state.is_terminal:
@@ -99,14 +99,14 @@ def _end_attempt(
     instance = state.jobs.instance(name, number)
     if job is None or instance is None:
         return []  # Another attempt has given the result.
-    if task.fence < job.index and state.jobs.rules >= 2:
+    if task.fence < job.index:
         return []  # It belongs to an earlier job with the same name.
     ended = EndedAttempt(end_of(update.state), task.agent_id, at_ms - task.launched_at_ms, at_ms)
     if attempt != instance.attempt or not instance.is_running:
         return _end_replaced_attempt(state, job, number, instance, ended)
     if ended.end is End.INVALID and job.info.is_service and not job.is_updating:
         job = replace(job, held=update.message or "its task is invalid")
-    step = next_step(job.info, number, instance, ended, state.jobs.rules)
+    step = next_step(job.info, number, instance, ended)
     if step is Result.DONE:
         success = Success(number, attempt, task.agent_id)
         successes = (*job.successes, success)[-ENDS_KEPT:]

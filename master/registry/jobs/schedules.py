@@ -31,7 +31,6 @@ ACTIVE_MAX: Final = 100
 EARLIER_RUN: Final = "an earlier run had not ended"
 WRONG_CLOCK_MS: Final = 300_000
 """A last run that lies further in the future was started by a leader whose clock was wrong."""
-_EARLIER_WRONG_CLOCK_MS: Final = 86_400_000
 
 
 class RunSchedule(JobCommand):
@@ -48,7 +47,7 @@ class RunSchedule(JobCommand):
         if job is None or job.schedule is None or job.held or job.cancelled:
             return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} is no active schedule")
         schedule = job.schedule
-        if is_past(schedule, self.due_ms, commit.at_ms, state.jobs.rules):
+        if is_past(schedule, self.due_ms, commit.at_ms):
             return refused(RefusalReason.NOTHING_TO_DO, f"this run of {self.job} is over")
         if job.is_enrolled:
             why = why_not_start(job.owner, state.access.grant_of(job.owner), job)
@@ -65,9 +64,9 @@ class RunSchedule(JobCommand):
         elif commit.budget is not None:
             why = why_too_much(state.jobs, job.owner, commit.budget, size_of_info(job.info))
         if why is not None:
-            schedule = replace(schedule, last_due_ms=self.due_ms, skipped_ms=self.due_ms)
-            if state.jobs.rules >= 4:
-                schedule = replace(schedule, skipped_why=why)
+            schedule = replace(
+                schedule, last_due_ms=self.due_ms, skipped_ms=self.due_ms, skipped_why=why
+            )
             _put(state.jobs, job, schedule, commit.at_ms)
             return APPLIED
         if overlap is Overlap.REPLACE:
@@ -78,7 +77,7 @@ class RunSchedule(JobCommand):
         if name not in state.jobs.records:
             info = replace(job.info, name=name, cron=None)
             run = JobRecord(info, commit.index, commit.at_ms, owner=job.owner, met=job.met)
-            state.jobs.put(replace(run, is_run=state.jobs.rules >= 2), commit.at_ms)
+            state.jobs.put(replace(run, is_run=True), commit.at_ms)
             runs.append(name)
         runs_kept = _forget_old(state.jobs, runs)
         schedule = replace(schedule, last_due_ms=self.due_ms, runs=runs_kept)
@@ -89,16 +88,10 @@ class RunSchedule(JobCommand):
         return f"run job {run_name(self.job, self.due_ms)}"
 
 
-def is_past(schedule: Schedule, due_ms: int, now_ms: int, rules: int) -> bool:
-    """
-    Args:
-        rules: before version 3, a leader whose clock was up to a day ahead stopped the schedule for
-            as long.
-    """
+def is_past(schedule: Schedule, due_ms: int, now_ms: int) -> bool:
+    """Return whether the run that is due at `due_ms` has already been handled."""
     if due_ms > schedule.last_due_ms:
         return False
-    if rules < 3:
-        return schedule.last_due_ms <= now_ms + _EARLIER_WRONG_CLOCK_MS
     # After a wrong clock nobody knows which runs were missed, so none is made up for.
     was_clock_wrong = schedule.last_due_ms > now_ms + WRONG_CLOCK_MS
     return not was_clock_wrong or due_ms < now_ms - WRONG_CLOCK_MS

@@ -12,6 +12,7 @@ from master.registry.jobs.together import are_all
 from master.registry.outcome import Applied, Outcome, refused
 from master.registry.records import AgentState, TaskRecord
 from master.registry.state import RegistryState
+from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.job import JOBS, JobInfo, instance_of, resources_of, task_of
 from trimast.model.ports import number_of_ports
@@ -43,7 +44,7 @@ class StartInstances(JobCommand):
     job: JobName
     starts: tuple[StartsOnAgent, ...]
     version: int = 1
-    role: str = ""
+    role: str = DEFAULT_ROLE
 
     @property
     def numbers(self) -> tuple[int, ...]:
@@ -119,7 +120,7 @@ def start_attempt(
         behind=behind,
     )
     state.add_task(task)
-    if ports and state.jobs.rules >= 9:
+    if ports:
         state.agents[agent_id] = replace(state.agents[agent_id], last_port=ports[-1])
     return task
 

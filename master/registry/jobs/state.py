@@ -38,7 +38,6 @@ class JobsState:
         sizes: memory of the jobs in `records`, in bytes; see `sizes.py`.
         bytes_of: the same of all jobs of each owner together.
         open_of: how many jobs of each owner have not ended.
-        rules: the version of the rules that apply; see `rules.py`.
     """
 
     records: dict[JobName, JobRecord] = field(default_factory=dict)
@@ -53,7 +52,6 @@ class JobsState:
     sizes: dict[JobName, int] = field(default_factory=dict)
     bytes_of: Counter[str] = field(default_factory=Counter)
     open_of: Counter[str] = field(default_factory=Counter)
-    rules: int = 0
 
     def instance(self, job: JobName, number: int) -> Instance | None:
         return self.instances.get(job, {}).get(number)
@@ -122,7 +120,7 @@ class JobsState:
         self.ended.pop(job, None)
         for each in record.info.after:
             drop_key(self.dependents, each.job, job)
-        if self.rules < 2 or self.state_of(record) is not JobState.DONE:
+        if self.state_of(record) is not JobState.DONE:
             return
         for name in self.dependents.get(job, ()):
             dependent = self.records[name]
@@ -133,9 +131,8 @@ class JobsState:
         """Keep only the result of a job."""
         record = self.records[job]
         self.forget(job)
-        if self.rules >= 2 and not record.is_run:
-            result = record.result if self.rules < 3 else record.lean_result
-            self.put_past(result if self.rules < 4 else replace(result, met=()))
+        if not record.is_run:
+            self.put_past(record.result)
             if len(self.past) > PAST_JOBS_MAX:
                 self._forget_past(self._first_past_to_forget())
 
@@ -151,8 +148,6 @@ class JobsState:
             drop_key(self.past_of, record.owner, job)
 
     def _first_past_to_forget(self) -> JobName:
-        if self.rules < 3:
-            return next(iter(self.past))
         # By name if several have as many: a snapshot does not keep the order of `past_of`.
         owner = max(self.past_of, key=lambda owner: (len(self.past_of[owner]), owner))
         return next(iter(self.past_of[owner]))
@@ -160,8 +155,6 @@ class JobsState:
     def _first_to_retire(self) -> JobName:
         """The oldest ended job of the client that has the most. So nobody can push the jobs of
         others out, to take their names."""
-        if self.rules < 3:
-            return min(self.ended, key=self._age)
         owners = {name: self.records[name].owner for name in self.ended}
         numbers = Counter(owners.values())
         most = max(numbers.values())

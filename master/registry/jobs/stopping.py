@@ -30,7 +30,7 @@ class StopInstances(JobCommand):
         if job is None:
             return refused(RefusalReason.JOB_UNKNOWN, self.job)
         stopped: list[TaskRecord] = []
-        gives_up = self.why is StopReason.LOST and state.jobs.rules >= 8
+        gives_up = self.why is StopReason.LOST
         for number in self.numbers:
             instance = state.jobs.instance(self.job, number)
             if instance is None or (instance.stopping is not None and not gives_up):
@@ -66,9 +66,8 @@ def is_awaited(state: RegistryState, task: TaskRecord) -> bool:
     """Whether its job or framework would have to do without this task if its agent is lost.
 
     A job also waits for the end of an attempt that it has stopped, until it gives that one up.
-    Before version 8 of the rules, it could not.
     """
-    if task.kill is None or task.framework_id != JOBS or state.jobs.rules < 8:
+    if task.kill is None or task.framework_id != JOBS:
         return task.kill is None and not task.state.is_terminal
     name, number, attempt = instance_of(task.info.task_id)
     instance = state.jobs.instance(name, number)
@@ -85,11 +84,11 @@ def _replace_lost(
 ) -> JobRecord:
     """Start the instance elsewhere. Its old task stays in the registry with the order to kill it,
     because it may still be running."""
-    was_killed = task.kill is not None and state.jobs.rules >= 8
+    was_killed = task.kill is not None
     end = End.KILLED if was_killed else End.LOST
     lost = EndedAttempt(end, task.agent_id, at_ms - task.launched_at_ms, at_ms)
-    step = next_step(job.info, number, instance, lost, state.jobs.rules)
-    if number >= job.info.count or (job.cancelled and state.jobs.rules >= 8):
+    step = next_step(job.info, number, instance, lost)
+    if number >= job.info.count or job.cancelled:
         state.jobs.set_instance(job.info.name, number, None)
         return job.without_result(number)
     if isinstance(step, Instance):

@@ -69,9 +69,9 @@ class SubmitJob(JobCommand):
                 owner=commit.by,
                 schedule=schedule,
                 met=tuple(met),
-                is_enrolled=commit.is_enrolled and state.jobs.rules >= 3,
+                is_enrolled=commit.is_enrolled,
             )
-            if state.jobs.running_on(name) and state.jobs.rules >= 2:
+            if state.jobs.running_on(name):
                 highest = _highest_attempt(state, name)
                 job = replace(job, highest_attempt=highest, first_attempt=highest + 1)
             if commit.budget is not None:
@@ -122,7 +122,7 @@ class OrderJob(JobCommand):
             return retry_update(state, job, commit.at_ms)
         changed = _ordered(state.jobs, job, self, commit.index)
         if (job.held or job.cancelled) and not (changed.held or changed.cancelled):
-            changed = _without_missed_runs(state.jobs, changed, commit.at_ms)
+            changed = _without_missed_runs(changed, commit.at_ms)
         if self.order is JobOrder.FORGET:
             if job.ended_at_ms is None:
                 detail = f"{self.job} has not ended; cancel it first"
@@ -138,9 +138,9 @@ class OrderJob(JobCommand):
         return f"{self.order} job {self.job}"
 
 
-def _without_missed_runs(jobs: JobsState, job: JobRecord, at_ms: int) -> JobRecord:
+def _without_missed_runs(job: JobRecord, at_ms: int) -> JobRecord:
     """While a schedule was held or cancelled, its runs were not wanted. Others are made up for."""
-    if job.schedule is None or jobs.rules < 2:
+    if job.schedule is None:
         return job
     last_due_ms = max(job.schedule.last_due_ms, at_ms)
     return replace(job, schedule=replace(job.schedule, last_due_ms=last_due_ms))

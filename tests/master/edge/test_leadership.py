@@ -15,12 +15,13 @@ from master.leader.dispatch import Leader
 from master.leader.effects import AnswerOperator, LeaderEffect
 from master.leader.events import CommandDecided, CommandRequested, DeadlinePassed, LeaderEvent
 from master.leader.settings import LeaderSettings
+from master.leader.timers import RULES_AGAIN_MS
 from master.registry.agents import DrainAgent
 from master.registry.command import Command
-from master.registry.command_versions import COMMAND_VERSION
 from master.registry.epochs import ProveQuorum
 from master.registry.internal_errors import RecordInternalError
 from master.registry.outcome import APPLIED, Outcome, refused
+from master.registry.versions import COMMAND_VERSION
 from tests.replication.in_memory import InMemoryLog
 from tests.virtual_time_loop import run_in_virtual_time
 from trimast.edge.clock import wall_ms
@@ -169,16 +170,22 @@ def test_leadership_lost_before_the_epoch_is_committed_has_no_effect() -> None:
     story(tell)
 
 
-def test_a_command_that_a_master_does_not_know_is_refused() -> None:
+def test_a_command_that_a_master_does_not_know_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(DrainAgent, "SINCE", 2)
+
     def tell(master: OneMaster) -> None:
-        master.log.command_versions["m2"] = 0
+        master.log.command_versions["m2"] = 1
+        master.log.command_versions["m1"] = 2
         master.lead()
         index = master.log.status().last_index
         leader = master.leadership.leader
         assert leader is not None
         leader.submit(CommandRequested(1, DrainAgent(AgentId("a"), None)))
         master.turn()
-        why = "master m2 runs a version that does not know drains of agents: update it first"
+        why = (
+            f"cannot {DrainAgent(AgentId('a'), None)}: master m2 runs a release that does not "
+            "support it; upgrade that master first"
+        )
         unknown = refused(RefusalReason.MASTER_OUTDATED, why)
         assert master.handler.performed == [AnswerOperator(1, unknown, index=0)]
         assert master.log.status().last_index == index
@@ -186,14 +193,44 @@ def test_a_command_that_a_master_does_not_know_is_refused() -> None:
     story(tell)
 
 
-def test_a_command_is_proposed_without_asking_once_its_version_is_in_the_log() -> None:
+def test_a_rolling_upgrade_adopts_new_rules_after_the_last_master(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("master.leader.timers.COMMAND_VERSION", 2)
+
+    async def upgrade() -> None:
+        master = OneMaster()
+        state = master.registry_log.state
+
+        async def run_with(**versions: int | None) -> None:
+            master.log.command_versions.update(versions)
+            for _ in range(3):
+                await asyncio.sleep(RULES_AGAIN_MS / 1000)
+                master.turn()
+
+        master.lead()
+        for version_of_m3 in (1, None):
+            await run_with(m1=2, m2=2, m3=version_of_m3)
+            assert (state.rules_version, state.command_version) == (1, 1)
+        await run_with(m3=2)
+        assert (state.rules_version, state.command_version) == (2, 2)
+
+    run_in_virtual_time(upgrade())
+
+
+def test_a_command_is_proposed_without_asking_once_its_version_is_in_the_log(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(DrainAgent, "SINCE", 2)
+
     def tell(master: OneMaster) -> None:
+        master.log.command_versions.update(m1=2, m2=2)
         master.lead()
         leader = master.leadership.leader
         assert leader is not None
         leader.submit(CommandRequested(1, DrainAgent(AgentId("a"), None)))
         master.turn()
-        assert master.registry_log.state.command_version == 1
+        assert master.registry_log.state.command_version == 2
         master.log.command_versions["m2"] = None
         leader.submit(CommandRequested(2, DrainAgent(AgentId("a"), None)))
         master.turn()

@@ -14,13 +14,13 @@ from master.registry.agents import AdmitAgent, MarkAgentUnreachable
 from master.registry.command import Command, Entry
 from master.registry.epochs import BeginEpoch
 from master.registry.frameworks import AdmitFramework, NoteFrameworkAway, RemoveFramework
-from master.registry.jobs.rules import NEWEST, AdoptRules
 from master.registry.launches import LaunchGroup, LaunchTask
 from master.registry.operations import AcknowledgeOperation
 from master.registry.records import OperationRecord
 from master.registry.reservations import ConvertResources
 from master.registry.state import RegistryState
 from master.registry.tasks import AcknowledgeReport, GiveUpTask, OrderKill, ReportTask
+from master.registry.versions import AdoptRules
 from replication.state_machine import SnapshotUnreadable
 from tests.master.led_cluster import AGENT_INFO, FRAMEWORK_INFO, a_report, a_task
 from trimast.edge.wire.bad_message import BadMessage
@@ -96,7 +96,7 @@ def reports(draw: st.DrawFn) -> ReportTask:
 
 commands: st.SearchStrategy[Command] = st.one_of(
     st.just(BeginEpoch(MasterId("m2"))),
-    st.just(AdoptRules(NEWEST)),
+    st.just(AdoptRules(2)),
     st.builds(AdmitAgent, agents, st.just(LARGE)),
     st.builds(MarkAgentUnreachable, agents),
     st.builds(AdmitFramework, frameworks, st.just(FRAMEWORK_INFO)),

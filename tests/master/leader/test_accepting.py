@@ -25,7 +25,7 @@ from tests.master.led_cluster import (
 )
 from trimast.model.agent_link import LinkId, RunTask
 from trimast.model.command import CommandInfo
-from trimast.model.container import ContainerInfo, ImageInfo, Network
+from trimast.model.container import ContainerInfo, ImageInfo
 from trimast.model.discovery import DiscoveryInfo, Visibility
 from trimast.model.executor import ExecutorInfo
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OfferId, TaskId
@@ -179,31 +179,13 @@ def test_offers_pause_after_an_overloaded_log_refused_a_launch() -> None:
     assert len(cluster.offers_within(2_000)) == 1
 
 
-@pytest.mark.parametrize("rules", [5, 6])
-def test_what_is_for_discovery_is_kept_once_all_masters_know_it(rules: int) -> None:
+def test_what_is_for_discovery_is_kept() -> None:
     cluster = a_cluster_with_agent_and_framework()
     offer = cluster.next_offer()
-    cluster.registry.jobs.rules = rules
     task = replace(a_task(), discovery=DiscoveryInfo(Visibility.CLUSTER, "web"))
     cluster.accept(task, offers=[offer.offer_id])
     [kept] = cluster.registry.tasks.values()
-    assert (kept.info.discovery is None) == (rules < 6)
-
-
-@pytest.mark.parametrize(
-    "image",
-    [
-        ImageInfo("alpine", is_docker=True, parameters=(("shm-size", "64m"),)),
-        ImageInfo("alpine", network=Network.BRIDGE),
-    ],
-)
-def test_new_settings_of_containers_wait_for_the_update_of_all_masters(image: ImageInfo) -> None:
-    cluster = a_cluster_with_agent_and_framework()
-    offer = cluster.next_offer()
-    cluster.registry.jobs.rules = 5
-    task = replace(a_task(), container=ContainerInfo(image=image))
-    [update] = updates_in(cluster.accept(task, offers=[offer.offer_id]))
-    assert (update.state, "update it first" in update.message) == (TaskState.ERROR, True)
+    assert kept.info.discovery == task.discovery
 
 
 def test_a_task_that_is_dropped_for_its_offer_names_its_agent() -> None:
@@ -212,23 +194,19 @@ def test_a_task_that_is_dropped_for_its_offer_names_its_agent() -> None:
     assert (update.reason, update.agent_id) == (StatusReason.INVALID_OFFERS, AGENT)
 
 
-@pytest.mark.parametrize("rules", [9, 11])
-def test_commands_for_a_custom_executor_wait_for_the_update_of_all_masters(rules: int) -> None:
+def test_commands_for_a_custom_executor_are_accepted() -> None:
     cluster = a_cluster_with_agent_and_framework()
     offer = cluster.next_offer()
-    cluster.registry.jobs.rules = rules
     task = replace(a_task(), executor=ExecutorInfo(ExecutorId("x"), command=CommandInfo("serve")))
     cluster.feed(OffersAccepted(STREAM, (offer.offer_id,), (TaskGroup((task,)),), 0))
-    assert bool(cluster.registry.tasks) == (rules >= 11)
+    assert cluster.registry.tasks
 
 
-@pytest.mark.parametrize("rules", [10, 11])
-def test_images_for_a_custom_executor_wait_for_the_update_of_all_masters(rules: int) -> None:
+def test_images_for_a_custom_executor_are_accepted() -> None:
     cluster = a_cluster_with_agent_and_framework()
     offer = cluster.next_offer()
-    cluster.registry.jobs.rules = rules
     executor = ExecutorInfo(ExecutorId("x"), command=CommandInfo("serve"))
     container = ContainerInfo(image=ImageInfo("alpine"))
     task = replace(a_task(), command=NO_COMMAND, executor=executor, container=container)
     cluster.accept(task, offers=[offer.offer_id])
-    assert bool(cluster.registry.tasks) == (rules >= 11)
+    assert cluster.registry.tasks

@@ -3,7 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from master.leader.chore import Chore
 from master.leader.events import OffersAccepted
 from master.leader.taking_over import take_over
 from tests.master.led_cluster import (
@@ -56,14 +55,12 @@ def cpus(milli: int) -> tuple[Resources, Resources]:
 
 
 def test_tasks_of_an_executor_count_for_the_role_of_the_first_one() -> None:
-    """Which an earlier version of the masters may not have noted."""
     cluster = a_cluster_with_agent_and_framework()
-    del cluster.leader.state.due_ms[Chore.ADOPT_RULES]
-    cluster.registry.jobs.rules = 3
     assert launch(cluster, by_executor()) == []
-    cluster.registry.jobs.rules = 4
+    [(key, first)] = cluster.registry.tasks.items()
+    cluster.registry.tasks[key] = replace(first, role="eng")
     assert launch(cluster, by_executor(SECOND)) == []
-    assert [task.role for task in cluster.registry.tasks.values()] == ["", ""]
+    assert [task.role for task in cluster.registry.tasks.values()] == ["eng", "eng"]
 
 
 def test_tasks_of_one_accept_share_the_resources_of_their_executor() -> None:

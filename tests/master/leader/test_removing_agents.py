@@ -1,6 +1,5 @@
 """Agents that are gone for good leave the registry, and their tasks end."""
 
-import pytest
 from msgspec.structs import replace
 
 from master.leader.events import AgentDisconnected, CommandRequested
@@ -73,18 +72,16 @@ def test_a_framework_learns_that_its_task_is_gone() -> None:
     assert AGENT not in cluster.registry.agents
 
 
-@pytest.mark.parametrize(
-    ("rules", "reason"),
-    [(10, StatusReason.AGENT_REMOVED), (11, StatusReason.AGENT_REMOVED_BY_OPERATOR)],
-)
-def test_a_framework_learns_why_its_task_is_gone(rules: int, reason: StatusReason) -> None:
+def test_a_framework_learns_why_its_task_is_gone() -> None:
     cluster = a_cluster_with_agent_and_framework()
     executor = ExecutorInfo(ExecutorId("x"), command=CommandInfo("serve"))
     cluster.running_task(replace(a_task(), command=NO_COMMAND, executor=executor))
     cluster.feed(AgentDisconnected(LINK))
     cluster.wait(LOST_MS)
-    cluster.registry.jobs.rules = rules
     task = cluster.registry.tasks[FRAMEWORK, TASK]
     command = report_task_removed(cluster.leader.state, task, cluster.now_ms).entry.command
     assert isinstance(command, GiveUpTask)
-    assert (command.update.reason, command.update.executor_id) == (reason, "x")
+    assert (command.update.reason, command.update.executor_id) == (
+        StatusReason.AGENT_REMOVED_BY_OPERATOR,
+        "x",
+    )

@@ -181,24 +181,21 @@ def test_reports_of_one_launch_are_one_command() -> None:
     assert cluster.index == before + 2, "one command for all reports, one for the acknowledgements"
 
 
-@pytest.mark.parametrize(("rules", "reason"), [(10, None), (11, StatusReason.GC_ERROR)])
-def test_a_reason_is_kept_once_all_masters_know_it(rules: int, reason: StatusReason | None) -> None:
+def test_the_reason_of_a_report_is_kept() -> None:
     cluster = a_cluster_with_agent_and_framework()
     report = a_report(TaskState.FAILED, 2, fence=cluster.running_task())
-    cluster.registry.jobs.rules = rules
     [update] = updates_in(cluster.report(replace(report, reason=StatusReason.GC_ERROR)))
-    assert update.reason is reason
+    assert update.reason is StatusReason.GC_ERROR
 
 
-@pytest.mark.parametrize(("rules", "is_custom"), [(10, True), (11, False), (11, True)])
-def test_a_custom_executor_may_start_its_task_again(rules: int, is_custom: bool) -> None:
+@pytest.mark.parametrize("is_custom", [False, True])
+def test_a_custom_executor_may_start_its_task_again(is_custom: bool) -> None:
     cluster = a_cluster_with_agent_and_framework()
     executor = ExecutorInfo(ExecutorId("x"), command=CommandInfo("serve"))
     task = replace(a_task(), command=NO_COMMAND, executor=executor) if is_custom else a_task()
     fence = cluster.running_task(task)
-    cluster.registry.jobs.rules = rules
     updates = updates_in(cluster.report(a_report(TaskState.STARTING, 2, fence=fence)))
-    assert bool(updates) == (rules >= 11 and is_custom)
+    assert bool(updates) == is_custom
     cluster.report(a_report(TaskState.FINISHED, 3, fence=fence))
     assert updates_in(cluster.report(a_report(TaskState.RUNNING, 4, fence=fence))) == []
 
@@ -211,7 +208,6 @@ def test_a_task_that_a_drain_has_killed_says_so(
 ) -> None:
     cluster = a_cluster_with_agent_and_framework()
     fence = cluster.running_task()
-    cluster.registry.jobs.rules = 11
     cluster.feed(CommandRequested(7, DrainAgent(AGENT, Drain(deadline_ms))))
     [update] = updates_in(cluster.report(a_report(TaskState.KILLED, 2, fence=fence)))
     assert update.reason is reason

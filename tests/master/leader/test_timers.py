@@ -1,17 +1,21 @@
 """Periodic work of a leader that belongs to no other subject."""
 
-from master.registry.jobs.rules import NEWEST, AdoptRules
+import pytest
+
+from master.registry.versions import AdoptRules
 from tests.master.led_cluster import LedCluster
 
 
-def test_the_newest_rules_are_adopted_once_every_master_knows_them() -> None:
+def test_the_newest_rules_are_adopted_once_every_master_knows_them(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("master.leader.timers.COMMAND_VERSION", 2)
     cluster = LedCluster(holds_log=True)
-    cluster.registry.jobs.rules = 0
-    cluster.wait(5_000)
-    adoptions = [held for held in cluster.held_back if held.entry.command == AdoptRules(NEWEST)]
+    cluster.wait(5_500)
+    adoptions = [held for held in cluster.held_back if held.entry.command == AdoptRules(2)]
     assert len(adoptions) == 2, "until they are adopted, they are proposed again"
     cluster.release_log()
-    assert cluster.registry.jobs.rules == NEWEST
+    assert cluster.registry.rules_version == 2
     before = len(cluster.log)
     cluster.elect("m2")
     cluster.wait(11_000)

@@ -25,7 +25,6 @@ from master.registry.internal_errors import RecordInternalError
 from master.registry.jobs.lining_up import Line, LineUpInstances
 from master.registry.jobs.records import StopReason
 from master.registry.jobs.reporting import ReportInstances
-from master.registry.jobs.rules import AdoptRules
 from master.registry.jobs.schedules import RunSchedule
 from master.registry.jobs.starting import StartInstances, StartsOnAgent
 from master.registry.jobs.stopping import StopInstances
@@ -38,6 +37,7 @@ from master.registry.records import Drain, MachineId, MachineRecord
 from master.registry.reservations import ConvertResources, ForgetVolumes
 from master.registry.roles import RoleChange, SetRoles
 from master.registry.tasks import AcknowledgeReport, GiveUpTask, OrderKill, ReportTask
+from master.registry.versions import AdoptRules
 from tests.master.led_cluster import (
     AGENT,
     AGENT_INFO,
@@ -124,7 +124,7 @@ EVERY_COMMAND: Final[list[Command]] = [
     AdmitFramework(FRAMEWORK, FRAMEWORK_INFO),
     NoteFrameworkAway(FRAMEWORK, 1),
     RemoveFramework(FRAMEWORK, None),
-    RemoveFramework(FRAMEWORK, 3, retires_tasks=True),
+    RemoveFramework(FRAMEWORK, 3),
     RetireTasks(FRAMEWORK, (TASK, TaskId("t2"))),
     LaunchTask(FRAMEWORK, a_task(TaskId("t2"))),
     LaunchTask(FRAMEWORK, replace(a_task(), command=NO_COMMAND, executor=_CUSTOM), True),

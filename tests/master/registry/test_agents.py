@@ -5,7 +5,6 @@ from msgspec.structs import replace
 
 from master.registry.access.identities import CreateToken, Enroll, RevokeIdentity
 from master.registry.agents import AdmitAgent, MarkAgentUnreachable, RemoveAgent, TrustAgent
-from master.registry.jobs.rules import AdoptRules
 from master.registry.launches import LaunchTask
 from master.registry.outcome import Applied
 from tests.master.led_cluster import AGENT_INFO, FRAMEWORK, TWO_CORES, a_task
@@ -27,9 +26,9 @@ HUGE = Resources.of({"cpus": 100_000_000, "mem": 1_024_000, "gpus": 8_000}, {"po
 GREEDY = replace(HONEST, hostname="db-1", resources=HUGE, attributes=(SECURE,))
 
 
-def a_cluster(rules: int = 4, trusted: AgentTraits | None = None) -> Cluster:
+def a_cluster(trusted: AgentTraits | None = None) -> Cluster:
     """With an agent that has its certificate, and has not registered yet."""
-    cluster = Cluster(rules)
+    cluster = Cluster()
     cluster.decide(CreateToken(replace(FOR_AGENTS, trusted=trusted)))
     assert isinstance(cluster.decide(Enroll(FOR_AGENTS.digest, S7)), Applied)
     return cluster
@@ -116,15 +115,6 @@ def test_agents_without_a_certificate_are_believed() -> None:
     assert admitted(cluster, HONEST, other) == HONEST
     assert admitted(cluster, GREEDY, other) == GREEDY
     assert isinstance(cluster.decide(TrustAgent(other, SMALL)), Refused)
-
-
-def test_an_agent_that_was_there_before_the_rule_is_trusted_with_what_it_had() -> None:
-    cluster = a_cluster(rules=3)
-    admitted(cluster, replace(HONEST, attributes=()))
-    assert admitted(cluster, HONEST) == HONEST
-    assert cluster.state.access.identities[S7.kind, S7.name].trusted is None
-    cluster.decide(AdoptRules(4))
-    assert admitted(cluster, GREEDY) == HONEST
 
 
 def test_a_revoked_agent_begins_anew() -> None:

@@ -233,12 +233,6 @@ def test_a_removed_framework_leaves_kill_orders_and_no_reports() -> None:
     assert story.state.used_on(AGENT).is_empty
 
 
-def test_a_removal_written_by_an_older_master_retires_all_tasks_at_once() -> None:
-    story = a_story_with_a_task()
-    story.decide(RemoveFramework(FRAMEWORK, None, retires_tasks=True))
-    assert story.state.tasks[FRAMEWORK, TASK].kill == KillOrder(None)
-
-
 def test_tasks_of_registered_frameworks_are_not_retired() -> None:
     story = a_story_with_a_task()
     refusal = story.decide(RetireTasks(FRAMEWORK, (TASK,)))

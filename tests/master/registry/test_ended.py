@@ -7,7 +7,6 @@ from master.edge.registry_snapshot_codec import RegistryReading, snapshot_chunks
 from master.registry.access.owners import owner_of_framework
 from master.registry.agents import AdmitAgent
 from master.registry.frameworks import AdmitFramework, RemoveFramework
-from master.registry.jobs.rules import NEWEST, AdoptRules
 from master.registry.launches import LaunchTask
 from master.registry.snapshot import capture
 from master.registry.tasks import AcknowledgeReport, ReportTask
@@ -55,9 +54,8 @@ LARGE_TASKS = {
 }
 
 
-def a_story(rules: int = NEWEST) -> Story:
+def a_story() -> Story:
     story = Story()
-    story.decide(AdoptRules(rules))
     agent = replace(AGENT_INFO, resources=Resources.of({"cpus": 2_000}, {"ports": [(1, 999)]}))
     story.decide(AdmitAgent(AGENT, agent))
     story.decide(AdmitFramework(FRAMEWORK, FRAMEWORK_INFO))
@@ -107,17 +105,6 @@ def test_a_small_task_stays_as_it_is() -> None:
     assert kept.info == task
 
 
-def test_by_earlier_rules_tasks_and_frameworks_stayed_whole() -> None:
-    story = a_story(rules=3)
-    ended = end(story, LARGE)
-    story.decide(AcknowledgeReport(FRAMEWORK, ended.task_id, ended.uuid))
-    [kept] = story.state.completed_tasks.values()
-    assert (kept.info, kept.latest) == (LARGE, ended)
-    story.decide(AdmitFramework(FRAMEWORK, replace(FRAMEWORK_INFO, labels=MANY)))
-    story.decide(RemoveFramework(FRAMEWORK, None))
-    assert story.state.completed_frameworks[FRAMEWORK].info.labels == MANY
-
-
 def test_an_ended_framework_keeps_its_name_and_owner() -> None:
     story = a_story()
     roles = tuple(f"role{number}" for number in range(900))
@@ -151,15 +138,3 @@ def test_listings_show_when_and_where_an_ended_task_has_run() -> None:
     starting, _, running, finished = (replace(report, data=b"") for report in reports)
     assert kept.statuses == (starting, running, finished)
     assert bytes_in_snapshot(story) < 5_000
-
-
-def test_by_earlier_rules_ended_tasks_had_only_their_last_status() -> None:
-    story = a_story(rules=5)
-    story.decide(LaunchTask(FRAMEWORK, a_task(resources=Resources.of({"cpus": 100}))))
-    states, fence = (TaskState.RUNNING, TaskState.FINISHED), story.index
-    reports = [a_report(state, number, fence=fence) for number, state in enumerate(states, 1)]
-    for report in reports:
-        story.decide(ReportTask(replace(report, container=ContainerStatus("7-ab"))))
-        story.decide(AcknowledgeReport(FRAMEWORK, report.task_id, report.uuid))
-    [kept] = story.state.completed_tasks.values()
-    assert kept.statuses == (reports[-1],)

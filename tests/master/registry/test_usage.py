@@ -38,7 +38,6 @@ def test_old_days_are_forgotten_and_very_many_uses_are_counted_together() -> Non
 
 def test_the_end_of_a_task_counts_it() -> None:
     story = a_story_with_a_task()
-    story.state.jobs.rules = 4
     task = story.state.tasks[FRAMEWORK, TASK]
     story.state.tasks[FRAMEWORK, TASK] = replace(task, launched_at_ms=7 - 2_000, role="eng")
     story.state.held[FRAMEWORK] = {"eng": story.state.held_by(FRAMEWORK)}

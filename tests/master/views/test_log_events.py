@@ -4,7 +4,6 @@ from msgspec.structs import replace
 
 from master.edge.registry_codec import command_to_bytes
 from master.edge.registry_log import RegistryLog
-from master.registry.jobs.rules import NEWEST
 from master.registry.jobs.submitting import JobOrder
 from master.views.history import EventRing
 from master.views.log_events import DETAIL_MAX, LogEvent, Subject
@@ -17,7 +16,6 @@ from trimast.model.task_lifecycle import TaskState
 def events_in(cluster: LedCluster) -> list[LogEvent]:
     """As a follower derives them from the log of this cluster."""
     follower = RegistryLog()
-    follower.state.jobs.rules = NEWEST
     for index, command in enumerate(cluster.log, 1):
         follower.apply(index, command_to_bytes(command))
     assert follower.state == cluster.registry

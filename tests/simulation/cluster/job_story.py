@@ -7,7 +7,6 @@ from agent.effects import StartProcess
 from master.leader.events import CommandRequested
 from master.registry.command import Command
 from master.registry.jobs.records import JobRecord
-from master.registry.jobs.rules import NEWEST
 from master.registry.jobs.submitting import JobOrder, OrderJob, SubmitJob
 from master.registry.records import AgentState
 from master.registry.roles import RoleChange, SetRoles
@@ -76,7 +75,6 @@ class JobStory(Story):
             agent.processes.exit_code_of = self._exit_code_of
             agent.processes.most_ms_of = _most_ms_of
         self.wanted = [_submission(name) for name in DESCRIPTIONS]
-        self.masters.registry_log.state.jobs.rules = NEWEST
         check = self.world.check
 
         def check_all() -> None:

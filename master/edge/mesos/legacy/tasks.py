@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from master.registry.records import TaskRecord
-from master.views.registry_view import RegistryView, role_of
+from master.views.registry_view import RegistryView
 from master.views.statuses import statuses_of
 from trimast.edge.mesos.facts import state_name
 from trimast.edge.mesos.flat_resources import flat_resources
@@ -56,7 +56,7 @@ def task_document(view: RegistryView, task: TaskRecord) -> dict[str, Any]:
         "slave_id": info.agent_id,
         "state": state_name(view.state_of(task)),
         "resources": flat_resources(info.resources),
-        "role": role_of(view, task.participant),
+        "role": task.role,
         "statuses": list(map(status_document, statuses_of(task, view.agents.get(task.agent_id)))),
         **description_document(info),
     }
@@ -79,7 +79,7 @@ def executor_documents(view: RegistryView, tasks: Iterable[TaskRecord]) -> list[
                 # Every viewer may read this, and commands may contain secrets.
                 "command": {"value": "", "argv": [], "uris": []},
                 "resources": flat_resources(executor.resources),
-                "role": role_of(view, task.participant),
+                "role": task.role,
                 "type": executor.kind.name,
             }
             if executor.labels:

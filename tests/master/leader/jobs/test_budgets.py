@@ -24,8 +24,6 @@ def test_a_part_is_left_to_operators() -> None:
         assert budget_for(state, grant) == JobBudget(2, per_client, 18, 1_800)
     for grant in (FULL_ACCESS, Grant(Level.OPERATOR)):
         assert budget_for(state, grant) == JobBudget(20, 2_000, 20, 2_000)
-    state.registry.jobs.rules = 2
-    assert budget_for(state, FULL_ACCESS) is None
 
 
 def test_a_refused_job_is_not_written_to_the_log() -> None:

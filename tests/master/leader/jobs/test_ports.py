@@ -53,12 +53,3 @@ def test_the_last_port_is_kept_when_an_agent_registers_again() -> None:
     ports_of_new_job(cluster, "job")
     cluster.connect("a1", replace(LOW, version="newer"))
     assert cluster.registry.agents[agent_id].last_port == 31_000
-
-
-def test_earlier_rules_note_no_port() -> None:
-    cluster = JobCluster()
-    agent_id = cluster.connect("a1", LOW)
-    cluster.wait(100)
-    cluster.registry.jobs.rules = 8
-    ports_of_new_job(cluster, "job")
-    assert cluster.registry.agents[agent_id].last_port == 0

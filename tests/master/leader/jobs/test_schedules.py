@@ -5,11 +5,10 @@ from typing import Any
 
 import pytest
 
-from master.leader.chore import Chore
 from master.leader.jobs.schedules import CHECKED_EVERY_MS
 from master.registry.jobs.records import JobState
 from master.registry.jobs.schedules import RUNS_KEPT, RunSchedule
-from master.registry.jobs.submitting import JobOrder, OrderJob, SubmitJob
+from master.registry.jobs.submitting import JobOrder, SubmitJob
 from master.views.job_rows import explanation, job_row
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import WALL_OFFSET_MS
@@ -126,21 +125,19 @@ def test_18_a_clock_that_was_years_off_does_not_end_a_schedule() -> None:
     assert "02:00Z" in runs(cluster)
 
 
-@pytest.mark.parametrize(("rules", "expected"), [(3, ["04:00Z", "04:10Z", "04:20Z"]), (2, [])])
-def test_18_a_clock_that_was_hours_ahead_does_not_stop_a_schedule(
-    rules: int, expected: list[str]
-) -> None:
-    """Before the third rules, it stood still for as long as the clock had been ahead."""
+def test_18_a_clock_that_was_hours_ahead_does_not_stop_a_schedule() -> None:
     cluster = scheduled()
-    cluster.registry.jobs.rules = rules
-    cluster.leader.state.due_ms.pop(Chore.ADOPT_RULES, None)
     pass_time(cluster, 175)
     cluster.leader.state.calendar_offset_ms += 12 * HOUR_MS
     pass_time(cluster, 2)
     assert runs(cluster)[-1] == "15:50Z"
     cluster.leader.state.calendar_offset_ms = WALL_OFFSET_MS
     pass_time(cluster, 25)
-    assert [run for run in runs(cluster) if "04:00Z" <= run < "05:00Z"] == expected
+    assert [run for run in runs(cluster) if "04:00Z" <= run < "05:00Z"] == [
+        "04:00Z",
+        "04:10Z",
+        "04:20Z",
+    ]
 
 
 def test_old_runs_make_room_for_new_ones() -> None:
@@ -180,17 +177,6 @@ def test_runs_that_were_not_wanted_are_not_made_up_for(stop: JobOrder, go_on: Jo
     assert runs(cluster) == []
     pass_time(cluster, 10)
     assert runs(cluster) == ["03:00Z"]
-
-
-def test_before_the_second_rules_a_released_schedule_made_up_for_a_run() -> None:
-    cluster = scheduled("0 * * * *")
-    cluster.registry.jobs.rules = 0
-    pass_time(cluster, 55)
-    cluster.order(NIGHTLY, JobOrder.HOLD)
-    pass_time(cluster, 10)
-    cluster.decide(OrderJob(NIGHTLY, JobOrder.RELEASE))
-    pass_time(cluster, 1)
-    assert runs(cluster) == ["02:00Z"]
 
 
 def test_no_job_can_wait_for_a_schedule() -> None:

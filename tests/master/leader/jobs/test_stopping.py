@@ -73,11 +73,3 @@ def test_a_task_that_its_user_has_killed_is_not_started_again() -> None:
     stop_task(cluster.registry, TaskId("job.0.0"))
     cluster.wait(LOST_MS)
     assert (cluster.state(), alive(cluster)) == (JobState.FAILED, [])
-
-
-def test_earlier_logs_keep_their_meaning() -> None:
-    cluster = with_a_dead_machine()
-    cluster.decide(StopInstances(JOB, (0,), StopReason.MOVED))
-    cluster.registry.jobs.rules = 7
-    cluster.decide(StopInstances(JOB, (0,), StopReason.LOST))
-    assert cluster.registry.jobs.number_running(JOB) == 1

@@ -8,7 +8,6 @@ from master.registry.apply import apply
 from master.registry.command import Command, Entry
 from master.registry.frameworks import AdmitFramework, RemoveFramework
 from master.registry.jobs.records import StopReason
-from master.registry.jobs.rules import AdoptRules
 from master.registry.jobs.schedules import RunSchedule
 from master.registry.jobs.stopping import StopInstances
 from master.registry.jobs.submitting import JobOrder, OrderJob, SubmitJob
@@ -46,7 +45,7 @@ OF_OTHERS: list[Command] = [
 class Cluster:
     """carl and dora are developers, olga is an operator. carl has a job and a framework."""
 
-    def __init__(self, rules: int = 3, *, is_founded: bool = True) -> None:
+    def __init__(self, *, is_founded: bool = True) -> None:
         self.state = RegistryState()
         self._index = 0
         if is_founded:
@@ -57,7 +56,6 @@ class Cluster:
                 ("olga", Level.OPERATOR),
             ):
                 self.decide(GrantAccess(name, Grant(level)))
-        self.decide(AdoptRules(rules))
         self.decide(SubmitJob(SERVICE), "carl")
         self.decide(AdmitFramework(FRAMEWORK, replace(FRAMEWORK_INFO, principal="carl")))
 
@@ -98,10 +96,6 @@ def test_users_of_the_machine_and_clients_with_a_password_are_not_in_the_registr
 def test_a_cluster_without_an_authority_has_no_permissions() -> None:
     cluster = Cluster(is_founded=False)
     assert isinstance(cluster.decide(OrderJob(JOB, JobOrder.CANCEL), "dora"), Applied)
-
-
-def test_what_was_committed_by_earlier_rules_stays() -> None:
-    assert isinstance(Cluster(rules=2).decide(OrderJob(JOB, JobOrder.CANCEL), "dora"), Applied)
 
 
 def test_of_two_clients_with_the_same_new_name_the_second_is_refused() -> None:

@@ -34,8 +34,8 @@ def test_a_client_cannot_return_with_another_token() -> None:
     assert_invalid(cluster.decide(again), "does not know the token")
 
 
-def revoked_carl(rules: int = 4) -> Cluster:
-    cluster = Cluster(rules)
+def revoked_carl() -> Cluster:
+    cluster = Cluster()
     assert isinstance(cluster.decide(REVOKE), Applied)
     return cluster
 
@@ -51,7 +51,6 @@ def test_nobody_else_gets_the_name_of_a_revoked_client() -> None:
 def test_the_same_person_can_return_and_be_revoked_again() -> None:
     cluster = revoked_carl()
     again = CreateToken(replace(FOR_CARL, is_same_person=True))
-    assert again.since == 4
     assert isinstance(cluster.decide(again), Applied)
     assert isinstance(cluster.decide(Enroll(FOR_CARL.digest, CARL)), Applied)
     another_machine = CreateToken(replace(FOR_CARL, digest=b"another"))
@@ -60,22 +59,10 @@ def test_the_same_person_can_return_and_be_revoked_again() -> None:
     assert_invalid(cluster.decide(another_machine), "carl was revoked")
 
 
-def test_by_earlier_rules_others_could_get_the_name() -> None:
-    assert isinstance(revoked_carl(rules=3).decide(CreateToken(FOR_CARL)), Applied)
-
-
 def test_the_last_administrator_and_unknown_agents_are_not_revoked() -> None:
     cluster = Cluster()
     assert_invalid(cluster.decide(RevokeIdentity(IdentityKind.CLIENT, "alice")), "last admin")
     assert_invalid(cluster.decide(RevokeIdentity(IdentityKind.AGENT, "S9")), "there is no agent S9")
-
-
-def test_by_earlier_rules_a_client_without_a_login_stayed() -> None:
-    cluster = Cluster(rules=2)
-    outcome = cluster.decide(REVOKE)
-    assert isinstance(outcome, Refused)
-    assert outcome.reason is RefusalReason.NOTHING_TO_DO
-    assert "carl" in cluster.state.access.grants
 
 
 def assert_invalid(outcome: Outcome, why: str) -> None:

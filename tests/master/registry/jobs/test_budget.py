@@ -1,6 +1,5 @@
 """No client can fill the memory of the masters with jobs."""
 
-import pytest
 from msgspec.structs import replace
 
 from master.edge.registry_codec import command_from_bytes, command_to_bytes
@@ -93,19 +92,15 @@ def test_versions_of_a_service_count() -> None:
     assert "take 2.0 MiB" in told.submit(a_job("a", mib=2, service=True), budget)
 
 
-@pytest.mark.parametrize(
-    ("rules", "why"), [(3, ""), (4, "dora has 1 open jobs, and 1 are allowed")]
-)
-def test_a_schedule_skips_runs_for_which_there_is_no_room(rules: int, why: str) -> None:
+def test_a_schedule_skips_runs_for_which_there_is_no_room() -> None:
     told = Told()
-    told.state.jobs.rules = rules
     name = JobName("tick")
     told.submit(a_job("tick", cron="* * * * *"), AMPLE)
     told.why_not(RunSchedule(name, 360_000), replace(AMPLE, client_jobs=1))
     schedule = told.state.jobs.records[name].schedule
     assert schedule is not None
     assert (schedule.runs, schedule.skipped_ms) == ((), 360_000)
-    assert schedule.skipped_why == why
+    assert schedule.skipped_why == "dora has 1 open jobs, and 1 are allowed"
     told.why_not(RunSchedule(name, 420_000), AMPLE)
     [run] = told.state.jobs.records[name].schedule.runs  # type: ignore[union-attr]
     assert told.state.jobs.state_of(told.state.jobs.records[run]) is JobState.WAITING

@@ -12,7 +12,6 @@ from master.registry.jobs.lifecycle import (
     next_step,
 )
 from master.registry.jobs.records import Instance, StopReason
-from master.registry.jobs.rules import NEWEST
 from trimast.model.ids import AgentId
 from trimast.model.job import JobInfo
 from trimast.model.job_text import job_from_fields
@@ -37,64 +36,55 @@ def ended(end: End, ran_ms: int = 10) -> EndedAttempt:
     ],
 )
 def test_batch_instances_that_have_a_result(end: End, failures: int, result: Result) -> None:
-    assert next_step(BATCH, 0, Instance(0, failures=failures), ended(end), NEWEST) is result
+    assert next_step(BATCH, 0, Instance(0, failures=failures), ended(end)) is result
 
 
 def test_a_failure_is_retried_later_and_elsewhere() -> None:
-    step = next_step(BATCH, 0, Instance(0), ended(End.FAILED), NEWEST)
+    step = next_step(BATCH, 0, Instance(0), ended(End.FAILED))
     assert isinstance(step, Instance)
     assert (step.failures, step.avoid, step.is_running) == (1, (AGENT,), False)
     assert 1_500 <= step.not_before_ms <= 2_000
 
 
 def test_a_lost_instance_starts_again_at_once_and_has_not_failed() -> None:
-    step = next_step(BATCH, 0, Instance(0), ended(End.LOST), NEWEST)
+    step = next_step(BATCH, 0, Instance(0), ended(End.LOST))
     assert step == Instance(0, is_running=False, not_before_ms=1_000, losses=1, avoid=(AGENT,))
 
 
 @pytest.mark.parametrize("reason", list(StopReason))
 def test_an_instance_that_the_masters_stopped_has_not_failed(reason: StopReason) -> None:
-    step = next_step(BATCH, 0, Instance(3, stopping=reason), ended(End.KILLED), NEWEST)
+    step = next_step(BATCH, 0, Instance(3, stopping=reason), ended(End.KILLED))
     avoided = (AGENT,) if reason is StopReason.MOVED else ()
     assert step == Instance(3, is_running=False, not_before_ms=1_000, avoid=avoided)
 
 
 @pytest.mark.parametrize("end", list(End))
 def test_services_always_start_again(end: End) -> None:
-    step = next_step(SERVICE, 0, Instance(0, failures=50), ended(end), NEWEST)
+    step = next_step(SERVICE, 0, Instance(0, failures=50), ended(end))
     assert isinstance(step, Instance)
 
 
 @pytest.mark.parametrize("job", [SERVICE, PATIENT])
 def test_a_long_run_resets_the_back_off_and_not_the_number_of_retries(job: JobInfo) -> None:
-    step = next_step(job, 0, Instance(0, failures=8), ended(End.FAILED, HEALTHY_MS), NEWEST)
+    step = next_step(job, 0, Instance(0, failures=8), ended(End.FAILED, HEALTHY_MS))
     assert isinstance(step, Instance)
     assert (step.failures, step.not_before_ms <= 2_000) == (9, True)
-    step = next_step(job, 0, step, ended(End.FAILED), NEWEST)
+    step = next_step(job, 0, step, ended(End.FAILED))
     assert isinstance(step, Instance)
     assert (step.failures, 2_000 <= step.not_before_ms <= 3_000) == (10, True)
 
 
 def test_long_attempts_use_up_the_retries() -> None:
     long = ended(End.FAILED, HEALTHY_MS)
-    step = next_step(BATCH, 0, Instance(0), long, NEWEST)
+    step = next_step(BATCH, 0, Instance(0), long)
     assert isinstance(step, Instance)
-    assert next_step(BATCH, 0, step, long, NEWEST) is Result.FAILED
+    assert next_step(BATCH, 0, step, long) is Result.FAILED
 
 
 @pytest.mark.parametrize("end", [End.SUCCEEDED, End.KILLED])
 def test_a_service_that_ends_without_a_failure_starts_again_after_a_second(end: End) -> None:
-    step = next_step(SERVICE, 0, Instance(0, failures=9), ended(end), NEWEST)
+    step = next_step(SERVICE, 0, Instance(0, failures=9), ended(end))
     assert step == Instance(0, is_running=False, not_before_ms=2_000)
-
-
-def test_commands_from_before_the_second_rules_keep_their_meaning() -> None:
-    long = next_step(BATCH, 0, Instance(0, failures=1), ended(End.FAILED, HEALTHY_MS), 0)
-    assert isinstance(long, Instance)
-    assert (long.failures, long.forgiven) == (1, 0)
-    service = next_step(SERVICE, 0, Instance(0, failures=2), ended(End.SUCCEEDED), 0)
-    assert isinstance(service, Instance)
-    assert service.failures == 3
 
 
 def test_the_back_off_doubles_and_differs_between_instances() -> None:

@@ -23,23 +23,17 @@ def end_jobs(cluster: Cluster, client: str, number: int) -> None:
         cluster.decide(OrderJob(name, JobOrder.CANCEL), client)
 
 
-def kept_after_many_others(rules: int) -> Cluster:
-    cluster = Cluster(rules)
+def kept_after_many_others() -> Cluster:
+    cluster = Cluster()
     cluster.decide(OrderJob(JOB, JobOrder.CANCEL), "carl")
     end_jobs(cluster, "dora", 9)
     return cluster
 
 
 def test_the_client_with_the_most_ended_jobs_loses_its_oldest() -> None:
-    jobs = kept_after_many_others(rules=3).state.jobs
+    jobs = kept_after_many_others().state.jobs
     assert list(jobs.records) == [JOB, "dora-7", "dora-8"]
     assert list(jobs.past) == ["dora-3", "dora-4", "dora-5", "dora-6"]
-
-
-def test_by_earlier_rules_the_oldest_of_all_is_lost() -> None:
-    jobs = kept_after_many_others(rules=2).state.jobs
-    assert list(jobs.records) == ["dora-6", "dora-7", "dora-8"]
-    assert JOB not in jobs.past
 
 
 def test_results_are_kept_alike_after_a_snapshot() -> None:
@@ -58,11 +52,8 @@ def test_results_are_kept_alike_after_a_snapshot() -> None:
         assert list(restored.state.jobs.past) == list(cluster.state.jobs.past)
 
 
-@pytest.mark.parametrize(("rules", "met"), [(3, ("carl-0",)), (4, ())])
-def test_a_past_job_does_not_name_the_jobs_that_it_has_waited_for(
-    rules: int, met: tuple[str, ...]
-) -> None:
-    cluster = Cluster(rules)
+def test_a_past_job_does_not_name_the_jobs_that_it_has_waited_for() -> None:
+    cluster = Cluster()
     end_jobs(cluster, "carl", 4)
     name = JobName("next")
     info = job_from_fields({"name": name, "command": "x", "after": ["carl-0:any"]})
@@ -70,4 +61,4 @@ def test_a_past_job_does_not_name_the_jobs_that_it_has_waited_for(
     assert cluster.state.jobs.records[name].met == ("carl-0",)
     cluster.decide(OrderJob(name, JobOrder.CANCEL), "carl")
     cluster.state.jobs.retire(name)
-    assert cluster.state.jobs.past[name].met == met
+    assert cluster.state.jobs.past[name].met == ()

@@ -11,7 +11,7 @@ from trimast.model.command import CommandInfo
 from trimast.model.discovery import DiscoveryInfo, NamedPort, Visibility
 from trimast.model.executor import ExecutorInfo
 from trimast.model.ids import ExecutorId
-from trimast.model.task import NO_COMMAND, without_discovery
+from trimast.model.task import NO_COMMAND
 
 LABELS = (("tier", "back"),)
 DISCOVERY = DiscoveryInfo(
@@ -43,10 +43,3 @@ def test_tasks_and_executors_have_it() -> None:
     assert (read.source, read.discovery) == ("somewhere", DISCOVERY)
     task = replace(a_task(), command=NO_COMMAND, executor=executor, discovery=DISCOVERY)
     assert task_info_from_proto(task_info_to_proto(task)).discovery == DISCOVERY
-    earlier = without_discovery(task)
-    assert earlier.executor is not None
-    assert (earlier.discovery, earlier.executor.discovery, earlier.executor.source) == (
-        None,
-        None,
-        "",
-    )

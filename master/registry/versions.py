@@ -1,0 +1,61 @@
+"""Versions of the registry's commands and rules, for rolling upgrades between releases.
+
+A command must have the same result on every master, also when the log is replayed later. So:
+
+* The leader proposes a new command only when every master has reported that it knows it
+  (`Command.SINCE`). Once one is committed, all masters must know its version, and the leader stops
+  checking.
+* A changed rule applies only if `RegistryState.rules_version` is high enough. The leader raises
+  that with `AdoptRules` as soon as every master knows the new version.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+from master.registry.command import Command, Commit
+from master.registry.outcome import APPLIED, Outcome, refused
+from master.registry.state import RegistryState
+from trimast.model.refusal import RefusalReason
+
+COMMAND_VERSION: Final = 1
+"""A release that adds a command or a stored field, or changes a rule, raises this by one."""
+
+
+class AdoptRules(Command):
+    """Makes all later commands follow the rules of this version."""
+
+    version: int
+
+    def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
+        if self.version <= state.rules_version:
+            detail = f"version {state.rules_version} of the rules already applies"
+            return refused(RefusalReason.NOTHING_TO_DO, detail)
+        state.rules_version = self.version
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"adopt version {self.version} of the rules"
+
+    @property
+    def since(self) -> int:
+        return self.version
+
+
+def validate_supported(command: Command, versions: Mapping[str, int | None]) -> str | None:
+    """Return an error that names a master that may not support the command, or None if all do.
+
+    Args:
+        versions: the command version of each master; None if it has not reported one.
+    """
+    for master_id, version in versions.items():
+        if version is None:
+            return (
+                f"cannot {command}: master {master_id} is unreachable and may not support it; "
+                "start that master, or remove it"
+            )
+        if version < command.since:
+            return (
+                f"cannot {command}: master {master_id} runs a release that does not support it; "
+                "upgrade that master first"
+            )
+    return None
