@@ -181,6 +181,7 @@ bench: setup .venv/pymesos/ready
 	$(BIN)/python -m tests.bench.certificates
 	$(BIN)/python -m tests.bench.commands
 	$(BIN)/python -m tests.bench.memory
+	$(BIN)/python -m tests.bench.snapshots
 	$(BIN)/python -m tests.bench.lost_machine
 	$(BIN)/python -m tests.bench.beside_nomad
 	$(BIN)/python -m tests.bench.replication

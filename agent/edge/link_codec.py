@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from agent import events as ev
 from agent.edge.run_order_codec import run_task_from_proto, why_unreadable
+from protos.trimast.v1 import access_pb2
 from protos.trimast.v1 import agent_link_pb2 as pb
-from protos.trimast.v1 import registry_access_pb2
 from trimast.edge.wire.access_codec import access_rules_from_proto, client_grant_from_proto
 from trimast.edge.wire.agent_codec import agent_info_to_proto
 from trimast.edge.wire.bad_message import BadMessage
@@ -161,14 +161,14 @@ def _access(message: pb.AccessRules) -> ev.Order:
     return _with_faults(access_rules_from_proto(known), of_grants + of_identities)
 
 
-def _known_grant(message: registry_access_pb2.ClientGrant) -> registry_access_pb2.ClientGrant:
+def _known_grant(message: access_pb2.ClientGrant) -> access_pb2.ClientGrant:
     client_grant_from_proto(message)
     return message
 
 
 def _known_identity(
-    message: registry_access_pb2.IdentityRecord,
-) -> registry_access_pb2.IdentityRecord:
+    message: access_pb2.IdentityRecord,
+) -> access_pb2.IdentityRecord:
     IdentityKind(message.kind)
     return message
 

@@ -6,7 +6,6 @@ from typing import Final, NoReturn, assert_never
 from google.protobuf.message import EncodeError
 from msgspec.structs import replace
 
-from master.edge.cached_messages import task_message
 from master.leader import events as ev
 from protos.trimast.v1 import agent_link_pb2 as pb
 from trimast.edge.grpc_server import MESSAGE_BYTES_MAX
@@ -19,7 +18,7 @@ from trimast.edge.wire.message_map import Converter, MessageMap
 from trimast.edge.wire.order_codec import KILL, PAUSE, SINGLE_ORDERS
 from trimast.edge.wire.resources_codec import check_few
 from trimast.edge.wire.status_codec import status_report_from_proto
-from trimast.edge.wire.task_codec import task_info_from_proto
+from trimast.edge.wire.task_codec import task_info_from_proto, task_info_to_proto
 from trimast.edge.wire.text_check import check_text
 from trimast.edge.wire.volume_codec import held_volume_from_proto
 from trimast.model import agent_link
@@ -45,7 +44,7 @@ _RUN: Final = MessageMap(
     RunTask,
     pb.RunTask,
     {
-        TaskInfo: Converter(task_message, task_info_from_proto),
+        TaskInfo: Converter(task_info_to_proto, task_info_from_proto),
         FrameworkInfo: Converter(framework_info_to_proto, framework_info_from_proto),
     },
     besides=("fault",),

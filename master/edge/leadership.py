@@ -32,10 +32,8 @@ from master.leader.taking_over import take_over
 from master.registry.command import Command, Entry
 from master.registry.epochs import BeginEpoch
 from master.registry.internal_errors import RecordInternalError
-from master.registry.launches import LaunchTask
 from master.registry.outcome import Applied, Outcome, refused
 from master.registry.records import AgentState
-from master.registry.tasks import AcknowledgeReport, ReportTask
 from master.registry.versions import validate_supported
 from replication.replicated_log import (
     Committed,
@@ -50,7 +48,7 @@ from trimast.edge.core_runner import CoreRunner
 from trimast.edge.fatal import end_after_failure
 from trimast.model.ids import MasterId
 from trimast.model.refusal import RefusalReason, Refused
-from trimast.model.text import bad_text_in
+from trimast.model.text import validate_storable
 
 log = structlog.get_logger()
 
@@ -287,7 +285,6 @@ class Leadership:
         self.leader.runner.stop()
         self.leader = None
         self._pacing.drop()
-        self.registry_log.expect_nothing()
         self.metrics.leadership_ended()
         assert self._handler is not None
         self._handler.close_all()
@@ -321,17 +318,13 @@ class Leadership:
                 self._elected_ms = monotonic_ms()
                 self._begin_epoch_again(self._attempt)
                 return
-            if isinstance(outcome, ProposalRefused):
-                self.registry_log.expect_nothing()
             self._decided(leader, effect, *_verdict(outcome))
 
         try:
             data = command_to_bytes(effect.entry)
-        except (ValueError, TypeError) as error:
+        except (ValueError, TypeError, OverflowError) as error:
             self._decided(leader, effect, 0, _not_writable(effect.entry, error))
             return
-        if isinstance(effect.entry.command, _DECODED_BEFORE):
-            self.registry_log.expect(data, effect.entry)
         self.metrics.proposed()
         self._log.propose(data, decided, effect.entry.command.weight)
 
@@ -350,17 +343,11 @@ class Leadership:
         self._handler.decided(command, verdict)
 
 
-_DECODED_BEFORE: Final = (ReportTask, AcknowledgeReport, LaunchTask)
-"""The most frequent commands. Each was just decoded from a message with the same fields, so
-decoding its log entry again would give an equal command (see `test_registry_codec.py`)."""
-
-
 def _not_writable(entry: Entry, error: Exception) -> Refused:
     """The checks of requests are to prevent this, but a request must never end a leader."""
     what = type(entry.command).__name__
     log.error("command_not_writable", command=what, by=entry.by, exc_info=error)
-    place = bad_text_in(entry.command)
-    why = str(error) if place is None else f"{place} is not valid UTF-8"
+    why = validate_storable(entry.command) or str(error)
     return refused(RefusalReason.INVALID, f"{what} cannot be written to the log: {why}")
 
 

@@ -1,213 +1,368 @@
-"""Encodes and decodes the commands of the registry in the replicated log.
+"""MessagePack encoding of the registry: commands in the replicated log, and snapshots.
 
-A command has the name and the fields of its message. So a new one needs nothing here.
+The classes are the format: a command is identified by the name of its class, and fields by their
+position. See docs/decisions/0043-msgspec-for-stored-formats.md.
 """
 
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
-from operator import attrgetter, not_
+from collections.abc import Iterable, Iterator
+from functools import lru_cache, reduce
+from operator import or_
 from sys import intern
-from typing import Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final
 
-from google.protobuf.message import DecodeError, Message
-from google.protobuf.message_factory import GetMessageClass
-from msgspec.structs import fields
+from msgspec import Raw, msgpack
+from msgspec.structs import astuple, force_setattr, replace
 
-from master.edge.converters import SENT_SOON
-from master.edge.jobs.codec import FROM_1, JOB, fill_reports, read_reports
-from master.registry.access.authority import RotateAuthority
-from master.registry.access.command import AccessCommand, RecordAction
-from master.registry.access.identities import CreateToken, EndToken, GrantAccess
-from master.registry.agents import AdmitAgent
 from master.registry.command import Command, Entry
 from master.registry.commands import COMMANDS
-from master.registry.frameworks import RemoveFramework
-from master.registry.jobs.budget import JobBudget
+from master.registry.jobs.records import Instance, JobRecord
 from master.registry.jobs.reporting import ReportInstances
-from master.registry.jobs.starting import StartInstances
-from master.registry.jobs.submitting import SubmitJob
-from master.registry.launches import LaunchTask
-from master.registry.reservations import ConvertResources
-from master.registry.tasks import GiveUpTask, ReportTask
-from protos.trimast.v1 import agent_link_pb2, registry_access_pb2
-from protos.trimast.v1 import registry_pb2 as pb
-from protos.trimast.v1.registry_jobs_pb2 import JobCommand
-from trimast.edge.wire.agent_codec import agent_info_from_proto, agent_info_to_proto
-from trimast.edge.wire.bad_message import BadMessage
-from trimast.edge.wire.message_map import Converter, Converters, MessageMap
-from trimast.edge.wire.operation_codec import (
-    operation_from_number,
-    operation_to_proto,
-    resources_of,
+from master.registry.launches import LaunchGroup, LaunchTask
+from master.registry.records import (
+    AgentRecord,
+    FrameworkRecord,
+    MachineRecord,
+    OperationRecord,
+    RoleRecord,
+    TaskRecord,
 )
-from trimast.edge.wire.status_codec import status_from_proto
-from trimast.model.ids import AgentId, FrameworkId, OperationId
-from trimast.model.job import JobInfo
+from master.registry.snapshot import RegistrySnapshot
+from master.registry.state import RegistryState
+from master.registry.tasks import ReportTask
+from master.registry.usage import Use
+from trimast.edge.wire.bad_message import BadMessage
+from trimast.model.access import Grant
+from trimast.model.access_records import AuthorityRecord, IdentityRecord, TokenRecord
+from trimast.model.ids import AgentId, JobName, MasterId
+from trimast.model.resources import Resources
 from trimast.model.status_update import StatusUpdate
+from trimast.model.task import TaskInfo
+from trimast.model.value import Value
+from trimast.model.volume import VolumeRecord
 
-_BUDGET: Final = MessageMap(JobBudget, pb.JobBudget, {})
-_Place = Callable[[pb.RegistryCommand], Any]
+_RECORDS_PER_CHUNK: Final = 128
+_CHUNK_BYTES: Final = 64 * 1024
+_SHARED_VALUES_MAX: Final = 10_000
+_CACHED_RESOURCES_MAX: Final = 1_024
+_CACHED_NAME_CHARS_MAX: Final = 1_024
+
+# Masters compare digests of their snapshots, so sets must be written in sorted order.
+_encode: Final = msgpack.Encoder(order="deterministic").encode
+
+if TYPE_CHECKING:
+    _AnyCommand = Command
+else:
+    _AnyCommand = reduce(or_, COMMANDS)
 
 
-@dataclass(frozen=True, slots=True)
-class _Codec:
-    """
-    Attributes:
-        place: the part of the message in the log that belongs to this kind of command.
-        fill: writes a command there.
-        read: makes the command from it.
-    """
+class _StoredEntry(Entry):
+    """An entry whose type lists all commands, which the decoder needs."""
 
-    place: _Place
-    fill: Callable[[Any, Any], None]
-    read: Callable[[Any], Any]
+    command: _AnyCommand
+
+
+_decode_entry: Final = msgpack.Decoder(_StoredEntry).decode
 
 
 def command_to_bytes(entry: Entry) -> bytes:
-    message = pb.RegistryCommand(
-        epoch=entry.epoch, at_ms=entry.at_ms, by=entry.by, is_enrolled=entry.is_enrolled
-    )
-    if entry.budget is not None:
-        _BUDGET.fill(message.budget, entry.budget)
-    codec = _OF_KIND[type(entry.command)]
-    place = codec.place(message)
-    place.SetInParent()
-    codec.fill(place, entry.command)
-    return message.SerializeToString()
+    """Return the bytes of an entry in the log.
+
+    Raises:
+        OverflowError: an integer does not fit into 64 bits.
+        UnicodeEncodeError: a string has a lone surrogate.
+    """
+    return _encode(entry)
 
 
 def command_from_bytes(data: bytes) -> Entry:
-    """
+    """Return the entry that `data` encodes.
+
     Raises:
-        BadMessage: not a command that this version knows.
+        BadMessage: it is not a command that this release knows.
     """
     try:
-        message = pb.RegistryCommand.FromString(data)
-        command = _command(message)
-        budget = _BUDGET.read(message.budget) if message.HasField("budget") else None
-        return Entry(message.epoch, message.at_ms, command, message.by, message.is_enrolled, budget)
-    except (DecodeError, ValueError, KeyError, TypeError, OverflowError) as error:
+        entry = Entry(*astuple(_decode_entry(data)))
+    except ValueError as error:
         raise BadMessage(f"not a registry command: {error}") from error
+    _deduplicate_command(entry.command)
+    return entry
 
 
-def access_command_from_proto(message: registry_access_pb2.AccessCommand) -> AccessCommand:
-    """
-    Raises:
-        BadMessage, ValueError: this release does not know the command.
-    """
-    return cast("AccessCommand", _command(pb.RegistryCommand(access=message)))
+class _Header(Value):
+    """The parts of the registry that are not collections of records."""
+
+    epoch: int
+    leader_id: MasterId | None
+    command_version: int
+    rules_version: int
+    access_version: int
+    authorities: tuple[AuthorityRecord, ...]
+    revoked_masters: tuple[bytes, ...]
 
 
-def _command(message: pb.RegistryCommand) -> Command:
-    name: str | None = message.WhichOneof("what")
-    if name in {"job", "access"}:
-        name = f"{name}.{getattr(message, name).WhichOneof('what')}"
-    codec = _BY_NAME.get(name or "")
-    if codec is None:
-        raise BadMessage("this version does not know the command")
-    command: Command = codec.read(codec.place(message))
-    return command
+class _StoredJob(Value):
+    """A job with its bit sets as bytes, because MessagePack integers have only 64 bits."""
+
+    record: JobRecord
+    failed: bytes
+    again: bytes
+
+    @classmethod
+    def from_record(cls, job: JobRecord) -> "_StoredJob":
+        return cls(replace(job, failed=0, again=0), _to_bytes(job.failed), _to_bytes(job.again))
+
+    def to_record(self) -> JobRecord:
+        failed, again = (int.from_bytes(bits, "little") for bits in (self.failed, self.again))
+        return replace(self.record, failed=failed, again=again)
 
 
-def _fill_admission(message: pb.AdmitAgent, entry: AdmitAgent) -> None:
-    message.agent_id = entry.agent_id
-    message.info.CopyFrom(agent_info_to_proto(entry.info))
-    message.boot_id = entry.info.boot_id
-    message.version = entry.info.version
+def _to_bytes(bits: int) -> bytes:
+    return bits.to_bytes((bits.bit_length() + 7) // 8, "little")
 
 
-def _read_admission(message: pb.AdmitAgent) -> AdmitAgent:
-    info = agent_info_from_proto(message.info, boot_id=message.boot_id, version=message.version)
-    return AdmitAgent(AgentId(message.agent_id), info)
+_SECTION_TYPES: Final[dict[str, Any]] = {
+    "header": list[_Header],
+    "agents": list[AgentRecord],
+    "frameworks": list[FrameworkRecord],
+    "tasks": list[TaskRecord],
+    "completed_tasks": list[TaskRecord],
+    "completed_frameworks": list[FrameworkRecord],
+    "used": list[tuple[AgentId, Resources]],
+    "reserved": list[tuple[AgentId, Resources]],
+    "volumes": list[tuple[AgentId, tuple[VolumeRecord, ...]]],
+    "roles": list[RoleRecord],
+    "machines": list[MachineRecord],
+    "usage": list[tuple[int, Use, Resources]],
+    "identities": list[IdentityRecord],
+    "tokens": list[TokenRecord],
+    "grants": list[tuple[str, Grant]],
+    "revoked_users": list[tuple[str, int]],
+    "operations": list[OperationRecord],
+    "jobs": list[_StoredJob],
+    "instances": list[tuple[JobName, int, Instance]],
+    "past_jobs": list[_StoredJob],
+    "end": list[None],
+}
+"""Each chunk of a snapshot is the name of a section and a list of some of its records."""
+
+_SECTION_DECODERS: Final = {name: msgpack.Decoder(kind) for name, kind in _SECTION_TYPES.items()}
+_decode_chunk: Final = msgpack.Decoder(tuple[str, Raw]).decode
 
 
-def _fill_conversion(message: pb.ConvertResources, entry: ConvertResources) -> None:
-    message.framework_id = entry.framework_id
-    message.agent_id = entry.agent_id
-    operation = operation_to_proto(entry.operation)
-    message.kind = operation.type
-    message.resources.extend(resources_of(operation))
-    if entry.operation.operation_id is not None:
-        message.operation_id = entry.operation.operation_id
+def snapshot_chunks(snapshot: RegistrySnapshot) -> Iterator[bytes]:
+    """Yield chunks that take about a millisecond each to decode. This empties the snapshot."""
+    for section, records in _sections(snapshot).items():
+        batch: list[Raw] = []
+        size = 0
+        for data in map(_encode, records):
+            batch.append(Raw(data))
+            size += len(data)
+            if len(batch) == _RECORDS_PER_CHUNK or size >= _CHUNK_BYTES:
+                yield _encode((section, batch))
+                batch, size = [], 0
+        if batch:
+            yield _encode((section, batch))
+    yield _encode(("end", []))
 
 
-def _read_conversion(message: pb.ConvertResources) -> ConvertResources:
-    operation_id = OperationId(message.operation_id) if message.HasField("operation_id") else None
-    return ConvertResources(
-        FrameworkId(message.framework_id),
-        AgentId(message.agent_id),
-        operation_from_number(message.kind, message.resources, operation_id),
+def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
+    access = snapshot.access
+    header = _Header(
+        snapshot.epoch,
+        snapshot.leader_id,
+        snapshot.command_version,
+        snapshot.rules_version,
+        access.version,
+        access.authorities,
+        access.revoked_masters,
     )
+    return {
+        "header": [header],
+        "agents": snapshot.agents,
+        "frameworks": snapshot.frameworks,
+        "tasks": _drain(snapshot.tasks),
+        "completed_tasks": snapshot.completed_tasks,
+        "completed_frameworks": snapshot.completed_frameworks,
+        "used": snapshot.used,
+        "reserved": snapshot.reserved,
+        "volumes": snapshot.volumes,
+        "roles": snapshot.roles,
+        "machines": snapshot.machines,
+        "usage": snapshot.usage,
+        "identities": access.identities.values(),
+        "tokens": access.tokens.values(),
+        "grants": access.grants.items(),
+        "revoked_users": access.revoked_clients.items(),
+        "operations": snapshot.operations,
+        "jobs": (_StoredJob.from_record(job) for job, _ in snapshot.jobs),
+        "instances": (
+            (job.info.name, number, instance)
+            for job, instances in snapshot.jobs
+            for number, instance in instances
+        ),
+        "past_jobs": map(_StoredJob.from_record, snapshot.past_jobs),
+    }
 
 
-def _read_masters_report(message: agent_link_pb2.StatusReport) -> StatusUpdate:
-    """It has no sequence, since no agent has made it."""
-    return status_from_proto(message.status, FrameworkId(message.framework_id))
+def _drain(tasks: list[TaskRecord]) -> Iterator[TaskRecord]:
+    """Release records one by one: freeing a million at once would block the event loop."""
+    tasks.reverse()
+    while tasks:
+        yield tasks.pop()
 
 
-_CONVERTERS: Final[Converters] = {**SENT_SOON, JobInfo: JOB}
-_MORE_CONVERTERS: Final[Mapping[type, Converters]] = {
-    GiveUpTask: {"update": Converter(SENT_SOON[StatusUpdate].write, _read_masters_report)},
-    LaunchTask: {"framework_id": Converter(str, intern)},
-    RemoveFramework: {"retires_tasks": Converter(not_, not_)},
-    StartInstances: {"version": FROM_1},
-}
-_RENAMED: Final[dict[Any, dict[str, str]]] = {
-    GiveUpTask: {"update": "report"},
-    RemoveFramework: {"retires_tasks": "retires_tasks_later"},
-    ReportTask: {"update": "report"},
-}
-_BY_HAND: Final[Mapping[type, tuple[Callable[[Any, Any], None], Callable[[Any], Any]]]] = {
-    AdmitAgent: (_fill_admission, _read_admission),
-    ConvertResources: (_fill_conversion, _read_conversion),
-    ReportInstances: (fill_reports, read_reports),
-}
-_WITHOUT_MESSAGE: Final[Mapping[str, type]] = {
-    "job.submit": SubmitJob,
-    "access.rotate": RotateAuthority,
-    "access.create_token": CreateToken,
-    "access.end_token": EndToken,
-    "access.action": RecordAction,
-}
-"""Commands whose only value stands where others have a message."""
+class SnapshotDecoder:
+    """Builds a registry from the chunks of a snapshot.
+
+    Attributes:
+        state: built from the chunks so far.
+        is_whole: the last chunk was read.
+    """
+
+    def __init__(self) -> None:
+        self.state: Final = RegistryState()
+        self.is_whole = False
+        self._seen: dict[Any, Any] = {}
+
+    def take(self, chunk: bytes) -> None:
+        """Add the records of the next chunk to the state.
+
+        Raises:
+            BadMessage: it is not part of a snapshot that this release knows.
+        """
+        if self.is_whole:
+            raise BadMessage("data after the end of a registry snapshot")
+        try:
+            section, data = _decode_chunk(chunk)
+            if section not in _SECTION_DECODERS:
+                raise ValueError(f"unknown section {section!r}")
+            records = _SECTION_DECODERS[section].decode(data)
+        except ValueError as error:
+            raise BadMessage(f"not a registry snapshot: {error}") from error
+        if section == "tasks":
+            self._deduplicate(records)
+            self.state.restore_tasks(records)
+        else:
+            for record in records:
+                self._add(section, record)
+        self.state.changes.keep()
+        self.is_whole = section == "end"
+
+    def _add(self, section: str, record: Any) -> None:
+        state, access = self.state, self.state.access
+        match section:
+            case "header":
+                state.epoch, state.leader_id = record.epoch, record.leader_id
+                state.command_version = record.command_version
+                state.rules_version = record.rules_version
+                access.version, access.authorities = record.access_version, record.authorities
+                access.revoked_masters = record.revoked_masters
+            case "instances":
+                state.jobs.set_instance(*record)
+            case "agents":
+                state.agents[record.agent_id] = record
+            case "frameworks" | "completed_frameworks":
+                getattr(state, section)[record.framework_id] = record
+            case "completed_tasks":
+                self._deduplicate([record])
+                state.completed_tasks[record.key, record.fence] = record
+            case "used" | "reserved" | "volumes":
+                agent_id, value = record
+                getattr(state, section)[agent_id] = value
+            case "roles":
+                state.roles[record.name] = record
+            case "machines":
+                state.machines[record.machine] = record
+            case "usage":
+                day, use, seconds = record
+                state.usage.setdefault(day, {})[use] = seconds
+            case "identities":
+                access.put_identity(record)
+            case "tokens":
+                access.tokens[record.digest] = record
+            case "grants":
+                access.grants.update([record])
+            case "revoked_users":
+                access.revoked_clients.update([record])
+            case "operations":
+                state.add_operation(record)
+            case "jobs":
+                state.jobs.restore(record.to_record())
+            case "past_jobs":
+                state.jobs.put_past(record.to_record())
+            case _:
+                raise AssertionError(f"section {section} has no records")
+
+    def _deduplicate(self, tasks: list[TaskRecord]) -> None:
+        share = self._seen.setdefault
+        for task in tasks:
+            info, latest = task.info, task.latest
+            force_setattr(task, "framework_id", intern(task.framework_id))
+            force_setattr(task, "role", intern(task.role))
+            force_setattr(info, "agent_id", intern(info.agent_id))
+            force_setattr(info, "resources", share(info.resources, info.resources))
+            command = share(info.command, info.command)
+            if command is info.command:
+                _intern_variables(info)
+            else:
+                force_setattr(info, "command", command)
+            if task.reports and task.reports[-1] == latest:
+                force_setattr(task, "latest", task.reports[-1])
+            elif latest is not None:
+                _deduplicate_update(latest, info)
+            for update in task.reports + task.earlier:
+                _deduplicate_update(update, info)
+        if len(self._seen) > _SHARED_VALUES_MAX:
+            self._seen.clear()
 
 
-def _codecs() -> Iterator[tuple[str, type, _Codec]]:
-    """Of all kinds of commands, with their names in the log."""
-    kinds = {kind.__name__: kind for kind in COMMANDS}
-    for group, outer in (
-        ("", pb.RegistryCommand),
-        ("job.", JobCommand),
-        ("access.", registry_access_pb2.AccessCommand),
-    ):
-        for field in outer.DESCRIPTOR.oneofs_by_name["what"].fields:
-            name, message = group + field.name, field.message_type
-            if name in _WITHOUT_MESSAGE:
-                kind = _WITHOUT_MESSAGE[name]
-                yield name, kind, _only_value(kind, outer, attrgetter(group[:-1]), field.name)
-            elif name == "access.grant":
-                grant = MessageMap(GrantAccess, registry_access_pb2.ClientGrant, _CONVERTERS)
-                place = attrgetter("access.grant.grant")
-                yield name, GrantAccess, _Codec(place, grant.fill, grant.read)
-            elif message is not None and name not in {"job", "access"}:
-                kind = kinds[message.name]
-                yield name, kind, _codec(kind, GetMessageClass(message), attrgetter(name))
+# The decoder creates a new object for each string and value, although most tasks have the same
+# framework, agent and resources as thousands of others. The functions below replace such objects by
+# shared ones. They change frozen values in place, which is safe only directly after decoding.
 
 
-def _codec(kind: type[Any], message: type[Message], place: _Place) -> _Codec:
-    if kind in _BY_HAND:
-        return _Codec(place, *_BY_HAND[kind])
-    converters = {**_CONVERTERS, **_MORE_CONVERTERS.get(kind, {})}
-    fields_ = MessageMap(kind, message, converters, renamed=_RENAMED.get(kind, {}))
-    return _Codec(place, fields_.fill, fields_.read)
+def _deduplicate_command(command: Command) -> None:
+    match command:
+        case ReportTask():
+            for update in command.updates:
+                _deduplicate_update(update)
+        case ReportInstances():
+            for update in command.updates:
+                force_setattr(update, "framework_id", intern(update.framework_id))
+        case LaunchTask() | LaunchGroup():
+            force_setattr(command, "framework_id", intern(command.framework_id))
+            force_setattr(command, "role", intern(command.role))
+            for task in command.tasks:
+                force_setattr(task, "agent_id", intern(task.agent_id))
+                if _is_small(task.resources):
+                    force_setattr(task, "resources", _share_resources(task.resources))
+                _intern_variables(task)
+        case _:
+            pass
 
 
-def _only_value(kind: type[Any], outer: type[Message], place: _Place, name: str) -> _Codec:
-    [value] = fields(kind)
-    others = {field.name for field in outer.DESCRIPTOR.fields} - {name}
-    field = MessageMap(kind, outer, _CONVERTERS, renamed={value.name: name}, besides=others)
-    return _Codec(place, field.fill, field.read)
+def _deduplicate_update(update: StatusUpdate, task: TaskInfo | None = None) -> None:
+    force_setattr(update, "framework_id", intern(update.framework_id))
+    force_setattr(update, "agent_id", intern(update.agent_id))
+    if task is not None and update.task_id == task.task_id:
+        force_setattr(update, "task_id", task.task_id)
 
 
-_BY_NAME: Final = {name: codec for name, _, codec in _codecs()}
-_OF_KIND: Final = {kind: codec for _, kind, codec in _codecs()}
+def _intern_variables(task: TaskInfo) -> None:
+    variables = task.command.environment
+    if variables:
+        interned = tuple((intern(name), value) for name, value in variables)
+        force_setattr(task.command, "environment", interned)
+
+
+def _is_small(resources: Resources) -> bool:
+    """Return whether the resources may be cached, which keeps them after their task has ended."""
+    if resources.ranges or resources.sets:
+        return False
+    return sum(len(name) for name, _ in resources.scalars) <= _CACHED_NAME_CHARS_MAX
+
+
+@lru_cache(_CACHED_RESOURCES_MAX)
+def _share_resources(resources: Resources) -> Resources:
+    """Return the first equal value that was passed recently."""
+    return resources

@@ -5,8 +5,7 @@ from dataclasses import dataclass
 
 import structlog
 
-from master.edge.registry_codec import command_from_bytes
-from master.edge.registry_snapshot_codec import RegistryReading, snapshot_chunks
+from master.edge.registry_codec import SnapshotDecoder, command_from_bytes, snapshot_chunks
 from master.registry.access.owners import owner_of_framework
 from master.registry.apply import apply
 from master.registry.command import Entry
@@ -31,7 +30,6 @@ class RegistryLog:
     def __init__(self) -> None:
         self.state = RegistryState()
         self.history = ClusterHistory()
-        self._read_before: dict[bytes, Entry] = {}
         self.epoch_begun: Callable[[], None] = lambda: None
         """Called after a new epoch has begun in `state`."""
         self._newest = (0, 0)
@@ -57,18 +55,11 @@ class RegistryLog:
         self.failed: Callable[[str], None] = lambda _where: None
         """Called for each internal error, with the part that has failed."""
 
-    def expect(self, data: bytes, entry: Entry) -> None:
-        """Remember the decoded command of `data` until the log returns it."""
-        self._read_before[data] = entry
-
-    def expect_nothing(self) -> None:
-        self._read_before.clear()
-
     def apply(self, index: int, data: bytes) -> Outcome:
         newest, place = self._newest
         self._newest = (index, place + 1 if index == newest else 0)
         try:
-            entry = self._read_before.pop(data, None) or command_from_bytes(data)
+            entry = command_from_bytes(data)
         except BadMessage as error:
             # All masters refuse it, so their states remain identical.
             log.error("command_unreadable", index=index, error=str(error))
@@ -149,7 +140,7 @@ class RestoredRegistry:
         self._state = state
         self._index = index
         self._in_place = in_place
-        self._reading = RegistryReading()
+        self._reading = SnapshotDecoder()
 
     def take(self, chunk: bytes) -> None:
         try:

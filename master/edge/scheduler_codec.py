@@ -4,7 +4,6 @@ import math
 from collections.abc import Iterable
 from typing import Final, assert_never
 
-from master.edge.cached_messages import status_message
 from master.edge.description_sizes import check_framework_size, check_task_size
 from master.edge.group_codec import group_from_proto
 from master.edge.operations_codec import (
@@ -26,7 +25,7 @@ from trimast.edge.wire.missing_fields import missing_fields
 from trimast.edge.wire.offer_codec import offer_to_proto
 from trimast.edge.wire.operation_update_codec import operation_update_to_proto
 from trimast.edge.wire.resources_codec import check_few
-from trimast.edge.wire.status_codec import UUID_BYTES, task_state_from_number
+from trimast.edge.wire.status_codec import UUID_BYTES, status_to_proto, task_state_from_number
 from trimast.edge.wire.task_codec import (
     COMMAND_OR_EXECUTOR,
     kill_grace_ms_from_proto,
@@ -137,7 +136,7 @@ def event_from_effect(
     match effect:
         case fx.SendUpdate():
             event.type = scheduler_pb2.Event.UPDATE
-            event.update.status.CopyFrom(status_message(effect.update))
+            event.update.status.CopyFrom(status_to_proto(effect.update))
         case fx.SendOffers():
             event.type = scheduler_pb2.Event.OFFERS
             event.offers.offers.extend(offer_to_proto(offer) for offer in effect.offers)

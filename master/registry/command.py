@@ -33,8 +33,8 @@ class Commit(Value):
 class Command(Value, tag=True):
     """A change of the replicated state.
 
-    A subclass is a frozen dataclass, and stands beside the rules of its subject. Its message in the
-    log has the same name and fields: see `master/edge/registry_codec.py`.
+    A subclass is defined beside the rules of its subject. Its name and the order of its fields are
+    its format in the log.
     """
 
     SINCE: ClassVar[int] = 1

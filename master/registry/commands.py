@@ -38,7 +38,8 @@ _SUBJECTS: Final = (
 
 
 def _is_command(value: Any) -> TypeGuard[type[Command]]:
-    return isinstance(value, type) and issubclass(value, Command) and not value.__subclasses__()
+    is_abstract = value is access_command.AccessCommand
+    return isinstance(value, type) and issubclass(value, Command) and not is_abstract
 
 
 COMMANDS: Final = tuple(

@@ -258,6 +258,11 @@ class RegistryState:
         if executor is not None and task.holds_resources:
             add_key(self.tasks_of_executor, executor, key)
 
+    def restore_tasks(self, tasks: list[TaskRecord]) -> None:
+        """Add tasks from a snapshot."""
+        for task in tasks:
+            self.index_task(task)
+
     def _hold(self, task: TaskRecord) -> None:
         held = self.held.setdefault(task.framework_id, {})
         held[task.role] = held.get(task.role, NOTHING) + self._taken_by(task).amounts

@@ -7,6 +7,8 @@ from trimast.model.resources import NOTHING, Resources
 
 DAY_MS: Final = 86_400_000
 DAYS_KEPT: Final = 92
+USED_MAX: Final = 2**63 - 1
+"""Sums saturate here, because snapshots cannot store larger integers."""
 USES_MAX: Final = 5_000
 """Limit of different uses on one day. Others are counted for their role only."""
 
@@ -40,7 +42,8 @@ def count_use(usage: Usage, use: Use, amounts: Resources, began_ms: int, ended_m
         uses = usage.setdefault(day, {})
         key = use if use in uses or len(uses) < USES_MAX else Use(use.role, "", "")
         used = ((name, milli * ms // 1000) for name, milli in amounts.scalars)
-        uses[key] = uses.get(key, NOTHING) + Resources(tuple(row for row in used if row[1]))
+        total = uses.get(key, NOTHING) + Resources(tuple(row for row in used if row[1]))
+        uses[key] = Resources(tuple((name, min(milli, USED_MAX)) for name, milli in total.scalars))
 
 
 def _by_day(began_ms: int, ended_ms: int) -> Iterator[tuple[int, int]]:

@@ -23,9 +23,10 @@ from random import Random
 from typing import Any, Final
 
 from cryptography import x509
+from msgspec import msgpack
+from msgspec.structs import replace
 
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
-from protos.trimast.v1 import registry_access_pb2 as access_pb
 from tests.bench.crowded import agent_id_of
 from tests.bench.processes import cpu_s
 from tests.bench.scale.simulators import Simulator
@@ -41,6 +42,7 @@ from trimast.edge.tls.own_identity import OwnIdentity
 from trimast.edge.tls.reading import key_digest
 from trimast.edge.tls.sealing import Seal, read_authority
 from trimast.model.access import Level
+from trimast.model.access_records import IdentityRecord, InitialAccess
 from trimast.model.identity import Identity, IdentityKind
 
 CLUSTER: Final = "bench"
@@ -85,7 +87,8 @@ class Quorum:
         kept = read_authority(one)
         assert kept is not None
         authority = Authority.load(kept[0], Seal.in_folder(one).open(kept[1]))
-        access = access_pb.SnapshotAccess.FromString((one / FOUNDING_FILE).read_bytes())
+        access = msgpack.decode((one / FOUNDING_FILE).read_bytes(), type=InitialAccess)
+        identities = list(access.identities)
         now = datetime.now(UTC)
         certificates = []
         for number in range(agents):
@@ -93,11 +96,13 @@ class Quorum:
             identity = Identity(CLUSTER, IdentityKind.AGENT, agent_id)
             issued = authority.issue(identity, now=now, days=DAYS[IdentityKind.AGENT])
             key = x509.load_pem_x509_certificate(issued.certificate_pem).public_key()
-            access.identities.add(kind=IdentityKind.AGENT, name=agent_id, keys=[key_digest(key)])
+            identities.append(IdentityRecord(IdentityKind.AGENT, agent_id, (key_digest(key),)))
             certificates.append([issued.certificate_pem.decode(), issued.key_pem.decode()])
         self.agents_file.write_text(json.dumps([kept[0].decode(), certificates]))
         for name in MASTERS:
-            (self._folder / name / FOUNDING_FILE).write_bytes(access.SerializeToString())
+            (self._folder / name / FOUNDING_FILE).write_bytes(
+                msgpack.encode(replace(access, identities=tuple(identities)))
+            )
 
     def start(self) -> None:
         peers = [f"{name}={a['raft']}/{a['grpc']}/{a['http']}" for name, a in self._where.items()]

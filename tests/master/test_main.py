@@ -8,6 +8,7 @@ import pytest
 from replication.engine.disk.data_directory import DataDirectory
 from tests.trimast.cli.command import Ended, trimast
 from trimast.edge.tls.founding import found
+from trimast.model.access import Level
 
 NEAR = "m1=127.0.0.1:5053/127.0.0.1:5052/127.0.0.1:5050,m2=127.0.0.1:6053/h:1/h:2"
 FAR = "m1=10.0.0.1:5053/10.0.0.1:5052/10.0.0.1:5050,m2=10.0.0.2:5053/10.0.0.2:1/10.0.0.2:2"
@@ -59,7 +60,11 @@ def test_contradictory_settings_are_refused(tmp_path: Path, flag: str, words: st
 def test_certificates_of_another_master_are_refused(
     tmp_path: Path, folder: str, words: str
 ) -> None:
-    found("blue", {"m2": (tmp_path / "tls" / "m2", {"http": "h:2"})}, {})
+    found(
+        "blue",
+        {"m2": (tmp_path / "tls" / "m2", {"http": "h:2"})},
+        {"ann": (tmp_path / "ann", Level.ADMIN)},
+    )
     ended = started(tmp_path, NEAR, "--identity", str(tmp_path / "tls" / folder))
     assert (ended.code, ended.err.count("\n")) == (1, 1)
     assert words in ended.err

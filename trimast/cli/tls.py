@@ -5,7 +5,7 @@ from pathlib import Path
 import click
 from cryptography import x509
 
-from protos.trimast.v1 import registry_access_pb2 as pb
+from protos.trimast.v1 import access_pb2 as pb
 from trimast.cli.access.requests import change_access, show_access
 from trimast.cli.connecting import chosen_masters, masters_options
 from trimast.cli.failing import Failed, WrongUse, run_async
@@ -74,7 +74,7 @@ def rotate(master: str | None, folder: Path | None, timeout_s: float) -> None:
     certificates = run_async(lambda: show_access(masters)).authorities_pem
     since = [x509.load_pem_x509_certificate(each).not_valid_before_utc for each in certificates]
     if len(since) == 1:
-        command = pb.AccessCommand(rotate=pb.AuthorityRecord())
+        command = pb.AccessCommand(rotate=pb.RotateAuthority())
         done = "1 of 3: the new authority is trusted, too"
     elif since == sorted(since):
         command = pb.AccessCommand(switch_authority=pb.SwitchAuthority())

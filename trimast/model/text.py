@@ -1,4 +1,4 @@
-"""Finds text that has no form in messages between processes."""
+"""Checks for strings and integers that cannot be stored or sent to another process."""
 
 from collections.abc import Iterable
 from typing import Any
@@ -20,18 +20,28 @@ def is_writable(text: str) -> bool:
     return True
 
 
-def bad_text_in(value: Any) -> str | None:
-    """The place of the first text that is not valid, such as `template.command.value`."""
+def validate_storable(value: Any) -> str | None:
+    """Return an error that names the first field that cannot be serialized, or None."""
+    found = _find_unstorable(value)
+    return None if found is None else " ".join(found).lstrip(". ")
+
+
+def _find_unstorable(value: Any) -> tuple[str, str] | None:
+    """Return the path of the field, such as `.template.command.value`, and the problem."""
     if isinstance(value, str):
-        return None if is_writable(value) else ""
+        return None if is_writable(value) else ("", "is not valid UTF-8")
+    if isinstance(value, int):
+        return None if -(2**63) <= value < 2**64 else ("", "does not fit into 64 bits")
     if isinstance(value, Struct):
-        parts: Iterable[tuple[str, Any]] = asdict(value).items()
+        parts: Iterable[tuple[str, Any]] = (
+            (f".{name}", each) for name, each in asdict(value).items()
+        )
     elif isinstance(value, tuple | list | frozenset):
         parts = ((f"[{number}]", each) for number, each in enumerate(value))
     else:
         return None
     for name, part in parts:
-        place = bad_text_in(part)
-        if place is not None:
-            return f"{name}.{place}".strip(".").replace(".[", "[")
+        found = _find_unstorable(part)
+        if found is not None:
+            return name + found[0], found[1]
     return None

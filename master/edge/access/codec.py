@@ -1,47 +1,64 @@
-"""Access to the cluster <-> its messages in snapshots."""
+"""Conversion between the messages of the Access service and the registry's values."""
 
-from collections.abc import Iterator
 from typing import Final
 
-from master.edge.converters import CONVERTERS
-from master.registry.access.records import AuthorityRecord, IdentityRecord, TokenRecord
+from master.registry.access.authority import EndRotation, RotateAuthority, SwitchAuthority
+from master.registry.access.command import AccessCommand
+from master.registry.access.identities import CreateToken, EndToken, GrantAccess, RevokeIdentity
 from master.registry.access.state import AccessState
-from protos.trimast.v1 import registry_access_pb2 as pb
+from protos.trimast.v1 import access_pb2 as pb
 from trimast.edge.wire.access_codec import client_grant_from_proto, client_grant_to_proto
-from trimast.edge.wire.message_map import MessageMap
+from trimast.edge.wire.bad_message import BadMessage, reads_a_message
+from trimast.edge.wire.message_map import Converter, Converters, MessageMap
+from trimast.edge.wire.resources_codec import (
+    attributes_from_proto,
+    attributes_to_proto,
+    resources_from_proto,
+    resources_to_proto,
+)
+from trimast.model.access_records import AuthorityRecord, IdentityRecord, TokenRecord
+from trimast.model.attributes import Attribute
+from trimast.model.identity import IdentityKind
+from trimast.model.resources import Resources
 
-_AUTHORITY: Final = MessageMap(AuthorityRecord, pb.AuthorityRecord)
-_IDENTITY: Final = MessageMap(IdentityRecord, pb.IdentityRecord, CONVERTERS)
-_TOKEN: Final = MessageMap(TokenRecord, pb.TokenRecord, CONVERTERS)
+_TRAITS: Final[Converters] = {
+    Resources: Converter(resources_to_proto, resources_from_proto),
+    tuple[Attribute, ...]: Converter(attributes_to_proto, attributes_from_proto),
+}
+_IDENTITY: Final = MessageMap(IdentityRecord, pb.IdentityRecord, _TRAITS)
+_TOKEN: Final = MessageMap(TokenRecord, pb.TokenRecord, _TRAITS)
 
 
-def access_to_protos(access: AccessState) -> Iterator[pb.SnapshotAccess]:
-    """In parts, since there is an identity for each agent."""
-    yield pb.SnapshotAccess(
-        authorities=map(_AUTHORITY.write, access.authorities),
+@reads_a_message
+def access_command_from_proto(message: pb.AccessCommand) -> AccessCommand:
+    """Return the requested command. The caller fills in the new authority of a rotation.
+
+    Raises:
+        BadMessage: the command is malformed or unknown.
+    """
+    match message.WhichOneof("what"):
+        case "rotate":
+            return RotateAuthority(AuthorityRecord(b"", b""))
+        case "switch_authority":
+            return SwitchAuthority()
+        case "end_rotation":
+            return EndRotation()
+        case "create_token":
+            return CreateToken(_TOKEN.read(message.create_token))
+        case "end_token":
+            return EndToken(message.end_token)
+        case "revoke":
+            return RevokeIdentity(IdentityKind(message.revoke.kind), message.revoke.name)
+        case "grant":
+            return GrantAccess(*client_grant_from_proto(message.grant))
+        case _:
+            raise BadMessage("this release does not know the command")
+
+
+def access_to_proto(access: AccessState) -> pb.ShowAccessReply:
+    return pb.ShowAccessReply(
+        identities=map(_IDENTITY.write, access.identities.values()),
         tokens=map(_TOKEN.write, access.tokens.values()),
         grants=(client_grant_to_proto(name, grant) for name, grant in access.grants.items()),
-        version=access.version,
-        revoked_masters=access.revoked_masters,
-        revoked_clients=(
-            pb.RevokedClient(name=name, at_ms=at_ms)
-            for name, at_ms in access.revoked_clients.items()
-        ),
+        authorities_pem=(authority.certificate_pem for authority in access.authorities),
     )
-    for identity in access.identities.values():
-        yield pb.SnapshotAccess(identities=[_IDENTITY.write(identity)])
-
-
-def restore_access(access: AccessState, part: pb.SnapshotAccess) -> None:
-    """Raises ValueError."""
-    access.authorities += tuple(map(_AUTHORITY.read, part.authorities))
-    access.version += part.version
-    access.revoked_masters += tuple(part.revoked_masters)
-    access.revoked_clients.update({each.name: each.at_ms for each in part.revoked_clients})
-    for token in map(_TOKEN.read, part.tokens):
-        access.tokens[token.digest] = token
-    for client, grant in map(client_grant_from_proto, part.grants):
-        if grant is not None:
-            access.grants[client] = grant
-    for identity in map(_IDENTITY.read, part.identities):
-        access.put_identity(identity)

@@ -6,15 +6,13 @@ from contextlib import suppress
 from pathlib import Path
 
 import structlog
-from google.protobuf.message import DecodeError
+from msgspec import msgpack
 
-from master.edge.access.codec import restore_access
 from master.leader.events import CommandRequested, LeaderEvent
 from master.registry.access.authority import FoundAuthority
 from master.registry.access.state import AccessState
-from protos.trimast.v1 import registry_access_pb2
 from trimast.edge.tls.files import FOUNDING_FILE
-from trimast.model.access import Level
+from trimast.model.access_records import InitialAccess
 
 log = structlog.get_logger()
 
@@ -32,13 +30,9 @@ async def found_once(
     wanted = _read(folder / FOUNDING_FILE)
     if wanted is None:
         return
-    [admin] = (name for name, grant in wanted.grants.items() if grant.level is Level.ADMIN)
+    admin = wanted.admin
     command = FoundAuthority(
-        wanted.authorities[0],
-        tuple(wanted.identities.values()),
-        admin,
-        tuple(wanted.tokens.values()),
-        tuple(name for name in wanted.grants if name != admin),
+        wanted.authority, wanted.identities, admin, wanted.tokens, wanted.viewers
     )
     while not access().is_founded:
         submit(CommandRequested(0, command, by=admin))
@@ -48,14 +42,11 @@ async def found_once(
     log.info("authority_founded", administrator=admin)
 
 
-def _read(path: Path) -> AccessState | None:
+def _read(path: Path) -> InitialAccess | None:
     try:
-        part = registry_access_pb2.SnapshotAccess.FromString(path.read_bytes())
+        return msgpack.decode(path.read_bytes(), type=InitialAccess)
     except FileNotFoundError:
         return None
-    except (OSError, DecodeError) as error:
+    except (OSError, ValueError) as error:
         log.error("founding_file_unreadable", path=str(path), error=str(error))
         return None
-    access = AccessState()
-    restore_access(access, part)
-    return access

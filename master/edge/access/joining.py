@@ -21,7 +21,6 @@ from master.edge.operator_requests import LeadershipLost, OperatorRequests
 from master.edge.refusal_status import http_status_of
 from master.leader.events import CommandRequested
 from master.registry.access.identities import Enroll
-from master.registry.access.records import IdentityRecord
 from master.registry.access.state import AccessState, IdentityKey
 from master.registry.outcome import Outcome
 from trimast.edge.access.failed_attempts import FailedAttempts
@@ -30,6 +29,7 @@ from trimast.edge.http_server import json_error
 from trimast.edge.mesos.calls import read_body
 from trimast.edge.tls.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
 from trimast.edge.tls.sealing import authority_to_json
+from trimast.model.access_records import IdentityRecord
 from trimast.model.identity import IdentityKind, is_name
 from trimast.model.join_token import JoinToken
 from trimast.model.refusal import RefusalReason, Refused

@@ -9,12 +9,12 @@ from pathlib import Path
 
 import structlog
 
-from master.registry.access.records import AuthorityRecord
 from trimast.edge.tls.authority import DAYS, Authority, NoAuthority
 from trimast.edge.tls.files import AUTHORITY_FILE, TlsFilesRefused
 from trimast.edge.tls.identity_folder import write_identity, write_private
 from trimast.edge.tls.own_identity import OwnIdentity
 from trimast.edge.tls.sealing import Seal, authority_to_json, read_authority
+from trimast.model.access_records import AuthorityRecord
 from trimast.model.identity import IdentityKind
 
 log = structlog.get_logger()

@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from google.protobuf.message import Message
 
-from master.edge.registry_codec import access_command_from_proto
+from master.edge.access.codec import access_command_from_proto
 from protos.trimast.v1 import access_pb2, jobs_pb2
 from trimast.edge.large_input import read_input, size_of
 from trimast.edge.wire.bad_message import BadMessage

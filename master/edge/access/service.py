@@ -8,16 +8,14 @@ import grpc
 import grpc.aio
 
 from master.edge.aborting import abort
-from master.edge.access.codec import access_to_protos
+from master.edge.access.codec import access_command_from_proto, access_to_proto
 from master.edge.access.guarding import MasterAccess
 from master.edge.leader_check import LeaderCheck
 from master.edge.operator_requests import LeadershipLost, OperatorRequests
 from master.edge.refusal_status import status_of
-from master.edge.registry_codec import access_command_from_proto
 from master.leader.events import CommandRequested
 from master.registry.access.authority import RotateAuthority
-from master.registry.access.command import AccessCommand, RecordAction
-from master.registry.access.identities import Enroll
+from master.registry.access.command import AccessCommand
 from protos.trimast.v1 import access_pb2, access_pb2_grpc
 from trimast.edge.wire.bad_message import BadMessage
 from trimast.model.refusal import Refused
@@ -53,29 +51,17 @@ class AccessService(access_pb2_grpc.AccessServicer):
     def _command(self, request: access_pb2.ChangeAccessRequest) -> AccessCommand:
         """Raises BadMessage, ValueError."""
         command = access_command_from_proto(request.command)
-        match command:
-            case Enroll() | RecordAction():
-                raise BadMessage("identities are enrolled over HTTPS: see trimast join")
-            case RotateAuthority():
-                if self._access.signer is None:
-                    raise BadMessage("this master has no key for the authority of the cluster")
-                return RotateAuthority(self._access.signer.new_authority())
-            case _:
-                return command
+        if not isinstance(command, RotateAuthority):
+            return command
+        if self._access.signer is None:
+            raise BadMessage("this master has no key for the authority of the cluster")
+        return RotateAuthority(self._access.signer.new_authority())
 
     async def Show(  # noqa: N802 - gRPC's name
         self, request: access_pb2.ShowAccessRequest, context: _Context
     ) -> access_pb2.ShowAccessReply:
         leader = await self._leader_check.leader_or_redirect(context)
-        access = leader.state.registry.access
-        reply = access_pb2.ShowAccessReply(
-            authorities_pem=[authority.certificate_pem for authority in access.authorities]
-        )
-        for part in access_to_protos(access):
-            reply.identities.extend(part.identities)
-            reply.tokens.extend(part.tokens)
-            reply.grants.extend(part.grants)
-        return reply
+        return access_to_proto(leader.state.registry.access)
 
     async def Audit(  # noqa: N802 - gRPC's name
         self, request: access_pb2.AuditRequest, context: _Context

@@ -5,10 +5,10 @@ from typing import Final
 
 from cryptography import x509
 
-from master.registry.access.records import AuthorityRecord
 from trimast.edge.tls.authority import AUTHORITY_DAYS, DAYS, Authority
 from trimast.edge.tls.reading import key_digest
 from trimast.edge.tls.sealing import Seal, sealed_authority
+from trimast.model.access_records import AuthorityRecord
 from trimast.model.identity import Identity, IdentityKind
 
 

@@ -1,31 +1,29 @@
-"""Checks that a job survives its way to the log and to the agents, before anything changes."""
+"""Checks that a job can be stored, and that agents will accept its tasks."""
 
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec.structs import fields
 
-from master.edge.jobs.codec import JOB
 from trimast.edge.wire.task_codec import task_info_from_proto, task_info_to_proto
 from trimast.model.ids import ID_CHARS_MAX, AgentId
 from trimast.model.job import JobInfo, run_info, task_of
 from trimast.model.task import TaskInfo
-from trimast.model.text import bad_text_in
+from trimast.model.text import validate_storable
 
 ATTEMPT_MAX: Final = 10**9
 PORT_MAX: Final = 65_535
-_ValueT = TypeVar("_ValueT", JobInfo, TaskInfo)
 
 
-def check_way(job: JobInfo) -> None:
-    """
+def check_launchable(job: JobInfo) -> None:
+    """Check the job before it is proposed, so that it cannot fail later on every agent.
+
     Raises:
-        ValueError: a field cannot be written, or would be read as something else. The text names
-            the field.
+        ValueError: a field cannot be stored, or an agent would reject or misread it. The message
+            names the field.
     """
-    place = bad_text_in(job)
-    if place is not None:
-        raise ValueError(f"{place} is not valid UTF-8")
-    _compare(job, JOB.read(JOB.write(job)))
+    error = validate_storable(job)
+    if error is not None:
+        raise ValueError(error)
     task = _largest_task(job)
     _compare(task, task_info_from_proto(task_info_to_proto(task)))
 
@@ -38,7 +36,7 @@ def _largest_task(job: JobInfo) -> TaskInfo:
     return run_info(job, number, ATTEMPT_MAX, task)
 
 
-def _compare(sent: _ValueT, received: _ValueT) -> None:
+def _compare(sent: TaskInfo, received: TaskInfo) -> None:
     for each in fields(sent):
         before: Any = getattr(sent, each.name)
         after: Any = getattr(received, each.name)

@@ -7,7 +7,7 @@ from typing import Any, Final
 import structlog
 from msgspec.structs import replace
 
-from master.edge.jobs.checking import check_way
+from master.edge.jobs.checking import check_launchable
 from master.edge.leadership import ActiveLeader
 from master.edge.operator_requests import OperatorRequests
 from master.leader.events import CommandRequested, LeaderEvent, PauseRequested
@@ -176,7 +176,7 @@ def _described(description: str) -> JobInfo:
     fields = fields_in(description)
     try:
         job = job_from_fields(fields)
-        check_way(job)
+        check_launchable(job)
     except ValueError as error:
         raise JobRefused(RefusalReason.INVALID, str(error)) from None
     if not job.name:

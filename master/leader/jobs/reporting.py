@@ -49,7 +49,9 @@ def on_instances_reported(
     if outdated:
         effects.append(SendOrder(link_id, ReportsTaken(tuple(outdated))))
     if newest:
-        report = ReportInstances(tuple(newest.values()))
+        # Ends come first: a prefetched task gets its resources when the task before it ends.
+        ends_first = sorted(newest.values(), key=lambda update: not update.state.is_terminal)
+        report = ReportInstances(tuple(ends_first))
         correlation_id = state.jobs.wait_for_decision(tuple(committed))
         effects.append(propose(state, report, now_ms, correlation_id))
     return effects

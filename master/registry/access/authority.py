@@ -3,10 +3,10 @@
 from msgspec.structs import replace
 
 from master.registry.access.command import AccessCommand, nothing
-from master.registry.access.records import AuthorityRecord, IdentityRecord, TokenRecord
 from master.registry.access.state import AccessState
 from master.registry.outcome import APPLIED, Outcome
 from trimast.model.access import Grant, Level
+from trimast.model.access_records import AuthorityRecord, IdentityRecord, TokenRecord
 
 
 class FoundAuthority(AccessCommand):

@@ -5,13 +5,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from master.registry.access.command import AccessCommand, invalid, nothing
-from master.registry.access.records import IdentityRecord, TokenRecord
 from master.registry.access.state import TOKENS_MAX, AccessState
-from master.registry.command import Commit
 from master.registry.jobs.schedules import time_text
 from master.registry.outcome import APPLIED, Outcome, refused
-from master.registry.state import RegistryState
 from trimast.model.access import Grant, Level
+from trimast.model.access_records import IdentityRecord, TokenRecord
 from trimast.model.identity import IdentityKind
 from trimast.model.refusal import RefusalReason, Refused
 
@@ -115,35 +113,23 @@ class RevokeIdentity(AccessCommand):
     kind: IdentityKind
     name: str
 
-    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
-        if self.kind is IdentityKind.MASTER:
-            return AccessCommand.apply(self, state, commit)
-        access = state.access.copy()
-        is_known = (self.kind, self.name) in access.identities
-        if self.kind is IdentityKind.CLIENT:
-            tokens = access.tokens_of(self.name)
-            is_known = is_known or bool(tokens) or self.name in access.grants
+    def _change(self, access: AccessState, at_ms: int) -> Outcome:
+        key, is_user = (self.kind, self.name), self.kind is IdentityKind.CLIENT
+        tokens = access.tokens_of(self.name) if is_user else []
+        has_grant = is_user and self.name in access.grants
+        if key not in access.identities and not tokens and not has_grant:
+            if self.kind is IdentityKind.MASTER:  # Removing a master may be repeated.
+                return nothing(f"there is no {self.kind} {self.name}")
+            return invalid(f"there is no {self.kind} {self.name}: see trimast access")
+        if is_user:
             if _is_last_admin(access, self.name):
                 return _last_admin(self.name)
             access.grants.pop(self.name, None)
             for digest in tokens:
                 del access.tokens[digest]
-        if not is_known:
-            return invalid(f"there is no {self.kind} {self.name}: see trimast access")
-        if (self.kind, self.name) in access.identities:
-            access.remove_identity((self.kind, self.name))
-        if self.kind is IdentityKind.CLIENT:
-            access.revoked_clients[self.name] = commit.at_ms
-        access.version += 1
-        state.access = access
-        return APPLIED
-
-    def _change(self, access: AccessState, _at_ms: int) -> Outcome:
-        """Revoke a master. Revoking one twice is not an error."""
-        name = (self.kind, self.name)
-        if name not in access.identities:
-            return nothing(f"there is no {self.kind} {self.name}")
-        access.remove_identity(name)
+            access.revoked_clients[self.name] = at_ms
+        if key in access.identities:
+            access.remove_identity(key)
         return APPLIED
 
     def __str__(self) -> str:

@@ -5,8 +5,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from master.registry.access.records import AuthorityRecord, IdentityRecord, TokenRecord
 from trimast.model.access import FULL_ACCESS, NO_RULES, AccessRules, Grant, KnownIdentity
+from trimast.model.access_records import AuthorityRecord, IdentityRecord, TokenRecord
 from trimast.model.agent import AgentTraits
 from trimast.model.identity import IdentityKind
 

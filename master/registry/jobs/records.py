@@ -199,7 +199,7 @@ class JobRecord(Value):
             check=None,
             health_check=None,
         )
-        info = replace(self.info, template=template, items=(), after=(), where=())
+        info = replace(self.info, template=template, items=(), after=(), constraints=())
         return replace(
             self, info=info, failures=self.failures[-1:], good=None, rejected=None, met=()
         )

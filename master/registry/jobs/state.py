@@ -1,7 +1,6 @@
 """All jobs of the registry, with their open instances. Changed only by `apply`."""
 
 from collections import Counter
-from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -102,11 +101,9 @@ class JobsState:
         else:
             self.ended.pop(name, None)
 
-    def restore(self, record: JobRecord, instances: Iterable[tuple[int, Instance]]) -> None:
-        """Add a job from a snapshot."""
+    def restore(self, record: JobRecord) -> None:
+        """Add a job from a snapshot. Its open instances follow with `set_instance`."""
         name = record.info.name
-        for number, instance in instances:
-            self.set_instance(name, number, instance)
         self._note_dependencies(record)
         self._account(name, record)
         self.records[name] = record

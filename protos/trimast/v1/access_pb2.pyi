@@ -7,7 +7,7 @@ from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
-from protos.trimast.v1 import registry_access_pb2 as _registry_access_pb2
+from protos.mesos.v1 import mesos_pb2 as _mesos_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -25,15 +25,11 @@ class ChangeAccessRequest(_message.Message):
 
     COMMAND_FIELD_NUMBER: _builtins.int
     @_builtins.property
-    def command(self) -> _registry_access_pb2.AccessCommand:
-        """Identities are enrolled over HTTPS only. A `rotate` without a certificate has the leader create the
-        new authority.
-        """
-
+    def command(self) -> Global___AccessCommand: ...
     def __init__(
         self,
         *,
-        command: _registry_access_pb2.AccessCommand | None = ...,
+        command: Global___AccessCommand | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["command", b"command"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
@@ -82,19 +78,19 @@ class ShowAccessReply(_message.Message):
     GRANTS_FIELD_NUMBER: _builtins.int
     AUTHORITIES_PEM_FIELD_NUMBER: _builtins.int
     @_builtins.property
-    def identities(self) -> _containers.RepeatedCompositeFieldContainer[_registry_access_pb2.IdentityRecord]: ...
+    def identities(self) -> _containers.RepeatedCompositeFieldContainer[Global___IdentityRecord]: ...
     @_builtins.property
-    def tokens(self) -> _containers.RepeatedCompositeFieldContainer[_registry_access_pb2.TokenRecord]: ...
+    def tokens(self) -> _containers.RepeatedCompositeFieldContainer[Global___TokenRecord]: ...
     @_builtins.property
-    def grants(self) -> _containers.RepeatedCompositeFieldContainer[_registry_access_pb2.ClientGrant]: ...
+    def grants(self) -> _containers.RepeatedCompositeFieldContainer[Global___ClientGrant]: ...
     @_builtins.property
     def authorities_pem(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]: ...
     def __init__(
         self,
         *,
-        identities: _abc.Iterable[_registry_access_pb2.IdentityRecord] | None = ...,
-        tokens: _abc.Iterable[_registry_access_pb2.TokenRecord] | None = ...,
-        grants: _abc.Iterable[_registry_access_pb2.ClientGrant] | None = ...,
+        identities: _abc.Iterable[Global___IdentityRecord] | None = ...,
+        tokens: _abc.Iterable[Global___TokenRecord] | None = ...,
+        grants: _abc.Iterable[Global___ClientGrant] | None = ...,
         authorities_pem: _abc.Iterable[_builtins.bytes] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
@@ -120,7 +116,7 @@ class AuditRequest(_message.Message):
     attempts: _builtins.bool
     """What clients have tried and read at this master, instead of what they have changed."""
     launches: _builtins.bool
-    """The tasks that frameworks have launched, instead. Earlier masters ignore it."""
+    """The tasks that frameworks have launched, instead."""
     def __init__(
         self,
         *,
@@ -215,3 +211,288 @@ class CheckAuditReply(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___CheckAuditReply: _TypeAlias = CheckAuditReply  # noqa: Y015
+
+@_typing.final
+class AccessCommand(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ROTATE_FIELD_NUMBER: _builtins.int
+    SWITCH_AUTHORITY_FIELD_NUMBER: _builtins.int
+    END_ROTATION_FIELD_NUMBER: _builtins.int
+    CREATE_TOKEN_FIELD_NUMBER: _builtins.int
+    END_TOKEN_FIELD_NUMBER: _builtins.int
+    REVOKE_FIELD_NUMBER: _builtins.int
+    GRANT_FIELD_NUMBER: _builtins.int
+    end_token: _builtins.bytes
+    """The digest of the token."""
+    @_builtins.property
+    def rotate(self) -> Global___RotateAuthority: ...
+    @_builtins.property
+    def switch_authority(self) -> Global___SwitchAuthority: ...
+    @_builtins.property
+    def end_rotation(self) -> Global___EndRotation: ...
+    @_builtins.property
+    def create_token(self) -> Global___TokenRecord: ...
+    @_builtins.property
+    def revoke(self) -> Global___RevokeIdentity: ...
+    @_builtins.property
+    def grant(self) -> Global___ClientGrant: ...
+    def __init__(
+        self,
+        *,
+        rotate: Global___RotateAuthority | None = ...,
+        switch_authority: Global___SwitchAuthority | None = ...,
+        end_rotation: Global___EndRotation | None = ...,
+        create_token: Global___TokenRecord | None = ...,
+        end_token: _builtins.bytes = ...,
+        revoke: Global___RevokeIdentity | None = ...,
+        grant: Global___ClientGrant | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["create_token", b"create_token", "end_rotation", b"end_rotation", "end_token", b"end_token", "grant", b"grant", "revoke", b"revoke", "rotate", b"rotate", "switch_authority", b"switch_authority", "what", b"what"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["create_token", b"create_token", "end_rotation", b"end_rotation", "end_token", b"end_token", "grant", b"grant", "revoke", b"revoke", "rotate", b"rotate", "switch_authority", b"switch_authority", "what", b"what"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["rotate", "switch_authority", "end_rotation", "create_token", "end_token", "revoke", "grant"]  # noqa: Y015
+    _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
+
+Global___AccessCommand: _TypeAlias = AccessCommand  # noqa: Y015
+
+@_typing.final
+class RotateAuthority(_message.Message):
+    """The leader creates the new authority."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RotateAuthority: _TypeAlias = RotateAuthority  # noqa: Y015
+
+@_typing.final
+class AgentTraits(_message.Message):
+    """What decides which work an agent gets."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    HOSTNAME_FIELD_NUMBER: _builtins.int
+    RESOURCES_FIELD_NUMBER: _builtins.int
+    ATTRIBUTES_FIELD_NUMBER: _builtins.int
+    hostname: _builtins.str
+    """Empty: as the agent first registers, like what else is empty then."""
+    @_builtins.property
+    def resources(self) -> _containers.RepeatedCompositeFieldContainer[_mesos_pb2.Resource]: ...
+    @_builtins.property
+    def attributes(self) -> _containers.RepeatedCompositeFieldContainer[_mesos_pb2.Attribute]: ...
+    def __init__(
+        self,
+        *,
+        hostname: _builtins.str = ...,
+        resources: _abc.Iterable[_mesos_pb2.Resource] | None = ...,
+        attributes: _abc.Iterable[_mesos_pb2.Attribute] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "hostname", b"hostname", "resources", b"resources"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AgentTraits: _TypeAlias = AgentTraits  # noqa: Y015
+
+@_typing.final
+class IdentityRecord(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KIND_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    KEYS_FIELD_NUMBER: _builtins.int
+    ADDRESSES_FIELD_NUMBER: _builtins.int
+    ENROLLED_AT_MS_FIELD_NUMBER: _builtins.int
+    TRUSTED_FIELD_NUMBER: _builtins.int
+    kind: _builtins.str
+    """"master", "agent" or "client"."""
+    name: _builtins.str
+    addresses: _builtins.str
+    """Of a master: raft/grpc/http, host:port each."""
+    enrolled_at_ms: _builtins.int
+    @_builtins.property
+    def keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
+        """SHA-256 of each public key."""
+
+    @_builtins.property
+    def trusted(self) -> Global___AgentTraits:
+        """Of an agent that has registered, or whose token says it: how far its claims are believed."""
+
+    def __init__(
+        self,
+        *,
+        kind: _builtins.str = ...,
+        name: _builtins.str = ...,
+        keys: _abc.Iterable[_builtins.bytes] | None = ...,
+        addresses: _builtins.str = ...,
+        enrolled_at_ms: _builtins.int = ...,
+        trusted: Global___AgentTraits | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["trusted", b"trusted"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "enrolled_at_ms", b"enrolled_at_ms", "keys", b"keys", "kind", b"kind", "name", b"name", "trusted", b"trusted"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___IdentityRecord: _TypeAlias = IdentityRecord  # noqa: Y015
+
+@_typing.final
+class TokenRecord(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DIGEST_FIELD_NUMBER: _builtins.int
+    KIND_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    USES_FIELD_NUMBER: _builtins.int
+    ENDS_AT_MS_FIELD_NUMBER: _builtins.int
+    TRUSTED_FIELD_NUMBER: _builtins.int
+    IS_SAME_PERSON_FIELD_NUMBER: _builtins.int
+    digest: _builtins.bytes
+    """SHA-256 of the secret."""
+    kind: _builtins.str
+    name: _builtins.str
+    uses: _builtins.int
+    ends_at_ms: _builtins.int
+    is_same_person: _builtins.bool
+    """The client was revoked, and returns."""
+    @_builtins.property
+    def trusted(self) -> Global___AgentTraits:
+        """For the agents that join with it."""
+
+    def __init__(
+        self,
+        *,
+        digest: _builtins.bytes = ...,
+        kind: _builtins.str = ...,
+        name: _builtins.str = ...,
+        uses: _builtins.int = ...,
+        ends_at_ms: _builtins.int = ...,
+        trusted: Global___AgentTraits | None = ...,
+        is_same_person: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["trusted", b"trusted"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["digest", b"digest", "ends_at_ms", b"ends_at_ms", "is_same_person", b"is_same_person", "kind", b"kind", "name", b"name", "trusted", b"trusted", "uses", b"uses"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TokenRecord: _TypeAlias = TokenRecord  # noqa: Y015
+
+@_typing.final
+class Grant(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LEVEL_FIELD_NUMBER: _builtins.int
+    ROLES_FIELD_NUMBER: _builtins.int
+    USERS_FIELD_NUMBER: _builtins.int
+    PRIORITY_MAX_FIELD_NUMBER: _builtins.int
+    level: _builtins.str
+    priority_max: _builtins.int
+    """Highest priority of its jobs."""
+    @_builtins.property
+    def roles(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def users(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    def __init__(
+        self,
+        *,
+        level: _builtins.str = ...,
+        roles: _abc.Iterable[_builtins.str] | None = ...,
+        users: _abc.Iterable[_builtins.str] | None = ...,
+        priority_max: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["level", b"level", "priority_max", b"priority_max", "roles", b"roles", "users", b"users"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Grant: _TypeAlias = Grant  # noqa: Y015
+
+@_typing.final
+class ClientGrant(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CLIENT_FIELD_NUMBER: _builtins.int
+    GRANT_FIELD_NUMBER: _builtins.int
+    client: _builtins.str
+    @_builtins.property
+    def grant(self) -> Global___Grant:
+        """Absent: no permissions."""
+
+    def __init__(
+        self,
+        *,
+        client: _builtins.str = ...,
+        grant: Global___Grant | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["grant", b"grant"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["client", b"client", "grant", b"grant"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ClientGrant: _TypeAlias = ClientGrant  # noqa: Y015
+
+@_typing.final
+class SwitchAuthority(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SwitchAuthority: _TypeAlias = SwitchAuthority  # noqa: Y015
+
+@_typing.final
+class EndRotation(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___EndRotation: _TypeAlias = EndRotation  # noqa: Y015
+
+@_typing.final
+class RevokeIdentity(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KIND_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    kind: _builtins.str
+    name: _builtins.str
+    def __init__(
+        self,
+        *,
+        kind: _builtins.str = ...,
+        name: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["kind", b"kind", "name", b"name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RevokeIdentity: _TypeAlias = RevokeIdentity  # noqa: Y015

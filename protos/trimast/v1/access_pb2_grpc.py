@@ -60,7 +60,7 @@ class AccessServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def Change(self, request, context):
-        """Founds the authority, creates and ends tokens, grants and revokes. Leader only.
+        """Rotates the authority, creates and ends tokens, grants and revokes. Leader only.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

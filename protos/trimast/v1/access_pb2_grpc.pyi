@@ -15,7 +15,7 @@ GRPC_VERSION: str
 class AccessStub:
     def __init__(self, channel: _aio.Channel) -> None: ...
     Change: _aio.UnaryUnaryMultiCallable[_access_pb2.ChangeAccessRequest, _access_pb2.ChangeAccessReply]
-    """Founds the authority, creates and ends tokens, grants and revokes. Leader only."""
+    """Rotates the authority, creates and ends tokens, grants and revokes. Leader only."""
     Show: _aio.UnaryUnaryMultiCallable[_access_pb2.ShowAccessRequest, _access_pb2.ShowAccessReply]
     """Leader only."""
     Audit: _aio.UnaryStreamMultiCallable[_access_pb2.AuditRequest, _access_pb2.AuditReply]
@@ -30,7 +30,7 @@ class AccessServicer(metaclass=_abc_1.ABCMeta):
         request: _access_pb2.ChangeAccessRequest,
         context: _aio.ServicerContext[_access_pb2.ChangeAccessRequest, _abc.Awaitable[_access_pb2.ChangeAccessReply]],
     ) -> _abc.Awaitable[_access_pb2.ChangeAccessReply]:
-        """Founds the authority, creates and ends tokens, grants and revokes. Leader only."""
+        """Rotates the authority, creates and ends tokens, grants and revokes. Leader only."""
 
     @_abc_1.abstractmethod
     def Show(

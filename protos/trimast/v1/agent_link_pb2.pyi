@@ -12,7 +12,7 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from protos.mesos.v1 import mesos_pb2 as _mesos_pb2
-from protos.trimast.v1 import registry_access_pb2 as _registry_access_pb2
+from protos.trimast.v1 import access_pb2 as _access_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -463,18 +463,18 @@ class AccessRules(_message.Message):
     authorities_pem: _builtins.bytes
     """All trusted certificate authorities."""
     @_builtins.property
-    def identities(self) -> _containers.RepeatedCompositeFieldContainer[_registry_access_pb2.IdentityRecord]:
+    def identities(self) -> _containers.RepeatedCompositeFieldContainer[_access_pb2.IdentityRecord]:
         """Of masters and clients."""
 
     @_builtins.property
-    def grants(self) -> _containers.RepeatedCompositeFieldContainer[_registry_access_pb2.ClientGrant]: ...
+    def grants(self) -> _containers.RepeatedCompositeFieldContainer[_access_pb2.ClientGrant]: ...
     def __init__(
         self,
         *,
         version: _builtins.int = ...,
         authorities_pem: _builtins.bytes = ...,
-        identities: _abc.Iterable[_registry_access_pb2.IdentityRecord] | None = ...,
-        grants: _abc.Iterable[_registry_access_pb2.ClientGrant] | None = ...,
+        identities: _abc.Iterable[_access_pb2.IdentityRecord] | None = ...,
+        grants: _abc.Iterable[_access_pb2.ClientGrant] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...

@@ -70,7 +70,7 @@ class WhoLeadsReply(_message.Message):
     commit_index: _builtins.int
     applied_index: _builtins.int
     short_of_space: _builtins.bool
-    """Its disk is nearly full, so another master should lead. Absent from earlier versions."""
+    """Its disk is nearly full, so another master should lead."""
     cut_off_agents: _builtins.int
     """Number of agents that have recently reported to this master that they cannot reach the leader."""
     authorities: _builtins.bytes

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from agent.edge.link_codec import messages_from, order_from_proto
 from agent.events import KillTasks, RunTasks, UnreadableOrder
-from protos.trimast.v1 import agent_link_pb2, registry_access_pb2
+from protos.trimast.v1 import access_pb2, agent_link_pb2
 from tests.agent.fake_master import run_task
 from tests.agent.one_agent import AGENT, FINISHED, INFO, KEY, LINK, MASTER, RUNNING
 from tests.recorded_bytes import assert_as_recorded
@@ -136,7 +136,7 @@ def test_readable_parts_of_an_order_are_kept() -> None:
 def test_a_client_with_an_unknown_level_gets_no_access() -> None:
     rules = agent_link_pb2.AccessRules(version=3)
     for client, level in (("ann", "viewer"), ("bob", "wizard")):
-        rules.grants.add(client=client, grant=registry_access_pb2.Grant(level=level))
+        rules.grants.add(client=client, grant=access_pb2.Grant(level=level))
     for kind in ("client", "robot"):
         rules.identities.add(kind=kind, name="x", keys=[b"k"])
     order = order_from_proto(message(access=rules))

@@ -12,7 +12,6 @@ from protos.trimast.v1 import (
     cluster_pb2,
     content_pb2,
     jobs_pb2,
-    registry_access_pb2,
     scheduler_link_pb2,
 )
 from tests.fuzz.whole_way import agent_messages, scheduler_calls
@@ -112,32 +111,21 @@ _SPECIAL: Final[Mapping[str, Callable[[Random, KnownIds], _Changed]]] = {
 _OFTEN: Final = 5 * list(_SPECIAL)
 """These have the most fields."""
 
-_Command = registry_access_pb2.AccessCommand
+_Command = access_pb2.AccessCommand
 _ACCESS_COMMANDS: Final = (
     _Command(
-        create_token=registry_access_pb2.TokenRecord(
+        create_token=access_pb2.TokenRecord(
             digest=b"d" * 32, kind="client", name="anna", uses=1, ends_at_ms=2_000_000_000_000
         )
     ),
     _Command(end_token=b"d" * 32),
+    _Command(revoke=access_pb2.RevokeIdentity(kind="client", name="anna")),
     _Command(
-        enroll=registry_access_pb2.Enroll(
-            token=b"d" * 32,
-            identity=registry_access_pb2.IdentityRecord(
-                kind="client", name="anna", keys=[b"k" * 32]
-            ),
+        grant=access_pb2.ClientGrant(
+            client="anna",
+            grant=access_pb2.Grant(level="developer", roles=["r"], users=["root"]),
         )
     ),
-    _Command(revoke=registry_access_pb2.RevokeIdentity(kind="client", name="anna")),
-    _Command(
-        grant=registry_access_pb2.GrantAccess(
-            grant=registry_access_pb2.ClientGrant(
-                client="anna",
-                grant=registry_access_pb2.Grant(level="developer", roles=["r"], users=["root"]),
-            )
-        )
-    ),
-    _Command(action="read the log"),
 )
 
 _MESSAGES: Final[Mapping[str, Callable[[KnownIds], Any]]] = {

@@ -65,6 +65,7 @@ class OneMaster:
             self.registry_log,
             self.leadership,
             later=self.turns.append,
+            replica_id="m1",
             command_version=COMMAND_VERSION,
         )
         self.leadership.begin(self.log, self.handler)
@@ -199,6 +200,8 @@ def test_a_rolling_upgrade_adopts_new_rules_after_the_last_master(
     monkeypatch.setattr("master.leader.timers.COMMAND_VERSION", 2)
 
     async def upgrade() -> None:
+        now_s = asyncio.get_running_loop().time
+        monkeypatch.setattr("master.edge.leadership.monotonic_ms", lambda: round(now_s() * 1000))
         master = OneMaster()
         state = master.registry_log.state
 

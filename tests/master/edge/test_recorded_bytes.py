@@ -1,21 +1,28 @@
-"""Commands, snapshots and messages to agents have the bytes that version 0.1 has written."""
+"""Commands, snapshots and messages to agents keep the bytes of format 1."""
 
 from collections.abc import Iterator
+from dataclasses import is_dataclass
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, get_args, get_type_hints
 
+from msgspec import Raw, msgpack
 from msgspec.structs import replace
 
 from master.edge.agent_link_codec import messages_from_orders
-from master.edge.registry_codec import command_from_bytes, command_to_bytes
-from master.edge.registry_snapshot_codec import RegistryReading, snapshot_chunks
+from master.edge.registry_codec import (
+    SnapshotDecoder,
+    command_from_bytes,
+    command_to_bytes,
+    snapshot_chunks,
+)
 from master.registry.agents import AdmitAgent, DrainAgent, MarkAgentUnreachable
 from master.registry.apply import apply
 from master.registry.command import Command, Entry
 from master.registry.commands import COMMANDS
 from master.registry.epochs import BeginEpoch
 from master.registry.frameworks import AdmitFramework, RemoveFramework
-from master.registry.jobs.records import StopReason
+from master.registry.jobs.budget import JobBudget
+from master.registry.jobs.records import Failure, JobRecord, StopReason
 from master.registry.jobs.reporting import ReportInstances
 from master.registry.jobs.schedules import RunSchedule
 from master.registry.jobs.starting import StartInstances, StartsOnAgent
@@ -25,11 +32,10 @@ from master.registry.launches import LaunchGroup, LaunchTask
 from master.registry.outcome import Applied
 from master.registry.records import Drain, MachineId, MachineRecord, RoleRecord, TaskRecord
 from master.registry.reservations import ConvertResources
-from master.registry.snapshot import capture
+from master.registry.snapshot import RegistrySnapshot, capture
 from master.registry.state import RegistryState
 from master.registry.tasks import OrderKill, ReportTask
 from master.registry.usage import DAY_MS, Use, count_use
-from protos.trimast.v1 import registry_snapshot_pb2
 from tests.master.led_cluster import (
     AGENT,
     FRAMEWORK,
@@ -59,6 +65,11 @@ from trimast.model.agent_link import (
     TurnedAway,
 )
 from trimast.model.attributes import Attribute
+from trimast.model.checks import Check, CheckResult, HealthCheck, Probe, ProbeKind
+from trimast.model.command import CommandInfo
+from trimast.model.container import ContainerInfo, ImageInfo, Network, PortMapping, Rlimit, Volume
+from trimast.model.container_status import ContainerStatus
+from trimast.model.discovery import DiscoveryInfo, NamedPort, Visibility
 from trimast.model.executor import ExecutorInfo, ExecutorKind
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, JobName, MasterId, TaskId
@@ -67,6 +78,8 @@ from trimast.model.job_text import job_from_fields
 from trimast.model.quantities import Quantities, Quantity
 from trimast.model.resources import Resources
 from trimast.model.task_lifecycle import TaskState
+from trimast.model.uri import Uri
+from trimast.model.value import Value
 from trimast.model.volume import HeldVolume, VolumeRecord
 
 RECORDED: Final = Path(__file__).parent / "recorded"
@@ -106,11 +119,64 @@ ORDERS: Final[list[Order]] = [
 ]
 
 
+_CHECK: Final = Check(
+    Probe(ProbeKind.HTTP, CommandInfo("probe"), 80, "https", "/", (200,)), 1, 2, 3
+)
+_IMAGE: Final = ImageInfo(
+    "alpine",
+    True,
+    Network.BRIDGE,
+    False,
+    ("/dev/x",),
+    (Volume("/in", "/out", True),),
+    (("k", "v"),),
+)
+FULL_TASK: Final = replace(
+    a_task(),
+    command=CommandInfo(
+        "run", False, ("run",), (("A", "b"),), "ann", (Uri("http://x/y", True, False, True, "z"),)
+    ),
+    kill_grace_ms=1,
+    labels=(("k", "v"),),
+    data=b"data",
+    limits=(("cpus", 2), ("mem", None)),
+    container=ContainerInfo(
+        (Rlimit("nofile", 1, 2),),
+        ("CHOWN",),
+        True,
+        False,
+        Network.BRIDGE,
+        _IMAGE,
+        (24, 80),
+        (PortMapping(1, 2),),
+    ),
+    check=_CHECK,
+    health_check=HealthCheck(_CHECK, 4, 5),
+    max_completion_ms=6,
+    discovery=DiscoveryInfo(
+        Visibility.CLUSTER, "n", "e", "l", "v", (NamedPort(80, "http", "tcp"),)
+    ),
+)
+FULL_UPDATE: Final = replace(
+    a_report(TaskState.FAILED, 2, fence=3),
+    exit_code=4,
+    signal=5,
+    healthy=False,
+    check=CheckResult(ProbeKind.HTTP, 1, 500, False),
+    container=ContainerStatus("c", 7, "10.0.0.1"),
+)
+ENTRIES: Final = [
+    Entry(3, 4, LaunchTask(FRAMEWORK, FULL_TASK)),
+    Entry(3, 4, ReportTask(FULL_UPDATE)),
+    *(Entry(3, 1_700_000_000_123, each, "ann") for each in EVERY_COMMAND),
+    Entry(3, 4, BeginEpoch(MasterId("m1")), "ann", True, JobBudget(5, 6, 7, 8)),
+]
+
+
 def test_commands() -> None:
-    entries = [Entry(3, 1_700_000_000_123, each, "ann") for each in EVERY_COMMAND]
-    written = [(type(entry.command).__name__, command_to_bytes(entry)) for entry in entries]
+    written = [(type(entry.command).__name__, command_to_bytes(entry)) for entry in ENTRIES]
     assert_as_recorded(RECORDED / "commands", written)
-    assert [command_from_bytes(data) for _, data in written] == entries
+    assert [command_from_bytes(data) for _, data in written] == ENTRIES
 
 
 def test_orders_to_agents() -> None:
@@ -184,6 +250,12 @@ def a_full_registry() -> RegistryState:
     distrusted = replace(state.agents[AgentId("a1")], agent_id=AgentId("S7"), claimed=SMALL)
     state.agents[distrusted.agent_id] = distrusted
     state.index_task(TaskRecord(FRAMEWORK, a_task(TaskId("t9")), 99, 1_099, role="eng/ml"))
+    failure = Failure(70, 1, AGENT, 2, "why", 3)
+    failed = JobRecord(replace(jobs[0], name=JobName("past")), 4, 5, failed=1 << 70)
+    state.jobs.put_past(replace(failed, failures=(failure,), ended_at_ms=6))
+    state.access.revoked_clients["carl"] = 7
+    ended = TaskRecord(FRAMEWORK, a_task(TaskId("t8")), 98, 1_098, TaskState.FINISHED)
+    state.completed_tasks[ended.key, ended.fence] = ended
     cpus = Quantities((Quantity("cpus", 0),))
     use = Use("eng", "ann", "web")
     count_use(state.usage, use, Resources.of({"cpus": 500}), DAY_MS - 1_000, DAY_MS + 3_000)
@@ -195,20 +267,44 @@ def a_full_registry() -> RegistryState:
 
 def test_snapshots() -> None:
     state = a_full_registry()
-    data = b"".join(snapshot_chunks(capture(state)))
-    assert_as_recorded(RECORDED / "snapshot", records_in(data))
-    reading = RegistryReading()
-    reading.take(data)
-    assert reading.state == state
+    chunks = list(snapshot_chunks(capture(state)))
+    assert_as_recorded(RECORDED / "snapshot", records_in(chunks))
+    decoder = SnapshotDecoder()
+    for chunk in chunks:
+        decoder.take(chunk)
+    assert decoder.state == state
 
 
-def records_in(snapshot: bytes) -> Iterator[tuple[str, bytes]]:
-    part = registry_snapshot_pb2.RegistrySnapshotPart.FromString(snapshot)
-    for field, value in part.ListFields():
-        if field.message_type is None:
-            continue
-        for each in value if field.is_repeated else [value]:
-            yield field.name, each.SerializeToString()
+def records_in(chunks: list[bytes]) -> Iterator[tuple[str, bytes]]:
+    for chunk in chunks:
+        section, records = msgpack.decode(chunk, type=tuple[str, list[Raw]])
+        yield from ((section, bytes(record)) for record in records)
+
+
+def test_every_stored_type_has_an_example() -> None:
+    stored = set[type]()
+    for kind in (*COMMANDS, Entry, *get_type_hints(RegistrySnapshot).values()):
+        stored |= set(types_named_by(kind))
+    examples = (ENTRIES, capture(a_full_registry()))
+    assert stored - {Command} - set(types_in(examples)) == set()
+
+
+def types_named_by(kind: Any) -> Iterator[type]:
+    if isinstance(kind, type) and issubclass(kind, Value):
+        yield kind
+    has_fields = isinstance(kind, type) and (issubclass(kind, Value) or is_dataclass(kind))
+    hints = get_type_hints(kind) if has_fields else {}
+    for part in (*get_args(kind), *(hints[name] for name in hints if not name.startswith("_"))):
+        yield from types_named_by(part)
+
+
+def types_in(value: Any) -> Iterator[type]:
+    yield type(value)
+    if isinstance(value, Value) or is_dataclass(value):
+        value = [getattr(value, name) for name in get_type_hints(type(value))]
+    if isinstance(value, tuple | list | dict):
+        for part in value.values() if isinstance(value, dict) else value:
+            yield from types_in(part)
 
 
 def test_every_kind_of_command_has_an_example() -> None:

@@ -4,6 +4,7 @@ import pytest
 from google.protobuf.message import DecodeError
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec import msgpack
 from msgspec.structs import replace
 from structlog.testing import capture_logs
 
@@ -11,10 +12,11 @@ from master.edge.registry_codec import command_from_bytes, command_to_bytes
 from master.edge.registry_log import RegistryLog
 from master.registry.command import Command, Entry
 from master.registry.epochs import BeginEpoch
+from master.registry.frameworks import AdmitFramework
 from master.registry.launches import LaunchTask
 from master.registry.tasks import AcknowledgeReport, ReportTask
 from protos.mesos.v1 import mesos_pb2
-from protos.trimast.v1 import agent_link_pb2, registry_pb2
+from protos.trimast.v1 import agent_link_pb2
 from tests.master.led_cluster import ONE_CORE, TASK, a_report, a_task
 from tests.master.registry.every_command import EVERY_COMMAND
 from tests.trimast.edge.wire.test_discovery_codec import DISCOVERY
@@ -24,6 +26,7 @@ from trimast.edge.wire.task_codec import task_info_from_proto, task_info_to_prot
 from trimast.edge.wire.text_check import check_text
 from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind
 from trimast.model.command import CommandInfo
+from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import ExecutorId, FrameworkId, MasterId, TaskId
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.resources import Resources
@@ -36,7 +39,6 @@ _LABEL = st.text(st.characters(codec="utf-8"), max_size=5)
 @settings(max_examples=1000, deadline=None)
 @given(st.sampled_from(TaskState), st.data())
 def test_logged_reports_equal_those_of_the_agent(state: TaskState, data: st.DataObject) -> None:
-    """So a leader need not decode its own commands again: see `leadership.py`."""
     report = replace(
         a_report(state, 1, fence=7),
         message="how it went",
@@ -109,38 +111,15 @@ def test_the_log_says_whether_the_registry_has_the_permissions_of_the_client() -
     assert command_from_bytes(command_to_bytes(entry)) == entry
 
 
-def test_an_expected_command_is_not_decoded_again() -> None:
-    log = RegistryLog()
-    data = command_to_bytes(Entry(0, 1, BeginEpoch(MasterId("m1"))))
-    log.expect(data, Entry(0, 1, BeginEpoch(MasterId("as expected"))))
-    log.apply(1, data)
-    assert log.state.leader_id == "as expected"
-    log.apply(2, data)
-    assert log.state.leader_id == "m1"
-    log.expect(data, Entry(0, 1, BeginEpoch(MasterId("as expected"))))
-    log.expect_nothing()
-    log.apply(3, data)
-    assert log.state.leader_id == "m1"
-
-
 def test_empty_commands_are_refused() -> None:
-    with pytest.raises(BadMessage, match="this version does not know the command"):
+    with pytest.raises(BadMessage, match="not a registry command"):
         command_from_bytes(b"")
 
 
 def test_a_group_without_tasks_is_refused() -> None:
-    message = registry_pb2.RegistryCommand(epoch=1, launch_group=registry_pb2.LaunchGroup())
+    data = msgpack.encode([1, 1, ["LaunchGroup", "f", []]])
     with pytest.raises(BadMessage, match="at least one task"):
-        command_from_bytes(message.SerializeToString())
-
-
-def test_an_infinite_number_is_refused() -> None:
-    [report, *_] = (command for command in EVERY_COMMAND if isinstance(command, ReportTask))
-    message = registry_pb2.RegistryCommand.FromString(command_to_bytes(Entry(1, 1, report)))
-    message.report_task.report.status.timestamp = float("inf")
-    outcome = RegistryLog().apply(1, message.SerializeToString())
-    assert isinstance(outcome, Refused)
-    assert outcome.reason is RefusalReason.UNREADABLE
+        command_from_bytes(data)
 
 
 @settings(max_examples=300, deadline=None)
@@ -169,3 +148,34 @@ def test_all_masters_refuse_an_unreadable_command() -> None:
     refused = first.apply(2, garbage)
     assert isinstance(refused, Refused)
     assert refused.reason is RefusalReason.UNREADABLE
+
+
+@pytest.mark.parametrize("command", [["FromTheFuture"], ["BeginEpoch", 7], ["BeginEpoch"]])
+def test_unknown_commands_and_wrong_types_are_refused(command: list[object]) -> None:
+    outcome = RegistryLog().apply(1, msgpack.encode([0, 1, command]))
+    assert isinstance(outcome, Refused)
+    assert outcome.reason is RefusalReason.UNREADABLE
+
+
+def test_fields_may_be_added_at_the_end() -> None:
+    entry = Entry(0, 1, BeginEpoch(MasterId("m1")))
+    assert command_from_bytes(msgpack.encode([0, 1, ["BeginEpoch", "m1"]])) == entry
+    assert command_from_bytes(msgpack.encode([0, 1, ["BeginEpoch", "m1", "new"]])) == entry
+
+
+def test_sets_are_written_in_sorted_order() -> None:
+    """Their own order differs between processes, and masters compare digests."""
+    names = [f"C{number:02}" for number in range(30)]
+    info = FrameworkInfo("f", capabilities=frozenset(names))
+    data = command_to_bytes(Entry(0, 1, AdmitFramework(FrameworkId("f"), info)))
+    assert msgpack.encode(names) in data
+
+
+def test_decoded_launches_share_ids_and_resources() -> None:
+    data = command_to_bytes(Entry(0, 1, LaunchTask(FrameworkId("f-1"), a_task())))
+    first, second = (command_from_bytes(data).command for _ in range(2))
+    assert isinstance(first, LaunchTask)
+    assert isinstance(second, LaunchTask)
+    assert first.framework_id is second.framework_id
+    assert first.task.agent_id is second.task.agent_id
+    assert first.task.resources is second.task.resources

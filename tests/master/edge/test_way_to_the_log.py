@@ -1,8 +1,4 @@
-"""All masters read from the log what the leader has accepted, also with odd values.
-
-The leader does not read its own launches and reports again. If followers understood them in another
-way, their states would differ.
-"""
+"""All masters read from the log what the leader has accepted, also with odd values."""
 
 from collections.abc import Callable, Iterator, Sequence
 from random import Random

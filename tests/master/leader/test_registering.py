@@ -5,7 +5,6 @@ from msgspec.structs import replace
 
 from master.leader.effects import CloseAgentLink, RescindOffer, SendOrder, SendUpdate
 from master.leader.events import AgentDisconnected, CommandRequested, KillRequested
-from master.registry.access.records import IdentityRecord
 from master.registry.agents import TrustAgent
 from master.registry.records import AgentState
 from tests.master.led_cluster import (
@@ -25,6 +24,7 @@ from tests.master.led_cluster import (
     orders_in,
     updates_in,
 )
+from trimast.model.access_records import IdentityRecord
 from trimast.model.agent_link import Inventory, KillTask, LinkId, RunTask, TurnedAway, Welcome
 from trimast.model.attributes import Attribute
 from trimast.model.identity import IdentityKind

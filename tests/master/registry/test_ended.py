@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from master.edge.registry_snapshot_codec import RegistryReading, snapshot_chunks
+from master.edge.registry_codec import SnapshotDecoder, snapshot_chunks
 from master.registry.access.owners import owner_of_framework
 from master.registry.agents import AdmitAgent
 from master.registry.frameworks import AdmitFramework, RemoveFramework
@@ -72,7 +72,7 @@ def end(story: Story, task: TaskInfo) -> StatusUpdate:
 
 def bytes_in_snapshot(story: Story) -> int:
     """After it was read again, which must be possible."""
-    reading = RegistryReading()
+    reading = SnapshotDecoder()
     chunks = list(snapshot_chunks(capture(story.state)))
     for chunk in chunks:
         reading.take(chunk)

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from master.edge.registry_snapshot_codec import RegistryReading, snapshot_chunks
+from master.edge.registry_codec import SnapshotDecoder, snapshot_chunks
 from master.registry import operations
 from master.registry.frameworks import RemoveFramework
 from master.registry.operations import AcknowledgeOperation
@@ -84,7 +84,7 @@ def test_operations_of_a_removed_framework_are_forgotten() -> None:
 
 def test_operations_survive_a_snapshot() -> None:
     registry = registry_with_operation()
-    reading = RegistryReading()
+    reading = SnapshotDecoder()
     for chunk in snapshot_chunks(capture(registry.state)):
         reading.take(chunk)
     assert reading.state.operations == registry.state.operations

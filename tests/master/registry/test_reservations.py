@@ -2,8 +2,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from master.edge.registry_codec import command_from_bytes, command_to_bytes
-from master.edge.registry_snapshot_codec import RegistryReading, snapshot_chunks
+from master.edge.registry_codec import (
+    SnapshotDecoder,
+    command_from_bytes,
+    command_to_bytes,
+    snapshot_chunks,
+)
 from master.registry.agents import AdmitAgent, MarkAgentUnreachable
 from master.registry.apply import apply
 from master.registry.command import Command, Entry
@@ -147,7 +151,7 @@ def test_reservations_survive_a_snapshot() -> None:
     registry = registry_with_volume()
     registry.convert(DESTROY)
     registry.convert(reserve("db", cpus=1, principal="me"))
-    reading = RegistryReading()
+    reading = SnapshotDecoder()
     for chunk in snapshot_chunks(capture(registry.state)):
         reading.take(chunk)
     assert reading.state == registry.state

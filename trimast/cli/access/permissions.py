@@ -4,7 +4,7 @@ from pathlib import Path
 
 import click
 
-from protos.trimast.v1 import registry_access_pb2 as pb
+from protos.trimast.v1 import access_pb2 as pb
 from trimast.cli.access.requests import change_access, show_access
 from trimast.cli.access.tokens import left_text
 from trimast.cli.connecting import chosen_masters, masters_options
@@ -72,7 +72,7 @@ def grant(
     wanted = None
     if level != NOTHING:
         wanted = Grant(Level(level), _parts(roles), _parts(users), priority_max)
-    command = pb.AccessCommand(grant=pb.GrantAccess(grant=client_grant_to_proto(client, wanted)))
+    command = pb.AccessCommand(grant=client_grant_to_proto(client, wanted))
     masters = chosen_masters(master, folder, timeout_s)
     run_async(lambda: change_access(masters, command))
 

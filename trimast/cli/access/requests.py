@@ -9,7 +9,7 @@ import grpc.aio
 from cryptography import x509
 
 from protos.trimast.v1 import access_pb2, access_pb2_grpc
-from protos.trimast.v1 import registry_access_pb2 as pb
+from protos.trimast.v1 import access_pb2 as pb
 from trimast.cli.asking_leader import leader_channel, ordered
 from trimast.cli.connecting import Masters
 from trimast.cli.failing import Failed, WrongUse

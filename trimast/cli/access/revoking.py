@@ -4,8 +4,8 @@ from pathlib import Path
 
 import click
 
+from protos.trimast.v1 import access_pb2 as pb
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
-from protos.trimast.v1 import registry_access_pb2 as pb
 from trimast.cli.access.requests import change_access, show_access
 from trimast.cli.access.reservations import (
     Reserved,

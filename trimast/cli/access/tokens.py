@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 import click
 
-from protos.trimast.v1 import registry_access_pb2 as pb
+from protos.trimast.v1 import access_pb2 as pb
 from trimast.cli.access.requests import change_access, new_token, secret_in
 from trimast.cli.connecting import Masters, chosen_masters, masters_options
 from trimast.cli.failing import WrongUse, run_async
@@ -57,7 +57,7 @@ def _create(
     created = run_async(lambda: new_token(masters, kind, valid_ms=valid_ms, **more))
     if grant is not None:
         client = client_grant_to_proto(more["name"], grant)
-        change = pb.AccessCommand(grant=pb.GrantAccess(grant=client))
+        change = pb.AccessCommand(grant=client)
         run_async(lambda: change_access(masters, change))
     click.echo(created)
     if sys.stdout.isatty():  # Others want only the token.

@@ -7,13 +7,7 @@ from typing import Final
 import click
 import grpc.aio
 
-from protos.trimast.v1 import (
-    access_pb2,
-    access_pb2_grpc,
-    cluster_pb2,
-    cluster_pb2_grpc,
-    registry_access_pb2,
-)
+from protos.trimast.v1 import access_pb2, access_pb2_grpc, cluster_pb2, cluster_pb2_grpc
 from trimast.cli.access.requests import change_access
 from trimast.cli.asking_leader import leader_channel
 from trimast.cli.changing_masters import changed_masters
@@ -45,8 +39,8 @@ async def admit_masters(own: OwnIdentity, replaced: str = "") -> None:
     elif replaced:
         new = [member for member in waiting if member.id == name]
         await _change(masters, cluster_pb2.ChangeMembersRequest(add=new, remove=[replaced]))
-        gone = registry_access_pb2.RevokeIdentity(kind=IdentityKind.MASTER, name=replaced)
-        await change_access(masters, registry_access_pb2.AccessCommand(revoke=gone))
+        gone = access_pb2.RevokeIdentity(kind=IdentityKind.MASTER, name=replaced)
+        await change_access(masters, access_pb2.AccessCommand(revoke=gone))
     elif (len(voting) + len(waiting)) % 2 == 0:
         click.echo(
             f"{name} is ready, and waits for one more master: an even number would survive no more"

@@ -12,14 +12,15 @@ from pathlib import Path
 from typing import Final
 
 from cryptography import x509
+from msgspec import msgpack
 
-from protos.trimast.v1 import registry_access_pb2 as pb
 from trimast.edge.tls.authority import AUTHORITY_DAYS, DAYS, Authority
 from trimast.edge.tls.files import AUTHORITY_FILE, FOUNDING_FILE, SEAL_FILE
 from trimast.edge.tls.identity_folder import write_identity, write_private
 from trimast.edge.tls.reading import key_digest
 from trimast.edge.tls.sealing import KEY_BYTES, Seal, authority_to_json, sealed_authority
 from trimast.model.access import Level
+from trimast.model.access_records import AuthorityRecord, IdentityRecord, InitialAccess, TokenRecord
 from trimast.model.identity import Identity, IdentityKind
 from trimast.model.join_token import DIGEST_BYTES, SECRET_BYTES, JoinToken
 
@@ -51,9 +52,7 @@ def found(
     seal = Seal(os.urandom(KEY_BYTES))
     certificate, sealed_key = sealed_authority(authority, seal)
     where = {name: addresses for name, (_, addresses) in masters.items()}
-    access = pb.SnapshotAccess(
-        authorities=[pb.AuthorityRecord(certificate_pem=certificate, sealed_key=sealed_key)]
-    )
+    identities: list[IdentityRecord] = []
 
     def issue(kind: IdentityKind, name: str, folder: Path, addresses: str = "") -> None:
         valid_days = days if days and kind is IdentityKind.CLIENT else DAYS[kind]
@@ -66,21 +65,26 @@ def found(
             masters=where,
         )
         digest = _key_digest(issued.certificate_pem)
-        access.identities.add(kind=kind, name=name, keys=[digest], addresses=addresses)
+        identities.append(IdentityRecord(kind, name, (digest,), addresses))
 
-    for name, (folder, level) in clients.items():
+    for name, (folder, _) in clients.items():
         issue(IdentityKind.CLIENT, name, folder)
-        access.grants.add(client=name, grant=pb.Grant(level=level))
     for name, (folder, addresses) in masters.items():
         issue(IdentityKind.MASTER, name, folder, "/".join(addresses.values()))
     token = _agent_token(certificate, [addresses["http"] for addresses in where.values()])
+    tokens: tuple[TokenRecord, ...] = ()
     if days:
         ends_at_ms = round(time.time() * 1000) + days * DAY_MS
-        access.tokens.add(digest=token.digest, kind=token.kind, uses=2**31, ends_at_ms=ends_at_ms)
+        tokens = (TokenRecord(token.digest, token.kind, "", 2**31, ends_at_ms),)
+    [admin] = (name for name, (_, level) in clients.items() if level is Level.ADMIN)
+    viewers = tuple(name for name in clients if name != admin)
+    access = InitialAccess(
+        AuthorityRecord(certificate, sealed_key), tuple(identities), admin, tokens, viewers
+    )
     for folder, _ in masters.values():
         write_private(folder / SEAL_FILE, seal.key)
         write_private(folder / AUTHORITY_FILE, authority_to_json(certificate, sealed_key))
-        write_private(folder / FOUNDING_FILE, access.SerializeToString())
+        write_private(folder / FOUNDING_FILE, msgpack.encode(access))
     return token
 
 

@@ -2,29 +2,29 @@
 
 from typing import Final
 
-from protos.trimast.v1 import agent_link_pb2, registry_access_pb2
+from protos.trimast.v1 import access_pb2, agent_link_pb2
 from trimast.edge.wire.message_map import MessageMap
 from trimast.model.access import AccessRules, Grant, KnownIdentity
 from trimast.model.identity import IdentityKind
 
-_GRANT: Final = MessageMap(Grant, registry_access_pb2.Grant)
+_GRANT: Final = MessageMap(Grant, access_pb2.Grant)
 
 
-def grant_to_proto(grant: Grant) -> registry_access_pb2.Grant:
+def grant_to_proto(grant: Grant) -> access_pb2.Grant:
     return _GRANT.write(grant)
 
 
-def grant_from_proto(message: registry_access_pb2.Grant) -> Grant:
+def grant_from_proto(message: access_pb2.Grant) -> Grant:
     """Raises ValueError."""
     return _GRANT.read(message)
 
 
-def client_grant_to_proto(client: str, grant: Grant | None) -> registry_access_pb2.ClientGrant:
+def client_grant_to_proto(client: str, grant: Grant | None) -> access_pb2.ClientGrant:
     message = None if grant is None else grant_to_proto(grant)
-    return registry_access_pb2.ClientGrant(client=client, grant=message)
+    return access_pb2.ClientGrant(client=client, grant=message)
 
 
-def client_grant_from_proto(message: registry_access_pb2.ClientGrant) -> tuple[str, Grant | None]:
+def client_grant_from_proto(message: access_pb2.ClientGrant) -> tuple[str, Grant | None]:
     """Raises ValueError."""
     has_grant = message.HasField("grant")
     return message.client, grant_from_proto(message.grant) if has_grant else None
@@ -32,7 +32,7 @@ def client_grant_from_proto(message: registry_access_pb2.ClientGrant) -> tuple[s
 
 def access_rules_to_proto(rules: AccessRules) -> agent_link_pb2.AccessRules:
     identities = (
-        registry_access_pb2.IdentityRecord(kind=each.kind, name=each.name, keys=each.keys)
+        access_pb2.IdentityRecord(kind=each.kind, name=each.name, keys=each.keys)
         for each in rules.identities
     )
     return agent_link_pb2.AccessRules(

@@ -1,4 +1,4 @@
-"""Converts dataclasses to protobuf messages whose fields have the same names, and back.
+"""Converts values to protobuf messages whose fields have the same names, and back.
 
 The functions are generated once for each pair of types, as `dataclasses` does it, and are as fast
 as if they were written by hand. What one side has and the other lacks is an error at import.
@@ -41,8 +41,7 @@ NOTHING_MORE: Final[Converters] = types.MappingProxyType({})
 class MessageMap(Generic[ValueT, MessageT]):
     """
     Args:
-        converters: for types within the value. Other dataclasses within it are converted alike.
-        renamed: names in the message by those in the value.
+        converters: for types within the value. Other values within it are converted alike.
         besides: fields that only one side has, and that the caller takes care of.
 
     Attributes:
@@ -57,7 +56,6 @@ class MessageMap(Generic[ValueT, MessageT]):
         message_type: type[MessageT],
         converters: Converters = NOTHING_MORE,
         *,
-        renamed: Mapping[str, str] = types.MappingProxyType({}),
         besides: Iterable[str] = (),
     ) -> None:
         self.value_type: Final = value_type
@@ -72,7 +70,7 @@ class MessageMap(Generic[ValueT, MessageT]):
         for field in _fields_of(value_type):
             if field.name in besides:
                 continue
-            target = sent.pop(renamed.get(field.name, field.name), None)
+            target = sent.pop(field.name, None)
             if target is None:
                 raise TypeError(f"{message_type.__name__} lacks {value_type.__name__}.{field.name}")
             kind = field.name if field.name in converters else hints[field.name]

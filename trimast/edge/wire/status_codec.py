@@ -18,6 +18,8 @@ from trimast.model.status_update import StatusReason, StatusSource, StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 
 UUID_BYTES = 16
+_TIMESTAMP_MS_MAX = 2**53
+"""Executors choose their timestamps, and the log stores only 64 bits."""
 EXIT_CODE_LABEL = "trimast.exit_code"
 SIGNAL_LABEL = "trimast.signal"
 PAUSED_LABEL = "trimast.paused"
@@ -107,7 +109,7 @@ def status_from_proto(
         agent_id=AgentId(intern(message.agent_id.value)),
         state=_STATE_FROM_PROTO[message.state],
         source=_SOURCE_FROM_PROTO[message.source],
-        timestamp_ms=round(message.timestamp * 1000),
+        timestamp_ms=min(max(round(message.timestamp * 1000), 0), _TIMESTAMP_MS_MAX),
         uuid=message.uuid,
         sequence=sequence,
         fence=fence,

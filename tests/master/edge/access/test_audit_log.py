@@ -45,14 +45,6 @@ def test_every_command_of_a_log_entry_has_a_line(tmp_path: Path) -> None:
     assert [(line["index"], line["place"]) for line in lines] == [(5, n) for n in range(10)]
 
 
-def test_entries_of_an_earlier_version_are_not_repeated(tmp_path: Path) -> None:
-    (tmp_path / NAME).write_text('{"at": "", "index": 5, "by": "alice", "action": "end a token"}\n')
-    log = AuditLog(tmp_path)
-    for index in (5, 6):
-        act(log, index, place=1)
-    assert [json.loads(line)["index"] for line in log.lines("", 0)] == [5, 6]
-
-
 def test_entries_are_found_by_client_and_number(tmp_path: Path) -> None:
     log = AuditLog(tmp_path)
     for index, by in enumerate(("alice", "bob", "alice", "alice"), 1):

@@ -2,11 +2,12 @@
 
 from msgspec.structs import replace
 
-from master.edge.access.codec import access_to_protos, restore_access
+from master.edge.registry_codec import SnapshotDecoder, snapshot_chunks
 from master.registry.access.authority import RotateAuthority
 from master.registry.access.identities import RevokeIdentity
 from master.registry.access.state import AccessState
-from protos.trimast.v1 import registry_access_pb2 as pb
+from master.registry.snapshot import capture
+from master.registry.state import RegistryState
 from tests.master.registry.access.commands import (
     ACCESS_COMMANDS,
     AGENT,
@@ -26,7 +27,7 @@ def test_a_snapshot_contains_everything() -> None:
     state.put_identity(replace(AGENT, trusted=SMALL))
     state.put_token(replace(FOR_AGENTS, trusted=SMALL), at_ms=100)
     state.revoked_clients = {"carl": 5, "bob": 3}
-    read = AccessState()
-    for part in access_to_protos(state):
-        restore_access(read, pb.SnapshotAccess.FromString(part.SerializeToString()))
-    assert read.copy() == state.copy()
+    decoder = SnapshotDecoder()
+    for chunk in snapshot_chunks(capture(RegistryState(access=state))):
+        decoder.take(chunk)
+    assert decoder.state.access.copy() == state.copy()

@@ -14,7 +14,6 @@ from master.leader.events import CommandRequested
 from master.registry.access.authority import FoundAuthority
 from master.registry.access.command import AccessCommand
 from master.registry.access.identities import CreateToken
-from master.registry.access.records import TokenRecord
 from master.registry.access.state import AccessState
 from master.registry.command import Command
 from tests.trimast.edge.access.certificates import NOW
@@ -25,6 +24,7 @@ from trimast.edge.tls.enrolling import request_for
 from trimast.edge.tls.own_identity import identity_in
 from trimast.edge.tls.paths import JOIN_PATH, RENEW_PATH
 from trimast.edge.tls.sealing import KEY_BYTES, Seal
+from trimast.model.access_records import TokenRecord
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import JoinToken
 

@@ -6,12 +6,12 @@ from pathlib import Path
 from cryptography import x509
 
 from master.edge.access.own_certificate import keep_certificate
-from master.registry.access.records import AuthorityRecord
 from trimast.edge.tls.authority import Authority
 from trimast.edge.tls.files import AUTHORITY_FILE
 from trimast.edge.tls.identity_folder import write_identity
 from trimast.edge.tls.own_identity import OwnIdentity
 from trimast.edge.tls.sealing import Seal, authority_to_json, sealed_authority
+from trimast.model.access_records import AuthorityRecord
 from trimast.model.identity import Identity, IdentityKind
 
 NOW = datetime.now(UTC)

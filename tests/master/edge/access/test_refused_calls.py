@@ -15,7 +15,7 @@ from trimast.model.access import Grant, Level
 
 ADMIN = Grant(Level.ADMIN)
 GRANT = access_pb2.ChangeAccessRequest()
-GRANT.command.grant.grant.CopyFrom(client_grant_to_proto("eve", ADMIN))
+GRANT.command.grant.CopyFrom(client_grant_to_proto("eve", ADMIN))
 SUBMIT = jobs_pb2.SubmitJobRequest(
     description=json.dumps({"environment": {"name": "s3cret"}, "name": "web"})
 )

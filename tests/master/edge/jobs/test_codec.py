@@ -1,6 +1,6 @@
 """Jobs in the log and in snapshots come out as they went in."""
 
-from master.edge.registry_snapshot_codec import RegistryReading, snapshot_chunks
+from master.edge.registry_codec import SnapshotDecoder, snapshot_chunks
 from master.registry.agents import DrainAgent
 from master.registry.records import Drain
 from master.registry.snapshot import capture
@@ -23,7 +23,7 @@ def test_jobs_survive_a_snapshot() -> None:
     assert schedule.runs
     cluster.decide(DrainAgent(agent, Drain(7)))
     assert cluster.job("other").is_updating
-    reading = RegistryReading()
+    reading = SnapshotDecoder()
     for chunk in snapshot_chunks(capture(cluster.registry)):
         reading.take(chunk)
     assert reading.is_whole

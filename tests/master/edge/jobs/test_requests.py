@@ -8,9 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from master.edge.jobs.requests import DESCRIPTION_BYTES_MAX, JobRefused
-from master.registry.access.records import IdentityRecord
 from master.registry.jobs.records import JobState
 from tests.master.edge.jobs.job_edge import JobEdge
+from trimast.model.access_records import IdentityRecord
 from trimast.model.attributes import Attribute
 from trimast.model.attributes import text_of as attributes_text
 from trimast.model.identity import IdentityKind

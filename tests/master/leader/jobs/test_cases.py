@@ -2,7 +2,7 @@
 
 import pytest
 
-from master.edge.registry_snapshot_codec import RegistryReading, snapshot_chunks
+from master.edge.registry_codec import SnapshotDecoder, snapshot_chunks
 from master.leader.proposing import propose
 from master.registry.agents import DrainAgent
 from master.registry.jobs.records import JobState
@@ -321,7 +321,7 @@ def test_16_a_job_continues_after_a_restore_from_an_old_backup() -> None:
     cluster.end("job.0.0", "job.1.0")
     assert cluster.all_running == ["job.2.0", "job.3.0"]
 
-    reading = RegistryReading()
+    reading = SnapshotDecoder()
     for chunk in snapshot_chunks(backup):
         reading.take(chunk)
     again = JobCluster(registry=reading.state, index=1_000_000, running=cluster.running)

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from master.edge.registry_snapshot_codec import RegistryReading, snapshot_chunks
+from master.edge.registry_codec import SnapshotDecoder, snapshot_chunks
 from master.leader.jobs.waiting import KEPT_AFTER_MS, PREEMPTED_AFTER_MS
 from master.registry.agents import DrainAgent
 from master.registry.command import Entry
@@ -90,7 +90,7 @@ def test_the_result_of_a_job_outlives_its_place_in_the_list(
     assert list(jobs.records) == ["third", "fourth"]
     results = {name: jobs.state_of(job) for name, job in jobs.past.items()}
     assert results == {"first": JobState.DONE, "second": JobState.FAILED}
-    reading = RegistryReading()
+    reading = SnapshotDecoder()
     for chunk in snapshot_chunks(capture(cluster.registry)):
         reading.take(chunk)
     assert reading.state == cluster.registry

@@ -18,8 +18,8 @@ from master.registry.access.identities import (
     GrantAccess,
     RevokeIdentity,
 )
-from master.registry.access.records import AuthorityRecord, IdentityRecord, TokenRecord
 from trimast.model.access import Grant, Level
+from trimast.model.access_records import AuthorityRecord, IdentityRecord, TokenRecord
 from trimast.model.agent import AgentTraits
 from trimast.model.attributes import Attribute
 from trimast.model.identity import IdentityKind

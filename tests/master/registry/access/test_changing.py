@@ -13,7 +13,6 @@ from master.registry.access.identities import (
     GrantAccess,
     RevokeIdentity,
 )
-from master.registry.access.records import IdentityRecord
 from master.registry.access.state import AccessState
 from tests.master.registry.access.commands import (
     AGENT,
@@ -25,6 +24,7 @@ from tests.master.registry.access.commands import (
     NEXT_AUTHORITY,
 )
 from trimast.model.access import FULL_ACCESS, Grant, Level
+from trimast.model.access_records import IdentityRecord
 from trimast.model.identity import IdentityKind
 from trimast.model.refusal import RefusalReason, Refused
 

@@ -2,8 +2,12 @@
 
 from msgspec.structs import replace
 
-from master.edge.registry_codec import command_from_bytes, command_to_bytes
-from master.edge.registry_snapshot_codec import RegistryReading, snapshot_chunks
+from master.edge.registry_codec import (
+    SnapshotDecoder,
+    command_from_bytes,
+    command_to_bytes,
+    snapshot_chunks,
+)
 from master.registry.apply import apply
 from master.registry.command import Entry
 from master.registry.jobs.budget import JobBudget
@@ -111,7 +115,7 @@ def test_a_snapshot_keeps_the_accounts() -> None:
     for name in "ab":
         told.submit(a_job(name, mib=1), AMPLE)
     told.decide(OrderJob(JobName("a"), JobOrder.CANCEL), "dora")
-    reading = RegistryReading()
+    reading = SnapshotDecoder()
     for chunk in snapshot_chunks(capture(told.state)):
         reading.take(chunk)
     assert reading.state == told.state

@@ -2,7 +2,7 @@
 
 import pytest
 
-from master.edge.registry_snapshot_codec import RegistryReading, snapshot_chunks
+from master.edge.registry_codec import SnapshotDecoder, snapshot_chunks
 from master.registry.jobs.submitting import JobOrder, OrderJob, SubmitJob
 from master.registry.snapshot import capture
 from tests.master.registry.access.test_owners import JOB, Cluster
@@ -40,7 +40,7 @@ def test_results_are_kept_alike_after_a_snapshot() -> None:
     cluster = Cluster()
     for client in ("dora", "carl", "olga", "dora", "carl"):
         end_jobs(cluster, client, 4)
-        reading = RegistryReading()
+        reading = SnapshotDecoder()
         for chunk in snapshot_chunks(capture(cluster.state)):
             reading.take(chunk)
         restored = Cluster()

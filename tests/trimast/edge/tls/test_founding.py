@@ -4,13 +4,14 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from cryptography import x509
+from msgspec import msgpack
 
-from protos.trimast.v1 import registry_access_pb2 as pb
 from trimast.edge.tls.files import FOUNDING_FILE
 from trimast.edge.tls.founding import found
 from trimast.edge.tls.own_identity import OwnIdentity
 from trimast.edge.tls.reading import key_digest
 from trimast.model.access import Level
+from trimast.model.access_records import InitialAccess
 
 WHERE = {
     name: {"raft": f"{name}:5053", "grpc": f"{name}:5052", "http": f"{name}:5050"}
@@ -23,13 +24,13 @@ def test_masters_and_clients_have_certificates_that_the_registry_will_know(tmp_p
     levels = {"alice": Level.ADMIN, "vera": Level.VIEWER}
     clients = {name: (tmp_path / name, level) for name, level in levels.items()}
     token = found("prod", masters, clients, days=100)
-    access = pb.SnapshotAccess.FromString((tmp_path / "m2" / FOUNDING_FILE).read_bytes())
+    access = msgpack.decode((tmp_path / "m2" / FOUNDING_FILE).read_bytes(), type=InitialAccess)
     keys = {each.name: list(each.keys) for each in access.identities}
     for name in (*masters, *clients):
         own = OwnIdentity(tmp_path / name)
         assert own.identity.name == name
         assert keys[name] == [key_digest(own.public_key)]
-    assert {each.client: each.grant.level for each in access.grants} == levels
+    assert (access.admin, access.viewers) == ("alice", ("vera",))
     assert [each.digest for each in access.tokens] == [token.digest]
     assert token.addresses == ("m1:5050", "m2:5050", "m3:5050")
 

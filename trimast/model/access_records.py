@@ -59,3 +59,17 @@ class TokenRecord(Value):
     ends_at_ms: int
     trusted: AgentTraits | None = None
     is_same_person: bool = False
+
+
+class InitialAccess(Value):
+    """The authority and the first identities of a new cluster, as stored in its founding file.
+
+    Attributes:
+        admin, viewers: names of users among `identities`.
+    """
+
+    authority: AuthorityRecord
+    identities: tuple[IdentityRecord, ...]
+    admin: str
+    tokens: tuple[TokenRecord, ...] = ()
+    viewers: tuple[str, ...] = ()

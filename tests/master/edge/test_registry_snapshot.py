@@ -7,19 +7,20 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from master.edge.registry_codec import command_from_bytes, command_to_bytes
+from master.edge.registry_codec import SnapshotDecoder, command_from_bytes, command_to_bytes
 from master.edge.registry_log import RegistryLog
-from master.edge.registry_snapshot_codec import RegistryReading
 from master.registry.agents import AdmitAgent, MarkAgentUnreachable
 from master.registry.command import Command, Entry
 from master.registry.epochs import BeginEpoch
 from master.registry.frameworks import AdmitFramework, NoteFrameworkAway, RemoveFramework
+from master.registry.jobs.records import JobRecord
 from master.registry.launches import LaunchGroup, LaunchTask
 from master.registry.operations import AcknowledgeOperation
 from master.registry.records import OperationRecord
 from master.registry.reservations import ConvertResources
 from master.registry.state import RegistryState
 from master.registry.tasks import AcknowledgeReport, GiveUpTask, OrderKill, ReportTask
+from master.registry.usage import DAY_MS, USED_MAX, Use, count_use
 from master.registry.versions import AdoptRules
 from replication.state_machine import SnapshotUnreadable
 from tests.master.led_cluster import AGENT_INFO, FRAMEWORK_INFO, a_report, a_task
@@ -27,7 +28,8 @@ from trimast.edge.wire.bad_message import BadMessage
 from trimast.framework.reserving import reserve, tracked
 from trimast.model.executor import ExecutorInfo, ExecutorKind
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, MasterId, OperationId, TaskId
-from trimast.model.resources import Resources
+from trimast.model.job_text import job_from_fields
+from trimast.model.resources import SCALAR_MILLI_MAX, Resources
 from trimast.model.task import NO_COMMAND, CommandInfo
 from trimast.model.task_lifecycle import TaskState
 
@@ -195,9 +197,9 @@ def test_invalid_snapshots_are_refused() -> None:
 
 
 def test_data_after_the_end_of_a_snapshot_is_refused() -> None:
-    reading = RegistryReading()
-    (chunk,) = RegistryLog().capture().chunks()
-    reading.take(chunk)
+    reading = SnapshotDecoder()
+    for chunk in RegistryLog().capture().chunks():
+        reading.take(chunk)
     with pytest.raises(BadMessage, match="after the end"):
         reading.take(chunk)
 
@@ -205,3 +207,27 @@ def test_data_after_the_end_of_a_snapshot_is_refused() -> None:
 def test_commands_and_snapshots_agree_on_what_a_task_is() -> None:
     entry = Entry(1, 2, BEGINNING[-1])
     assert command_from_bytes(command_to_bytes(entry)) == entry
+
+
+def test_bit_sets_of_jobs_may_exceed_64_bits() -> None:
+    log = RegistryLog()
+    info = job_from_fields({"name": "wide", "command": "x", "count": 5_000})
+    log.state.jobs.restore(JobRecord(info, 1, 1, failed=1 << 4_000 | 1, again=1 << 64))
+    assert restored(log).state == log.state
+
+
+def test_the_largest_usage_can_be_stored() -> None:
+    log, use = RegistryLog(), Use("*", "ann", "web")
+    count_use(log.state.usage, use, Resources.of({"disk": SCALAR_MILLI_MAX}), 0, DAY_MS)
+    assert restored(log).state.usage == {0: {use: Resources((("disk", USED_MAX),))}}
+
+
+def test_restored_tasks_share_ids_and_resources() -> None:
+    log = RegistryLog()
+    for index, command in enumerate(BEGINNING, 1):
+        decide(log, index, command)
+    first, _, third, *_ = restored(log).state.tasks.values()
+    assert first.framework_id is third.framework_id
+    assert first.agent_id is third.agent_id
+    assert first.info.resources is third.info.resources
+    assert first.info.command is third.info.command
