@@ -7,7 +7,7 @@ from agent.log_notes import NoteAdmitted, NoteEnded, NoteExecutor, NoteFound, No
 from trimast.model.access import AccessRules
 from trimast.model.agent_link import AgentMessage, LinkId
 from trimast.model.checks import Probe
-from trimast.model.ids import AgentId, ExecutorId, ExecutorKey, TaskKey
+from trimast.model.ids import AgentId, ExecutorId, ExecutorKey, LaunchId, TaskKey
 from trimast.model.resource_kind import VolumeName
 from trimast.model.resources import Resources
 from trimast.model.task import Limits, TaskInfo
@@ -42,7 +42,7 @@ class StartProcess(Value):
 
     Attributes:
         group: tasks with the same group and fence share a directory.
-        behind: start it as soon as that task has succeeded, with that fence; None: at once.
+        predecessor: start it as soon as that task has succeeded, with that fence; None: at once.
         gpus: numbers of those that are its own.
         is_executor: then its tasks may get further GPUs later.
     """
@@ -53,7 +53,7 @@ class StartProcess(Value):
     task: TaskInfo
     user: str
     group: ExecutorId | None = None
-    behind: tuple[TaskKey, int] | None = None
+    predecessor: LaunchId | None = None
     gpus: tuple[str, ...] = ()
     is_executor: bool = False
 

@@ -113,14 +113,14 @@ class StartFailed(Value):
     """The process could not start. There will be no other event about it.
 
     Attributes:
-        is_returned: nothing is wrong with it: it was to start behind another task, which has not
+        is_revoked: nothing is wrong with it: it was to start behind another task, which has not
             succeeded; or it was cancelled in time.
     """
 
     key: TaskKey
     fence: int
     why: str
-    is_returned: bool = False
+    is_revoked: bool = False
 
 
 class MemoryExceeded(Value):

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from agent.held.executor import ExecutorNotes
+from agent.held.executor import ExecutorMetadata
 from trimast.model.checks import CheckResult
 from trimast.model.ids import FrameworkId, TaskId
 from trimast.model.resources import Resources
@@ -42,7 +42,7 @@ class Subscribed:
     """
 
     framework_id: FrameworkId
-    notes: ExecutorNotes
+    metadata: ExecutorMetadata
     fence: int
 
 

@@ -7,7 +7,7 @@ order was about several tasks, the agent first handles them one by one to find t
 """
 
 from collections.abc import Collection, Iterable
-from typing import Final, NamedTuple
+from typing import Final
 
 from agent import events as ev
 from agent.checkpoints.records import TaskAccepted
@@ -16,7 +16,7 @@ from agent.held.task import Phase, Task
 from agent.journaling import write
 from agent.reports.reporting import end_by_agent
 from agent.state import AgentState, Stamps
-from trimast.model.ids import TaskKey
+from trimast.model.ids import LaunchId, TaskKey
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 
@@ -25,14 +25,7 @@ WHY: Final = (
 )
 
 
-class Launched(NamedTuple):
-    """One launch of a task."""
-
-    key: TaskKey
-    fence: int
-
-
-def tasks_of(event: ev.AgentEvent, state: AgentState) -> list[Launched]:
+def tasks_of(event: ev.AgentEvent, state: AgentState) -> list[LaunchId]:
     """The tasks that an event is about; empty if it is about none, or about an executor."""
     match event:
         case ev.OrderReceived():
@@ -66,7 +59,7 @@ def one_by_one(order: ev.Order, suspects: Collection[TaskKey]) -> list[ev.Order]
 
 
 def give_up(
-    state: AgentState, failed: Iterable[Launched], first_effects: list[AgentEffect], stamps: Stamps
+    state: AgentState, failed: Iterable[LaunchId], first_effects: list[AgentEffect], stamps: Stamps
 ) -> list[AgentEffect]:
     """Called after a restart.
 
@@ -90,7 +83,7 @@ def give_up(
             state.tasks[key] = Task(key, fence, Phase.ACCEPTED)
             ends.append(write(state, [TaskAccepted(key, fence)]))
         task = state.tasks[key]
-        if task.fence == fence and task.is_live and task.notes.executor_id is None:
+        if task.fence == fence and task.is_live and task.metadata.executor_id is None:
             given_up.add((key, fence))
             reason = StatusReason.TASK_INVALID
             ends += end_by_agent(state, stamps, task, TaskState.ERROR, reason, WHY)
@@ -102,10 +95,10 @@ def give_up(
     return ends + others
 
 
-def _tasks_of_order(order: ev.Order | None, state: AgentState) -> list[Launched]:
+def _tasks_of_order(order: ev.Order | None, state: AgentState) -> list[LaunchId]:
     match order:
         case ev.RunTasks():
-            return [Launched(run.key, run.fence) for run in order.tasks]
+            return [LaunchId(run.key, run.fence) for run in order.tasks]
         case ev.KillTasks() | ev.PauseTasks():
             return _held(state, [task.key for task in order.tasks])
         case ev.UnreadableOrder():
@@ -114,5 +107,5 @@ def _tasks_of_order(order: ev.Order | None, state: AgentState) -> list[Launched]
             return []
 
 
-def _held(state: AgentState, keys: Iterable[TaskKey]) -> list[Launched]:
-    return [Launched(key, state.tasks[key].fence) for key in keys if key in state.tasks]
+def _held(state: AgentState, keys: Iterable[TaskKey]) -> list[LaunchId]:
+    return [LaunchId(key, state.tasks[key].fence) for key in keys if key in state.tasks]

@@ -2,7 +2,7 @@
 
 from enum import StrEnum
 
-from agent.checkpoints.records import AgentDescribed
+from agent.checkpoints.records import AgentConfigured
 from agent.effects import AgentEffect
 from agent.journaling import write
 from agent.state import AgentState
@@ -45,6 +45,6 @@ def describe(state: AgentState) -> list[AgentEffect]:
     return [write(state, [now])]
 
 
-def _description(state: AgentState) -> AgentDescribed:
+def _description(state: AgentState) -> AgentConfigured:
     attributes = tuple(sorted((a.name, a.text) for a in state.info.attributes))
-    return AgentDescribed(str(state.info.resources), attributes)
+    return AgentConfigured(str(state.info.resources), attributes)

@@ -21,7 +21,7 @@ from trimast.model.ids import ExecutorId, ExecutorKey, TaskKey
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 
-_Begun = dict[tuple[TaskKey, int], rec.ProcessBegun]
+_Begun = dict[tuple[TaskKey, int], rec.ProcessSpawned]
 
 
 def recover(
@@ -38,7 +38,7 @@ def recover(
     state.epoch_written = state.epoch_seen
 
     for task in state.tasks.values():
-        if task.is_live and task.notes.ends_with_agent:
+        if task.is_live and task.metadata.ends_with_agent:
             # Its framework does not checkpoint, so the task ends with the agent.
             task.kill = Kill(due_ms=0, by_order=False)
     effects: list[AgentEffect] = [
@@ -50,17 +50,17 @@ def recover(
             if task.group is not None and task.state is not TaskState.FINISHED:
                 state.broken_groups.append(task.group)
             continue
-        executor_id = task.notes.executor_id
+        executor_id = task.metadata.executor_id
         if executor_id is not None and (task.key.framework_id, executor_id) in state.executors:
             _rejoin(state, task, executor_id)
         else:
             # A task that was refused may have no executor. It is then found not to have run.
-            task.notes = replace(task.notes, executor_id=None)
+            task.metadata = replace(task.metadata, executor_id=None)
             effects.append(_find(state, task, begun.get((task.key, task.fence))))
     return state, [*effects, OpenLink(epoch_min=state.epoch_seen)]
 
 
-def _find(state: AgentState, task: Task, process: rec.ProcessBegun | None) -> FindProcess:
+def _find(state: AgentState, task: Task, process: rec.ProcessSpawned | None) -> FindProcess:
     assert state.agent_id is not None
     task.phase = Phase.RECOVERING
     if process is None:
@@ -73,11 +73,11 @@ def _find(state: AgentState, task: Task, process: rec.ProcessBegun | None) -> Fi
 
 
 def _find_executor(
-    state: AgentState, executor: Executor, process: rec.ProcessBegun | None
+    state: AgentState, executor: Executor, process: rec.ProcessSpawned | None
 ) -> FindProcess:
     assert state.agent_id is not None
     executor.phase = Phase.RECOVERING
-    if executor.notes.ends_with_agent:
+    if executor.metadata.ends_with_agent:
         executor.ending = Kill(due_ms=0, by_order=False)
     if process is None:
         return FindProcess(state.agent_id, executor.key.process_key, executor.fence)
@@ -97,17 +97,17 @@ def _rejoin(state: AgentState, task: Task, executor_id: ExecutorId) -> None:
 def _replay(state: AgentState, record: rec.Record, begun: _Begun) -> None:
     """Idempotent, because a compacted journal may repeat records."""
     match record:
-        case rec.AgentAdmitted():
+        case rec.AgentRegistered():
             state.agent_id = record.agent_id
-        case rec.AgentDescribed():
+        case rec.AgentConfigured():
             state.described = record
         case rec.EpochSeen():
             state.epoch_seen = max(state.epoch_seen, record.epoch)
-        case rec.TasksEnded():
+        case rec.TasksForgotten():
             state.ended.update(record.ended)
         case rec.TaskAccepted():
             _replay_accepted(state, record)
-        case rec.ProcessBegun():
+        case rec.ProcessSpawned():
             begun[record.key, record.fence] = record
         case rec.ExecutorAccepted():
             _replay_executor(state, record)
@@ -120,7 +120,7 @@ def _replay(state: AgentState, record: rec.Record, begun: _Begun) -> None:
             task = state.tasks.get(record.key)
             if task is not None and task.fence == record.fence:
                 task.acknowledged.update(dict.fromkeys(record.uuids))
-        case rec.ReportMade():
+        case rec.StatusReported():
             _replay_report(state, record.update)
         case rec.ReportsAcknowledged():
             for uuid in record.uuids:
@@ -139,7 +139,7 @@ def _replay_accepted(state: AgentState, record: rec.TaskAccepted) -> None:
         forget(state, held)
     stream = UpdateStream(made=record.settled, written=record.settled)
     state.tasks[record.key] = Task(
-        record.key, record.fence, Phase.ACCEPTED, notes=record.notes, stream=stream
+        record.key, record.fence, Phase.ACCEPTED, metadata=record.metadata, stream=stream
     )
 
 
@@ -148,7 +148,7 @@ def _replay_executor(state: AgentState, record: rec.ExecutorAccepted) -> None:
     if held is not None and held.fence >= record.fence:
         return
     state.executors[record.key] = Executor(
-        record.key, record.fence, Phase.ACCEPTED, record.notes, is_recovered=True
+        record.key, record.fence, Phase.ACCEPTED, record.metadata, is_recovered=True
     )
 
 
@@ -169,7 +169,7 @@ def _replay_acknowledged(state: AgentState, uuid: bytes) -> None:
         return
     task = state.tasks[key]
     update = task.stream.take(uuid)
-    if task.notes.executor_id is not None:
+    if task.metadata.executor_id is not None:
         task.note_acknowledged(uuid)
     if update is not None and update.state.is_terminal:
         forget(state, task, update)

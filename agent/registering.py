@@ -1,7 +1,7 @@
 """Registers the agent with the leading master, and closes the link if that stays silent."""
 
 from agent import effects as fx
-from agent.checkpoints.records import AgentAdmitted
+from agent.checkpoints.records import AgentRegistered
 from agent.events import LinkClosed, LinkOpened
 from agent.journaling import write
 from agent.log_notes import NoteAdmitted
@@ -27,7 +27,6 @@ def on_link_opened(state: AgentState, event: LinkOpened, now_ms: int) -> list[fx
             digest,
             state.epoch_seen,
             is_short,
-            can_line_up=True,
             can_bridge=state.rules.can_bridge,
             broken_gpus=state.broken_gpus,
         )
@@ -51,7 +50,7 @@ def on_welcome(state: AgentState, order: Welcome, epoch: int, now_ms: int) -> li
     if is_new:
         state.agent_id = order.agent_id
         then = [IdWritten(link.link_id)] if order.send_inventory else []
-        effects.append(write(state, [AgentAdmitted(order.agent_id)], then))
+        effects.append(write(state, [AgentRegistered(order.agent_id)], then))
     link.master_id = order.master_id
     link.silence_max_ms = order.silence_max_ms
     state.timers.set(Timer(TimerKind.SILENCE), now_ms + order.silence_max_ms)

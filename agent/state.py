@@ -4,7 +4,7 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
-from agent.checkpoints.records import AgentDescribed, Record
+from agent.checkpoints.records import AgentConfigured, Record
 from agent.events import OrderReceived
 from agent.held.completed import Completed
 from agent.held.executor import Executor
@@ -159,7 +159,7 @@ class AgentState:
     rules: AgentRules
     info: AgentInfo
     agent_id: AgentId | None = None
-    described: AgentDescribed | None = None
+    described: AgentConfigured | None = None
     epoch_seen: int = 0
     epoch_written: int = 0
     link: Link | None = None

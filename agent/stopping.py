@@ -6,7 +6,7 @@ from agent.executors.ending import shut_down
 from agent.held.task import Phase, Task
 from agent.reports.batching import write_everything
 from agent.state import AgentState, Stamps, Stopping
-from agent.tasks.killing import call_back, end_task
+from agent.tasks.killing import end_task, revoke
 from agent.timers import Timer, TimerKind
 
 GIVE_UP_AFTER_MS = 5_000
@@ -35,15 +35,15 @@ def begin_stopping(
     state.timers.set(Timer(TimerKind.STOP), give_up_ms)
     effects: list[AgentEffect] = []
     for executor in list(state.executors.values()):
-        if end_tasks or executor.notes.ends_with_agent:
+        if end_tasks or executor.metadata.ends_with_agent:
             effects += shut_down(state, executor, now_ms, by_order=False)
     for task in list(state.tasks.values()):
-        if task.notes.executor_id is not None and task.phase is not Phase.ACCEPTED:
+        if task.metadata.executor_id is not None and task.phase is not Phase.ACCEPTED:
             continue  # It ends with its executor.
-        if task.is_live and (end_tasks or task.notes.ends_with_agent):
+        if task.is_live and (end_tasks or task.metadata.ends_with_agent):
             effects += end_task(state, task, grace_ms, stamps, now_ms, by_order=False)
-        elif task.is_live and task.behind is not None:
-            effects += call_back(state, task, stamps)
+        elif task.is_live and task.predecessor is not None:
+            effects += revoke(state, task, stamps)
     return effects
 
 
@@ -74,6 +74,6 @@ def continue_stopping(state: AgentState, now_ms: int) -> list[AgentEffect]:
 
 def _is_awaited(stopping: Stopping, task: Task) -> bool:
     """Also waits for tasks that are about to start: otherwise a restarted agent would drop them."""
-    if stopping.end_tasks or task.notes.ends_with_agent:
+    if stopping.end_tasks or task.metadata.ends_with_agent:
         return task.is_live
     return task.phase in {Phase.ACCEPTED, Phase.STARTING, Phase.RECOVERING}

@@ -32,6 +32,7 @@ MAY_IMPORT = {
         "agent.launcher",
         "agent.codecs",
         "trimast.edge.system_calls",
+        "trimast.model.ids",
         "trimast.model.value",
     },
     "agent": {"agent", "trimast.model"},
@@ -187,7 +188,7 @@ def test_a_file_imports_only_what_its_place_allows() -> None:
         never = set() if path.relative_to(ROOT).parts[:3] in MAY_RUN_CODE else NEVER
         if unsafe := (roots & never) | {m for m in theirs if m.rpartition(".")[2] in NEVER}:
             yield f"{sorted(unsafe)} runs what a stranger wrote"
-        needed = roots - OWN - sys.stdlib_module_names
+        needed = roots - OWN - sys.stdlib_module_names - {"msgspec"}
         if needed and "launcher" in path.parts:
             yield f"{sorted(needed)} would make the launcher large"
         leaks = roots & ONLY_AT_AN_EDGE

@@ -1,17 +1,24 @@
-"""The records of the agent's journal. Replayed in order, they restore the agent's state."""
+"""The records of the agent's journal. Replayed in order, they restore the agent's state.
 
-from agent.held.executor import ExecutorNotes
-from agent.held.task import NO_NOTES, TaskNotes
+Class names and the order of fields are the format: see docs/decisions/0043-formats-of-an-agent.md.
+"""
+
+from collections.abc import Iterable
+from typing import Final
+
+from agent.codecs.json_codec import Decoder, encode
+from agent.held.executor import ExecutorMetadata
+from agent.held.task import NO_METADATA, TaskMetadata
 from trimast.model.ids import AgentId, ExecutorKey, TaskKey
 from trimast.model.status_update import StatusUpdate
 from trimast.model.value import Value
 
 
-class AgentAdmitted(Value):
+class AgentRegistered(Value, tag=True):
     agent_id: AgentId
 
 
-class AgentDescribed(Value):
+class AgentConfigured(Value, tag=True):
     """The resources and attributes that the agent last had.
 
     Attributes:
@@ -23,13 +30,13 @@ class AgentDescribed(Value):
     attributes: tuple[tuple[str, str], ...]
 
 
-class EpochSeen(Value):
+class EpochSeen(Value, tag=True):
     """On disk before an order of that epoch is executed."""
 
     epoch: int
 
 
-class TaskAccepted(Value):
+class TaskAccepted(Value, tag=True):
     """On disk before the task is started.
 
     Attributes:
@@ -39,10 +46,10 @@ class TaskAccepted(Value):
     key: TaskKey
     fence: int
     settled: int = 0
-    notes: TaskNotes = NO_NOTES
+    metadata: TaskMetadata = NO_METADATA
 
 
-class ProcessBegun(Value):
+class ProcessSpawned(Value, tag=True):
     """Identifies a process, even if its pid is used again later.
 
     Attributes:
@@ -57,40 +64,40 @@ class ProcessBegun(Value):
     boot_id: str
 
 
-class ReportMade(Value):
+class StatusReported(Value, tag=True):
     """On disk before the report is sent."""
 
     update: StatusUpdate
 
 
-class ReportsAcknowledged(Value):
+class ReportsAcknowledged(Value, tag=True):
     """The masters have committed these reports. If this record is lost, they are sent once more."""
 
     uuids: tuple[bytes, ...]
 
 
-class TasksEnded(Value):
+class TasksForgotten(Value, tag=True):
     """Forgotten tasks, with the fence of each, so that they are never started again."""
 
     ended: tuple[tuple[TaskKey, int], ...]
 
 
-class ExecutorAccepted(Value):
-    """On disk before the executor is started. `ProcessBegun` records its process."""
+class ExecutorAccepted(Value, tag=True):
+    """On disk before the executor is started. `ProcessSpawned` records its process."""
 
     key: ExecutorKey
     fence: int
-    notes: ExecutorNotes
+    metadata: ExecutorMetadata
 
 
-class ExecutorEnded(Value):
+class ExecutorEnded(Value, tag=True):
     """The process of the executor has ended."""
 
     key: ExecutorKey
     fence: int
 
 
-class StatusesAcknowledged(Value):
+class StatusesAcknowledged(Value, tag=True):
     """Statuses of a task's executor that masters have acknowledged, but that it may repeat."""
 
     key: TaskKey
@@ -99,15 +106,26 @@ class StatusesAcknowledged(Value):
 
 
 Record = (
-    AgentAdmitted
-    | AgentDescribed
+    AgentRegistered
+    | AgentConfigured
     | EpochSeen
     | TaskAccepted
-    | ProcessBegun
-    | ReportMade
+    | ProcessSpawned
+    | StatusReported
     | ReportsAcknowledged
-    | TasksEnded
+    | TasksForgotten
     | ExecutorAccepted
     | ExecutorEnded
     | StatusesAcknowledged
 )
+
+_DECODER: Final = Decoder[list[Record]](list[Record])
+
+
+def records_to_bytes(records: Iterable[Record]) -> bytes:
+    return encode(list(records))
+
+
+def records_from_bytes(data: bytes) -> list[Record]:
+    """Return the records in a frame's payload, or raise DecodeError."""
+    return _DECODER.decode(data)

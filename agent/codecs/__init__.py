@@ -1,1 +1,1 @@
-"""Formats that agents and their launchers share: journals, and values as JSON."""
+"""Formats that agents and their launchers share: journal frames and JSON values."""

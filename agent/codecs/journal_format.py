@@ -1,6 +1,7 @@
 """The format of journals: checksummed frames, each of which is written and fsynced as a whole.
 
-A frame is a line `TJ1 <bytes> <crc of the payload> <crc of this line so far>`, then the payload.
+A frame is a line `TF1 <bytes> <crc of the payload> <crc of this line so far>`, then the payload.
+`TF1` names the version of the format, including that of the records in the payload.
 
 After a power failure, the last frame may be incomplete: cut short, or with sectors of zeros that
 never reached the disk. A frame contains no zero bytes, so that can be told from damage. An
@@ -11,10 +12,17 @@ import re
 import zlib
 from typing import Final
 
-MAGIC: Final = b"TJ1 "
-HEADER_BYTES: Final = len(b"TJ1 00000000 00000000 00000000\n")
+MAGIC: Final = b"TF1 "
+HEADER_BYTES: Final = len(b"TF1 00000000 00000000 00000000\n")
 SECTOR_BYTES: Final = 512
-_HEADER: Final = re.compile(rb"TJ1 ([0-9a-f]{8}) [0-9a-f]{8} ([0-9a-f]{8})\n")
+_HEADER: Final = re.compile(rb"TF1 ([0-9a-f]{8}) [0-9a-f]{8} ([0-9a-f]{8})\n")
+_HEADER_OF_ANY_VERSION: Final = re.compile(
+    rb"(([0-9A-Z]{3}) [0-9a-f]{8} [0-9a-f]{8} )([0-9a-f]{8})\n"
+)
+
+
+class JournalVersionError(Exception):
+    """The journal is intact, but has a format that this version cannot read."""
 
 
 class JournalDamagedError(Exception):
@@ -28,8 +36,18 @@ class JournalDamagedError(Exception):
 def frame(payload: bytes) -> bytes:
     assert payload
     assert b"\0" not in payload
-    start = b"TJ1 %08x %08x " % (len(payload), zlib.crc32(payload))
+    start = b"TF1 %08x %08x " % (len(payload), zlib.crc32(payload))
     return b"%b%08x\n%b" % (start, zlib.crc32(start), payload)
+
+
+def check_version(data: bytes) -> None:
+    """Raise JournalVersionError if the data starts with a valid header of another format."""
+    header = _HEADER_OF_ANY_VERSION.match(data)
+    if header and header[3] == b"%08x" % zlib.crc32(header[1]) and not data.startswith(MAGIC):
+        raise JournalVersionError(
+            f"the journal has format {header[2].decode()}, but this version of Trimast reads only"
+            f" {MAGIC.decode().strip()}"
+        )
 
 
 def read_frames(data: bytes) -> tuple[list[bytes], int]:
@@ -37,8 +55,9 @@ def read_frames(data: bytes) -> tuple[list[bytes], int]:
 
     What follows that position is an incomplete write.
 
-    Raises JournalDamagedError.
+    Raises JournalDamagedError, JournalVersionError.
     """
+    check_version(data)
     payloads: list[bytes] = []
     offset = 0
     while offset < len(data):
@@ -58,7 +77,10 @@ def sound_frames(data: bytes) -> tuple[list[tuple[int, bytes]], int, list[int]]:
     Returns:
         The position and payload of each sound frame, the position after the last one, and the
         positions of damaged frames.
+
+    Raises JournalVersionError.
     """
+    check_version(data)
     frames: list[tuple[int, bytes]] = []
     damaged: list[int] = []
     offset = good_bytes = 0

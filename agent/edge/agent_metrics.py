@@ -78,10 +78,12 @@ class AgentMetrics:
 
 def milli_in_use(state: AgentState) -> Tally[str]:
     """Thousandths of each resource that running tasks and executors have requested."""
-    requests = Tally(task.notes.resources for task in state.tasks.values() if task.holds_resources)
+    requests = Tally(
+        task.metadata.resources for task in state.tasks.values() if task.holds_resources
+    )
     # Equal requests are parsed once.
     shares = [(resources_in(text), count) for text, count in requests.items()]
-    shares += [(each.notes.info.resources, 1) for each in state.executors.values()]
+    shares += [(each.metadata.info.resources, 1) for each in state.executors.values()]
     used: Tally[str] = Tally()
     for share, count in shares:
         for name, milli in share.amounts.scalars:

@@ -11,13 +11,9 @@ from typing import Final
 
 import structlog
 
-from agent.checkpoints.record_codec import (
-    UnreadableRecordError,
-    records_from_bytes,
-    records_to_bytes,
-)
-from agent.checkpoints.records import Record
-from agent.codecs.journal_format import JournalDamagedError, frame, read_frames
+from agent.checkpoints.records import Record, records_from_bytes, records_to_bytes
+from agent.codecs.journal_format import JournalDamagedError, JournalVersionError, frame, read_frames
+from agent.codecs.json_codec import DecodeError
 from agent.launcher.durable_files import sync_folder, write_all
 from agent.launcher.preallocating import SpaceAhead, free_bytes
 from trimast.edge.fatal import end_process, own_task
@@ -45,7 +41,7 @@ def read_journal(path: Path) -> list[Record]:
         try:
             payloads, good_bytes = read_frames(data)
             records = [record for payload in payloads for record in records_from_bytes(payload)]
-        except (JournalDamagedError, UnreadableRecordError) as error:
+        except (JournalDamagedError, JournalVersionError, DecodeError) as error:
             raise CheckpointsUnusable(
                 f"{path}: {error}. Tasks may still run that only this file has a record of. Move"
                 " the file away to start as a new agent, which ends these tasks"

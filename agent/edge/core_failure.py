@@ -6,19 +6,19 @@ The new agent begins with the journal, as after a crash. Tasks keep running, bec
 the launcher. The agent does this itself because it may have no supervisor: `trimast up` is none.
 """
 
-import json
 import os
 import sys
 from pathlib import Path
-from typing import Any, Final, NoReturn
+from typing import Final, NoReturn
 
 import structlog
 
-from agent.giving_up import Launched
+from agent.codecs.json_codec import DecodeError, Decoder, encode
 from trimast.edge.clock import monotonic_ms
 from trimast.edge.fatal import end_process
 from trimast.edge.tls.identity_folder import write_private
-from trimast.model.ids import FrameworkId, TaskId, TaskKey
+from trimast.model.ids import LaunchId, TaskKey
+from trimast.model.value import Value
 
 log = structlog.get_logger()
 
@@ -26,6 +26,15 @@ FAILURES_MAX: Final = 5
 """With more failures in `PERIOD_MS`, starting again does not help, and the process ends."""
 PERIOD_MS: Final = 60_000
 _TASKS_MAX: Final = 1_000
+
+
+class _StoredFailures(Value):
+    tasks: list[LaunchId]
+    suspects: list[TaskKey]
+    times_ms: list[int]
+
+
+_DECODER: Final = Decoder[_StoredFailures](_StoredFailures)
 
 
 class FailureNotes:
@@ -40,26 +49,19 @@ class FailureNotes:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self.tasks: list[Launched] = []
+        self.tasks: list[LaunchId] = []
         self.suspects: list[TaskKey] = []
         self._times_ms: list[int] = []
         try:
-            noted: dict[str, Any] = json.loads(path.read_bytes())
-            self.tasks = [
-                Launched(TaskKey(FrameworkId(framework_id), TaskId(task_id)), fence)
-                for framework_id, task_id, fence in noted["tasks"]
-            ]
-            self.suspects = [
-                TaskKey(FrameworkId(framework_id), TaskId(task_id))
-                for framework_id, task_id in noted["suspects"]
-            ]
-            self._times_ms = list(noted["times_ms"])
+            stored = _DECODER.decode(path.read_bytes())
+            self.tasks, self.suspects = stored.tasks, stored.suspects
+            self._times_ms = stored.times_ms
         except FileNotFoundError:
             return
-        except (OSError, ValueError, TypeError, KeyError) as error:
+        except (OSError, DecodeError) as error:
             log.error("failure_notes_unreadable", path=str(path), error=str(error))
 
-    def add(self, tasks: list[Launched]) -> bool:
+    def add(self, tasks: list[LaunchId]) -> bool:
         """Note a failure, which is on disk when this returns.
 
         Args:
@@ -76,10 +78,9 @@ class FailureNotes:
         else:
             self.suspects = [*self.suspects, *(task.key for task in tasks)][-_TASKS_MAX:]
         self._times_ms = [*self._times_ms, now_ms][-FAILURES_MAX - 1 :]
-        rows = [[*key, fence] for key, fence in self.tasks]
-        content = json.dumps({"tasks": rows, "suspects": self.suspects, "times_ms": self._times_ms})
+        content = encode(_StoredFailures(self.tasks, self.suspects, self._times_ms))
         try:
-            write_private(self._path, content.encode("ascii"))
+            write_private(self._path, content)
         except OSError as error:
             log.error("failure_not_noted", path=str(self._path), error=str(error))
             return False

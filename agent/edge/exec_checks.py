@@ -63,8 +63,10 @@ class ExecChecks:
         if self._in_container(task.key, task.fence):
             why = "the task runs in a container: use podman exec on its machine"
             raise NotPossible(409, why)
-        if task.notes.executor_id is not None:
-            why = f"the task has no process of its own: executor {task.notes.executor_id} runs it"
+        if task.metadata.executor_id is not None:
+            why = (
+                f"the task has no process of its own: executor {task.metadata.executor_id} runs it"
+            )
             raise NotPossible(409, why)
         if task.is_paused:
             raise NotPossible(409, "the task is paused, and the command would be paused, too")

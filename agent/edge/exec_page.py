@@ -21,13 +21,13 @@ from aiohttp import ClientError, web
 from aiohttp.http_exceptions import HttpProcessingError
 
 from agent.edge.containerizer.executing import ExecFailed, ExecOrder, ExecProcess, ExecProcesses
-from agent.edge.containerizer.preparing import launch_name
 from agent.edge.exec_checks import ExecChecks, NotPossible
 from agent.held.task import Task
 from trimast.edge.access.access_log import note_run
 from trimast.edge.access.client_calls import ClientCalls, part_for
 from trimast.edge.access.principal import current_principal
 from trimast.edge.http_server import json_error
+from trimast.model.ids import LaunchId
 
 log = structlog.get_logger()
 
@@ -84,7 +84,7 @@ class ExecPage:
     ) -> web.StreamResponse:
         """Raises BadCommand."""
         note_run(command_text(task, command))
-        launch = launch_name((task.key, task.fence))
+        launch = LaunchId(task.key, task.fence)
         order = ExecOrder(launch, command[0], command, sandbox, has_pipes=True)
         try:
             process = await self._exec_processes.start(order)

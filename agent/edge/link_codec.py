@@ -117,7 +117,6 @@ def messages_from(said: AgentMessage) -> Iterator[pb.AgentMessage]:
                 epoch_seen=said.epoch_seen,
                 inventory_digest=said.digest,
                 is_short_of_space=said.is_short_of_space,
-                can_line_up=said.can_line_up,
                 can_bridge=said.can_bridge,
                 broken_gpus=map(_broken_gpu, said.broken_gpus),
             )

@@ -8,10 +8,11 @@ from agent.edge.agent_rules import rules_of
 from agent.edge.checkpoint_files import read_journal
 from agent.edge.work_dir import WorkDir
 from agent.effects import AgentEffect
-from agent.giving_up import Launched, give_up
+from agent.giving_up import give_up
 from agent.reconfiguring import Reconfiguration, describe, forbidden_changes
 from agent.recovering import recover
 from agent.state import AgentState, Stamps
+from trimast.model.ids import LaunchId
 
 
 class Reconfigured(Exception):
@@ -26,7 +27,7 @@ class Reconfigured(Exception):
 
 
 def restore(
-    config: AgentConfig, work_dir: WorkDir, failed: Iterable[Launched], stamps: Stamps
+    config: AgentConfig, work_dir: WorkDir, failed: Iterable[LaunchId], stamps: Stamps
 ) -> tuple[AgentState, list[AgentEffect]]:
     """
     Args:

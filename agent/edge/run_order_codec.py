@@ -49,7 +49,7 @@ def run_task_from_proto(message: agent_link_pb2.RunTask) -> RunTask:
         message.role,
         message.owner,
         fault,
-        TaskId(message.behind) if message.HasField("behind") else None,
+        TaskId(message.predecessor) if message.HasField("predecessor") else None,
     )
 
 

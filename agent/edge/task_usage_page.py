@@ -14,9 +14,9 @@ from agent.edge.sandbox.sandbox_sizes import SandboxSizes
 from agent.edge.sandbox.sandboxes import Sandboxes
 from agent.state import AgentState
 from trimast.edge.http_server import json_error
-from trimast.model.ids import FrameworkId, TaskId, TaskKey
+from trimast.model.ids import FrameworkId, LaunchId, TaskId, TaskKey
 
-Usage = Mapping[tuple[TaskKey, int], TaskUsage]
+Usage = Mapping[LaunchId, TaskUsage]
 
 
 def add_task_usage_page(
@@ -31,10 +31,12 @@ def add_task_usage_page(
         names = request.match_info
         key = TaskKey(FrameworkId(names["framework_id"]), TaskId(names["task_id"]))
         holding = _holding_of(state, key)
-        used = None if holding is None else (await usage()).get((holding.key, holding.fence))
+        used = (
+            None if holding is None else (await usage()).get(LaunchId(holding.key, holding.fence))
+        )
         if holding is None or used is None:
             return json_error(404, "this agent runs no such task")
-        sandbox = sandboxes.live().get((holding.key, holding.fence))
+        sandbox = sandboxes.live().get(LaunchId(holding.key, holding.fence))
         disk_bytes = None if sandbox is None else await sizes.of(sandbox)
         return web.json_response({**_figures(holding, used), "disk_bytes": disk_bytes})
 

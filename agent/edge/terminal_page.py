@@ -18,7 +18,6 @@ import structlog
 from aiohttp import ClientError, WSMsgType, web
 
 from agent.edge.containerizer.executing import ExecFailed, ExecOrder, ExecProcesses
-from agent.edge.containerizer.preparing import launch_name
 from agent.edge.containerizer.terminals import Terminals
 from agent.edge.exec_checks import ExecChecks, NotPossible
 from agent.edge.exec_page import BadCommand, command_in, command_text, how_it_ended
@@ -28,6 +27,7 @@ from trimast.edge.access.client_calls import ClientCalls, TooManyCalls, part_for
 from trimast.edge.access.principal import current_principal
 from trimast.edge.both_ways import until_one_ends
 from trimast.edge.http_server import json_error
+from trimast.model.ids import LaunchId
 
 log = structlog.get_logger()
 
@@ -108,7 +108,7 @@ class TerminalPage:
         """Raises NotPossible."""
         task, _ = self._checks.running_task(request)
         note_run(f"attach to the terminal of task {task.key.task_id} of {task.key.framework_id}")
-        terminal = await self._terminals.attach(launch_name((task.key, task.fence)))
+        terminal = await self._terminals.attach(LaunchId(task.key, task.fence))
         if terminal is None:
             raise NotPossible(409, NO_TERMINAL)
         log.info("terminal_attached", **task.key._asdict())
@@ -129,7 +129,7 @@ class TerminalPage:
         except (BadCommand, ValueError, TypeError, RecursionError, TimeoutError) as error:
             raise NotPossible(400, str(error) or "the first message did not arrive") from None
         order = ExecOrder(
-            launch_name((task.key, task.fence)),
+            LaunchId(task.key, task.fence),
             command[0],
             command,
             sandbox,

@@ -14,9 +14,9 @@ from trimast.edge.mesos.facts import AGENT
 from trimast.edge.mesos.json_pieces import json_pieces
 from trimast.edge.mesos.rendering import Renderer
 from trimast.edge.mesos.task_documents import container_status_document
-from trimast.model.ids import TaskKey
+from trimast.model.ids import LaunchId
 
-Usage = Mapping[tuple[TaskKey, int], TaskUsage]
+Usage = Mapping[LaunchId, TaskUsage]
 
 
 def add_usage_pages(
@@ -50,7 +50,7 @@ def add_usage_pages(
 
 def _live(state: AgentState, usage: Usage) -> list[tuple[Holding, TaskUsage | None]]:
     return [
-        (holding, usage.get((holding.key, holding.fence)))
+        (holding, usage.get(LaunchId(holding.key, holding.fence)))
         for holding in holdings(state)
         if holding.is_live and holding.pid
     ]

@@ -3,8 +3,14 @@
 import fcntl
 import os
 from pathlib import Path
+from typing import Final
 
+from agent.codecs.journal_format import HEADER_BYTES, JournalVersionError, check_version
 from agent.launcher.durable_files import sync_folder
+from agent.launcher.journal import NAME as LAUNCHER_JOURNAL
+
+_JOURNAL: Final = "meta/journal"
+_LAUNCHER: Final = "launcher"
 
 
 class WorkDirUnusable(Exception):
@@ -20,7 +26,7 @@ class WorkDir:
 
     @property
     def journal(self) -> Path:
-        return self.path / "meta" / "journal"
+        return self.path / _JOURNAL
 
     @property
     def failures(self) -> Path:
@@ -28,7 +34,7 @@ class WorkDir:
 
     @property
     def launcher(self) -> Path:
-        return self.path / "launcher"
+        return self.path / _LAUNCHER
 
     @property
     def fetcher(self) -> Path:
@@ -51,6 +57,7 @@ def open_work_dir(path: Path) -> WorkDir:
     """Create missing directories, and lock the work directory. Raises WorkDirUnusable."""
     path = path.absolute()
     try:
+        _check_format(path)
         for directory in (path / "meta", path / "slaves"):
             directory.mkdir(parents=True, exist_ok=True)
         # Users of tasks can reach their sandboxes, but cannot list those of others.
@@ -66,3 +73,19 @@ def open_work_dir(path: Path) -> WorkDir:
         os.close(lock)
         raise WorkDirUnusable(f"work_dir {path} is in use by another agent") from error
     return WorkDir(path, lock)
+
+
+def _check_format(path: Path) -> None:
+    """Refuse the directory of an incompatible version before anything in it is changed."""
+    for journal in (path / _JOURNAL, path / _LAUNCHER / LAUNCHER_JOURNAL):
+        try:
+            with journal.open("rb") as file:
+                check_version(file.read(HEADER_BYTES))
+        except FileNotFoundError:
+            continue
+        except JournalVersionError as error:
+            raise WorkDirUnusable(
+                f"work_dir {path} was written by an incompatible version of Trimast, and was left"
+                f" unchanged: {error}. Stop its tasks by running that version's agent with"
+                " --recover cleanup, then delete the directory or choose another --work-dir"
+            ) from error

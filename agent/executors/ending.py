@@ -103,7 +103,7 @@ def watch_idle_executors(state: AgentState, now_ms: int) -> list[AgentEffect]:
             effects += _forget(state, executor)  # Its only task was killed before it was started.
         elif executor.phase is Phase.RUNNING and not state.timers.is_set(timer):
             # The masters offer its resources again, and GPUs cannot be shared meanwhile.
-            idle_ms = 0 if executor.notes.gpus else state.rules.executor_idle_ms
+            idle_ms = 0 if executor.metadata.gpus else state.rules.executor_idle_ms
             state.timers.set(timer, now_ms + idle_ms)
     return effects
 
@@ -155,7 +155,7 @@ def _meaning(
         return TaskState.FAILED, executor.verdict
     if isinstance(event, ev.StartFailed):
         return TaskState.FAILED, StatusReason.CONTAINER_LAUNCH_FAILED
-    if isinstance(event, ev.ProcessMissing) and executor.notes.boot_id == boot_id:
+    if isinstance(event, ev.ProcessMissing) and executor.metadata.boot_id == boot_id:
         return TaskState.DROPPED, StatusReason.AGENT_RESTARTED
     is_stop = executor.ending is not None and not executor.ending.by_order
     is_restart = (

@@ -10,20 +10,20 @@ SUBSCRIPTION_BACKOFF_MAX = "2secs"
 
 def executor_environment(state: AgentState, executor: Executor) -> tuple[tuple[str, str], ...]:
     """In addition to the variables of every task."""
-    notes = executor.notes
+    metadata = executor.metadata
     variables = [
         ("MESOS_AGENT_ENDPOINT", state.endpoint),
         ("MESOS_SLAVE_PID", f"slave(1)@{state.endpoint}"),
         ("MESOS_FRAMEWORK_ID", executor.key.framework_id),
         ("MESOS_EXECUTOR_ID", executor.executor_id),
-        ("MESOS_CHECKPOINT", "1" if notes.framework.checkpoint else "0"),
+        ("MESOS_CHECKPOINT", "1" if metadata.framework.checkpoint else "0"),
         ("MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD", duration_text(shutdown_grace_ms(state, executor))),
-        ("MESOS_EXECUTOR_AUTHENTICATION_TOKEN", notes.token),
+        ("MESOS_EXECUTOR_AUTHENTICATION_TOKEN", metadata.token),
         ("MESOS_HTTP_COMMAND_EXECUTOR", "0"),
         ("LIBPROCESS_IP", state.endpoint.rpartition(":")[0]),
         ("LIBPROCESS_PORT", "0"),
     ]
-    if notes.framework.checkpoint:
+    if metadata.framework.checkpoint:
         variables += [
             ("MESOS_RECOVERY_TIMEOUT", RECOVERY_TIMEOUT),
             ("MESOS_SUBSCRIPTION_BACKOFF_MAX", SUBSCRIPTION_BACKOFF_MAX),
@@ -32,7 +32,7 @@ def executor_environment(state: AgentState, executor: Executor) -> tuple[tuple[s
 
 
 def shutdown_grace_ms(state: AgentState, executor: Executor) -> int:
-    own_ms = executor.notes.info.shutdown_grace_ms
+    own_ms = executor.metadata.info.shutdown_grace_ms
     return state.rules.executor_shutdown_grace_ms if own_ms is None else own_ms
 
 

@@ -2,14 +2,14 @@
 
 from msgspec.structs import replace
 
-from agent.checkpoints.records import ExecutorAccepted, ProcessBegun, Record
+from agent.checkpoints.records import ExecutorAccepted, ProcessSpawned, Record
 from agent.effects import AgentEffect, LinkVolumes, SendToExecutor, StartProcess
 from agent.events import ProcessStarted, StopReason, VolumesLinked
 from agent.executor_messages import Launch, LaunchGroup
 from agent.executors.ending import force_when_due, shut_down, terminate
 from agent.executors.environment import executor_environment, shutdown_grace_ms
 from agent.executors.resizing import limits_of, share_of
-from agent.held.executor import Executor, ExecutorNotes
+from agent.held.executor import Executor, ExecutorMetadata
 from agent.held.task import Kill, Phase, Task
 from agent.isolation.gpus import TooFewGpus, choose_gpus, gpu_labels, gpu_variables
 from agent.journaling import write
@@ -47,17 +47,17 @@ def assign_executor(
         except TooFewGpus as error:
             return [], f"Its executor cannot start: {error}"
         framework = run.framework or FrameworkInfo(name="")
-        notes = ExecutorNotes(
+        metadata = ExecutorMetadata(
             info, framework, run.user, stamps.token(), state.info.boot_id, run.ends_with_agent, gpus
         )
-        executor = Executor(key, run.fence, Phase.ACCEPTED, notes)
+        executor = Executor(key, run.fence, Phase.ACCEPTED, metadata)
         state.executors[key] = executor
         executor.tasks[task.key] = None
-        return [ExecutorAccepted(key, run.fence, notes)], ""
+        return [ExecutorAccepted(key, run.fence, metadata)], ""
     executor.tasks[task.key] = None
     executor.is_resized = True
     state.timers.cancel(Timer(TimerKind.EXECUTOR_IDLE, key))
-    if executor.ending is None and executor.notes.info.is_same_as(info):
+    if executor.ending is None and executor.metadata.info.is_same_as(info):
         return [], ""
     return [], "An executor with the same id still runs, and is ending or has another description"
 
@@ -98,13 +98,13 @@ def deliver_waiting(state: AgentState, executor: Executor) -> list[AgentEffect]:
         if _lacks_volumes(task):
             effects += _link(state, executor, task)
             continue
-        if task.notes.group_size:
+        if task.metadata.group_size:
             groups.setdefault(task.fence, []).append(task)
             continue
         message = Launch(_begun(task))
         effects.append(SendToExecutor(executor.key, executor.stream_id, message))
     for tasks in groups.values():
-        if len(tasks) == tasks[0].notes.group_size:  # Otherwise some have not arrived yet.
+        if len(tasks) == tasks[0].metadata.group_size:  # Otherwise some have not arrived yet.
             together = LaunchGroup(tuple(map(_begun, tasks)))
             effects.append(SendToExecutor(executor.key, executor.stream_id, together))
     return effects
@@ -130,22 +130,22 @@ def _link(state: AgentState, executor: Executor, task: Task) -> list[AgentEffect
 def _begun(task: Task) -> TaskInfo:
     assert task.info is not None
     task.phase = Phase.RUNNING
-    return replace(task.info, labels=task.info.labels + gpu_labels(task.notes.gpus))
+    return replace(task.info, labels=task.info.labels + gpu_labels(task.metadata.gpus))
 
 
 def executor_of(state: AgentState, task: Task) -> Executor:
-    executor_id = task.notes.executor_id
+    executor_id = task.metadata.executor_id
     assert executor_id is not None
     return state.executors[ExecutorKey(task.key.framework_id, executor_id)]
 
 
 def _start(state: AgentState, executor: Executor) -> list[AgentEffect]:
     assert state.agent_id is not None
-    info = executor.notes.info
+    info = executor.metadata.info
     assert info.command is not None
     executor.phase = Phase.STARTING
     environment = executor_environment(state, executor) + info.command.environment
-    command = replace(info.command, environment=environment + gpu_variables(executor.notes.gpus))
+    command = replace(info.command, environment=environment + gpu_variables(executor.metadata.gpus))
     # The containerizer starts tasks, so the executor is described as one. Its limits include the
     # resources of its tasks.
     executor.is_resized = False
@@ -157,8 +157,8 @@ def _start(state: AgentState, executor: Executor) -> list[AgentEffect]:
         command,
         limits=limits_of(state, executor),
     )
-    order = (state.agent_id, executor.key.process_key, executor.fence, what, executor.notes.user)
-    return [StartProcess(*order, gpus=executor.notes.gpus, is_executor=True)]
+    order = (state.agent_id, executor.key.process_key, executor.fence, what, executor.metadata.user)
+    return [StartProcess(*order, gpus=executor.metadata.gpus, is_executor=True)]
 
 
 def on_executor_started(
@@ -175,7 +175,7 @@ def on_executor_started(
     if is_news:
         place = (event.pid, event.start_ticks, executor.boot_id)
         effects.append(
-            write(state, [ProcessBegun(executor.key.process_key, executor.fence, *place)])
+            write(state, [ProcessSpawned(executor.key.process_key, executor.fence, *place)])
         )
     if executor.stream_id is None:
         rules = state.rules

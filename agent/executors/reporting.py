@@ -6,7 +6,7 @@ the status: from then on, its delivery does not depend on this machine.
 
 from msgspec.structs import replace
 
-from agent.checkpoints.records import ReportMade
+from agent.checkpoints.records import StatusReported
 from agent.effects import AgentEffect, SendToExecutor
 from agent.events import ExecutorReported
 from agent.executor_messages import Acknowledged, ExecutorStatus
@@ -30,7 +30,7 @@ def take_status(state: AgentState, executor: Executor, status: ExecutorStatus) -
     if status.uuid in state.by_uuid:
         return []  # Being sent; it is acknowledged once the masters have it.
     task = state.tasks.get(TaskKey(executor.key.framework_id, status.task_id))
-    if task is None or task.notes.executor_id != executor.executor_id or not task.is_live:
+    if task is None or task.metadata.executor_id != executor.executor_id or not task.is_live:
         # The task was forgotten, or ended by the agent, so this status no longer matters.
         return acknowledge(executor, status.task_id, status.uuid)
     if status.uuid in task.acknowledged:
@@ -50,7 +50,7 @@ def acknowledge(executor: Executor, task_id: TaskId, uuid: bytes) -> list[AgentE
 
 def _report(
     state: AgentState, executor: Executor, task: Task, status: ExecutorStatus
-) -> ReportMade:
+) -> StatusReported:
     assert state.agent_id is not None
     labels = tuple(label for label in status.labels if label[0] != GPUS_LABEL)  # Only we know.
     container = status_of_executor(state, executor)
@@ -66,15 +66,15 @@ def _report(
         fence=task.fence,
         reason=status.reason,
         message=status.message,
-        executor_id=task.notes.executor_id,
+        executor_id=task.metadata.executor_id,
         healthy=status.healthy,
         check=status.check,
         data=status.data,
-        labels=labels + gpu_labels(task.notes.gpus),
+        labels=labels + gpu_labels(task.metadata.gpus),
         limitation=status.limitation,
         container=replace(container, ip_address=status.ip_address or container.ip_address),
     )
     task.stream.add(update)
     task.state = update.state
     state.by_uuid[update.uuid] = task.key
-    return ReportMade(update)
+    return StatusReported(update)

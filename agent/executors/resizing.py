@@ -26,21 +26,23 @@ def resize_executors(state: AgentState) -> list[AgentEffect]:
 
 
 def share_of(state: AgentState, executor: Executor) -> Resources:
-    return executor.notes.info.resources.amounts + total_of(
+    return executor.metadata.info.resources.amounts + total_of(
         _resources_of(task).amounts for task in _tasks_of(state, executor)
     )
 
 
 def limits_of(state: AgentState, executor: Executor) -> Limits:
     """As in Mesos, if any task has a limit, the resources of the others count as their limits."""
-    tasks = [(_resources_of(task), dict(task.notes.limits)) for task in _tasks_of(state, executor)]
+    tasks = [
+        (_resources_of(task), dict(task.metadata.limits)) for task in _tasks_of(state, executor)
+    ]
     limits: list[tuple[str, int | None]] = []
     for name in LIMITED:
         if not any(name in own for _, own in tasks):
             continue
         parts = [own.get(name, resources.scalar_milli(name)) for resources, own in tasks]
         known = [part for part in parts if part is not None]
-        total = executor.notes.info.resources.scalar_milli(name) + sum(known)
+        total = executor.metadata.info.resources.scalar_milli(name) + sum(known)
         limits.append((name, total if len(known) == len(parts) else None))
     return tuple(limits)
 
@@ -52,5 +54,5 @@ def _tasks_of(state: AgentState, executor: Executor) -> Iterator[Task]:
 def _resources_of(task: Task) -> Resources:
     if task.info is not None:
         return task.info.resources
-    text = task.notes.resources
+    text = task.metadata.resources
     return resources_from_text(text) if ":" in text else NOTHING

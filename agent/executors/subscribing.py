@@ -27,7 +27,7 @@ def on_executor_subscribed(
         effects.append(CloseExecutorStream(executor.key, executor.stream_id))
     executor.stream_id = event.stream_id
     state.timers.cancel(Timer(TimerKind.EXECUTOR_SILENT, executor.key))
-    hello = Subscribed(executor.key.framework_id, executor.notes, executor.fence)
+    hello = Subscribed(executor.key.framework_id, executor.metadata, executor.fence)
     effects += [
         NoteExecutor(executor.key, executor.fence, "subscribed"),
         SendToExecutor(executor.key, event.stream_id, hello),

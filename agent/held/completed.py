@@ -53,10 +53,10 @@ class Completed:
             last: the last report about it.
         """
         ended = _without_large_parts(task, last)
-        if task.notes.executor_id is None:
+        if task.metadata.executor_id is None:
             self._add(CompletedExecutor(task.key, task.fence, None, deque([ended])))
             return
-        key = ExecutorKey(task.key.framework_id, task.notes.executor_id)
+        key = ExecutorKey(task.key.framework_id, task.metadata.executor_id)
         if is_executor_live:
             self._tasks_of_live.setdefault(key, deque(maxlen=TASKS_MAX)).append(ended)
             return
@@ -90,7 +90,7 @@ def _without_large_parts(task: Task, last: StatusUpdate | None) -> Task:
         task.fence,
         Phase.ENDED,
         task.state,
-        replace(task.notes, watch=None) if task.notes.watch else task.notes,
+        replace(task.metadata, watch=None) if task.metadata.watch else task.metadata,
         info=None if task.info is None else _outline(task.info),
         user=task.user,
         role=task.role,

@@ -7,10 +7,10 @@ from trimast.model.executor import ExecutorInfo
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import ExecutorId, ExecutorKey, TaskKey
 from trimast.model.status_update import StatusReason
+from trimast.model.value import Value
 
 
-@dataclass(frozen=True, slots=True)
-class ExecutorNotes:
+class ExecutorMetadata(Value):
     """The recorded part of an executor.
 
     Attributes:
@@ -46,7 +46,7 @@ class Executor:
     key: ExecutorKey
     fence: int
     phase: Phase
-    notes: ExecutorNotes
+    metadata: ExecutorMetadata
     tasks: dict[TaskKey, None] = field(default_factory=dict)
     stream_id: int | None = None
     was_subscribed: bool = False

@@ -18,7 +18,7 @@ def host_of_task(state: AgentState, key: TaskKey, fence: int | None) -> Launch |
     """
     task = state.tasks.get(key)
     if task is not None and fence in {None, task.fence}:
-        return _of_executor(state, key.framework_id, task.notes.executor_id)
+        return _of_executor(state, key.framework_id, task.metadata.executor_id)
     for live in state.executors.values():
         if _has(state.completed.tasks_of(live), key, fence):
             return live.key.process_key, live.fence
@@ -31,8 +31,8 @@ def host_of_task(state: AgentState, key: TaskKey, fence: int | None) -> Launch |
 def sandboxes_in_use(state: AgentState) -> Iterator[Launch]:
     for task in state.tasks.values():
         yield task.key, task.fence
-        if task.notes.group is not None:
-            yield ExecutorKey(task.key.framework_id, task.notes.group).process_key, task.fence
+        if task.metadata.group is not None:
+            yield ExecutorKey(task.key.framework_id, task.metadata.group).process_key, task.fence
     for executor in state.executors.values():
         yield executor.key.process_key, executor.fence
 

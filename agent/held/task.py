@@ -42,7 +42,7 @@ class Kill:
     verdict: StatusReason | None = None
 
 
-class WatchNotes(Value):
+class TaskMonitoring(Value):
     """The checks and the time limit of a task.
 
     Attributes:
@@ -63,18 +63,21 @@ class OverDisk(Value):
     limit_bytes: int
 
 
-class TaskNotes(Value):
+class TaskMetadata(Value):
     """The part of a task's description that is recorded for a restart of the agent.
 
     Attributes:
-        boot_id: of the kernel when the task was accepted; "" if it was not recorded. kill_grace_ms:
-            None for the agent's default. resources: as text. ends_with_agent: its framework does
-            not checkpoint. group: its task group, by the id of the group's executor. Each task of
-            it has its own process. watch: None without checks and time limit. executor_id: the
-            framework's executor that runs it; None if it has its own process. limits: only of tasks
-            that an executor runs. has_own_network: not that of the machine. group_size: the number
-            of tasks that its executor must get together; 0 for a single one. gpus: the numbers of
-            its own GPUs.
+        boot_id: the kernel's boot id when the task was accepted.
+        kill_grace_ms: the time between SIGTERM and SIGKILL; None for the agent's default.
+        resources: the task's resources, as a string.
+        ends_with_agent: True if the task's framework does not checkpoint.
+        executor_id: the custom executor that runs the task; None if it has its own process.
+        watch: the task's checks and time limit; None if it has neither.
+        group: the executor id of its task group, in which each task has its own process.
+        limits: the task's resource limits, recorded only if an executor runs it.
+        has_own_network: True if the task does not use the host's network.
+        group_size: the number of tasks that its executor must receive together; 0 for one task.
+        gpus: the numbers of the GPUs that are assigned to the task.
     """
 
     boot_id: str = ""
@@ -83,7 +86,7 @@ class TaskNotes(Value):
     resources: str = ""
     ends_with_agent: bool = False
     executor_id: ExecutorId | None = None
-    watch: WatchNotes | None = None
+    watch: TaskMonitoring | None = None
     group: ExecutorId | None = None
     limits: Limits = ()
     has_own_network: bool = False
@@ -91,7 +94,7 @@ class TaskNotes(Value):
     gpus: tuple[str, ...] = ()
 
 
-NO_NOTES: Final = TaskNotes()
+NO_METADATA: Final = TaskMetadata()
 ACKNOWLEDGED_MAX: Final = 1_000
 """Acknowledged statuses to remember for each task, because its executor may repeat them after its
 connection broke."""
@@ -123,11 +126,11 @@ class Task:
     Attributes:
         fence: log index of the accept that launched it.
         state: as in the newest report.
-        notes: the recorded part of its description.
+        metadata: the recorded part of its description.
         info: its full description; None after a restart of the agent.
         role: the role to which its resources were offered; "" if unknown.
-        behind: the task whose resources it gets when that one has ended; None once it has them.
-        is_called_back: the masters want it back, unless it has started.
+        predecessor: the task whose resources it inherits; None once it has them.
+        is_revoked: the masters want it back, unless it has started.
         over_disk: set if the agent kills it for exceeding its disk.
         wants_links, has_volumes: of a task that an executor runs: links to its volumes in the
             sandbox of the executor were ordered, and exist.
@@ -141,12 +144,12 @@ class Task:
     fence: int
     phase: Phase
     state: TaskState = TaskState.STAGING
-    notes: TaskNotes = NO_NOTES
+    metadata: TaskMetadata = NO_METADATA
     info: TaskInfo | None = None
     user: str = ""
     role: str = ""
-    behind: TaskKey | None = None
-    is_called_back: bool = False
+    predecessor: TaskKey | None = None
+    is_revoked: bool = False
     pid: int = 0
     start_ticks: int = 0
     boot_id: str = ""
@@ -169,16 +172,16 @@ class Task:
 
     @property
     def group(self) -> GroupName | None:
-        if self.notes.group is None:
+        if self.metadata.group is None:
             return None
-        return self.key.framework_id, self.notes.group, self.fence
+        return self.key.framework_id, self.metadata.group, self.fence
 
     @property
     def launched_with(self) -> GroupName | None:
         """The tasks that its executor must get together with it."""
-        if self.notes.executor_id is None or not self.notes.group_size:
+        if self.metadata.executor_id is None or not self.metadata.group_size:
             return None
-        return self.key.framework_id, self.notes.executor_id, self.fence
+        return self.key.framework_id, self.metadata.executor_id, self.fence
 
     @property
     def is_handed_over(self) -> bool:
@@ -191,4 +194,4 @@ class Task:
 
     @property
     def holds_resources(self) -> bool:
-        return self.is_live and self.behind is None
+        return self.is_live and self.predecessor is None

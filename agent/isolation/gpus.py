@@ -55,8 +55,8 @@ def choose_gpus(state: AgentState, needed: Resources) -> tuple[str, ...]:
 
 
 def gpus_in_use(state: AgentState) -> set[str]:
-    of_tasks = {gpu for task in state.tasks.values() if task.is_live for gpu in task.notes.gpus}
-    return of_tasks.union(*(executor.notes.gpus for executor in state.executors.values()))
+    of_tasks = {gpu for task in state.tasks.values() if task.is_live for gpu in task.metadata.gpus}
+    return of_tasks.union(*(executor.metadata.gpus for executor in state.executors.values()))
 
 
 def gpu_variables(gpus: tuple[str, ...]) -> tuple[tuple[str, str], ...]:

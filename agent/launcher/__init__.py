@@ -1,5 +1,5 @@
 """A small separate process that starts and reaps an agent's tasks, and outlives the agent.
 
-It imports only the standard library and the codecs of the checkpoints. So it stays small, and there
-is little that could make it fail.
+It imports only the standard library, msgspec and a few small modules of Trimast. So it stays small,
+and there is little that could make it fail.
 """

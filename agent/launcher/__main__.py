@@ -9,6 +9,7 @@ import resource
 import signal
 import sys
 
+from agent.codecs.journal_format import JournalVersionError
 from agent.launcher.cgroups.finding import find_groups
 from agent.launcher.journal import Journal
 from agent.launcher.listening import AnotherLauncher, listen, lock_folder
@@ -52,7 +53,7 @@ def main(folder: str, idle_s: str, root: str = "") -> int:
         Launcher(listener, journal, TaskCgroups(groups), idle_s=float(idle_s)).serve()
     except AnotherLauncher:
         return ANOTHER
-    except OSError as error:
+    except (OSError, JournalVersionError) as error:
         # After a failed fsync the content of the disk is unknown. The tasks keep running, and the
         # next launcher finds them by what the disk holds.
         log("launcher_failed", error=str(error))

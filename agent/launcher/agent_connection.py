@@ -5,15 +5,20 @@ import struct
 from typing import Final
 
 from agent.launcher.log_line import log
-from agent.launcher.message_codec import order_from_wire
 from agent.launcher.messages import BadMessage, Order, Report
-from agent.launcher.wire import FrameReader, to_frame
+from agent.launcher.wire import ORDERS, FrameReader, to_frame
 
 UNSENT_BYTES_MAX: Final = 16 * 1024 * 1024
 """An agent that reads too slowly is disconnected; it asks for the state of its tasks again."""
 _READ_BYTES: Final = 256 * 1024
 _CREDENTIALS: Final = struct.Struct("3i")
 """Pid, uid and gid of the peer, as the kernel returns them."""
+
+
+def peer_pid(connection: socket.socket) -> int:
+    """Return the pid of the process at the other end of a Unix socket."""
+    credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+    return int(_CREDENTIALS.unpack(credentials)[0])
 
 
 class AgentConnection:
@@ -25,12 +30,9 @@ class AgentConnection:
     def __init__(self, connection: socket.socket) -> None:
         connection.setblocking(False)
         self.connection = connection
-        credentials = connection.getsockopt(
-            socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size
-        )
-        self.pid: int = _CREDENTIALS.unpack(credentials)[0]
+        self.pid = peer_pid(connection)
         self.is_greeted = False
-        self._reader = FrameReader()
+        self._reader = FrameReader(ORDERS)
         self._unsent = bytearray()
 
     @property
@@ -48,7 +50,7 @@ class AgentConnection:
         if not data:
             return None
         try:
-            return [order_from_wire(plain) for plain in self._reader.feed(data)]
+            return self._reader.feed(data)
         except BadMessage as error:
             log("invalid_message", error=str(error))
             return None

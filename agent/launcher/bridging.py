@@ -11,11 +11,11 @@ import json
 import os
 import select
 import signal
-from dataclasses import dataclass
 from typing import Any, Final
 
 from agent.launcher.namespaces import enter_new_network, return_to
 from trimast.edge.system_calls import pidfd_open, spawn_session
+from trimast.model.value import Value
 
 ADD: Final = "ADD"
 DELETE: Final = "DEL"
@@ -28,9 +28,9 @@ PLUGIN_MAX_S: Final = 30
 """Plugins wait for others that change the firewall at the same time."""
 
 
-@dataclass(frozen=True, slots=True)
-class Bridge:
-    """
+class Bridge(Value):
+    """The CNI configuration of one task.
+
     Attributes:
         container: identifies the task for the plugins.
         folder: with their programs.

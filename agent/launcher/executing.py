@@ -21,6 +21,7 @@ from agent.launcher.namespaces import TaskNamespaces, fork_inside
 from agent.launcher.process_context import ProcessContext, context_of_task
 from agent.launcher.spawning import adopt_context, reset_oom_score, reset_signals
 from trimast.edge.system_calls import pidfd_open
+from trimast.model.ids import LaunchId
 
 ERROR_BYTES_MAX: Final = 4096
 _WHY_CHARS_MAX: Final = ERROR_BYTES_MAX // 16
@@ -44,7 +45,7 @@ class ExecProcess:
     """
 
     number: int
-    launch: str
+    launch: LaunchId
     pid: int
     handle: int
     errors: int
@@ -107,7 +108,7 @@ class ExecProcesses:
         if process is not None:
             _signal(process, signal_number)
 
-    def kill_those_of(self, launch: str) -> None:
+    def kill_those_of(self, launch: LaunchId) -> None:
         """Called when the task has ended."""
         for process in self._running.values():
             if process.launch == launch:

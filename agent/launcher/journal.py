@@ -6,54 +6,82 @@ learns of it. A damaged frame costs only the records in it: the file is copied f
 agent is told the name of the copy, and the sound records remain in use.
 """
 
-import json
 import os
-from typing import Any, Final
+from typing import Final
 
 from agent.codecs.journal_format import frame, sound_frames
-from agent.codecs.row_codec import RowCodec
-from agent.codecs.value_codec import to_json
+from agent.codecs.json_codec import DecodeError, Decoder, encode
 from agent.launcher.durable_files import sync_folder, write_all
 from agent.launcher.launch import Launch
 from agent.launcher.messages import LaunchPhase
 from agent.launcher.preallocating import SpaceAhead, free_bytes
+from trimast.model.ids import LaunchId
+from trimast.model.value import Value
 
 NAME: Final = "journal"
 BYTES_MAX: Final = 1024 * 1024
 
-Record = list[Any]
-"""The kind of the record, then its fields in the order of its codec."""
 
-_BEGAN: Final = RowCodec(
-    Launch, "name", "pid", "start_ticks", "boot_id", "folder", "cgroup", "launcher", least=5
-)
-_MARKED: Final = RowCodec(Launch, "name", "mark", least=2)
-_OVER: Final = RowCodec(Launch, "name", "phase", "exit_code", "signal", "why", "memory", least=5)
+class LaunchStarted(Value, tag=True):
+    """The start of a task. The fields are those of `Launch`; `pid` is 0 before the fork."""
+
+    launch: LaunchId
+    pid: int
+    start_ticks: int
+    boot_id: str
+    folder: str
+    cgroup: str
+    launcher: str
+
+
+class LaunchSignalled(Value, tag=True):
+    launch: LaunchId
+    mark: str
+
+
+class LaunchEnded(Value, tag=True):
+    launch: LaunchId
+    phase: LaunchPhase
+    exit_code: int | None
+    signal: int | None
+    why: str
+    memory: tuple[int | None, ...]
+
+    def __post_init__(self) -> None:
+        if self.phase not in _ENDS:
+            raise ValueError(f"{self.phase} is not a final phase")
+
+
+class LaunchForgotten(Value, tag=True):
+    launch: LaunchId
+
+
+Record = LaunchStarted | LaunchSignalled | LaunchEnded | LaunchForgotten
+"""Class names and the order of fields are the format of the journal."""
+RECORDS: Final = Decoder[list[Record]](list[Record])
 
 
 def started_record(launch: Launch) -> Record:
-    return ["began", *_BEGAN.write(launch)]
+    process = (launch.pid, launch.start_ticks, launch.boot_id)
+    return LaunchStarted(launch.name, *process, launch.folder, launch.cgroup, launch.launcher)
 
 
-def starting_record(name: str, boot_id: str, cgroup: str, launcher: str) -> Record:
-    """A task that is about to start; its processes are those in the cgroup. It has no pid yet.
+def starting_record(name: LaunchId, boot_id: str, cgroup: str, launcher: str) -> Record:
+    """Return the record of a task that has no pid yet; its processes are those in the cgroup.
 
     Args:
         launcher: the mark of the launcher that starts it, see `mark_of`.
     """
-    return started_record(Launch(name, boot_id=boot_id, cgroup=cgroup, launcher=launcher))
+    return LaunchStarted(name, 0, 0, boot_id, "", cgroup, launcher)
 
 
 def marked_record(launch: Launch) -> Record:
-    return ["marked", *_MARKED.write(launch)]
+    return LaunchSignalled(launch.name, launch.mark)
 
 
 def ended_record(launch: Launch) -> Record:
-    return ["over", *_OVER.write(launch)]
-
-
-def forgotten_record(name: str) -> Record:
-    return ["forgotten", name]
+    status = (launch.exit_code, launch.signal)
+    return LaunchEnded(launch.name, launch.phase, *status, launch.why, launch.memory)
 
 
 class Journal:
@@ -65,9 +93,9 @@ class Journal:
     """
 
     def __init__(self, folder: str, *, bytes_max: int = BYTES_MAX) -> None:
-        """Raises OSError."""
+        """Raises OSError, JournalVersionError."""
         self.folder = folder
-        self.launches: dict[str, Launch] = {}
+        self.launches: dict[LaunchId, Launch] = {}
         self.damage: list[str] = []
         self._path = os.path.join(folder, NAME)
         self._bytes_max = self._limit = bytes_max
@@ -89,7 +117,7 @@ class Journal:
     def append(self, records: list[Record]) -> None:
         """Hand the records to the kernel: they survive this process, but not a power failure."""
         if records:
-            data = frame(_to_bytes(records))
+            data = frame(encode(records))
             write_all(self._file, data)
             self._bytes += len(data)
             self._space.extend(self._bytes)
@@ -104,18 +132,18 @@ class Journal:
             os.fdatasync(self._file)
             self._has_unsynced_ends = False
 
-    def shrink(self, launches: dict[str, Launch]) -> None:
+    def shrink(self, launches: dict[LaunchId, Launch]) -> None:
         """If the journal has grown large, rewrite it with what still matters."""
         if self._bytes > self._limit and free_bytes(self._path) > 2 * self._bytes:
             self.rewrite(launches)
 
-    def rewrite(self, launches: dict[str, Launch]) -> None:
+    def rewrite(self, launches: dict[LaunchId, Launch]) -> None:
         records = [record for launch in launches.values() for record in _records_of(launch)]
         new_path = f"{self._path}.new"
         if os.path.exists(new_path):
             os.unlink(new_path)
         new_file = os.open(new_path, _FLAGS, 0o600)
-        data = frame(_to_bytes(records)) if records else b""
+        data = frame(encode(records)) if records else b""
         write_all(new_file, data)
         os.fsync(new_file)
         os.rename(new_path, self._path)
@@ -134,9 +162,9 @@ class Journal:
         invalid: list[int] = []
         for offset, payload in payloads:
             try:
-                for line in payload.split(b"\n"):
-                    _replay_record(self.launches, json.loads(line))
-            except (ValueError, TypeError, KeyError, IndexError):
+                for record in RECORDS.decode(payload):
+                    _replay_record(self.launches, record)
+            except DecodeError:
                 invalid.append(offset)
         return invalid
 
@@ -164,32 +192,22 @@ def _records_of(launch: Launch) -> list[Record]:
     return records
 
 
-def _replay_record(launches: dict[str, Launch], record: Record) -> None:
-    kind, *row = record
-    match kind:
-        case "began":
-            launch = _BEGAN.read(row)
-            launches[launch.name] = launch
-        case "marked":
-            marked = _MARKED.read(row)
-            if marked.name in launches:
-                launches[marked.name].mark = marked.mark
-        case "over":
-            over = _OVER.read(row)
-            if over.phase not in _ENDS:
-                raise ValueError(f"not an end: {row}")
-            launch = launches.setdefault(over.name, over)
-            launch.phase, launch.memory = over.phase, over.memory
-            launch.exit_code, launch.signal, launch.why = over.exit_code, over.signal, over.why
-        case "forgotten":
-            [name] = row
-            launches.pop(name, None)
-        case _:
-            raise ValueError(f"unknown kind of record: {kind}")
-
-
-def _to_bytes(records: list[Record]) -> bytes:
-    return "\n".join(map(to_json, records)).encode("ascii")
+def _replay_record(launches: dict[LaunchId, Launch], record: Record) -> None:
+    match record:
+        case LaunchStarted(name, pid, start_ticks, boot_id, folder, cgroup, launcher):
+            place = (pid, start_ticks, boot_id, folder)
+            launches[name] = Launch(
+                name, LaunchPhase.RUNNING, *place, cgroup=cgroup, launcher=launcher
+            )
+        case LaunchSignalled():
+            if record.launch in launches:
+                launches[record.launch].mark = record.mark
+        case LaunchEnded():
+            launch = launches.setdefault(record.launch, Launch(record.launch))
+            launch.phase, launch.why, launch.memory = record.phase, record.why, record.memory
+            launch.exit_code, launch.signal = record.exit_code, record.signal
+        case LaunchForgotten():
+            launches.pop(record.launch, None)
 
 
 def _read_all(file: int) -> bytes:

@@ -15,9 +15,10 @@ import signal
 import sys
 from typing import Any, Final
 
+from agent.codecs.json_codec import encode
 from agent.launcher.__main__ import main as launch
 from agent.launcher.durable_files import sync_folder, write_all
-from agent.launcher.orphans import CHILDREN, ORPHANS
+from agent.launcher.orphans import CHILDREN, ORPHANS, Orphan, OrphanExit
 from agent.launcher.proc_stat import (
     FLAGS,
     GONE,
@@ -94,9 +95,8 @@ def _is_over(stat: list[bytes]) -> bool:
     return stat[STATE] in GONE or bool(int(stat[FLAGS]) & _PF_EXITING)
 
 
-def _children_except(launcher: int) -> str:
-    """A line for each child: pid, start time, "ended" or "lives", and the names of its cgroups."""
-    lines: list[str] = []
+def _children_except(launcher: int) -> list[Orphan]:
+    children: list[Orphan] = []
     for name in os.listdir("/proc"):
         stat = stat_of(int(name)) if name.isdigit() and int(name) != launcher else None
         if stat is None or int(stat[PARENT]) != os.getpid():
@@ -108,30 +108,27 @@ def _children_except(launcher: int) -> str:
         has_ended = _is_over(stat)
         if has_ended and stat[SESSION] != name.encode():
             continue  # Not a task, but a process that a task had started.
-        state = "ended" if has_ended else "lives"
-        lines.append(" ".join([name, str(int(stat[START_TICKS])), state, *sorted(groups)]))
-    return "\n".join(lines)
+        start_ticks = int(stat[START_TICKS])
+        children.append(Orphan(int(name), start_ticks, not has_ended, tuple(sorted(groups))))
+    return children
 
 
 def _write_end(folder: str, end: Any) -> None:
-    """Record the end of a task. The first process of every task leads a session; others do not.
-
-    The file holds the boot id and the exit code, or the negative number of the signal.
-    """
+    """Record the end of a task. Only the first process of a task leads a session."""
     stat = stat_of(end.si_pid)
     if stat is not None and int(stat[SESSION]) == end.si_pid:
         code = end.si_status if end.si_code == os.CLD_EXITED else -end.si_status
-        _write(folder, mark_of(end.si_pid), f"{boot_id()} {code}")
+        _write(folder, mark_of(end.si_pid), OrphanExit(boot_id(), code))
 
 
-def _write(folder: str, name: str, text: str) -> None:
+def _write(folder: str, name: str, value: OrphanExit | list[Orphan]) -> None:
     """Create a file that is complete and on disk when this returns."""
     orphans = os.path.join(folder, ORPHANS)
     path = os.path.join(orphans, name)
     try:
         os.makedirs(orphans, mode=0o700, exist_ok=True)
         file = os.open(f"{path}.new", os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-        write_all(file, text.encode())
+        write_all(file, encode(value))
         os.fsync(file)
         os.close(file)
         os.rename(f"{path}.new", path)

@@ -7,6 +7,7 @@ from typing import Final
 from agent.launcher.messages import LaunchPhase, StartTask, TaskReport
 from agent.launcher.processes import open_if_same, process_facts
 from trimast.edge.system_calls import pidfd_open
+from trimast.model.ids import LaunchId
 
 LAUNCHER_DIED: Final = "launcher_died"
 MACHINE_RESTARTED: Final = "machine_restarted"
@@ -17,7 +18,6 @@ RECORDS_DAMAGED: Final = "records_damaged"
 class Launch:
     """
     Attributes:
-        name: given by the agent.
         pid, start_ticks, boot_id: identify the first process of the task.
         folder: the task's sandbox; its processes have that path in their environment.
         exit_code, signal: one of them is set once it has ENDED.
@@ -35,7 +35,7 @@ class Launch:
             recorded, since its environment may hold secrets.
     """
 
-    name: str
+    name: LaunchId
     phase: LaunchPhase = LaunchPhase.RUNNING
     pid: int = 0
     start_ticks: int = 0

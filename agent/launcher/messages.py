@@ -1,29 +1,23 @@
 """Messages between an agent and its launcher: orders one way, reports the other.
 
-A launcher outlives its agent, and so an upgrade of it: either side may be older than the other.
-Names on the wire therefore never change, new fields have defaults, and unknown fields are ignored.
-An agent sends new kinds of orders only to launchers that list them in `Greeting.can`.
+A launcher outlives its agent, so after an upgrade the two may be of different releases. Class names
+and the order of fields are the format. A new field goes at the end and needs a default; the other
+side ignores it. Any other change needs a new `VERSION`. `Hello` and the first two fields of
+`Greeting` never change, so that every release can detect a mismatch.
 """
 
 import signal
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Any, Final
+from typing import Final
 
 from agent.launcher.bridging import Bridge
 from agent.launcher.cgroups.contract import PROCESS, Bounds, Usage
+from trimast.model.ids import LaunchId
+from trimast.model.value import Value
 
-VERSION: Final = 2
-"""See `agent/edge/containerizer/first_protocol.py` for the names of version 1."""
-CAN_EXEC: Final = "exec"
-CAN_RESIZE: Final = "resize"
-CAN_TERMINAL: Final = "terminal"
-CAN_LINE_UP: Final = "line_up"
-CAN_BRIDGE: Final = "bridge"
-CAN_CLOSE_DEVICES: Final = "close_devices"
+VERSION: Final = 1
 
-Plain = dict[str, Any]
-"""A message as JSON has it."""
 User = tuple[int, int, tuple[int, ...]]
 """Uid, gid and supplementary groups."""
 
@@ -37,7 +31,7 @@ class LaunchPhase(StrEnum):
     ENDED = "ended"
     FAILED = "failed"
     """There never was a process."""
-    RETURNED = "returned"
+    REVOKED = "revoked"
     """It waited for another launch, and will not start."""
     VANISHED = "vanished"
     """The process is gone, and its exit status is unknown."""
@@ -81,28 +75,25 @@ class Terminal:
 # Orders, from the agent.
 
 
-@dataclass(frozen=True, slots=True)
-class Hello:
+class Hello(Value, tag=True):
     """The first message of every connection."""
 
     version: int = VERSION
 
 
-@dataclass(frozen=True, slots=True)
-class StartTask:
+class StartTask(Value, tag=True):
     """Start a task. A launch is started once, however often this is repeated.
 
     Attributes:
-        launch: the agent's name for this start of this task.
         user: None for the launcher's own.
         cgroup: "" for none.
         terminal, bridge: None for a task without one. Without a terminal it cannot read input.
         own_shm: give it a /dev/shm of its own, if the launcher can.
         own_tmp: a folder to give it as /tmp and /var/tmp, if the launcher can; "" for none.
-        behind: start it once that launch has succeeded, and else not at all; "" to start it now.
+        predecessor: start it only if and when that launch succeeds; None to start it now.
     """
 
-    launch: str
+    launch: LaunchId
     program: str
     arguments: tuple[str, ...]
     environment: dict[str, str]
@@ -116,26 +107,24 @@ class StartTask:
     terminal: Terminal | None = None
     own_shm: bool = False
     own_tmp: str = ""
-    behind: str = ""
+    predecessor: LaunchId | None = None
     bridge: Bridge | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class CancelStart:
+class CancelStart(Value, tag=True):
     """Do not start a launch that still waits for another one."""
 
-    launch: str
+    launch: LaunchId
 
 
-@dataclass(frozen=True, slots=True)
-class WatchTask:
+class WatchTask(Value, tag=True):
     """Report the state of a launch now, and whenever it changes.
 
     Attributes:
         pid, start_ticks, boot_id: as the agent has recorded them; 0 and "" if it has not.
     """
 
-    launch: str
+    launch: LaunchId
     pid: int
     start_ticks: int
     boot_id: str
@@ -143,33 +132,29 @@ class WatchTask:
     cgroup: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class SignalTask:
+class SignalTask(Value, tag=True):
     """Signal all processes of a task.
 
     Attributes:
         mark: stored with the launch and reported with its end; the first one counts.
     """
 
-    launch: str
+    launch: LaunchId
     number: int
     mark: str
 
 
-@dataclass(frozen=True, slots=True)
-class PauseTask:
-    launch: str
+class PauseTask(Value, tag=True):
+    launch: LaunchId
     paused: bool
 
 
-@dataclass(frozen=True, slots=True)
-class ResizeTask:
-    launch: str
+class ResizeTask(Value, tag=True):
+    launch: LaunchId
     bounds: Bounds
 
 
-@dataclass(frozen=True, slots=True)
-class StartExec:
+class StartExec(Value, tag=True):
     """Run a command in a task: in its cgroup, namespaces and sandbox.
 
     Attributes:
@@ -180,7 +165,7 @@ class StartExec:
     """
 
     number: int
-    launch: str
+    launch: LaunchId
     program: str
     arguments: tuple[str, ...]
     environment: dict[str, str] | None
@@ -190,36 +175,30 @@ class StartExec:
     inherited: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class SignalExec:
+class SignalExec(Value, tag=True):
     number: int
     signal: int = signal.SIGKILL
 
 
-@dataclass(frozen=True, slots=True)
-class GetUsage:
+class GetUsage(Value, tag=True):
     pass
 
 
-@dataclass(frozen=True, slots=True)
-class ListTasks:
+class ListTasks(Value, tag=True):
     """Also ends all cgroups that belong to none of them."""
 
 
-@dataclass(frozen=True, slots=True)
-class ForgetTasks:
+class ForgetTasks(Value, tag=True):
     """The agent has recorded how these have ended."""
 
-    launches: tuple[str, ...]
+    launches: tuple[LaunchId, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Leave:
+class Detach(Value, tag=True):
     """The agent disconnects; end with the last task instead of waiting for another agent."""
 
 
-@dataclass(frozen=True, slots=True)
-class EndAll:
+class Shutdown(Value, tag=True):
     """End all tasks, then the launcher."""
 
 
@@ -236,38 +215,51 @@ Order = (
     | GetUsage
     | ListTasks
     | ForgetTasks
-    | Leave
-    | EndAll
+    | Detach
+    | Shutdown
 )
+
+
+# Input for the terminal of a task, from an attached agent.
+
+
+class TerminalInput(Value, tag=True):
+    data: bytes
+
+
+class TerminalResize(Value, tag=True):
+    rows: int
+    columns: int
+
+
+TerminalMessage = TerminalInput | TerminalResize
 
 
 # Reports, from the launcher.
 
 
-@dataclass(frozen=True, slots=True)
-class Greeting:
+class Greeting(Value, tag=True):
     """The answer to `Hello`.
 
     Attributes:
         damage: copies of damaged journals, each with the place of the damage.
-        can: orders that not every version of the launcher knows.
         isolation: how it limits tasks: a kind of `cgroups/contract.py`.
         isolation_why: why that is only PROCESS.
+        can_close_devices: whether this machine lets it deny tasks access to devices.
     """
 
     version: int
     pid: int
-    damage: tuple[str, ...]
-    can: tuple[str, ...] = ()
+    damage: tuple[str, ...] = ()
     isolation: str = PROCESS
-    isolation_why: str = "its launcher is of an earlier version"
+    isolation_why: str = ""
+    can_close_devices: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class TaskReport:
+class TaskReport(Value, tag=True):
     """The state of a launch, as `launch.py` describes it."""
 
-    launch: str
+    launch: LaunchId
     phase: LaunchPhase
     pid: int
     start_ticks: int
@@ -280,8 +272,7 @@ class TaskReport:
     paused: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class ExecReport:
+class ExecReport(Value, tag=True):
     """The state of an exec process.
 
     Attributes:
@@ -299,14 +290,12 @@ class ExecReport:
     at: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class TaskList:
-    live: tuple[str, ...]
-    done: tuple[str, ...]
+class TaskList(Value, tag=True):
+    live: tuple[LaunchId, ...]
+    done: tuple[LaunchId, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class UsageReport:
+class UsageReport(Value, tag=True):
     """
     Attributes:
         at: seconds since 1970.
@@ -314,7 +303,7 @@ class UsageReport:
     """
 
     at: float
-    launches: dict[str, Usage]
+    launches: tuple[tuple[LaunchId, Usage], ...]
 
 
 Report = Greeting | TaskReport | ExecReport | TaskList | UsageReport

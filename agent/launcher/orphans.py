@@ -9,8 +9,11 @@ import time
 from collections.abc import Iterable
 from typing import Final
 
+from agent.codecs.json_codec import DecodeError, Decoder
 from agent.launcher.launch import Launch
 from agent.launcher.processes import process_facts
+from trimast.model.ids import LaunchId
+from trimast.model.value import Value
 
 ORPHANS: Final = "orphans"
 """Directory of the launcher with a file for each task that ended without a launcher."""
@@ -21,10 +24,30 @@ REAPED_WITHIN_S: Final = 5.0
 """Without a keeper, the new parent of a process may never reap it."""
 
 
+class OrphanExit(Value):
+    """The exit status of a task: its exit code, or the negative number of the signal."""
+
+    boot_id: str
+    code: int
+
+
+class Orphan(Value):
+    """A child process that a launcher left when it died."""
+
+    pid: int
+    start_ticks: int
+    is_alive: bool
+    cgroups: tuple[str, ...]
+
+
+_EXIT: Final = Decoder[OrphanExit](OrphanExit)
+_CHILDREN: Final = Decoder[list[Orphan]](list[Orphan])
+
+
 class Orphans:
     def __init__(self, folder: str) -> None:
         self._folder = os.path.join(folder, ORPHANS)
-        self._seen_s: dict[str, float] = {}
+        self._seen_s: dict[LaunchId, float] = {}
 
     def is_reaped(self, launch: Launch) -> bool:
         """False if it has only just ended: retry soon."""
@@ -38,11 +61,11 @@ class Orphans:
     def exit_code_of(self, launch: Launch) -> int | None:
         """The exit code, or the negative number of the signal; None if it is unknown."""
         try:
-            with open(self._path(launch), encoding="ascii") as file:
-                boot_id, code = file.read().split()
-                return int(code) if boot_id == launch.boot_id else None
-        except (OSError, ValueError):
+            with open(self._path(launch), "rb") as file:
+                status = _EXIT.decode(file.read())
+        except (OSError, DecodeError):
             return None
+        return status.code if status.boot_id == launch.boot_id else None
 
     def find_child(self, launch: Launch, known: Iterable[Launch]) -> tuple[int, int] | None:
         """Pid and start time of a task whose launcher died before it had recorded them.
@@ -53,7 +76,7 @@ class Orphans:
         children = self._children_of(launch.launcher)
         if children is None:
             return None
-        of_task = [(start, pid) for pid, start, _, groups in children if launch.cgroup in groups]
+        of_task = [(c.start_ticks, c.pid) for c in children if launch.cgroup in c.cgroups]
         if of_task:
             start, pid = min(of_task)  # The first process has started all others.
             return pid, start
@@ -62,20 +85,19 @@ class Orphans:
         # without one are daemons of tasks, which the keeper was just about to reap.
         same_boot = [each for each in known if each.boot_id == launch.boot_id]
         recorded = {(each.start_ticks, each.pid) for each in same_boot}
-        unknown = {(start, pid) for pid, start, lives, _ in children if not lives} - recorded
+        unknown = {(c.start_ticks, c.pid) for c in children if not c.is_alive} - recorded
         if not unknown:
             return NEVER_BORN
         start, pid = max(unknown)
         return (pid, start) if len(unknown) == 1 and (start, pid) > max(recorded) else None
 
-    def _children_of(self, launcher: str) -> list[tuple[int, int, bool, list[str]]] | None:
+    def _children_of(self, launcher: str) -> list[Orphan] | None:
         """None if that launcher had no keeper when it died."""
         path = os.path.join(self._folder, f"{CHILDREN}-{launcher}")
         try:
-            with open(path, encoding="utf-8") as file:
-                rows = [line.split() for line in file]
-            return [(int(row[0]), int(row[1]), row[2] == "lives", row[3:]) for row in rows]
-        except (OSError, ValueError, IndexError):
+            with open(path, "rb") as file:
+                return _CHILDREN.decode(file.read())
+        except (OSError, DecodeError):
             return None
 
     def forget(self, launch: Launch) -> None:

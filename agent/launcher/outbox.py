@@ -9,6 +9,7 @@ from itertools import takewhile
 from typing import Final
 
 from agent.launcher.messages import LaunchPhase, Report, TaskReport
+from trimast.model.ids import LaunchId
 
 DELAY_S: Final = 0.02
 
@@ -18,12 +19,12 @@ class Outbox:
 
     def __init__(self) -> None:
         self._reports: list[Report] = []
-        self._starts: dict[str, tuple[float, Report]] = {}
+        self._starts: dict[LaunchId, tuple[float, Report]] = {}
         """By launch, each with the time when it is due; the earliest first."""
-        self._may_wait: set[tuple[str, LaunchPhase]] = set()
+        self._may_wait: set[tuple[LaunchId, LaunchPhase]] = set()
         self._due_s = 0.0
 
-    def note_successor(self, ended: str, successor: str) -> None:
+    def note_successor(self, ended: LaunchId, successor: LaunchId) -> None:
         """One launch is about to start in the place of another."""
         self._may_wait |= {(ended, LaunchPhase.ENDED), (successor, LaunchPhase.RUNNING)}
 

@@ -19,6 +19,7 @@ from agent.launcher.outbox import Outbox
 from agent.launcher.spawning import BATCH_MAX
 from agent.launcher.supervising import Supervisor
 from agent.launcher.task_cgroups import TaskCgroups
+from trimast.model.ids import LaunchId
 
 RETRY_S: Final = 0.005
 """How often to check whether cgroups are empty: cgroup v1 sends no event for that."""
@@ -39,7 +40,9 @@ class Launcher:
         self._listener = listener
         self._journal = journal
         self._cgroups = cgroups
-        self._can = _abilities(cgroups)
+        if why := cgroups.why_devices_stay_open():
+            log("devices_stay_open", why=why)
+        self._can_close_devices = not why
         self._idle_s = idle_s
         self._selector = selectors.DefaultSelector()
         self._supervisor = Supervisor(journal, cgroups, self._selector, self._send)
@@ -175,7 +178,7 @@ class Launcher:
             case msg.StartTask():
                 self._accept_start(order)
             case msg.CancelStart():
-                self._return(self._lines.cancel(order.launch))
+                self._revoke(self._lines.cancel(order.launch))
             case msg.WatchTask():
                 self._report_state(order)
             case msg.SignalTask():
@@ -198,9 +201,9 @@ class Launcher:
                 self._supervisor.remove_unknown()
             case msg.ForgetTasks():
                 self._supervisor.forget(order.launches)
-            case msg.Leave():
+            case msg.Detach():
                 self._may_leave = True
-            case msg.EndAll():
+            case msg.Shutdown():
                 self._to_start.clear()
                 self._lines.clear()
                 self._execs.kill_all()
@@ -215,7 +218,9 @@ class Launcher:
         self._outbox = Outbox()  # It expects the greeting first, and then asks what it has missed.
         damage = tuple(self._journal.damage)
         isolation = (self._cgroups.kind, self._cgroups.why)
-        self._send(msg.Greeting(msg.VERSION, os.getpid(), damage, self._can, *isolation))
+        self._send(
+            msg.Greeting(msg.VERSION, os.getpid(), damage, *isolation, self._can_close_devices)
+        )
 
     def _accept_start(self, order: msg.StartTask) -> None:
         """A launch is started once, however often the order is repeated."""
@@ -227,28 +232,36 @@ class Launcher:
             self._send(report_of(known))
 
     def _start_in_turn(self, order: msg.StartTask) -> None:
-        behind = self._supervisor.launches.get(order.behind)
-        is_starting = any(each.launch == order.behind for each in self._to_start)
-        if is_starting or order.behind in self._lines or (behind is not None and behind.is_live):
+        if order.predecessor is None:
+            self._to_start.append(order)
+            return
+        predecessor = self._supervisor.launches.get(order.predecessor)
+        is_starting = any(each.launch == order.predecessor for each in self._to_start)
+        if (
+            is_starting
+            or order.predecessor in self._lines
+            or (predecessor is not None and predecessor.is_live)
+        ):
             self._lines.add(order)
-        elif behind is None or has_succeeded(behind):
+        elif predecessor is None or has_succeeded(predecessor):
             self._to_start.append(order)
         else:
-            self._return([order.launch])
+            self._revoke([order.launch])
 
     def _replace(self, ended: list[Launch]) -> None:
         """Record these ends, and start the tasks that have waited for them."""
-        due, returned = self._lines.take_next(ended)
+        due, revoked = self._lines.take_next(ended)
         for order in due:
-            self._outbox.note_successor(order.behind, order.launch)
+            assert order.predecessor is not None
+            self._outbox.note_successor(order.predecessor, order.launch)
         # First: a cgroup that is passed on must not have two live launches in the journal.
         self._supervisor.record_ends()
         self._supervisor.start_next(due)
-        self._return(returned)
+        self._revoke(revoked)
 
-    def _return(self, launches: list[str]) -> None:
+    def _revoke(self, launches: list[LaunchId]) -> None:
         for name in launches:
-            self._send(report_of(Launch(name, msg.LaunchPhase.RETURNED)))
+            self._send(report_of(Launch(name, msg.LaunchPhase.REVOKED)))
 
     def _start_some(self) -> None:
         # The same order may be there twice, or have been in the batch before.
@@ -294,12 +307,4 @@ class Launcher:
             for launch in self._supervisor.launches.values()
             if launch.is_live and (usage := self._cgroups.usage(launch)) is not None
         }
-        self._send(msg.UsageReport(time.time(), used))
-
-
-def _abilities(cgroups: TaskCgroups) -> tuple[str, ...]:
-    always = (msg.CAN_EXEC, msg.CAN_RESIZE, msg.CAN_TERMINAL, msg.CAN_LINE_UP, msg.CAN_BRIDGE)
-    if why := cgroups.why_devices_stay_open():
-        log("devices_stay_open", why=why)
-        return always
-    return (*always, msg.CAN_CLOSE_DEVICES)
+        self._send(msg.UsageReport(time.time(), tuple(used.items())))

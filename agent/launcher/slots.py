@@ -6,13 +6,16 @@ docs/decisions/0041-short-tasks-share-a-slot.md.
 """
 
 import time
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Final
+
+from msgspec.structs import replace
 
 from agent.launcher.launch import Launch
 from agent.launcher.messages import StartTask
 from agent.launcher.shared_memory import OwnShm
 from agent.launcher.task_cgroups import TaskCgroups
+from trimast.model.ids import LaunchId
 
 AGE_MAX_S: Final = 5.0
 """An older slot is not passed on. The counters of a cgroup cannot be reset, so this is how much of
@@ -38,8 +41,8 @@ class Slots:
     def __init__(self, cgroups: TaskCgroups, own_shm: OwnShm) -> None:
         self._cgroups = cgroups
         self._own_shm = own_shm
-        self._used: dict[str, _Slot] = {}
-        self._free: dict[str, _Slot] = {}
+        self._used: dict[LaunchId, _Slot] = {}
+        self._free: dict[LaunchId, _Slot] = {}
         """By the launch that has ended there."""
 
     def place(self, order: StartTask, *, is_entered: bool) -> StartTask:
@@ -48,15 +51,16 @@ class Slots:
         Args:
             is_entered: see `TaskCgroups.create`.
         """
-        slot = self._free.get(order.behind)
-        if slot is not None and slot.suits(order):
+        predecessor = order.predecessor
+        slot = None if predecessor is None else self._free.get(predecessor)
+        if predecessor is not None and slot is not None and slot.suits(order):
             order = replace(order, cgroup=slot.first.cgroup)
             if is_entered:
                 self._cgroups.unlimit_cpu(order)
-            self._used[order.launch] = self._free.pop(order.behind)
+            self._used[order.launch] = self._free.pop(predecessor)
             return order
         self._cgroups.create(order, is_entered=is_entered)
-        if order.behind and order.cgroup:
+        if order.predecessor and order.cgroup:
             self._used[order.launch] = _Slot(order, time.monotonic() + AGE_MAX_S)
         return order
 
@@ -72,7 +76,7 @@ class Slots:
         self._free[launch.name] = self._used.pop(launch.name)
         return True
 
-    def give_up(self, launch: str) -> None:
+    def give_up(self, launch: LaunchId) -> None:
         """Its slot will not be passed on, and ends with the task."""
         slot = self._used.pop(launch, None)
         if slot is not None:

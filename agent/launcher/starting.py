@@ -15,6 +15,7 @@ from agent.launcher.spawning import Spawner, is_protected_from_oom
 from agent.launcher.task_cgroups import TaskCgroups
 from agent.launcher.trying import why_not
 from agent.launcher.vforking import Vforker, can_vfork
+from trimast.model.ids import LaunchId
 
 
 class Starter:
@@ -49,7 +50,7 @@ class Starter:
         is_protected = is_protected_from_oom()
         to_vfork: list[StartTask] = []
         to_fork: list[StartTask] = []
-        failed: dict[str, str] = {}
+        failed: dict[LaunchId, str] = {}
         for order in orders:
             is_vforked = not is_protected and can_vfork(order)
             try:

@@ -9,11 +9,12 @@ import os
 import selectors
 import signal
 from collections.abc import Callable, Iterable
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from agent.launcher.cgroups.contract import Bounds
 from agent.launcher.exit_status import has_succeeded, set_end_of_child, set_exit_code
-from agent.launcher.journal import Journal, Record, forgotten_record, marked_record, started_record
+from agent.launcher.journal import Journal, LaunchForgotten, Record, marked_record, started_record
 from agent.launcher.launch import (
     LAUNCHER_DIED,
     MACHINE_RESTARTED,
@@ -34,6 +35,7 @@ from agent.launcher.processes import (
 )
 from agent.launcher.starting import Starter
 from agent.launcher.task_cgroups import TaskCgroups
+from trimast.model.ids import LaunchId
 
 
 class Supervisor:
@@ -64,7 +66,7 @@ class Supervisor:
         self._orphans = Orphans(journal.folder)
         self._ending: list[Launch] = []
         self._ended: list[Launch] = []
-        self._to_resize: dict[str, Bounds] = {}
+        self._to_resize: dict[LaunchId, Bounds] = {}
         self.launches = journal.launches
         self.live = 0
 
@@ -98,7 +100,7 @@ class Supervisor:
         child = self._orphans.find_child(launch, self.launches.values())
         if child is NEVER_BORN:
             del self.launches[launch.name]
-            self._journal.append([forgotten_record(launch.name)])
+            self._journal.append([LaunchForgotten(launch.name)])
             return False
         if child is not None:
             launch.pid, launch.start_ticks = child
@@ -164,7 +166,7 @@ class Supervisor:
 
     # Orders about running tasks.
 
-    def signal(self, name: str, number: int, mark: str) -> None:
+    def signal(self, name: LaunchId, number: int, mark: str) -> None:
         launch = self.launches.get(name)
         if launch is None or not launch.is_live:
             return
@@ -181,7 +183,7 @@ class Supervisor:
         """A cgroup has only one live launch. A pid may be reused, unless it is of our child."""
         return bool(launch.cgroup) or launch.is_child or is_same_process(launch)
 
-    def pause(self, name: str, paused: bool) -> None:
+    def pause(self, name: LaunchId, paused: bool) -> None:
         launch = self.launches.get(name)
         if launch is None or not launch.is_live or not self._is_ours(launch):
             return
@@ -193,7 +195,7 @@ class Supervisor:
         if launch.is_reported:
             self._send(report_of(launch))
 
-    def resize(self, name: str, bounds: Bounds) -> None:
+    def resize(self, name: LaunchId, bounds: Bounds) -> None:
         self._slots.give_up(name)
         self._to_resize[name] = bounds
         self.retry_resizes()
@@ -219,13 +221,13 @@ class Supervisor:
         self._cgroups.remove_unknown(known)
         self._orphans.remove_unknown(self.launches.values())
 
-    def forget(self, names: Iterable[str]) -> None:
+    def forget(self, names: Iterable[LaunchId]) -> None:
         records: list[Record] = []
         for name in names:
             launch = self.launches.get(name)
             if launch is not None and not launch.is_live:
                 del self.launches[name]
-                records.append(forgotten_record(name))
+                records.append(LaunchForgotten(name))
         self._journal.append(records)
 
     def kill_all(self) -> None:

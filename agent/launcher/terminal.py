@@ -8,7 +8,6 @@ Both processes are in one process group, so that signals to the group reach the 
 the terminal blocks them.
 """
 
-import base64
 import fcntl
 import os
 import resource
@@ -20,8 +19,8 @@ import termios
 from contextlib import suppress
 from typing import Final, NoReturn
 
-from agent.launcher.messages import BadMessage, Plain
-from agent.launcher.wire import FrameReader, frame_of
+from agent.launcher.messages import BadMessage, TerminalInput, TerminalMessage, TerminalResize
+from agent.launcher.wire import TERMINAL_MESSAGES, FrameReader, to_frame
 from trimast.edge.system_calls import pidfd_open
 
 TYPED_BYTES_MAX: Final = 64 * 1024
@@ -40,12 +39,12 @@ _BACKLOG: Final = 16
 
 def typed(data: bytes) -> bytes:
     """The message with input for the task."""
-    return frame_of({"typed": base64.b64encode(data).decode("ascii")})
+    return to_frame(TerminalInput(data))
 
 
 def resized(rows: int, columns: int) -> bytes:
     """The message that changes the size of the terminal."""
-    return frame_of({"rows": rows, "columns": columns})
+    return to_frame(TerminalResize(rows, columns))
 
 
 def listen_for_agents(path: str) -> socket.socket:
@@ -101,7 +100,7 @@ class _Attached:
 
     def __init__(self, connection: socket.socket, shown: bytes) -> None:
         self.connection = connection
-        self.messages = FrameReader()
+        self.messages = FrameReader(TERMINAL_MESSAGES)
         self.unsent = bytearray(shown)
 
 
@@ -164,16 +163,17 @@ class TerminalServer:
                 self._follow(message)
         except BlockingIOError:
             return
-        except (OSError, BadMessage, ValueError, TypeError, struct.error):
+        except (OSError, BadMessage, struct.error):
             data = b""
         if not data:
             self._detach(attached)
 
-    def _follow(self, message: Plain) -> None:
-        if "typed" in message:
-            self._typed += base64.b64decode(message["typed"])
-        if "rows" in message:
-            set_size(self._terminal, message["rows"], message["columns"])
+    def _follow(self, message: TerminalMessage) -> None:
+        match message:
+            case TerminalInput():
+                self._typed += message.data
+            case TerminalResize():
+                set_size(self._terminal, message.rows, message.columns)
 
     def _type(self) -> None:
         with suppress(OSError):

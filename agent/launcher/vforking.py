@@ -23,6 +23,7 @@ from agent.launcher.messages import Restrictions, StartTask
 from agent.launcher.shared_memory import OwnShm
 from agent.launcher.worker_thread import WorkerThread
 from trimast.edge.system_calls import spawn_session
+from trimast.model.ids import LaunchId
 
 PIDS_MAX_LEAST: Final = 8
 """With a lower limit, the launcher's thread might not fit into the cgroup beside the task."""
@@ -68,10 +69,10 @@ class Vforker:
         self._nothing = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
         self._threads: dict[_Privileges, WorkerThread] = {}
 
-    def start_all(self, orders: list[StartTask]) -> tuple[list[Launch], dict[str, str]]:
+    def start_all(self, orders: list[StartTask]) -> tuple[list[Launch], dict[LaunchId, str]]:
         """Returns the launches that run, and for the others why they do not."""
         launches: list[Launch] = []
-        failed: dict[str, str] = {}
+        failed: dict[LaunchId, str] = {}
         alike: dict[_Privileges, list[StartTask]] = {}
         for order in orders:
             alike.setdefault(_privileges(order.restrictions), []).append(order)
@@ -96,7 +97,7 @@ class Vforker:
         return thread
 
     def _start(
-        self, orders: list[StartTask], launches: list[Launch], failed: dict[str, str]
+        self, orders: list[StartTask], launches: list[Launch], failed: dict[LaunchId, str]
     ) -> None:
         """Runs in a worker thread, while the rest of the process waits."""
         started: tuple[Launch, StartTask] | None = None
@@ -177,7 +178,7 @@ def can_vfork(order: StartTask) -> bool:
 
 def _slot_of(order: StartTask) -> str:
     """See `slots.py`. With more capabilities, a task could change the mounts of the next one."""
-    return order.cgroup if order.behind and _is_usual(order.restrictions) else ""
+    return order.cgroup if order.predecessor and _is_usual(order.restrictions) else ""
 
 
 def _privileges(restrictions: Restrictions) -> _Privileges:

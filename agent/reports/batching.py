@@ -16,7 +16,7 @@ every write of the agent's journal costs an fsync. So there are short delays:
 
 from typing import Final
 
-from agent.checkpoints.records import Record, ReportMade
+from agent.checkpoints.records import Record, StatusReported
 from agent.effects import AgentEffect
 from agent.held.task import Task
 from agent.journaling import write
@@ -62,7 +62,7 @@ def drop_superseded(state: AgentState, task: Task) -> None:
     if held is None or task.key.framework_id != JOBS:
         return
     for record in reversed(held.records):
-        if isinstance(record, ReportMade):
+        if isinstance(record, StatusReported):
             task.stream.withdraw(record.update)
             del state.by_uuid[record.update.uuid]
     held.records.clear()

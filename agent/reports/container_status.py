@@ -8,7 +8,7 @@ from trimast.model.container_status import ContainerStatus
 
 
 def status_of_task(state: AgentState, task: Task) -> ContainerStatus:
-    address = task.address if task.notes.has_own_network else state.address
+    address = task.address if task.metadata.has_own_network else state.address
     return ContainerStatus(container_id(task.key, task.fence), task.pid, address)
 
 

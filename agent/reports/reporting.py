@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from agent import effects as fx
-from agent.checkpoints.records import ReportMade, ReportsAcknowledged
+from agent.checkpoints.records import ReportsAcknowledged, StatusReported
 from agent.effects import SendToExecutor
 from agent.executor_messages import Acknowledged
 from agent.held.executor import Executor
@@ -34,7 +34,7 @@ def make_report(
     exit_code: int | None = None,
     signal: int | None = None,
     limitation: Resources | None = None,
-) -> ReportMade:
+) -> StatusReported:
     """The next report about `task`. It may be sent only after the caller has recorded it."""
     assert state.agent_id is not None
     if task_state.is_terminal:
@@ -53,18 +53,18 @@ def make_report(
         message=_as_text(message),
         exit_code=exit_code,
         signal=signal,
-        executor_id=task.notes.executor_id or task.notes.group,
+        executor_id=task.metadata.executor_id or task.metadata.group,
         healthy=task.healthy,
         check=task.check,
         limitation=limitation,
         is_paused=task.is_paused and task_state is TaskState.RUNNING,
         container=status_of_task(state, task),
-        labels=gpu_labels(task.notes.gpus),
+        labels=gpu_labels(task.metadata.gpus),
     )
     task.stream.add(update)
     task.state = task_state
     state.by_uuid[update.uuid] = task.key
-    return ReportMade(update)
+    return StatusReported(update)
 
 
 def _as_text(message: str) -> str:
@@ -96,13 +96,13 @@ def end_by_agent(
     return report_end(state, task, report)
 
 
-def report_end(state: AgentState, task: Task, report: ReportMade) -> list[fx.AgentEffect]:
+def report_end(state: AgentState, task: Task, report: StatusReported) -> list[fx.AgentEffect]:
     """`report` is the last about `task`."""
     assert report.update.state.is_terminal
     task.phase = Phase.ENDED
     task.kill = None
     state.timers.cancel(Timer(TimerKind.KILL, task.key))
-    if task.notes.watch is not None:
+    if task.metadata.watch is not None:
         for kind in (TimerKind.COMPLETION, TimerKind.HEALTH_CHECK, TimerKind.CHECK):
             state.timers.cancel(Timer(kind, task.key))
     if task.group is not None and report.update.state is not TaskState.FINISHED:
@@ -186,15 +186,15 @@ def forget(state: AgentState, task: Task, last: StatusUpdate | None = None) -> l
     while len(state.ended) > state.rules.ended_max:
         del state.ended[next(iter(state.ended))]
     effects: list[fx.AgentEffect] = [fx.ReleaseSandbox(task.key, task.fence)]
-    if task.notes.group and all(other.group != task.group for other in state.tasks.values()):
-        shared = ExecutorKey(task.key.framework_id, task.notes.group).process_key
+    if task.metadata.group and all(other.group != task.group for other in state.tasks.values()):
+        shared = ExecutorKey(task.key.framework_id, task.metadata.group).process_key
         effects.append(fx.ReleaseSandbox(shared, task.fence))
     return effects
 
 
 def _acknowledge(state: AgentState, task: Task, uuid: bytes) -> list[fx.AgentEffect]:
     """Acknowledge a status to the task's executor, if the task has one."""
-    if task.notes.executor_id is None:
+    if task.metadata.executor_id is None:
         return []
     task.note_acknowledged(uuid)
     executor = _executor_of(state, task)
@@ -205,7 +205,7 @@ def _acknowledge(state: AgentState, task: Task, uuid: bytes) -> list[fx.AgentEff
 
 
 def _executor_of(state: AgentState, task: Task) -> Executor | None:
-    executor_id = task.notes.executor_id
+    executor_id = task.metadata.executor_id
     if executor_id is None:
         return None
     return state.executors.get(ExecutorKey(task.key.framework_id, executor_id))

@@ -29,10 +29,10 @@ def on_kill_tasks(
             # resolved by the inventory, and only there.
             effects.append(RefuseOrder(OrderRefusal.TASK_UNKNOWN, epoch, kill.key))
         elif kill.unless_started:
-            if task.behind is not None:
-                effects += call_back(state, task, stamps)
+            if task.predecessor is not None:
+                effects += revoke(state, task, stamps)
         elif task.is_live:
-            if task.notes.executor_id is not None and task.phase in _HANDED_OVER:
+            if task.metadata.executor_id is not None and task.phase in _HANDED_OVER:
                 effects += _ask_executor(state, task, kill.grace_ms, now_ms)
                 continue
             grace_ms = grace_of(state, task) if kill.grace_ms is None else kill.grace_ms
@@ -44,7 +44,7 @@ def end_task(
     state: AgentState, task: Task, grace_ms: int, stamps: Stamps, now_ms: int, *, by_order: bool
 ) -> list[fx.AgentEffect]:
     """If the task is killed twice, the earlier deadline applies."""
-    is_waiting = task.notes.executor_id is not None and task.phase is Phase.STARTING
+    is_waiting = task.metadata.executor_id is not None and task.phase is Phase.STARTING
     if task.phase is Phase.ACCEPTED or is_waiting:
         return _end_unstarted(state, task, stamps, by_order)
     is_first = task.kill is None
@@ -63,13 +63,13 @@ def end_task(
     return effects + force_when_due(state, task, now_ms)
 
 
-def call_back(state: AgentState, task: Task, stamps: Stamps) -> list[fx.AgentEffect]:
+def revoke(state: AgentState, task: Task, stamps: Stamps) -> list[fx.AgentEffect]:
     """Return a task to the masters that waits for another one. If it starts at this moment, it
     runs."""
     if task.phase is not Phase.ACCEPTED:
-        task.is_called_back = True
+        task.is_revoked = True
         return [fx.CancelStart(task.key, task.fence)]
-    reason, why = StatusReason.TASK_KILLED_DURING_LAUNCH, "Called back before it was started"
+    reason, why = StatusReason.TASK_KILLED_DURING_LAUNCH, "Revoked before it was started"
     return end_by_agent(state, stamps, task, TaskState.DROPPED, reason, why)
 
 
@@ -111,7 +111,7 @@ def _end_unstarted(
 
 
 def grace_of(state: AgentState, task: Task) -> int:
-    own_ms = task.notes.kill_grace_ms
+    own_ms = task.metadata.kill_grace_ms
     return state.rules.kill_grace_ms if own_ms is None else own_ms
 
 
@@ -123,8 +123,8 @@ def _ask_executor(
     Args:
         grace_ms: None for the task's own, which the executor knows.
     """
-    assert task.notes.executor_id is not None
-    executor = state.executors[ExecutorKey(task.key.framework_id, task.notes.executor_id)]
+    assert task.metadata.executor_id is not None
+    executor = state.executors[ExecutorKey(task.key.framework_id, task.metadata.executor_id)]
     task.kill = task.kill or Kill(now_ms, by_order=True)
     if executor.stream_id is None or task.phase is not Phase.RUNNING:
         return []

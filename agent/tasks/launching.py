@@ -8,10 +8,10 @@ from functools import lru_cache
 from msgspec.structs import replace
 
 from agent import effects as fx
-from agent.checkpoints.records import ProcessBegun, Record, TaskAccepted
+from agent.checkpoints.records import ProcessSpawned, Record, TaskAccepted
 from agent.events import ProcessStarted, RunTasks, StartFailed, StopReason
 from agent.executors.launching import assign_executor, hand_over
-from agent.held.task import Kill, Phase, Task, TaskNotes, WatchNotes
+from agent.held.task import Kill, Phase, Task, TaskMetadata, TaskMonitoring
 from agent.isolation.gpus import TooFewGpus, choose_gpus
 from agent.journaling import write
 from agent.log_notes import NoteFound, OrderRefusal, RefuseOrder
@@ -25,7 +25,7 @@ from trimast.model.agent_link import RunTask
 from trimast.model.checks import CheckResult
 from trimast.model.container import Network
 from trimast.model.executor import ExecutorKind
-from trimast.model.ids import TaskKey
+from trimast.model.ids import LaunchId, TaskKey
 from trimast.model.job import JOBS
 from trimast.model.resource_kind import plain, without_volumes
 from trimast.model.resources import Resources
@@ -59,22 +59,24 @@ def on_run_tasks(
             gpus = choose_gpus(state, run.task.resources)
         except TooFewGpus as error:
             gpus, too_few = (), str(error)
-        notes = _notes(state, run, gpus)
-        task = Task(key, run.fence, Phase.ACCEPTED, notes=notes, info=run.task, user=run.user)
+        metadata = _metadata(state, run, gpus)
+        task = Task(key, run.fence, Phase.ACCEPTED, metadata=metadata, info=run.task, user=run.user)
         task.role = run.role
-        task.behind = None if run.behind is None else TaskKey(key.framework_id, run.behind)
+        task.predecessor = (
+            None if run.predecessor is None else TaskKey(key.framework_id, run.predecessor)
+        )
         if run.framework is not None:
             state.note_framework(key.framework_id, run.framework)
         if run.task.check is not None:
             task.check = CheckResult(run.task.check.probe.kind)
         state.tasks[key] = task
-        records.append(TaskAccepted(key, run.fence, notes=notes))
+        records.append(TaskAccepted(key, run.fence, metadata=metadata))
         why_not = _why_not_start(state, run, too_few)
         if why_not is not None:
             refused.append((task, why_not))
             continue
         consequences.append(StartAllowed(key, run.fence))
-        if notes.executor_id is None:
+        if metadata.executor_id is None:
             if key.framework_id != JOBS:
                 records.append(make_report(state, stamps, task, TaskState.STARTING))
                 consequences.append(ReportsWritten(key, run.fence, 1))
@@ -112,17 +114,20 @@ def start(state: AgentState, allowed: StartAllowed) -> list[fx.AgentEffect]:
     task = state.tasks.get(allowed.key)
     if task is None or task.fence != allowed.fence or task.phase is not Phase.ACCEPTED:
         return []  # Killed while it was being recorded.
-    if task.notes.executor_id is not None:
+    if task.metadata.executor_id is not None:
         return hand_over(state, task)
     assert state.agent_id is not None
     assert task.info is not None
     task.phase = Phase.STARTING
-    environment = task_environment(state, task.info, task.role, task.notes.gpus)
+    environment = task_environment(state, task.info, task.role, task.metadata.gpus)
     what = replace(task.info, command=replace(task.info.command, environment=environment))
-    group, before = task.notes.group, None if task.behind is None else state.tasks.get(task.behind)
-    behind = None if before is None else (before.key, before.fence)
-    order = (state.agent_id, task.key, task.fence, what, task.user, group, behind)
-    return [fx.StartProcess(*order, gpus=task.notes.gpus)]
+    group, before = (
+        task.metadata.group,
+        None if task.predecessor is None else state.tasks.get(task.predecessor),
+    )
+    predecessor = None if before is None else LaunchId(before.key, before.fence)
+    order = (state.agent_id, task.key, task.fence, what, task.user, group, predecessor)
+    return [fx.StartProcess(*order, gpus=task.metadata.gpus)]
 
 
 def on_process_started(
@@ -133,14 +138,14 @@ def on_process_started(
     assert task.phase in {Phase.STARTING, Phase.RECOVERING}
     was_lost_sight_of = task.phase is Phase.RECOVERING
     is_news = task.pid == 0
-    task.phase, task.behind = Phase.RUNNING, None
+    task.phase, task.predecessor = Phase.RUNNING, None
     task.pid, task.start_ticks, task.boot_id = event.pid, event.start_ticks, state.info.boot_id
     task.address = event.address
     effects: list[fx.AgentEffect] = []
     if was_lost_sight_of:
         effects.append(NoteFound(task.key, task.fence, event.pid))
     if is_news:
-        begun = ProcessBegun(task.key, task.fence, event.pid, event.start_ticks, task.boot_id)
+        begun = ProcessSpawned(task.key, task.fence, event.pid, event.start_ticks, task.boot_id)
         running = make_report(state, stamps, task, TaskState.RUNNING)
         effects += write_report(state, task, begun, running)
     begin_watching(state, task, now_ms, is_back=was_lost_sight_of)
@@ -161,8 +166,8 @@ def on_start_failed(state: AgentState, event: StartFailed, stamps: Stamps) -> li
     why = event.why
     if task.kill is not None:
         task_state, reason = TaskState.KILLED, StatusReason.TASK_KILLED_DURING_LAUNCH
-        why = "Killed before it was started" if event.is_returned else why
-    elif event.is_returned or task.is_called_back:
+        why = "Killed before it was started" if event.is_revoked else why
+    elif event.is_revoked or task.is_revoked:
         task_state, reason = TaskState.DROPPED, StatusReason.TASK_KILLED_DURING_LAUNCH
     else:
         task_state, reason = TaskState.FAILED, StatusReason.CONTAINER_LAUNCH_FAILED
@@ -175,16 +180,16 @@ def _is_custom(run: RunTask) -> bool:
     return executor is not None and executor.kind is ExecutorKind.CUSTOM
 
 
-def _notes(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskNotes:
+def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMetadata:
     info, is_custom = run.task, _is_custom(run)
-    return TaskNotes(
+    return TaskMetadata(
         state.info.boot_id,
         info.kill_grace_ms,
         info.name,
         _as_noted(info.resources),
         run.ends_with_agent,
         info.executor.executor_id if info.executor is not None and is_custom else None,
-        None if is_custom else _watch_notes(state, run, gpus),
+        None if is_custom else _monitoring(state, run, gpus),
         None if info.executor is None or is_custom else info.executor.executor_id,
         info.limits if is_custom else (),
         network_of(info) is not Network.HOST,
@@ -199,14 +204,14 @@ def _as_noted(resources: Resources) -> str:
     return str(plain(without_volumes(resources)))
 
 
-def _watch_notes(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> WatchNotes | None:
+def _monitoring(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMonitoring | None:
     info = run.task
     is_watched = info.check or info.health_check or info.max_completion_ms is not None
     if not is_watched:
         return None
     environment = task_environment(state, info, run.role, gpus)
     user = info.command.user or run.user
-    return WatchNotes(info.check, info.health_check, info.max_completion_ms, environment, user)
+    return TaskMonitoring(info.check, info.health_check, info.max_completion_ms, environment, user)
 
 
 def _refusal(state: AgentState, run: RunTask) -> OrderRefusal | None:

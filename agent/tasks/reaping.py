@@ -74,7 +74,7 @@ def on_process_missing(
     task = state.tasks[event.key]
     assert task.fence == event.fence
     assert task.phase is Phase.RECOVERING
-    if task.notes.boot_id != state.info.boot_id:
+    if task.metadata.boot_id != state.info.boot_id:
         # It may have run: the launcher's records of starts do not survive a restart of the machine.
         vanished = ProcessVanished(event.key, event.fence, VanishReason.MACHINE_RESTARTED)
         return on_process_vanished(state, vanished, stamps)

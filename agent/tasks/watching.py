@@ -2,7 +2,7 @@
 
 from agent.effects import AgentEffect, RunProbe
 from agent.events import ProbeEnded
-from agent.held.task import Phase, ProbeOf, Probing, Task, WatchNotes
+from agent.held.task import Phase, ProbeOf, Probing, Task, TaskMonitoring
 from agent.reports.batching import write_report
 from agent.reports.reporting import make_report
 from agent.state import AgentState, Stamps
@@ -23,7 +23,7 @@ def begin_watching(state: AgentState, task: Task, now_ms: int, *, is_back: bool)
     Args:
         is_back: it was started before the agent restarted.
     """
-    watch = task.notes.watch
+    watch = task.metadata.watch
     if watch is None:
         return
     if watch.check is not None and task.check is None:
@@ -50,14 +50,14 @@ def on_time_up(state: AgentState, task: Task, stamps: Stamps, now_ms: int) -> li
 
 def is_time_up(task: Task, now_ms: int) -> bool:
     """Whether the maximum run time of a task was over before the agent restarted."""
-    watch = task.notes.watch
+    watch = task.metadata.watch
     if watch is None or watch.max_completion_ms is None:
         return False
     return task.start_ticks * TICK_MS + watch.max_completion_ms <= now_ms
 
 
 def on_probe_due(state: AgentState, task: Task, of: ProbeOf, now_ms: int) -> list[AgentEffect]:
-    watch, probing = task.notes.watch, task.probes.get(of)
+    watch, probing = task.metadata.watch, task.probes.get(of)
     if watch is None or probing is None or task.kill is not None:
         return []  # It is being killed, so its health does not matter.
     check = _check_of(watch, of)
@@ -78,7 +78,7 @@ def on_probe_due(state: AgentState, task: Task, of: ProbeOf, now_ms: int) -> lis
         check.timeout_ms,
         watch.environment,
         watch.user,
-        task.notes.group,
+        task.metadata.group,
         task.address,
     )
     return [probe]
@@ -90,7 +90,7 @@ def on_probe_ended(
     task = state.tasks.get(event.key)
     if task is None or task.fence != event.fence or task.phase is not Phase.RUNNING:
         return []
-    watch, probing = task.notes.watch, task.probes.get(event.of)
+    watch, probing = task.metadata.watch, task.probes.get(event.of)
     if watch is None or probing is None or probing.tries != event.number or task.kill is not None:
         return []
     check = _check_of(watch, event.of)
@@ -158,7 +158,7 @@ def _report(
     return write_report(state, task, report)
 
 
-def _check_of(watch: WatchNotes, of: ProbeOf) -> Check | None:
+def _check_of(watch: TaskMonitoring, of: ProbeOf) -> Check | None:
     if of is ProbeOf.CHECK:
         return watch.check
     return None if watch.health_check is None else watch.health_check.check

@@ -188,7 +188,6 @@ def _connected(link_id: LinkId, hello: pb.Hello, ip_address: str) -> agent_link.
         hello.epoch_seen,
         hello.is_short_of_space,
         ip_address,
-        hello.can_line_up,
         hello.can_bridge,
         _broken_gpus(hello.broken_gpus),
     )

@@ -43,7 +43,6 @@ def on_agent_connected(state: LeaderState, event: Hello, now_ms: int) -> list[Le
     link.is_short_of_space = event.is_short_of_space
     link.is_new = not event.agent_id
     link.ip_address = event.ip_address
-    link.can_line_up = event.can_line_up
     link.can_bridge = event.can_bridge
     link.broken_gpus = event.broken_gpus
     effects: list[LeaderEffect] = []

@@ -65,5 +65,7 @@ def _run_instance(state: LeaderState, link_id: LinkId, task: TaskRecord) -> Send
         described = job.good.info if is_old and job.good is not None else job.info
         info = run_info(described, number, attempt, info, _peers(state, job, task))
         role, owner = job.info.role, job.owner
-    order = RunTask(JOBS, info, task.fence, user="", role=role, owner=owner, behind=task.behind)
+    order = RunTask(
+        JOBS, info, task.fence, user="", role=role, owner=owner, predecessor=task.behind
+    )
     return SendOrder(link_id, order)

@@ -29,7 +29,6 @@ class AgentLink:
         is_short_of_space: its disk is nearly full, so it takes no new tasks.
         ip_address: from which it has connected; "" if unknown.
         is_new: it has just been given its id.
-        can_line_up: instances of jobs can wait there for others.
         can_bridge: tasks without an image can have an address of their own there.
         broken_gpus: as it has reported them last.
     """
@@ -46,7 +45,6 @@ class AgentLink:
     is_short_of_space: bool = False
     ip_address: str = ""
     is_new: bool = False
-    can_line_up: bool = False
     can_bridge: bool = False
     broken_gpus: tuple[BrokenGpu, ...] = ()
 

@@ -8,7 +8,7 @@ from agent.checkpoints.records import Record, TaskAccepted
 from agent.container_names import container_id
 from agent.dispatch import Agent
 from agent.effects import AgentEffect, WriteRecords
-from agent.held.task import TaskNotes
+from agent.held.task import TaskMetadata
 from agent.recovering import recover
 from agent.state import AgentRules
 from trimast.model.agent import AgentInfo
@@ -106,8 +106,8 @@ def accepted(
     boot_id: str = "boot-1",
 ) -> TaskAccepted:
     """The record of the accepted task."""
-    notes = TaskNotes(boot_id, kill_grace_ms, "name", str(task_info().resources))
-    return TaskAccepted(key, fence, settled, notes)
+    metadata = TaskMetadata(boot_id, kill_grace_ms, "name", str(task_info().resources))
+    return TaskAccepted(key, fence, settled, metadata)
 
 
 def started(key: TaskKey = KEY, fence: int = 7) -> ev.ProcessStarted:

@@ -4,8 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.checkpoints.record_codec import records_to_bytes
-from agent.checkpoints.records import ProcessBegun, Record, TaskAccepted
+from agent.checkpoints.records import ProcessSpawned, Record, TaskAccepted, records_to_bytes
 from agent.codecs.journal_format import frame
 from agent.dispatch import Agent
 from agent.edge.checkpoint_files import CheckpointsUnusable, read_journal
@@ -52,7 +51,7 @@ def check(records: list[Record]) -> None:
     """After recovery, each recorded task is searched for, reported or finished."""
     state, effects = recover(records, RULES, INFO)
     accepted = {(r.key, r.fence) for r in records if isinstance(r, TaskAccepted)}
-    begun = {(r.key, r.fence): r.pid for r in records if isinstance(r, ProcessBegun)}
+    begun = {(r.key, r.fence): r.pid for r in records if isinstance(r, ProcessSpawned)}
     sought = {(e.key, e.fence): e.pid for e in effects if isinstance(e, FindProcess)}
     live = {(task.key, task.fence) for task in state.tasks.values() if task.is_live}
     over = {(t.key, t.fence) for t in state.tasks.values() if not t.is_live} | set(

@@ -1,6 +1,6 @@
 """While the disk is nearly full, new tasks are dropped, and running tasks are not affected."""
 
-from agent.checkpoints.records import ReportMade
+from agent.checkpoints.records import StatusReported
 from agent.effects import StartProcess
 from agent.events import DiskSpaceChanged, LinkClosed, LinkOpened, ProcessExited
 from tests.agent.one_agent import (
@@ -53,7 +53,7 @@ def test_the_next_hello_contains_the_shortage() -> None:
 def test_a_launch_is_dropped_and_never_started() -> None:
     agent = welcomed_agent()
     agent.handle(SHORT, 0)
-    assert records_in(said(agent, run_order())) == [accepted(), ReportMade(DROPPED)]
+    assert records_in(said(agent, run_order())) == [accepted(), StatusReported(DROPPED)]
     assert on_disk(agent) == [StatusReports(LINK, (DROPPED,))]
     agent.handle(ENOUGH, 0)
     said(agent, run_order())

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from agent import effects as fx
 from agent import events as ev
-from agent.checkpoints.records import EpochSeen, Record, ReportMade
+from agent.checkpoints.records import EpochSeen, Record, StatusReported
 from agent.dispatch import Agent
 from agent.recovering import recover
 from agent.state import AgentRules
@@ -76,7 +76,7 @@ class World:
                 self.finding.append(effect)
             case agent_link.StatusReports():
                 for report in effect.reports:
-                    assert ReportMade(report) in self.disk
+                    assert StatusReported(report) in self.disk
                     launch = (TaskKey(report.framework_id, report.task_id), report.fence)
                     self.sent.setdefault(launch, []).append((report.sequence, report.state))
                     self.unacknowledged.append(report.uuid)

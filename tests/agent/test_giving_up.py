@@ -5,7 +5,7 @@ import pytest
 from agent import events as ev
 from agent.dispatch import Agent
 from agent.effects import AgentEffect, FindProcess
-from agent.giving_up import WHY, Launched, give_up, one_by_one, tasks_of
+from agent.giving_up import WHY, give_up, one_by_one, tasks_of
 from agent.journaling import records_of
 from agent.recovering import recover
 from tests.agent.one_agent import (
@@ -26,13 +26,14 @@ from tests.agent.one_agent import (
     welcomed_agent,
 )
 from trimast.model.agent_link import KillTask
+from trimast.model.ids import LaunchId
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 
 KILL = ev.KillTasks((KillTask(*KEY, None), KillTask(*OTHER, None)))
 
 
-def restarted(before: Agent, *failed: Launched) -> tuple[Agent, list[AgentEffect]]:
+def restarted(before: Agent, *failed: LaunchId) -> tuple[Agent, list[AgentEffect]]:
     state, found = recover(records_of(before.state), RULES, INFO)
     agent = Agent(state, CountedStamps(made=100))
     return agent, give_up(state, failed, found, agent.stamps)
@@ -41,16 +42,16 @@ def restarted(before: Agent, *failed: Launched) -> tuple[Agent, list[AgentEffect
 @pytest.mark.parametrize(
     ("event", "tasks"),
     [
-        (ev.OrderReceived(LINK, EPOCH, run_order(OTHER, 8)), [Launched(OTHER, 8)]),
-        (ev.OrderReceived(LINK, EPOCH, KILL), [Launched(KEY, 7)]),
-        (ev.OrderReceived(LINK, EPOCH, ev.UnreadableOrder(("x",), KILL)), [Launched(KEY, 7)]),
+        (ev.OrderReceived(LINK, EPOCH, run_order(OTHER, 8)), [LaunchId(OTHER, 8)]),
+        (ev.OrderReceived(LINK, EPOCH, KILL), [LaunchId(KEY, 7)]),
+        (ev.OrderReceived(LINK, EPOCH, ev.UnreadableOrder(("x",), KILL)), [LaunchId(KEY, 7)]),
         (ev.OrderReceived(LINK, EPOCH, ev.UnreadableOrder(("x",))), []),
-        (ev.ProcessExited(KEY, 7, 0, None), [Launched(KEY, 7)]),
+        (ev.ProcessExited(KEY, 7, 0, None), [LaunchId(KEY, 7)]),
         (ev.ProcessExited(KEY, 6, 0, None), []),
         (ev.DeadlinePassed(), []),
     ],
 )
-def test_an_event_is_about_tasks(event: ev.AgentEvent, tasks: list[Launched]) -> None:
+def test_an_event_is_about_tasks(event: ev.AgentEvent, tasks: list[LaunchId]) -> None:
     assert tasks_of(event, agent_with_running_task().state) == tasks
 
 
@@ -63,7 +64,7 @@ def test_an_order_with_a_suspect_is_handled_one_by_one() -> None:
 
 
 def test_a_task_that_was_never_recorded_is_refused() -> None:
-    agent, _ = restarted(welcomed_agent(), Launched(KEY, 7))
+    agent, _ = restarted(welcomed_agent(), LaunchId(KEY, 7))
     [update] = agent.state.tasks[KEY].stream.unacknowledged
     assert (update.state, update.reason) == (TaskState.ERROR, StatusReason.TASK_INVALID)
     assert update.message == WHY
@@ -80,19 +81,19 @@ def test_a_running_task_is_not_looked_for_and_the_others_are() -> None:
     said(before, run_order(OTHER, 8))
     on_disk(before)
     before.handle(started(OTHER, 8), 0)
-    agent, effects = restarted(before, Launched(KEY, 7))
+    agent, effects = restarted(before, LaunchId(KEY, 7))
     looked_for = [e.key for e in of_type(effects, FindProcess) if isinstance(e, FindProcess)]
     assert looked_for == [OTHER]
     assert agent.state.tasks[KEY].state is TaskState.ERROR
 
 
 def test_a_task_is_given_up_once() -> None:
-    once, _ = restarted(welcomed_agent(), Launched(KEY, 7))
-    twice, effects = restarted(once, Launched(KEY, 7))
+    once, _ = restarted(welcomed_agent(), LaunchId(KEY, 7))
+    twice, effects = restarted(once, LaunchId(KEY, 7))
     assert twice.state.tasks[KEY].stream.made == 1
     assert effects == restarted(once)[1]
 
 
 def test_an_agent_without_an_id_has_no_tasks() -> None:
     state, found = recover([], RULES, INFO)
-    assert give_up(state, [Launched(KEY, 7)], found, CountedStamps()) == found
+    assert give_up(state, [LaunchId(KEY, 7)], found, CountedStamps()) == found

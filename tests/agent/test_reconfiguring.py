@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from agent.checkpoints.records import AgentAdmitted, AgentDescribed, Record
+from agent.checkpoints.records import AgentConfigured, AgentRegistered, Record
 from agent.effects import WriteRecords
 from agent.reconfiguring import Reconfiguration, describe, forbidden_changes
 from agent.recovering import recover
@@ -31,7 +31,7 @@ def restarted(resources: str, attributes: str, *, with_task: bool = True) -> Age
     before = state_with(RESOURCES, ATTRIBUTES, [])
     [written] = describe(before)
     assert isinstance(written, WriteRecords)
-    records: list[Record] = [AgentAdmitted(AGENT), *written.records]
+    records: list[Record] = [AgentRegistered(AGENT), *written.records]
     return state_with(resources, attributes, [*records, accepted()] if with_task else records)
 
 
@@ -72,5 +72,5 @@ def test_without_tasks_all_changes_are_allowed() -> None:
 
 def test_the_next_restart_compares_with_the_changed_settings() -> None:
     state = restarted("cpus:8", "a:b")
-    assert describe(state) == [WriteRecords(1, (AgentDescribed("cpus:8", (("a", "b"),)),))]
+    assert describe(state) == [WriteRecords(1, (AgentConfigured("cpus:8", (("a", "b"),)),))]
     assert describe(state) == []

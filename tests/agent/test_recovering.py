@@ -7,7 +7,7 @@ from agent import effects as fx
 from agent import events as ev
 from agent.checkpoints import records as rec
 from agent.dispatch import Agent
-from agent.held.task import Phase, TaskNotes
+from agent.held.task import Phase, TaskMetadata
 from agent.log_notes import NoteEnded, NoteFound
 from agent.recovering import recover
 from agent.state import AgentState
@@ -36,16 +36,16 @@ from trimast.model.agent_link import KillTask
 from trimast.model.status_update import StatusReason, StatusSource
 from trimast.model.task_lifecycle import TaskState
 
-ADMITTED = rec.AgentAdmitted(AGENT)
+ADMITTED = rec.AgentRegistered(AGENT)
 ACCEPTED = accepted()
-BEGUN = rec.ProcessBegun(KEY, 7, 42, 99, "boot-1")
+BEGUN = rec.ProcessSpawned(KEY, 7, 42, 99, "boot-1")
 RAN: list[rec.Record] = [
     ADMITTED,
     rec.EpochSeen(3),
     ACCEPTED,
-    rec.ReportMade(STARTING),
+    rec.StatusReported(STARTING),
     BEGUN,
-    rec.ReportMade(RUNNING),
+    rec.StatusReported(RUNNING),
 ]
 
 
@@ -86,7 +86,7 @@ def test_the_agent_looks_for_a_task_that_was_running() -> None:
 
 
 def test_the_agent_looks_for_a_task_that_was_starting() -> None:
-    _, effects = recovered([ADMITTED, accepted(), rec.ReportMade(STARTING)])
+    _, effects = recovered([ADMITTED, accepted(), rec.StatusReported(STARTING)])
     assert effects == [FIND_IF_ANY, fx.OpenLink(epoch_min=0)]
 
 
@@ -97,11 +97,11 @@ def test_a_task_that_still_runs_is_not_reported_again() -> None:
 
 
 def test_a_task_whose_start_was_not_recorded_is_reported_as_running() -> None:
-    agent = recovered_agent([ADMITTED, rec.EpochSeen(3), accepted(), rec.ReportMade(STARTING)])
+    agent = recovered_agent([ADMITTED, rec.EpochSeen(3), accepted(), rec.StatusReported(STARTING)])
     [note, write] = agent.handle(started(), 0)
     running = report(101, TaskState.RUNNING, sequence=2)
     assert note == NoteFound(KEY, 7, 42)
-    assert write == fx.WriteRecords(1, (BEGUN, rec.ReportMade(running)))
+    assert write == fx.WriteRecords(1, (BEGUN, rec.StatusReported(running)))
 
 
 def test_a_task_that_ended_meanwhile_has_its_real_exit_status() -> None:
@@ -112,7 +112,7 @@ def test_a_task_that_ended_meanwhile_has_its_real_exit_status() -> None:
 
 
 def test_a_task_that_was_never_started_is_dropped() -> None:
-    agent = recovered_agent([ADMITTED, rec.EpochSeen(3), accepted(), rec.ReportMade(STARTING)])
+    agent = recovered_agent([ADMITTED, rec.EpochSeen(3), accepted(), rec.StatusReported(STARTING)])
     [_note, write] = agent.handle(ev.ProcessMissing(KEY, 7), 0)
     dropped = report(
         101,
@@ -122,7 +122,7 @@ def test_a_task_that_was_never_started_is_dropped() -> None:
         reason=StatusReason.AGENT_RESTARTED,
         message="The agent was restarted before it had started the task, which never ran",
     )
-    assert write == fx.WriteRecords(1, (rec.ReportMade(dropped),))
+    assert write == fx.WriteRecords(1, (rec.StatusReported(dropped),))
     assert of_type(said(agent, run_order()), fx.StartProcess) == []
 
 
@@ -141,15 +141,15 @@ def test_an_unknown_exit_status_is_reported_as_unknown(
     [write] = of_type(agent.handle(ev.ProcessVanished(KEY, 7, why), 0), fx.WriteRecords)
     assert isinstance(write, fx.WriteRecords)
     [made] = write.records
-    assert isinstance(made, rec.ReportMade)
+    assert isinstance(made, rec.StatusReported)
     assert (made.update.state, made.update.reason) == (state, reason)
     assert (made.update.exit_code, made.update.signal) == (None, None)
 
 
 def test_a_task_of_another_boot_is_lost_not_dropped() -> None:
-    notes = TaskNotes(boot_id="boot-0")
+    metadata = TaskMetadata(boot_id="boot-0")
     agent = recovered_agent(
-        [ADMITTED, rec.TaskAccepted(KEY, 7, 0, notes), rec.ReportMade(STARTING)]
+        [ADMITTED, rec.TaskAccepted(KEY, 7, 0, metadata), rec.StatusReported(STARTING)]
     )
     [note, _write] = agent.handle(ev.ProcessMissing(KEY, 7), 0)
     assert isinstance(note, NoteEnded)
@@ -174,9 +174,9 @@ def test_a_kill_continues_after_a_restart() -> None:
 
 
 def test_a_task_without_checkpointing_is_killed_after_a_restart() -> None:
-    notes = TaskNotes("boot-1", ends_with_agent=True)
+    metadata = TaskMetadata("boot-1", ends_with_agent=True)
     agent = recovered_agent(
-        [ADMITTED, rec.EpochSeen(3), rec.TaskAccepted(KEY, 7, 0, notes), *RAN[3:]]
+        [ADMITTED, rec.EpochSeen(3), rec.TaskAccepted(KEY, 7, 0, metadata), *RAN[3:]]
     )
     assert agent.handle(started(), 0)[1:] == [
         fx.TerminateProcess(KEY, 7, by_order=False),
@@ -197,7 +197,7 @@ def test_a_task_keeps_its_grace_period_after_a_restart() -> None:
 
 def test_an_ended_task_is_kept_until_its_reports_are_acknowledged() -> None:
     state, effects = recovered(
-        [*RAN, rec.ReportMade(FINISHED), rec.ReportsAcknowledged((uuid(1),))]
+        [*RAN, rec.StatusReported(FINISHED), rec.ReportsAcknowledged((uuid(1),))]
     )
     assert effects == [fx.OpenLink(epoch_min=3)]
     task = state.tasks[KEY]
@@ -206,12 +206,12 @@ def test_an_ended_task_is_kept_until_its_reports_are_acknowledged() -> None:
 
 
 def test_a_forgotten_task_is_not_started_again_after_a_restart() -> None:
-    state, _ = recovered([*RAN, rec.ReportMade(FINISHED), rec.ReportsAcknowledged((uuid(3),))])
+    state, _ = recovered([*RAN, rec.StatusReported(FINISHED), rec.ReportsAcknowledged((uuid(3),))])
     assert (state.tasks, state.by_uuid, state.ended) == ({}, {}, {KEY: 7})
 
 
 def test_a_later_launch_under_the_same_id_is_another_task() -> None:
-    state, effects = recovered([*RAN, rec.ReportMade(FINISHED), rec.TaskAccepted(KEY, 8)])
+    state, effects = recovered([*RAN, rec.StatusReported(FINISHED), rec.TaskAccepted(KEY, 8)])
     assert state.ended == {KEY: 7}
     assert state.tasks[KEY].fence == 8
     assert not any(isinstance(e, fx.FindProcess) and e.pid for e in effects)
@@ -220,13 +220,13 @@ def test_a_later_launch_under_the_same_id_is_another_task() -> None:
 def test_repeated_records_change_nothing() -> None:
     once: list[rec.Record] = [
         *RAN,
-        rec.ReportMade(FINISHED),
+        rec.StatusReported(FINISHED),
         rec.ReportsAcknowledged((uuid(1),)),
-        rec.TasksEnded(((OTHER, 5),)),
+        rec.TasksForgotten(((OTHER, 5),)),
     ]
     settled: list[rec.Record] = [
         *RAN,
-        rec.ReportMade(FINISHED),
+        rec.StatusReported(FINISHED),
         rec.ReportsAcknowledged((uuid(3),)),
     ]
     for story in (once, settled):

@@ -1,7 +1,7 @@
 """Registration with a master, and the loss of the link."""
 
 from agent import effects as fx
-from agent.checkpoints.records import AgentAdmitted, EpochSeen
+from agent.checkpoints.records import AgentRegistered, EpochSeen
 from agent.events import DeadlinePassed, LinkClosed, LinkOpened
 from agent.log_notes import NoteAdmitted
 from tests.agent.one_agent import (
@@ -31,7 +31,7 @@ HELD = (HeldTask(KEY.framework_id, KEY.task_id, 7),)
 def test_a_new_agent_sends_a_hello_without_an_id() -> None:
     agent = new_agent()
     assert agent.handle(LinkOpened(LINK), 0) == [
-        agent_link.Hello(LINK, None, INFO, inventory_digest(()), 0, can_line_up=True)
+        agent_link.Hello(LINK, None, INFO, inventory_digest(()), 0)
     ]
 
 
@@ -40,7 +40,7 @@ def test_the_id_is_recorded_at_the_first_registration() -> None:
     agent.handle(LinkOpened(LINK), 0)
     assert said(agent, welcome()) == [fx.WriteRecords(1, (EpochSeen(EPOCH),))]
     assert on_disk(agent) == [
-        fx.WriteRecords(2, (AgentAdmitted(AGENT),)),
+        fx.WriteRecords(2, (AgentRegistered(AGENT),)),
         NoteAdmitted(AGENT, MASTER, EPOCH),
     ]
 
@@ -58,7 +58,7 @@ def test_a_known_agent_sends_its_id_epoch_and_task_digest() -> None:
     agent = agent_with_running_task()
     assert agent.handle(LinkClosed(LINK, "gone"), 0) == [fx.OpenLink(EPOCH)]
     assert agent.handle(LinkOpened(LinkId(2)), 1) == [
-        agent_link.Hello(LinkId(2), AGENT, INFO, inventory_digest(HELD), EPOCH, can_line_up=True)
+        agent_link.Hello(LinkId(2), AGENT, INFO, inventory_digest(HELD), EPOCH)
     ]
 
 

@@ -10,8 +10,9 @@ from typing import Final
 from dns.message import from_wire
 from google.protobuf.message import DecodeError, Message
 
-from agent.checkpoints.record_codec import UnreadableRecordError, records_from_bytes
+from agent.checkpoints.records import records_from_bytes
 from agent.codecs.journal_format import JournalDamagedError, read_frames
+from agent.codecs.json_codec import DecodeError as AgentDecodeError
 from master.edge.registry_codec import command_from_bytes
 from master.edge.scheduler_codec import event_from_call
 from master.edge.services.dns.answering import Answering
@@ -146,7 +147,7 @@ def agent_journal(data: bytes) -> None:
 
 
 def agent_records(data: bytes) -> None:
-    with contextlib.suppress(UnreadableRecordError):
+    with contextlib.suppress(AgentDecodeError):
         records_from_bytes(data)
 
 

@@ -9,8 +9,7 @@ from dns.message import make_query
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from agent.checkpoints.record_codec import records_to_bytes
-from agent.checkpoints.records import EpochSeen
+from agent.checkpoints.records import EpochSeen, records_to_bytes
 from agent.codecs.journal_format import frame
 from master.edge.registry_codec import command_to_bytes
 from master.registry.command import Entry

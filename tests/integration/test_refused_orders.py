@@ -20,11 +20,11 @@ from trimast.model.task_lifecycle import TaskState
 
 AGENT_WITH_A_BUG = """
 import agent.tasks.launching as launching
-notes = launching._notes
-def broken_notes(state, run, *more):
+metadata = launching._metadata
+def broken_metadata(state, run, *more):
     assert "poison" not in run.task.name, "a bug"
-    return notes(state, run, *more)
-launching._notes = broken_notes
+    return metadata(state, run, *more)
+launching._metadata = broken_metadata
 from agent.__main__ import main
 main()
 """

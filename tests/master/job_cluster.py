@@ -42,14 +42,12 @@ class JobCluster(LedCluster):
         lined_up: tasks that wait for another one, by the id of that.
         killed: tasks that agents were asked to stop, and that still run.
         sequences: number of the last report about each task.
-        can_line_up: agents that connect from now on know `RunTask.behind`.
         silent: agents that answer no pings, although their connection is open.
         confirmed: ids of reports that agents need not repeat.
     """
 
     running: dict[AgentId, dict[TaskId, int]] = field(default_factory=dict)
     lined_up: dict[TaskId, RunTask] = field(default_factory=dict)
-    can_line_up: bool = False
     killed: set[TaskId] = field(default_factory=set)
     sequences: dict[TaskId, int] = field(default_factory=dict)
     silent: set[AgentId] = field(default_factory=set)
@@ -78,8 +76,8 @@ class JobCluster(LedCluster):
     def _run(self, agent_id: AgentId, run: RunTask) -> None:
         task_id, tasks = run.task.task_id, self.running[agent_id]
         line = {each.task.task_id for each in self.lined_up.values()}
-        if run.behind is not None and (run.behind in tasks or run.behind in line):
-            self.lined_up[run.behind] = run
+        if run.predecessor is not None and (run.predecessor in tasks or run.predecessor in line):
+            self.lined_up[run.predecessor] = run
         elif task_id not in tasks:
             tasks[task_id] = run.fence
             self.started.append(run)
@@ -107,9 +105,7 @@ class JobCluster(LedCluster):
         held = tuple(HeldTask(JOBS, task_id, fence) for task_id, fence in known.items())
         link_id = LinkId(max(self.leader.state.agents.links, default=0) + 100 + len(self.running))
         self._links[link_id] = agent_id
-        self.agent_connects(
-            agent_id, link_id=link_id, info=info, holding=held, can_line_up=self.can_line_up
-        )
+        self.agent_connects(agent_id, link_id=link_id, info=info, holding=held)
         self.feed(agent_link.Inventory(link_id, held))
         return agent_id
 

@@ -4,8 +4,6 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import TypeVar
 
-from msgspec.structs import replace
-
 from master.leader import effects as fx
 from master.leader import events as ev
 from master.leader.dispatch import Leader
@@ -167,10 +165,9 @@ class LedCluster:
         info: AgentInfo = AGENT_INFO,
         holding: Sequence[HeldTask] = (),
         epoch_seen: int = 0,
-        can_line_up: bool = False,
     ) -> list[fx.LeaderEffect]:
         hello = agent_link.Hello(link_id, agent_id, info, inventory_digest(holding), epoch_seen)
-        return self.feed(replace(hello, can_line_up=can_line_up))
+        return self.feed(hello)
 
     def framework_subscribes(
         self,

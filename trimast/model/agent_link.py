@@ -56,7 +56,7 @@ class RunTask(Value):
         group_size: number of tasks that the executor must receive together; 0 for a single task.
         role: role that the resources were offered to; "" if it is not known.
         owner: the client that has started the framework or job; "" if unknown.
-        behind: start it when that task of the same framework has ended; None: at once.
+        predecessor: start it when that task of the same framework has ended; None: at once.
         fault: why an agent cannot read it, so that it is refused; "" for nearly all. Then `task`
             has little more than its id.
     """
@@ -71,7 +71,7 @@ class RunTask(Value):
     role: str = ""
     owner: str = ""
     fault: str = ""
-    behind: TaskId | None = None
+    predecessor: TaskId | None = None
 
     @property
     def key(self) -> TaskKey:
@@ -196,7 +196,6 @@ class Hello(Value):
         epoch_seen: the highest epoch from which it has accepted an order.
         is_short_of_space: see `DiskSpace`.
         ip_address: from which it has connected, as the master sees it; "" if unknown.
-        can_line_up: it knows `RunTask.behind`.
         can_bridge: it can give tasks without an image an address of their own.
         broken_gpus: see `BrokenGpus`.
     """
@@ -208,7 +207,6 @@ class Hello(Value):
     epoch_seen: int
     is_short_of_space: bool = False
     ip_address: str = ""
-    can_line_up: bool = False
     can_bridge: bool = False
     broken_gpus: tuple[BrokenGpu, ...] = ()
 

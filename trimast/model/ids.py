@@ -21,6 +21,13 @@ class TaskKey(NamedTuple):
     task_id: TaskId
 
 
+class LaunchId(NamedTuple):
+    """Identifies one launch of a task, since a task id can be used again."""
+
+    key: TaskKey
+    fence: int
+
+
 class ExecutorKey(NamedTuple):
     framework_id: FrameworkId
     executor_id: ExecutorId

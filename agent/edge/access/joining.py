@@ -7,7 +7,7 @@ from typing import Final
 import structlog
 from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 
-from agent.checkpoints.records import AgentAdmitted
+from agent.checkpoints.records import AgentRegistered
 from agent.config import AgentConfig
 from agent.edge.checkpoint_files import read_journal
 from trimast.edge.tls.enrolling import CannotEnroll, Enrolled, join, kept_key
@@ -57,7 +57,7 @@ async def _join(token: JoinToken, key: EllipticCurvePrivateKey, name: str) -> En
 
 def _id_in(journal: Path) -> str:
     """Empty for a new agent."""
-    ids = [each.agent_id for each in read_journal(journal) if isinstance(each, AgentAdmitted)]
+    ids = [each.agent_id for each in read_journal(journal) if isinstance(each, AgentRegistered)]
     return ids[-1] if ids else ""
 
 

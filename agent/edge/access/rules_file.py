@@ -4,17 +4,16 @@ from pathlib import Path
 from typing import Final
 
 import structlog
-from google.protobuf.message import DecodeError
 
-from protos.trimast.v1 import agent_link_pb2
+from agent.codecs.json_codec import DecodeError, Decoder, encode
 from trimast.edge.tls.identity_folder import write_private
-from trimast.edge.wire.access_codec import access_rules_from_proto, access_rules_to_proto
 from trimast.model.access import FULL_ACCESS, NO_RULES, AccessRules, Grant
 from trimast.model.identity import IdentityKind
 
 log = structlog.get_logger()
 
 NAME: Final = "access"
+_DECODER: Final = Decoder[AccessRules](AccessRules)
 
 
 class RulesFile:
@@ -37,7 +36,7 @@ class RulesFile:
             return  # Every leader sends them.
         self._follow(rules)
         try:
-            write_private(self._path, access_rules_to_proto(rules).SerializeToString())
+            write_private(self._path, encode(rules))
         except OSError as error:
             log.error("access_rules_not_written", path=str(self._path), error=str(error))
 
@@ -62,10 +61,9 @@ class RulesFile:
 
     def _read(self) -> AccessRules:
         try:
-            message = agent_link_pb2.AccessRules.FromString(self._path.read_bytes())
-            return access_rules_from_proto(message)
+            return _DECODER.decode(self._path.read_bytes())
         except FileNotFoundError:
             return NO_RULES
-        except (OSError, DecodeError, ValueError) as error:
+        except (OSError, DecodeError) as error:
             log.error("access_rules_unreadable", path=str(self._path), error=str(error))
             return NO_RULES

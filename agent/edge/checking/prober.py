@@ -16,7 +16,6 @@ from agent.edge.containerizer.command_line import (
     user_in,
 )
 from agent.edge.containerizer.executing import ExecFailed, ExecOrder, ExecProcesses
-from agent.edge.containerizer.preparing import launch_name
 from agent.edge.sandbox.sandboxes import Sandboxes
 from agent.effects import RunProbe, StartProcess
 from agent.events import ProbeEnded
@@ -24,6 +23,7 @@ from agent.isolation.gpus import GPU_VARIABLES
 from trimast.edge.fatal import own_task
 from trimast.model.checks import CheckResult, Probe, ProbeKind
 from trimast.model.command import CommandInfo
+from trimast.model.ids import LaunchId
 from trimast.model.resources import NOTHING
 from trimast.model.task import TaskInfo
 
@@ -163,7 +163,7 @@ async def _run_command(order: RunProbe, folder: Path, exec_processes: ExecProces
     program, arguments = program_and_arguments(as_task.task.command)
     process = await exec_processes.start(
         ExecOrder(
-            launch_name((order.key, order.fence)),
+            LaunchId(order.key, order.fence),
             program,
             arguments,
             folder,

@@ -5,7 +5,6 @@ released. So nothing stays taken if the agent or the launcher dies in between.
 """
 
 import asyncio
-import json
 import os
 from collections.abc import Callable, Coroutine, Iterable
 from pathlib import Path
@@ -14,20 +13,21 @@ from typing import Any, Final
 import structlog
 from msgspec.structs import replace
 
-from agent.codecs.value_codec import from_plain, to_plain
+from agent.codecs.json_codec import Decoder, encode
 from agent.edge.containerizer.bridge_network import BridgeNetwork, plugin_folder, why_no_bridge
 from agent.edge.containerizer.command_line import CannotStart
 from agent.edge.containerizer.containerizer import ContainerEvent
 from agent.edge.containerizer.podman_records import container_name, owner_of
-from agent.edge.containerizer.preparing import Run, launch_name
 from agent.events import ProcessPaused, ProcessStarted
 from agent.launcher.bridging import Bridge, release
 from trimast.edge.fatal import own_task
 from trimast.model.container import PortMapping
+from trimast.model.ids import LaunchId
 
 log = structlog.get_logger()
 
 _ADDRESS: Final = ".address"
+_DECODER: Final = Decoder[Bridge](Bridge)
 
 
 class Bridges:
@@ -53,7 +53,7 @@ class Bridges:
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._unknown = {name for name in os.listdir(self._folder) if not name.endswith(_ADDRESS)}
 
-    def order(self, launch: str, ports: tuple[PortMapping, ...]) -> Bridge:
+    def order(self, launch: LaunchId, ports: tuple[PortMapping, ...]) -> Bridge:
         """Record the task, and say how it gets its address. Called in threads.
 
         Raises CannotStart, OSError.
@@ -64,21 +64,21 @@ class Bridges:
         name = container_name(launch, self._owner)
         plugins = self._network.plugins(ports)
         bridge = Bridge(name, plugin_folder(), plugins, str(self._address_file(name)))
-        (self._folder / name).write_text(json.dumps(to_plain(bridge)), encoding="utf-8")
+        (self._folder / name).write_bytes(encode(bridge))
         self._known.add(name)
         return bridge
 
-    def keep(self, run: Run) -> None:
+    def keep(self, run: LaunchId) -> None:
         """The agent still knows this task after a restart."""
         name = self._name(run)
         if name in self._unknown:
             self._unknown.remove(name)
             self._known.add(name)
 
-    def has(self, run: Run) -> bool:
+    def has(self, run: LaunchId) -> bool:
         return bool(self._known) and self._name(run) in self._known
 
-    def on_event(self, run: Run, event: ContainerEvent) -> None:
+    def on_event(self, run: LaunchId, event: ContainerEvent) -> None:
         """An event of a task. Its end is submitted once its address and its ports are released:
         from then on, masters give the ports to other tasks."""
         name = self._name(run)
@@ -98,7 +98,7 @@ class Bridges:
         """Some that the agent does not know are still to be released."""
         return bool(self._unknown)
 
-    def end_unknown(self, live: Iterable[str]) -> None:
+    def end_unknown(self, live: Iterable[LaunchId]) -> None:
         """Release what belongs to no task.
 
         Args:
@@ -109,7 +109,7 @@ class Bridges:
             self._own(self._release(name))
         self._unknown &= still
 
-    def forget(self, run: Run) -> None:
+    def forget(self, run: LaunchId) -> None:
         """It has ended, or was never started."""
         if self.has(run):
             self._known.remove(self._name(run))
@@ -132,8 +132,8 @@ class Bridges:
             end: submitted afterwards.
         """
         try:
-            plain = json.loads((self._folder / name).read_text(encoding="utf-8"))
-            await asyncio.to_thread(release, from_plain(Bridge, plain))
+            bridge = _DECODER.decode((self._folder / name).read_bytes())
+            await asyncio.to_thread(release, bridge)
             self._drop(name)
         except ValueError:
             self._drop(name)  # Its write was interrupted, so the task never started.
@@ -151,8 +151,8 @@ class Bridges:
     def _address_file(self, name: str) -> Path:
         return self._folder / f"{name}{_ADDRESS}"
 
-    def _name(self, run: Run) -> str:
-        return container_name(launch_name(run), self._owner)
+    def _name(self, run: LaunchId) -> str:
+        return container_name(run, self._owner)
 
     def _own(self, work: Coroutine[Any, Any, None]) -> None:
         task = own_task(work)

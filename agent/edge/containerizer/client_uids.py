@@ -4,7 +4,6 @@ So a task cannot read the files, environment or memory of another client's. A ui
 a second client: files of the first may be left.
 """
 
-import json
 import pwd
 import threading
 from pathlib import Path
@@ -12,6 +11,7 @@ from typing import Final
 
 import structlog
 
+from agent.codecs.json_codec import DecodeError, Decoder, encode
 from agent.edge.containerizer.uid_claims import UidClaims
 from agent.isolation.users import CLIENT
 from trimast.edge.tls.identity_folder import write_private
@@ -22,6 +22,7 @@ NAME: Final = "client_uids.json"
 IMAGE_NAME: Final = "client_image_uids.json"
 IMAGE_UIDS: Final = 65_536
 """How many an image may use."""
+_DECODER: Final = Decoder[dict[str, int]](dict[str, int])
 
 
 class ClientUids:
@@ -66,7 +67,7 @@ class ClientUids:
             if client not in known:
                 uid = self._next(known)
                 # Written first: after a crash, another client must not get it.
-                write_private(self._path, json.dumps({**known, client: uid}, indent=1).encode())
+                write_private(self._path, encode({**known, client: uid}))
                 known[client] = uid
                 log.info("client_uid_given", client=client, uid=uid)
             return str(known[client])
@@ -83,11 +84,11 @@ class ClientUids:
     def _read(self) -> dict[str, int]:
         if self._known is None:
             try:
-                read = json.loads(self._path.read_bytes())
+                read = _DECODER.decode(self._path.read_bytes())
             except FileNotFoundError:
                 read = {}
-            if not isinstance(read, dict) or not all(isinstance(n, int) for n in read.values()):
-                raise ValueError(f"{self._path} does not have the uids of clients")
+            except DecodeError as error:
+                raise ValueError(f"{self._path} does not have the uids of clients") from error
             self._known = read
             for client, uid in read.items():
                 if not self._claim(uid):

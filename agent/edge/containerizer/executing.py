@@ -10,6 +10,7 @@ from typing import Final
 
 from agent.edge.containerizer.pipes import Pipes, open_pipes, open_terminal
 from agent.launcher import messages as msg
+from trimast.model.ids import LaunchId
 
 END_TIMEOUT_S: Final = 5.0
 KILLED: Final = -9
@@ -32,7 +33,6 @@ class ExecFailed(Exception):
 class ExecOrder:
     """
     Attributes:
-        launch: the launcher's name for the task.
         environment, user: None for the task's.
         has_pipes: False to read nothing, and to discard the output.
         has_terminal: a terminal instead of pipes. It becomes the controlling terminal.
@@ -40,7 +40,7 @@ class ExecOrder:
         inherited: see `StartExec`.
     """
 
-    launch: str
+    launch: LaunchId
     program: str
     arguments: list[str]
     folder: Path
@@ -77,25 +77,15 @@ class ExecProcesses:
     """
     Args:
         send: sends an order to the launcher, if one is connected.
-        can_exec: whether the launcher's version can run commands in tasks.
     """
 
-    def __init__(
-        self, send: Callable[[msg.StartExec | msg.SignalExec], None], can_exec: Callable[[], bool]
-    ) -> None:
+    def __init__(self, send: Callable[[msg.StartExec | msg.SignalExec], None]) -> None:
         self._send = send
-        self._can_exec = can_exec
         self._number = 0
         self._running: dict[int, ExecProcess] = {}
 
-    @property
-    def is_possible(self) -> bool:
-        return self._can_exec()
-
     async def start(self, order: ExecOrder) -> ExecProcess:
         """The caller must call `end` afterwards. Raises ExecFailed."""
-        if not self.is_possible:
-            raise ExecFailed("the task's launcher is of a version that cannot run commands")
         self._number += 1
         loop = asyncio.get_running_loop()
         process = ExecProcess(self._number, loop.create_future(), loop.create_future())
@@ -121,7 +111,7 @@ class ExecProcesses:
             process.pipes.close()
 
     def signal(self, process: ExecProcess, number: int = signal.SIGKILL) -> None:
-        """Signal its process group. A launcher of an earlier version always sends SIGKILL."""
+        """Signal its process group."""
         self._send(msg.SignalExec(process.number, int(number)))
 
     def on_report(self, report: msg.ExecReport) -> None:

@@ -5,12 +5,13 @@ from collections.abc import Callable
 
 from agent.edge.containerizer.bugs import reason_of_bug
 from agent.edge.containerizer.command_line import CannotStart, user_in
-from agent.edge.containerizer.preparing import Prepared, Run
+from agent.edge.containerizer.preparing import Prepared
 from agent.edge.fetcher.fetcher import Fetcher
 from agent.edge.fetcher.rules import FetchFailed
 from agent.edge.sandbox.sandboxes import Sandboxes
 from agent.effects import StartProcess
 from trimast.edge.fatal import own_task
+from trimast.model.ids import LaunchId
 
 CANCELLED = "it was killed while its uris were being fetched"
 
@@ -25,23 +26,23 @@ class Fetching:
         self,
         fetcher: Fetcher | None,
         sandboxes: Sandboxes,
-        on_fetched: Callable[[Run, Prepared, str], None],
+        on_fetched: Callable[[LaunchId, Prepared, str], None],
     ) -> None:
         self._fetcher = fetcher
         self._sandboxes = sandboxes
         self._on_fetched = on_fetched
-        self._under_way: dict[Run, asyncio.Task[str]] = {}
+        self._under_way: dict[LaunchId, asyncio.Task[str]] = {}
         self._owners: set[asyncio.Task[None]] = set()
 
     def begin(self, order: StartProcess, prepared: Prepared) -> None:
-        run = (order.key, order.fence)
+        run = LaunchId(order.key, order.fence)
         fetch = asyncio.get_running_loop().create_task(self._fetch(order))
         self._under_way[run] = fetch
         owner = own_task(self._wait(run, fetch, prepared))
         self._owners.add(owner)
         owner.add_done_callback(self._owners.discard)
 
-    def cancel(self, run: Run) -> bool:
+    def cancel(self, run: LaunchId) -> bool:
         """False if nothing is being fetched for it."""
         fetch = self._under_way.get(run)
         return fetch is not None and fetch.cancel()
@@ -52,7 +53,7 @@ class Fetching:
         if self._owners:
             await asyncio.wait(self._owners)
 
-    async def _wait(self, run: Run, fetch: "asyncio.Task[str]", prepared: Prepared) -> None:
+    async def _wait(self, run: LaunchId, fetch: "asyncio.Task[str]", prepared: Prepared) -> None:
         await asyncio.wait([fetch])
         del self._under_way[run]
         why_not = CANCELLED if fetch.cancelled() else fetch.result()

@@ -1,10 +1,13 @@
 """Keeps each task to the devices of its GPUs. See docs/decisions/0042-the-kernel-closes-gpus.md."""
 
+import dataclasses
 import os
 from collections.abc import Collection, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from msgspec.structs import replace
 
 from agent.launcher.cgroups.contract import Device
 from agent.launcher.messages import StartTask
@@ -45,7 +48,7 @@ class MachineGpus:
         others = tuple(device for number, device in enumerate(self.devices) if number not in own)
         inside = gpus_inside(gpus)
         if close and others and start.bounds is not None:
-            bounds = replace(start.bounds, closed_devices=others)
+            bounds = dataclasses.replace(start.bounds, closed_devices=others)
             return replace(start, bounds=bounds, environment=start.environment | inside)
         if gpus and self.is_amd:
             # HIP reads both variables, and applies that of CUDA to what the other one has left.

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from agent.codecs.json_codec import encode
 from agent.config import ALL, BRIDGE_SUBNET, AgentConfig
 from agent.edge.containerizer.client_uids import IMAGE_NAME, IMAGE_UIDS, ClientUids
 from agent.edge.containerizer.gpu_devices import MachineGpus, machine_gpus
@@ -12,6 +13,7 @@ from agent.edge.containerizer.uid_claims import UidClaims
 from agent.isolation.bounds import BoundsRules
 from agent.isolation.modes import Isolation
 from trimast.model.container import CAPABILITIES
+from trimast.model.ids import LaunchId
 
 USUAL: Final = (
     "CHOWN",
@@ -93,9 +95,9 @@ def isolation_settings(config: AgentConfig, folder: Path) -> IsolationSettings:
     )
 
 
-def cgroup_name(launch: str) -> str:
+def cgroup_name(launch: LaunchId) -> str:
     """A digest, because ids may be longer than the name of a folder, and hold any character."""
-    return f"task-{_digest(launch)[:32]}"
+    return f"task-{_digest(encode(launch).decode())[:32]}"
 
 
 def _digest(text: str) -> str:

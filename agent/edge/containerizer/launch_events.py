@@ -2,23 +2,23 @@
 
 from agent import events as ev
 from agent.edge.containerizer.containerizer import ContainerEvent
-from agent.edge.containerizer.preparing import Run
 from agent.launcher.messages import LaunchPhase, TaskReport
+from trimast.model.ids import LaunchId
 
 
-def started(run: Run, report: TaskReport) -> ev.ProcessStarted:
+def started(run: LaunchId, report: TaskReport) -> ev.ProcessStarted:
     stop_reason = ev.StopReason(report.mark) if report.mark else None
     return ev.ProcessStarted(*run, report.pid, report.start_ticks, stop_reason)
 
 
-def end_of(run: Run, report: TaskReport) -> ContainerEvent:
+def end_of(run: LaunchId, report: TaskReport) -> ContainerEvent:
     match report.phase:
         case LaunchPhase.ENDED:
             return ev.ProcessExited(*run, report.exit_code, report.signal, _exceeded(report))
         case LaunchPhase.FAILED:
             return start_failed(run, report.why)
-        case LaunchPhase.RETURNED:
-            return returned(run)
+        case LaunchPhase.REVOKED:
+            return revoked(run)
         case LaunchPhase.VANISHED:
             return ev.ProcessVanished(*run, ev.VanishReason(report.why))
         case _:
@@ -33,9 +33,9 @@ def _exceeded(report: TaskReport) -> ev.MemoryExceeded | None:
     return ev.MemoryExceeded(limit, usage or 0, peak or 0)
 
 
-def returned(run: Run) -> ev.StartFailed:
-    return ev.StartFailed(*run, "Returned to the masters before it was started", is_returned=True)
+def revoked(run: LaunchId) -> ev.StartFailed:
+    return ev.StartFailed(*run, "Returned to the masters before it was started", is_revoked=True)
 
 
-def start_failed(run: Run, why: str) -> ev.StartFailed:
+def start_failed(run: LaunchId, why: str) -> ev.StartFailed:
     return ev.StartFailed(*run, f"Cannot start the task: {why}"[:1000])

@@ -16,23 +16,15 @@ from agent.edge.containerizer.executing import ExecProcesses
 from agent.edge.containerizer.fetching import Fetching
 from agent.edge.containerizer.held_task import HeldTask
 from agent.edge.containerizer.isolation_settings import NO_ISOLATION, IsolationSettings
-from agent.edge.containerizer.launch_events import end_of, returned, start_failed, started
+from agent.edge.containerizer.launch_events import end_of, revoked, start_failed, started
 from agent.edge.containerizer.launcher_link import IDLE_S, LauncherLink, LauncherUnusable
 from agent.edge.containerizer.line import Line
-from agent.edge.containerizer.old_launchers import why_too_old
 from agent.edge.containerizer.podman import Podman
 from agent.edge.containerizer.podman_containers import RECORDS, Containers
 from agent.edge.containerizer.podman_orders import PodmanOrders
 from agent.edge.containerizer.podman_records import ContainerRecords
 from agent.edge.containerizer.podman_rules import NO_PODMAN, PodmanRules
-from agent.edge.containerizer.preparing import (
-    Prepared,
-    Preparing,
-    Run,
-    launch_name,
-    run_of,
-    watch_order,
-)
+from agent.edge.containerizer.preparing import Prepared, Preparing, watch_order
 from agent.edge.containerizer.preparing_threads import PreparingThreads
 from agent.edge.containerizer.terminals import Terminals
 from agent.edge.containerizer.usage import TaskUsage, UsageQuestion
@@ -45,7 +37,7 @@ from agent.isolation.bounds import bounds_of
 from agent.isolation.modes import Isolation
 from agent.launcher import messages as msg
 from agent.launcher.cgroups.contract import PROCESS
-from trimast.model.ids import TaskKey
+from trimast.model.ids import LaunchId, TaskKey
 
 log = structlog.get_logger()
 
@@ -105,17 +97,17 @@ class LauncherContainerizer:
             self._bridges.order,
             self.terminals,
             volumes,
-            lambda: msg.CAN_CLOSE_DEVICES in self.link.can,
+            lambda: self.link.can_close_devices,
         )
         self._preparing = PreparingThreads(preparing, self._on_prepared)
         self._on_event = on_event
-        self._held: dict[Run, HeldTask] = {}
-        self._cancelled: set[Run] = set()
-        self._line = Line(lambda: msg.CAN_LINE_UP in self.link.can)
-        self._to_forget: list[str] = []
+        self._held: dict[LaunchId, HeldTask] = {}
+        self._cancelled: set[LaunchId] = set()
+        self._line = Line()
+        self._to_forget: list[LaunchId] = []
         self._fetching = Fetching(fetcher, sandboxes, self._on_fetched)
         self._is_closed = False
-        self._usage = UsageQuestion(run_of)
+        self._usage = UsageQuestion()
         self.link = LauncherLink(
             folder,
             on_report=self._on_report,
@@ -123,7 +115,7 @@ class LauncherContainerizer:
             idle_s=idle_s,
             cgroups_root=isolation.root_for(folder),
         )
-        self.exec_processes = ExecProcesses(self.link.send, lambda: msg.CAN_EXEC in self.link.can)
+        self.exec_processes = ExecProcesses(self.link.send)
 
     def _has_cgroups(self) -> bool:
         return self.link.isolation != PROCESS and self._isolation.mode is not Isolation.PROCESS
@@ -146,30 +138,30 @@ class LauncherContainerizer:
         await self.link.open()
         if self._isolation.mode is Isolation.CGROUP and self.link.isolation == PROCESS:
             # The next attempt needs a new launcher, so this one should not stay.
-            await self.link.close(msg.Leave())
+            await self.link.close(msg.Detach())
             raise LauncherUnusable(
                 f"--isolation cgroup needs cgroups, and there are none: {self.link.isolation_why};"
                 " --isolation auto does without them"
             )
 
     def start(self, order: StartProcess) -> None:
-        self._line.begin((order.key, order.fence))
+        self._line.begin(LaunchId(order.key, order.fence))
         self._preparing.add(order)
 
     def cancel_start(self, key: TaskKey, fence: int) -> None:
-        run = (key, fence)
+        run = LaunchId(key, fence)
         if self._containers.cancel(run) or self._fetching.cancel(run):
             return
         held = self._held.get(run)
         if self._line.cancel(run):
-            self._fail(returned(run))
+            self._fail(revoked(run))
         elif held is None:
             self._cancelled.add(run)
-        elif isinstance(held.order, msg.StartTask) and held.order.behind:
-            self.link.send(msg.CancelStart(launch_name(run)))
+        elif isinstance(held.order, msg.StartTask) and held.order.predecessor:
+            self.link.send(msg.CancelStart(run))
 
     def find(self, order: FindProcess) -> None:
-        run = (order.key, order.fence)
+        run = LaunchId(order.key, order.fence)
         folder = self._sandboxes.path(order.agent_id, order.key, order.fence)
         watch = watch_order(run, order.pid, order.start_ticks, order.boot_id, str(folder))
         self._held[run] = HeldTask(watch)
@@ -183,41 +175,40 @@ class LauncherContainerizer:
 
     def terminate(self, key: TaskKey, fence: int, *, by_order: bool) -> None:
         stop_reason = StopReason.BY_ORDER if by_order else StopReason.AGENT_STOPS
-        self._signal((key, fence), signal.SIGTERM, stop_reason)
-        self._containers.terminate((key, fence))
+        self._signal(LaunchId(key, fence), signal.SIGTERM, stop_reason)
+        self._containers.terminate(LaunchId(key, fence))
 
     def kill(self, key: TaskKey, fence: int) -> None:
-        self._signal((key, fence), signal.SIGKILL, None)
+        self._signal(LaunchId(key, fence), signal.SIGKILL, None)
 
     def pause(self, key: TaskKey, fence: int, *, paused: bool) -> None:
-        run = (key, fence)
+        run = LaunchId(key, fence)
         held = self._held.get(run)
         if held is None or held.has_ended:
             return
         if self._containers.pauses(run):
             self._containers.pause(run, paused=paused)
         else:
-            self.link.send(msg.PauseTask(launch_name(run), paused))
+            self.link.send(msg.PauseTask(run, paused))
 
     def resize(self, order: ResizeProcess) -> None:
-        run = (order.key, order.fence)
+        run = LaunchId(order.key, order.fence)
         held = self._held.get(run)
-        can_resize = self._has_cgroups() and msg.CAN_RESIZE in self.link.can
-        if held is None or held.has_ended or not can_resize:
+        if held is None or held.has_ended or not self._has_cgroups():
             return
         bounds = bounds_of(order.resources, order.limits, self._isolation.rules)
-        held.resize = msg.ResizeTask(launch_name(run), bounds)
+        held.resize = msg.ResizeTask(run, bounds)
         self.link.send(held.resize)
 
     def forget(self, key: TaskKey, fence: int) -> None:
-        self._held.pop((key, fence), None)
-        self._containers.forget((key, fence))
-        self._bridges.forget((key, fence))
-        self.terminals.forget(launch_name((key, fence)))
+        self._held.pop(LaunchId(key, fence), None)
+        self._containers.forget(LaunchId(key, fence))
+        self._bridges.forget(LaunchId(key, fence))
+        self.terminals.forget(LaunchId(key, fence))
         if not self._to_forget:
             # Sent in the next turn of the loop, so that those of this turn share one message.
             asyncio.get_running_loop().call_soon(self._send_forget)
-        self._to_forget.append(launch_name((key, fence)))
+        self._to_forget.append(LaunchId(key, fence))
 
     def _send_forget(self) -> None:
         names, self._to_forget = self._to_forget, []
@@ -225,9 +216,9 @@ class LauncherContainerizer:
             self.link.send(msg.ForgetTasks(tuple(names)))
 
     def in_container(self, key: TaskKey, fence: int) -> bool:
-        return self._containers.has((key, fence))
+        return self._containers.has(LaunchId(key, fence))
 
-    async def usage(self) -> dict[Run, TaskUsage]:
+    async def usage(self) -> dict[LaunchId, TaskUsage]:
         """Of the tasks that have a cgroup. Empty if the launcher does not answer in time."""
         return await self._usage.ask(lambda: self.link.send(msg.GetUsage()))
 
@@ -239,32 +230,34 @@ class LauncherContainerizer:
         self.exec_processes.on_launcher_lost()
         await self._fetching.close()
         await self._preparing.close()
-        await self.link.close(msg.EndAll() if end else msg.Leave())
+        await self.link.close(msg.Shutdown() if end else msg.Detach())
         await self._containers.close(end=end)
         await self._bridges.close(end=end)
 
-    def _signal(self, run: Run, number: signal.Signals, stop_reason: StopReason | None) -> None:
+    def _signal(
+        self, run: LaunchId, number: signal.Signals, stop_reason: StopReason | None
+    ) -> None:
         held = self._held.get(run)
         if held is None or held.has_ended:
             return
-        held.last_signal = msg.SignalTask(launch_name(run), number, stop_reason or "")
+        held.last_signal = msg.SignalTask(run, number, stop_reason or "")
         self.link.send(held.last_signal)
 
     # Starting.
 
     def _on_prepared(self, order: StartProcess, outcome: Prepared | StartFailed) -> None:
-        run = (order.key, order.fence)
+        run = LaunchId(order.key, order.fence)
         if isinstance(outcome, StartFailed):
             self._fail(outcome)
         elif run in self._cancelled:
-            self._fail(returned(run))
+            self._fail(revoked(run))
         elif order.task.command.uris:
             self._fetching.begin(order, outcome)
         else:
             self._provide_container(run, outcome)
         self._cancelled.discard(run)
 
-    def _on_fetched(self, run: Run, prepared: Prepared, why_not: str) -> None:
+    def _on_fetched(self, run: LaunchId, prepared: Prepared, why_not: str) -> None:
         if self._is_closed:
             return
         if why_not:
@@ -272,10 +265,10 @@ class LauncherContainerizer:
         else:
             self._provide_container(run, prepared)
 
-    def _provide_container(self, run: Run, prepared: Prepared) -> None:
+    def _provide_container(self, run: LaunchId, prepared: Prepared) -> None:
         start, container = prepared
         if container is None:
-            self._send_start(run, start)
+            self._send_start(start)
             return
 
         def on_provided(why_not: str) -> None:
@@ -284,28 +277,25 @@ class LauncherContainerizer:
             if why_not:
                 self._fail(start_failed(run, why_not))
             else:
-                self._send_start(run, start)
+                self._send_start(start)
 
         self._containers.provide(run, container, on_provided)
 
-    def _send_start(self, run: Run, start: msg.StartTask) -> None:
-        if why_not := why_too_old(start, self.link.can):
-            self._fail(start_failed(run, why_not))
+    def _send_start(self, start: msg.StartTask) -> None:
+        if self._line.must_wait(start):
             return
-        if self._line.must_wait(run, start):
-            return
-        self._held[run] = HeldTask(start)
+        self._held[start.launch] = HeldTask(start)
         self.link.send(start)
-        follower = self._line.sent(start)
+        follower = self._line.release(start.launch)
         if follower is not None:
-            self._send_start(*follower)
+            self._send_start(follower)
 
     def _fail(self, event: StartFailed) -> None:
         """The task will not start, and neither will one that waits for its end."""
         self._on_event(event)
-        follower = self._line.ended((event.key, event.fence))
+        follower = self._line.release(LaunchId(event.key, event.fence))
         if follower is not None:
-            self._fail(returned(follower[0]))
+            self._fail(revoked(follower.launch))
 
     # The launcher.
 
@@ -338,7 +328,7 @@ class LauncherContainerizer:
                 pass
 
     def _on_task_report(self, report: msg.TaskReport) -> None:
-        run = run_of(report.launch)
+        run = report.launch
         held = self._held.get(run)
         if held is None and self._bridges.has_unknown:
             self.end_unknown()  # One of them may have ended.
@@ -357,13 +347,8 @@ class LauncherContainerizer:
         if not is_running:
             held.has_ended = True
             self._submit_end(run, held, report)
-            follower = self._line.ended(run)
-            if follower is not None and report.exit_code == 0 and not report.mark:
-                self._send_start(*follower)
-            elif follower is not None:
-                self._fail(returned(follower[0]))
 
-    def _submit_end(self, run: Run, held: HeldTask, report: msg.TaskReport) -> None:
+    def _submit_end(self, run: LaunchId, held: HeldTask, report: msg.TaskReport) -> None:
         end = end_of(run, report)
         if held.is_reported or not report.pid:
             self._submit(run, end)
@@ -371,7 +356,7 @@ class LauncherContainerizer:
         self._submit(run, end, started(run, report))
 
     def _submit(
-        self, run: Run, event: ContainerEvent, unreported: ProcessStarted | None = None
+        self, run: LaunchId, event: ContainerEvent, unreported: ProcessStarted | None = None
     ) -> None:
         """
         Args:
@@ -387,11 +372,10 @@ class LauncherContainerizer:
     def _end_unknown(self, tasks: msg.TaskList) -> None:
         """Kill and forget tasks of the launcher that this agent does not know."""
         self._bridges.end_unknown(tasks.live)
-        done = tuple(name for name in tasks.done if run_of(name) not in self._held)
+        done = tuple(name for name in tasks.done if name not in self._held)
         if done:
             self.link.send(msg.ForgetTasks(done))
-        for name in tasks.live:
-            run = run_of(name)
+        for run in tasks.live:
             if run not in self._held:
-                log.warning("unknown_task_ended", **run[0]._asdict(), fence=run[1])
-                self.link.send(msg.SignalTask(name, signal.SIGKILL, ""))
+                log.warning("unknown_task_ended", **run.key._asdict(), fence=run.fence)
+                self.link.send(msg.SignalTask(run, signal.SIGKILL, ""))

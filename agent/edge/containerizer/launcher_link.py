@@ -9,11 +9,10 @@ from typing import Final
 
 import structlog
 
-from agent.edge.containerizer import first_protocol
 from agent.launcher import messages as msg
+from agent.launcher.agent_connection import peer_pid
 from agent.launcher.cgroups.contract import PROCESS
-from agent.launcher.message_codec import report_from_wire, to_wire
-from agent.launcher.wire import SOCKET_NAME, FrameReader, frame_of, to_frame
+from agent.launcher.wire import REPORTS, SOCKET_NAME, FrameReader, to_frame
 from trimast.edge.fatal import own_task
 from trimast.edge.own_modules import isolated_module_command
 from trimast.edge.system_calls import pidfd_open, spawn_session
@@ -30,6 +29,10 @@ RETRY_MOST_S: Final = 5.0
 SHORT_LIFE_S: Final = 0.5
 """After a connection that was shorter, the next attempt waits as long."""
 _READ_BYTES: Final = 256 * 1024
+_INCOMPATIBLE_REMEDY: Final = (
+    "Its tasks keep running. Start the agent of the launcher's version, with --recover cleanup if"
+    " you want to stop them"
+)
 
 
 class LauncherUnusable(Exception):
@@ -49,7 +52,7 @@ class LauncherLink:
         starts: how many launchers were started since the agent started.
         isolation: how the launcher limits tasks: a kind of `cgroups/contract.py`.
         isolation_why: the reason if that is only PROCESS.
-        can: optional features of the launcher, which may be older than the agent.
+        can_close_devices: whether the launcher can deny tasks access to devices.
     """
 
     def __init__(
@@ -63,7 +66,7 @@ class LauncherLink:
     ) -> None:
         self.isolation = PROCESS
         self.isolation_why = ""
-        self.can: frozenset[str] = frozenset()
+        self.can_close_devices = False
         self._cgroups_root = cgroups_root
         self.pid = 0
         self.starts = 0
@@ -75,7 +78,6 @@ class LauncherLink:
         self._running: asyncio.Task[None] | None = None
         self._unsent: list[bytes] = []
         self._keepers: dict[int, int] = {}
-        self._speaks_first_protocol = False
 
     async def open(self) -> None:
         """Raises LauncherUnusable."""
@@ -86,32 +88,23 @@ class LauncherLink:
     def send(self, order: msg.Order) -> None:
         """Dropped while there is no launcher: `on_open` repeats all that matters."""
         if self._writer is not None and not self._writer.is_closing():
-            plain = to_wire(order)
-            if self._speaks_first_protocol:
-                plain = first_protocol.order_for_first(plain)
             if not self._unsent:
                 # Each write would wake the launcher, so the orders of a turn share one.
                 asyncio.get_running_loop().call_soon(self._flush)
-            self._unsent.append(frame_of(plain))
+            self._unsent.append(to_frame(order))
 
     def _flush(self) -> None:
         frames, self._unsent = self._unsent, []
         if frames and self._writer is not None and not self._writer.is_closing():
             self._writer.write(b"".join(frames))
 
-    def _report(self, plain: msg.Plain) -> msg.Report | None:
-        """Raises BadMessage."""
-        if self._speaks_first_protocol:
-            plain = first_protocol.report_of_first(plain)
-        return report_from_wire(plain)
-
     async def close(self, last: msg.Order) -> None:
-        """Send `last`. If that is `EndAll`, wait until the launcher has ended."""
+        """Send `last`. If that is `Shutdown`, wait until the launcher has ended."""
         running, self._running = self._running, None
         if running is None:
             return
         self.send(last)
-        if isinstance(last, msg.EndAll) and self._writer is not None:
+        if isinstance(last, msg.Shutdown) and self._writer is not None:
             await asyncio.wait([running], timeout=ANSWER_TIMEOUT_S)
         running.cancel()
         await asyncio.wait([running])
@@ -125,7 +118,7 @@ class LauncherLink:
         if writer is not None:
             writer.close()
 
-    async def _run(self, reader: asyncio.StreamReader, messages: FrameReader) -> None:
+    async def _run(self, reader: asyncio.StreamReader, messages: FrameReader[msg.Report]) -> None:
         loop = asyncio.get_running_loop()
         while True:
             begin_s = loop.time()
@@ -141,19 +134,19 @@ class LauncherLink:
             log.warning("launcher_reconnected", pid=self.pid)
             self._on_open(True)
 
-    async def _listen(self, reader: asyncio.StreamReader, messages: FrameReader) -> str:
+    async def _listen(self, reader: asyncio.StreamReader, messages: FrameReader[msg.Report]) -> str:
         """Returns why the connection has ended."""
         try:
             while data := await reader.read(_READ_BYTES):
-                for plain in messages.feed(data):
-                    report = self._report(plain)
-                    if report is not None:
-                        self._on_report(report)
+                for report in messages.feed(data):
+                    self._on_report(report)
         except (OSError, msg.BadMessage) as error:
             return str(error)
         return "it has ended"
 
-    async def _connect_again(self, wait_s: float) -> tuple[asyncio.StreamReader, FrameReader]:
+    async def _connect_again(
+        self, wait_s: float
+    ) -> tuple[asyncio.StreamReader, FrameReader[msg.Report]]:
         while True:
             await asyncio.sleep(wait_s)
             try:
@@ -162,7 +155,7 @@ class LauncherLink:
                 log.error("launcher_unusable", why=str(error))
                 wait_s = min(RETRY_MOST_S, 2 * wait_s + 0.1)
 
-    async def _connect(self) -> tuple[asyncio.StreamReader, FrameReader]:
+    async def _connect(self) -> tuple[asyncio.StreamReader, FrameReader[msg.Report]]:
         """Start a launcher if there is none. Raises LauncherUnusable."""
         why = ""
         for _ in range(ATTEMPTS):
@@ -177,7 +170,7 @@ class LauncherLink:
         log_path = self._folder / LOG_NAME
         raise LauncherUnusable(f"no launcher can be reached: {why}; its log is {log_path}")
 
-    async def _dial(self) -> tuple[asyncio.StreamReader, FrameReader]:
+    async def _dial(self) -> tuple[asyncio.StreamReader, FrameReader[msg.Report]]:
         # The path of a socket is limited to 107 bytes, that of a folder to 4095.
         folder = os.open(self._folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
@@ -188,15 +181,14 @@ class LauncherLink:
         try:
             writer.write(to_frame(msg.Hello()))
             async with asyncio.timeout(ANSWER_TIMEOUT_S):
-                messages = FrameReader()
-                first: list[msg.Plain] = []
+                messages = FrameReader(REPORTS)
+                first: list[msg.Report] = []
                 while not first:
                     data = await reader.read(_READ_BYTES)
                     if not data:
-                        raise OSError("the launcher ended before it had answered")
+                        raise ConnectionResetError(_describe_hang_up(writer))
                     first = messages.feed(data)
-            self._speaks_first_protocol = first[0].get("version") == first_protocol.VERSION
-            greeting = self._report(first[0])
+            greeting = first[0]
             if not isinstance(greeting, msg.Greeting):
                 raise msg.BadMessage(f"the launcher's first message is {first[0]}")
             self._on_greeting(greeting)
@@ -207,16 +199,15 @@ class LauncherLink:
         return reader, messages
 
     def _on_greeting(self, greeting: msg.Greeting) -> None:
-        if greeting.version not in {msg.VERSION, first_protocol.VERSION}:
-            raise msg.BadMessage(
+        if greeting.version != msg.VERSION:
+            raise LauncherUnusable(
                 f"the launcher (process {greeting.pid}) has protocol version {greeting.version},"
-                f" this agent {msg.VERSION}: start an agent of the matching version, or use that to"
-                " end the tasks with --recover=cleanup"
+                f" but this agent has version {msg.VERSION}. {_INCOMPATIBLE_REMEDY}"
             )
         self.pid = greeting.pid
         self.isolation = greeting.isolation
         self.isolation_why = greeting.isolation_why
-        self.can = frozenset(greeting.can)
+        self.can_close_devices = greeting.can_close_devices
         for place in greeting.damage:
             log.error("launcher_record_damaged", kept=place)
 
@@ -259,6 +250,15 @@ class LauncherLink:
         os.close(handle)
         with contextlib.suppress(ChildProcessError):
             os.waitpid(keeper, os.WNOHANG)
+
+
+def _describe_hang_up(writer: asyncio.StreamWriter) -> str:
+    """Explain why a launcher may close a connection instead of answering `Hello`."""
+    return (
+        f"the launcher (process {peer_pid(writer.get_extra_info('socket'))}) closed the connection"
+        " during the handshake, so it is probably of an incompatible version of Trimast."
+        f" {_INCOMPATIBLE_REMEDY}"
+    )
 
 
 _LOG_FLAGS: Final = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from agent.codecs.json_codec import encode
 from agent.edge.containerizer.client_uids import IMAGE_UIDS
 from agent.edge.containerizer.command_line import CannotStart, User, user_of
 from agent.edge.containerizer.gpu_devices import gpu_devices, gpus_inside
@@ -15,6 +16,7 @@ from agent.effects import StartProcess
 from agent.launcher.cgroups.contract import PERIOD_US, Bounds
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo, Rlimit, Volume
+from trimast.model.ids import LaunchId
 from trimast.model.resource_kind import volumes_in
 
 SANDBOX: Final = "/mnt/mesos/sandbox"
@@ -42,7 +44,7 @@ class ContainerPlace:
     """
 
     name: str
-    launch: str
+    launch: LaunchId
     owner: str
     id_file: str
     monitor_file: str
@@ -78,7 +80,7 @@ def run_arguments(
         "run",
         f"--name={place.name}",
         f"--label={LABEL_OWNER}={place.owner}",
-        f"--label={LABEL_LAUNCH}={place.launch}",
+        f"--label={LABEL_LAUNCH}={encode(place.launch).decode()}",
         f"--label=trimast.agent={order.agent_id}",
         f"--cidfile={place.id_file}",
         f"--conmon-pidfile={place.monitor_file}",

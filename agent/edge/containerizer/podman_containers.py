@@ -26,9 +26,10 @@ from agent.edge.containerizer.podman_records import (
     owner_of,
     remove_empty_cgroups,
 )
-from agent.edge.containerizer.preparing import Run, WantedContainer, run_of
+from agent.edge.containerizer.preparing import WantedContainer
 from agent.events import ProcessExited, ProcessPaused, ProcessStarted
 from trimast.edge.fatal import own_task
+from trimast.model.ids import LaunchId
 
 log = structlog.get_logger()
 
@@ -71,7 +72,7 @@ class Containers:
         folder: Path,
         on_event: Callable[[ContainerEvent], None],
         *,
-        end_launch: Callable[[Run], None],
+        end_launch: Callable[[LaunchId], None],
         start_timeout_s: float = 60.0,
         retry_first_s: float = 0.25,
     ) -> None:
@@ -82,26 +83,26 @@ class Containers:
         self._end_launch = end_launch
         self._start_timeout_s = start_timeout_s
         self._retry_first_s = retry_first_s
-        self._containers: dict[Run, _Container] = {}
-        self._pulls: dict[Run, asyncio.Task[str]] = {}
+        self._containers: dict[LaunchId, _Container] = {}
+        self._pulls: dict[LaunchId, asyncio.Task[str]] = {}
         self._owned: set[asyncio.Task[None]] = set()
 
     def open(self) -> None:
         """Raises OSError."""
         for record in self._records.all():
-            self._containers[run_of(record.launch)] = _Container(record)
+            self._containers[record.launch] = _Container(record)
 
-    def has(self, run: Run) -> bool:
+    def has(self, run: LaunchId) -> bool:
         """Whether the task runs in a container."""
         return run in self._containers
 
-    def keep(self, run: Run) -> None:
+    def keep(self, run: LaunchId) -> None:
         """The agent still knows this task after a restart."""
         if run in self._containers:
             self._containers[run].is_known = True
 
     def provide(
-        self, run: Run, wanted: WantedContainer, on_provided: Callable[[str], None]
+        self, run: LaunchId, wanted: WantedContainer, on_provided: Callable[[str], None]
     ) -> None:
         """Pull the image and record the container. Then `podman run` may start.
 
@@ -114,7 +115,7 @@ class Containers:
         self._pulls[run] = pull
         self._own(self._wait_for(run, pull, wanted, on_provided))
 
-    def cancel(self, run: Run) -> bool:
+    def cancel(self, run: LaunchId) -> bool:
         """Stop a task that has not started yet. False if there is none."""
         pull = self._pulls.get(run)
         if pull is not None:
@@ -126,7 +127,7 @@ class Containers:
         return True
 
     def on_podman_event(
-        self, run: Run, event: ContainerEvent, unreported: ProcessStarted | None = None
+        self, run: LaunchId, event: ContainerEvent, unreported: ProcessStarted | None = None
     ) -> None:
         """An event of `podman run`. What it means for the task is submitted later.
 
@@ -140,7 +141,7 @@ class Containers:
         if container.follower is None:
             container.follower = self._own(self._follow(run, container))
 
-    def terminate(self, run: Run) -> None:
+    def terminate(self, run: LaunchId) -> None:
         """Usually `podman run` forwards the launcher's SIGTERM. This covers the other cases."""
         container = self._containers.get(run)
         if container is None:
@@ -150,14 +151,14 @@ class Containers:
         if container.record.is_split:
             self._own(self._signal(run, self._podman.signal(container.record.name, "TERM")))
 
-    def pauses(self, run: Run) -> bool:
+    def pauses(self, run: LaunchId) -> bool:
         """Whether podman must pause it, because it is in no cgroup of the launcher."""
         container = self._containers.get(run)
         return (
             container is not None and not container.record.group and not container.record.is_split
         )
 
-    def pause(self, run: Run, *, paused: bool) -> None:
+    def pause(self, run: LaunchId, *, paused: bool) -> None:
         self._own(self._pause(run, paused))
 
     def end_unknown(self) -> None:
@@ -171,7 +172,7 @@ class Containers:
             del self._containers[run]
         self._own(self._remove_unknown([container for _, container in unknown]))
 
-    def forget(self, run: Run) -> None:
+    def forget(self, run: LaunchId) -> None:
         container = self._containers.pop(run, None)
         if container is not None:
             self._records.drop(container.record.name)
@@ -194,7 +195,7 @@ class Containers:
 
     # Starting.
 
-    async def _pull(self, run: Run, image: str, *, always: bool) -> str:
+    async def _pull(self, run: LaunchId, image: str, *, always: bool) -> str:
         """Returns why it failed; "" if it did not."""
         try:
             await self._podman.check()
@@ -207,7 +208,7 @@ class Containers:
 
     async def _wait_for(
         self,
-        run: Run,
+        run: LaunchId,
         pull: "asyncio.Task[str]",
         wanted: WantedContainer,
         on_provided: Callable[[str], None],
@@ -224,7 +225,7 @@ class Containers:
             self._containers[run] = _Container(wanted.record, is_known=True)
         on_provided(why_not)
 
-    async def _until_started(self, run: Run, container: _Container) -> None:
+    async def _until_started(self, run: LaunchId, container: _Container) -> None:
         """Returns once the container runs, or can no longer start."""
         loop = asyncio.get_running_loop()
         end_s = loop.time() + self._start_timeout_s
@@ -237,7 +238,7 @@ class Containers:
 
     # Ending.
 
-    async def _follow(self, run: Run, container: _Container) -> None:
+    async def _follow(self, run: LaunchId, container: _Container) -> None:
         while True:
             event = await container.events.get()
             if isinstance(event, ProcessStarted):
@@ -342,7 +343,7 @@ class Containers:
 
     # Pausing.
 
-    async def _pause(self, run: Run, paused: bool) -> None:
+    async def _pause(self, run: LaunchId, paused: bool) -> None:
         container = self._containers.get(run)
         if container is None:
             return
@@ -355,13 +356,13 @@ class Containers:
         if run in self._containers and container.is_paused is not paused:
             self.on_podman_event(run, ProcessPaused(*run, paused))
 
-    async def _signal(self, run: Run, signalling: Coroutine[Any, Any, None]) -> None:
+    async def _signal(self, run: LaunchId, signalling: Coroutine[Any, Any, None]) -> None:
         try:
             await signalling
         except PodmanFailed as error:
             log.warning("container_not_signalled", name=self._name(run), why=str(error))
 
-    def _name(self, run: Run) -> str:
+    def _name(self, run: LaunchId) -> str:
         container = self._containers.get(run)
         return container.record.name if container is not None else ""
 

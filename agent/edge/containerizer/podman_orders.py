@@ -1,8 +1,9 @@
 """Changes the order to start a task so that the task runs in a container of podman."""
 
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
+
+from msgspec.structs import replace
 
 from agent.edge.containerizer.command_line import CannotStart
 from agent.edge.containerizer.podman import Podman, PodmanFailed, environment

@@ -5,35 +5,34 @@ Each container has a file, from before `podman run` starts until the end of the 
 
 import contextlib
 import hashlib
-import json
 import os
-from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-from agent.codecs.value_codec import to_plain
+from agent.codecs.json_codec import DecodeError, Decoder, encode
 from agent.launcher.cgroups.finding import cgroup_mounts, hierarchies
+from trimast.model.ids import LaunchId
+from trimast.model.value import Value
 
 _SUFFIX: Final = ".json"
 _TAIL_BYTES: Final = 4096
 _NEW_FILE: Final = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
-@dataclass(frozen=True, slots=True)
-class ContainerRecord:
-    """
+class ContainerRecord(Value):
+    """The stored description of a task's container.
+
     Attributes:
         name: of the container.
-        launch: the launcher's name for the task.
         group: path of its cgroup below each mount; "" if podman chooses it.
         is_split: its cgroup is below the one that podman was started in.
         mem_bytes: None if unlimited.
         stderr: path of the task's stderr, where podman writes its errors.
-        has_address: of its own. Not written if it has none: earlier versions do not know it.
+        has_address: True if the container has its own IP address.
     """
 
     name: str
-    launch: str
+    launch: LaunchId
     group: str
     is_split: bool
     mem_bytes: int | None
@@ -41,9 +40,12 @@ class ContainerRecord:
     has_address: bool = False
 
 
-def container_name(launch: str, owner: str) -> str:
+_DECODER: Final = Decoder[ContainerRecord](ContainerRecord)
+
+
+def container_name(launch: LaunchId, owner: str) -> str:
     """Unique on the machine: agents of two clusters can have launches with the same name."""
-    digest = hashlib.sha256(f"{owner} {launch}".encode("utf-8", "surrogatepass")).hexdigest()
+    digest = hashlib.sha256(encode((owner, launch))).hexdigest()
     return f"trimast-{digest[:32]}"
 
 
@@ -63,9 +65,8 @@ class ContainerRecords:
         records: list[ContainerRecord] = []
         for path in sorted(self._folder.glob(f"*{_SUFFIX}")):
             try:
-                fields: dict[str, Any] = json.loads(path.read_text(encoding="utf-8"))
-                records.append(ContainerRecord(**fields))
-            except (ValueError, TypeError):
+                records.append(_DECODER.decode(path.read_bytes()))
+            except DecodeError:
                 path.unlink()
         return records
 
@@ -99,7 +100,7 @@ class ContainerRecords:
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         path = self._folder / f"{record.name}{_SUFFIX}"
         new_path = path.with_suffix(".new")
-        new_path.write_text(json.dumps(to_plain(record)), encoding="utf-8")
+        new_path.write_bytes(encode(record))
         new_path.rename(path)
         # Written after the record: otherwise a crash in between would leave the secrets on disk.
         env_file = os.open(self.env_file(record.name), _NEW_FILE, 0o600)

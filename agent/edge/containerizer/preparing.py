@@ -1,11 +1,8 @@
 """Prepares the start of a task: creates its sandbox, and makes the order for the launcher."""
 
-import dataclasses
-import json
 import os
 import threading
 from collections.abc import Callable
-from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
@@ -34,7 +31,7 @@ from agent.launcher.cgroups.contract import Bounds
 from agent.launcher.messages import Restrictions, StartTask, WatchTask
 from agent.launcher.wire import MESSAGE_BYTES_MAX
 from trimast.model.container import Network, PortMapping
-from trimast.model.ids import ExecutorId, ExecutorKey, FrameworkId, TaskId, TaskKey
+from trimast.model.ids import ExecutorId, ExecutorKey, LaunchId
 from trimast.model.job import PEERS
 from trimast.model.resource_kind import volumes_in
 from trimast.model.value import Value
@@ -44,9 +41,6 @@ log = structlog.get_logger()
 _START_BYTES_MAX: Final = MESSAGE_BYTES_MAX // 8
 """Limit for a command with its environment. In JSON, each byte may become six."""
 _TMP: Final = ("/tmp", "/var/tmp")
-
-Run = tuple[TaskKey, int]
-"""One start of a task: its key and its fence."""
 
 
 class WantedContainer(Value):
@@ -65,25 +59,11 @@ class WantedContainer(Value):
 
 Prepared = tuple[StartTask, WantedContainer | None]
 ForContainer = Callable[[StartProcess, StartTask, Path | None, Bounds], Prepared]
-ForBridge = Callable[[str, tuple[PortMapping, ...]], Bridge]
+ForBridge = Callable[[LaunchId, tuple[PortMapping, ...]], Bridge]
 
 
-@lru_cache(2_048)  # Each task needs it several times.
-def launch_name(run: Run) -> str:
-    """The launcher's name for it."""
-    key, fence = run
-    return json.dumps([key.framework_id, key.task_id, fence])
-
-
-def run_of(name: str) -> Run:
-    """The reverse of `launch_name`. Raises ValueError, TypeError."""
-    framework_id, task_id, fence = json.loads(name)
-    return TaskKey(FrameworkId(framework_id), TaskId(task_id)), fence
-
-
-def watch_order(run: Run, pid: int, start_ticks: int, boot_id: str, folder: str) -> WatchTask:
-    launch = launch_name(run)
-    return WatchTask(launch, pid, start_ticks, boot_id, folder, cgroup_name(launch))
+def watch_order(run: LaunchId, pid: int, start_ticks: int, boot_id: str, folder: str) -> WatchTask:
+    return WatchTask(run, pid, start_ticks, boot_id, folder, cgroup_name(run))
 
 
 class Preparing:
@@ -152,7 +132,7 @@ class Preparing:
                 f"its command and environment have more than {_START_BYTES_MAX} bytes"
             )
         bounds = bounds_of(order.task.resources, order.task.limits, self._isolation.rules)
-        launch = launch_name((order.key, order.fence))
+        launch = LaunchId(order.key, order.fence)
         has_cgroup = self._has_cgroups()
         size = None if container is None else container.terminal
         start = StartTask(
@@ -169,15 +149,13 @@ class Preparing:
             bounds if has_cgroup else None,
             None if size is None else self._terminals.order(launch, size),
             own_shm=not self._isolation.share_dev_shm,
-            behind="" if order.behind is None else launch_name(order.behind),
+            predecessor=order.predecessor,
         )
         if container is None or container.image is None:
             if is_of_client and user is not None:
-                start = dataclasses.replace(start, own_tmp=_make_tmp(sandbox, user))
+                start = replace(start, own_tmp=_make_tmp(sandbox, user))
             if container is not None and container.network is Network.BRIDGE:
-                start = dataclasses.replace(
-                    start, bridge=self._for_bridge(launch, container.port_mappings)
-                )
+                start = replace(start, bridge=self._for_bridge(launch, container.port_mappings))
             return self._with_gpus(order, start), None
         return self._for_container(order, start, shared, bounds)
 
@@ -190,7 +168,7 @@ class Preparing:
         elif not machine.has_files_of(order.gpus):
             why_open = "some of its GPUs had no file in /dev when the agent started"
         elif machine.devices and not self._can_close_devices():
-            why_open = "the launcher is of an earlier version, or its log has devices_stay_open"
+            why_open = "the launcher cannot close devices: see devices_stay_open in its log"
         else:
             return machine.restrict(start, order.gpus, close=True)
         if why_open not in self._warned:

@@ -14,6 +14,7 @@ from agent.edge.sandbox.volumes import VolumeMissing
 from agent.effects import StartProcess
 from agent.events import StartFailed
 from trimast.edge.fatal import own_task
+from trimast.model.ids import LaunchId
 
 AT_ONCE_MAX: Final = 32
 """How many tasks a thread prepares before the first of them is ordered."""
@@ -79,8 +80,8 @@ class PreparingThreads:
             try:
                 outcomes.append(self._preparing.prepare(order))
             except (CannotStart, VolumeMissing, OSError, ValueError) as error:
-                outcomes.append(start_failed((order.key, order.fence), str(error)))
+                outcomes.append(start_failed(LaunchId(order.key, order.fence), str(error)))
             except Exception as error:
                 why = reason_of_bug(order.key, order.fence, error)
-                outcomes.append(start_failed((order.key, order.fence), why))
+                outcomes.append(start_failed(LaunchId(order.key, order.fence), why))
         return outcomes

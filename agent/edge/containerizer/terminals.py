@@ -10,6 +10,7 @@ from agent.edge.containerizer.isolation_settings import cgroup_name
 from agent.edge.containerizer.pipes import END_OF_INPUT, read_some
 from agent.launcher.messages import Terminal
 from agent.launcher.terminal import resized, typed
+from trimast.model.ids import LaunchId
 
 PIECE_BYTES: Final = 32 * 1024
 
@@ -51,7 +52,7 @@ class Terminals:
         self._folder = folder / "terminals"
         self._was_used = self._folder.exists()
 
-    def order(self, launch: str, size: tuple[int, int]) -> Terminal:
+    def order(self, launch: LaunchId, size: tuple[int, int]) -> Terminal:
         """Called in threads. Raises OSError.
 
         Args:
@@ -61,7 +62,7 @@ class Terminals:
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         return Terminal(str(self._folder.absolute() / cgroup_name(launch)), *size)
 
-    async def attach(self, launch: str) -> AttachedTerminal | None:
+    async def attach(self, launch: LaunchId) -> AttachedTerminal | None:
         """None if the task has no terminal."""
         try:
             # The path of a socket is limited to 107 bytes, that of a folder to 4095.
@@ -76,7 +77,7 @@ class Terminals:
         finally:
             os.close(folder)
 
-    def forget(self, launch: str) -> None:
+    def forget(self, launch: LaunchId) -> None:
         """The task has ended."""
         if not self._was_used:
             return

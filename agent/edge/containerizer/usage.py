@@ -7,11 +7,9 @@ from typing import Final
 
 from agent.launcher.cgroups.contract import Usage
 from agent.launcher.messages import UsageReport
-from trimast.model.ids import TaskKey
+from trimast.model.ids import LaunchId
 
 ANSWER_TIMEOUT_S: Final = 2.0
-
-Run = tuple[TaskKey, int]
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,17 +23,12 @@ class TaskUsage(Usage):
 
 
 class UsageQuestion:
-    """Callers that ask at the same time share one answer.
+    """Callers that ask at the same time share one answer."""
 
-    Args:
-        run_of: parses the name of a launch.
-    """
+    def __init__(self) -> None:
+        self._answer: asyncio.Future[dict[LaunchId, TaskUsage]] | None = None
 
-    def __init__(self, run_of: Callable[[str], Run]) -> None:
-        self._run_of = run_of
-        self._answer: asyncio.Future[dict[Run, TaskUsage]] | None = None
-
-    async def ask(self, send: Callable[[], None]) -> dict[Run, TaskUsage]:
+    async def ask(self, send: Callable[[], None]) -> dict[LaunchId, TaskUsage]:
         """Empty if there is no answer in time."""
         if self._answer is None or self._answer.done():
             self._answer = asyncio.get_running_loop().create_future()
@@ -51,7 +44,7 @@ class UsageQuestion:
         if self._answer is not None and not self._answer.done():
             self._answer.set_result(
                 {
-                    self._run_of(name): TaskUsage(**asdict(usage), at_s=report.at)
-                    for name, usage in report.launches.items()
+                    name: TaskUsage(**asdict(usage), at_s=report.at)
+                    for name, usage in report.launches
                 }
             )

@@ -97,7 +97,7 @@ class ExecutorApi:
         given = request.headers.get("Authorization")
         if given is None and (not self._needs_token or self._is_its_user(request, executor)):
             return executor
-        expected = f"Bearer {executor.notes.token}"
+        expected = f"Bearer {executor.metadata.token}"
         if given is None or not hmac.compare_digest(given.encode(), expected.encode()):
             raise Refusal(
                 403,

@@ -143,10 +143,10 @@ def message_to_proto(
 
 
 def _describe(proto: executor_pb2.Event.Subscribed, message: Subscribed, state: AgentState) -> None:
-    framework_id, info = message.framework_id, message.notes.info
+    framework_id, info = message.framework_id, message.metadata.info
     proto.executor_info.CopyFrom(executor_info_to_proto(info))
     proto.executor_info.framework_id.value = framework_id
-    proto.framework_info.CopyFrom(listed_framework(message.notes.framework, framework_id))
+    proto.framework_info.CopyFrom(listed_framework(message.metadata.framework, framework_id))
     proto.agent_info.CopyFrom(agent_info_to_proto(state.info))
     proto.agent_info.id.value = state.agent_id or ""
     key = ExecutorKey(framework_id, info.executor_id)

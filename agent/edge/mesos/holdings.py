@@ -37,13 +37,13 @@ class Holding(NamedTuple):
     @property
     def name(self) -> str:
         if self.executor is not None:
-            return self.executor.notes.info.name
+            return self.executor.metadata.info.name
         # Mesos adds the beginning of the command, which may contain secrets.
         return f"Command Executor (Task: {self.key.task_id})"
 
     @property
     def source(self) -> str:
-        return self.key.task_id if self.executor is None else self.executor.notes.info.source
+        return self.key.task_id if self.executor is None else self.executor.metadata.info.source
 
     @property
     def role(self) -> str:
@@ -53,7 +53,7 @@ class Holding(NamedTuple):
     @property
     def labels(self) -> tuple[tuple[str, str], ...]:
         if self.executor is not None:
-            return self.executor.notes.info.labels
+            return self.executor.metadata.info.labels
         [task] = self.tasks
         return () if task.info is None else task.info.labels
 
@@ -74,7 +74,7 @@ class Holding(NamedTuple):
     def resources(self) -> Resources:
         if self.executor is None:
             return resources_of(self.tasks[0])
-        own = self.executor.notes.info.resources
+        own = self.executor.metadata.info.resources
         return total_of([own, *(resources_of(t) for t in self.tasks if t.is_live)])
 
 
@@ -97,7 +97,7 @@ def holdings(state: AgentState) -> list[Holding]:
     of_their_own = [
         Holding(task.key, task.fence, (task,), task.is_live)
         for task in state.tasks.values()
-        if task.notes.executor_id is None
+        if task.metadata.executor_id is None
     ]
     return of_frameworks + of_their_own
 
@@ -129,7 +129,9 @@ def framework_of(
     state: AgentState, framework_id: FrameworkId, held: list[Holding]
 ) -> FrameworkInfo:
     """Of a framework without executors, only the user is known after a restart of the agent."""
-    of_executor = next((h.executor.notes.framework for h in held if h.executor is not None), None)
+    of_executor = next(
+        (h.executor.metadata.framework for h in held if h.executor is not None), None
+    )
     known = state.frameworks.get(framework_id) or of_executor
     users = (task.user for holding in held for task in holding.tasks if task.user)
     return known or FrameworkInfo("", next(users, ""))
@@ -142,7 +144,7 @@ def framework_ids(state: AgentState) -> list[FrameworkId]:
 
 def resources_of(task: Task) -> Resources:
     """After a restart of the agent, without reservations and volumes: the journal has neither."""
-    return resources_in(task.notes.resources) if task.info is None else task.info.resources
+    return resources_in(task.metadata.resources) if task.info is None else task.info.resources
 
 
 @lru_cache(maxsize=1024)
@@ -152,5 +154,5 @@ def resources_in(text: str) -> Resources:
 
 
 def _executor_of(task: Task) -> ExecutorKey | None:
-    executor_id = task.notes.executor_id
+    executor_id = task.metadata.executor_id
     return None if executor_id is None else ExecutorKey(task.key.framework_id, executor_id)

@@ -153,16 +153,16 @@ def _executor(
     if holding.labels:
         document["labels"] = labels_document(holding.labels)
     if holding.executor is not None:
-        document["type"] = holding.executor.notes.info.kind.name
+        document["type"] = holding.executor.metadata.info.kind.name
     return document
 
 
 def _task(state: AgentState, task: Task) -> dict[str, Any]:
     return {
         "id": task.key.task_id,
-        "name": task.notes.name,
+        "name": task.metadata.name,
         "framework_id": task.key.framework_id,
-        "executor_id": task.notes.executor_id or "",
+        "executor_id": task.metadata.executor_id or "",
         "slave_id": state.agent_id or "",
         "state": state_name(task.state),
         "resources": flat_resources(resources_of(task)),

@@ -35,7 +35,7 @@ from trimast.edge.mesos.operator_calls import (
 from trimast.edge.mesos.rendering import Renderer
 from trimast.edge.mesos.responses import whole_answer
 from trimast.model.access import Verb
-from trimast.model.ids import TaskKey
+from trimast.model.ids import LaunchId
 
 PATHS: Final = ("/api/v1", "/slave(1)/api/v1")
 
@@ -48,7 +48,7 @@ _LISTINGS: Final = {
     _Call.GET_CONTAINERS,
 }
 """Responses with all tasks, which are created in slices."""
-Usage = Mapping[tuple[TaskKey, int], TaskUsage]
+Usage = Mapping[LaunchId, TaskUsage]
 
 
 class OperatorApi:

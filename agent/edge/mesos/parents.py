@@ -12,7 +12,6 @@ from agent.edge.containerizer.command_line import (
     user_of,
 )
 from agent.edge.containerizer.executing import ExecOrder
-from agent.edge.containerizer.preparing import launch_name
 from agent.edge.sandbox.sandboxes import Sandboxes
 from agent.effects import StartProcess
 from agent.held.task import Phase
@@ -21,7 +20,7 @@ from agent.state import AgentState
 from trimast.edge.access.access_log import note_refused
 from trimast.edge.mesos.calls import Refusal
 from trimast.model.command import CommandInfo
-from trimast.model.ids import TaskKey
+from trimast.model.ids import LaunchId, TaskKey
 from trimast.model.resources import NOTHING
 from trimast.model.task import TaskInfo
 
@@ -33,8 +32,8 @@ class Parent:
     sandbox: Path
 
     @property
-    def launch(self) -> str:
-        return launch_name((self.key, self.fence))
+    def launch(self) -> LaunchId:
+        return LaunchId(self.key, self.fence)
 
 
 class Parents:
@@ -57,7 +56,7 @@ class Parents:
     def find(self, name: str) -> Parent:
         """Raises Refusal."""
         for task in self._state.tasks.values():
-            runs = task.phase is Phase.RUNNING and task.notes.executor_id is None
+            runs = task.phase is Phase.RUNNING and task.metadata.executor_id is None
             if runs and container_id(task.key, task.fence) == name:
                 if self._in_container(task.key, task.fence):
                     raise Refusal(409, "The task runs in a podman container: use podman exec")

@@ -37,11 +37,11 @@ from trimast.edge.wire.discovery_codec import discovery_to_proto
 from trimast.edge.wire.labels_codec import labels_to_proto
 from trimast.edge.wire.resources_codec import resources_to_proto
 from trimast.edge.wire.status_codec import task_state_to_proto
-from trimast.model.ids import FrameworkId, TaskKey
+from trimast.model.ids import FrameworkId, LaunchId
 from trimast.model.resources import Resources
 
 _Response = agent_pb2.Response
-Usage = Mapping[tuple[TaskKey, int], TaskUsage]
+Usage = Mapping[LaunchId, TaskUsage]
 
 
 def fill_agent(state: AgentState, message: _Response.GetAgent) -> None:
@@ -87,7 +87,7 @@ def _fill_tasks(
         if not task.is_live:
             place = message.terminated_tasks
         elif task.phase in NOT_STARTED:
-            has_executor = task.notes.executor_id is not None
+            has_executor = task.metadata.executor_id is not None
             place = message.queued_tasks if has_executor else message.pending_tasks
         else:
             place = message.launched_tasks
@@ -103,7 +103,7 @@ def _fill_executors(held: list[Holding], message: _Response.GetExecutors) -> Ste
         place = message.executors if holding.is_live else message.completed_executors
         info = place.add().executor_info
         if holding.executor is not None:
-            info.CopyFrom(listed_executor(holding.executor.notes.info))
+            info.CopyFrom(listed_executor(holding.executor.metadata.info))
         else:
             info.executor_id.value = holding.key.task_id
             info.name, info.source = holding.name, holding.source
@@ -174,7 +174,7 @@ def _fill_container(
         else status_of_executor(state, holding.executor)
     )
     container_status_to_proto(status, message.container_status)
-    used = usage.get((holding.key, holding.fence))
+    used = usage.get(LaunchId(holding.key, holding.fence))
     if used is not None:
         _fill_statistics(used, holding.resources.amounts, message.resource_statistics)
 
@@ -196,11 +196,11 @@ def _fill_statistics(
 
 
 def _fill_task(state: AgentState, task: Task, message: mesos_pb2.Task) -> None:
-    message.name = task.notes.name
+    message.name = task.metadata.name
     message.task_id.value = task.key.task_id
     message.framework_id.value = task.key.framework_id
-    if task.notes.executor_id is not None:
-        message.executor_id.value = task.notes.executor_id
+    if task.metadata.executor_id is not None:
+        message.executor_id.value = task.metadata.executor_id
     message.agent_id.value = state.agent_id or ""
     message.state = task_state_to_proto(task.state)
     message.resources.extend(resources_to_proto(resources_of(task)))

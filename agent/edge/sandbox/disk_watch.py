@@ -36,7 +36,7 @@ class DiskLimits:
         """None if there is no limit, or if the task is being killed already."""
         if task.phase is not Phase.RUNNING or task.over_disk is not None:
             return None
-        milli_mib = resources_from_text(task.notes.resources).scalar_milli("disk")
+        milli_mib = resources_from_text(task.metadata.resources).scalar_milli("disk")
         asked_bytes = milli_mib * _MIB // 1000
         if asked_bytes and self.has_quota:
             return asked_bytes

@@ -129,7 +129,7 @@ def _missing(
 def _is_next(state: LeaderState, job: JobRecord, agent_id: AgentId, now_ms: int) -> bool:
     """Whether the job gets the resources back when one of its instances ends on this agent."""
     link = state.agents.active_link(agent_id)
-    if link is None or not link.can_line_up or link.is_short_of_space:
+    if link is None or link.is_short_of_space:
         return False
     if agent_id in state.jobs.failing.streaks.get(job.info.name, {}):
         return False

@@ -161,7 +161,6 @@ class Hello(_message.Message):
     EPOCH_SEEN_FIELD_NUMBER: _builtins.int
     INVENTORY_DIGEST_FIELD_NUMBER: _builtins.int
     IS_SHORT_OF_SPACE_FIELD_NUMBER: _builtins.int
-    CAN_LINE_UP_FIELD_NUMBER: _builtins.int
     CAN_BRIDGE_FIELD_NUMBER: _builtins.int
     BROKEN_GPUS_FIELD_NUMBER: _builtins.int
     agent_id: _builtins.str
@@ -173,9 +172,7 @@ class Hello(_message.Message):
     inventory_digest: _builtins.bytes
     """Of the agent's tasks: see trimast/model/inventory.py."""
     is_short_of_space: _builtins.bool
-    """As in DiskSpace. Agents of earlier versions leave it out."""
-    can_line_up: _builtins.bool
-    """It knows `behind` of RunTask. Agents of earlier versions would start such tasks at once."""
+    """As in DiskSpace."""
     can_bridge: _builtins.bool
     """It can give tasks without an image an address of their own, in the network `bridge`."""
     @_builtins.property
@@ -196,13 +193,12 @@ class Hello(_message.Message):
         epoch_seen: _builtins.int = ...,
         inventory_digest: _builtins.bytes = ...,
         is_short_of_space: _builtins.bool = ...,
-        can_line_up: _builtins.bool = ...,
         can_bridge: _builtins.bool = ...,
         broken_gpus: _abc.Iterable[Global___BrokenGpu] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["info", b"info"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "boot_id", b"boot_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "can_line_up", b"can_line_up", "epoch_seen", b"epoch_seen", "info", b"info", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "boot_id", b"boot_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "epoch_seen", b"epoch_seen", "info", b"info", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -399,7 +395,7 @@ class RunTask(_message.Message):
     ROLE_FIELD_NUMBER: _builtins.int
     OWNER_FIELD_NUMBER: _builtins.int
     GROUP_SIZE_FIELD_NUMBER: _builtins.int
-    BEHIND_FIELD_NUMBER: _builtins.int
+    PREDECESSOR_FIELD_NUMBER: _builtins.int
     framework_id: _builtins.str
     fence: _builtins.int
     """The log index of the launch. A task is started only once for each fence."""
@@ -408,14 +404,12 @@ class RunTask(_message.Message):
     ends_with_agent: _builtins.bool
     """The framework does not checkpoint, so the task ends with its agent."""
     role: _builtins.str
-    """The role to which its resources were offered, for the environment of the task. Absent from
-    earlier masters.
-    """
+    """The role to which its resources were offered, for the environment of the task."""
     owner: _builtins.str
     """The client that has started the framework or job. It may read the files of the task."""
     group_size: _builtins.int
     """Number of tasks that the executor must receive together; 0 for a single one."""
-    behind: _builtins.str
+    predecessor: _builtins.str
     """A task of the same framework: start this one when that one has ended. Absent: at once."""
     @_builtins.property
     def task(self) -> _mesos_pb2.TaskInfo: ...
@@ -435,15 +429,15 @@ class RunTask(_message.Message):
         role: _builtins.str = ...,
         owner: _builtins.str = ...,
         group_size: _builtins.int = ...,
-        behind: _builtins.str | None = ...,
+        predecessor: _builtins.str | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_behind", b"_behind", "behind", b"behind", "framework", b"framework", "task", b"task"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor", "framework", b"framework", "predecessor", b"predecessor", "task", b"task"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_behind", b"_behind", "behind", b"behind", "ends_with_agent", b"ends_with_agent", "fence", b"fence", "framework", b"framework", "framework_id", b"framework_id", "group_size", b"group_size", "owner", b"owner", "role", b"role", "task", b"task", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor", "ends_with_agent", b"ends_with_agent", "fence", b"fence", "framework", b"framework", "framework_id", b"framework_id", "group_size", b"group_size", "owner", b"owner", "predecessor", b"predecessor", "role", b"role", "task", b"task", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType__behind: _TypeAlias = _typing.Literal["behind"]  # noqa: Y015
-    _WhichOneofArgType__behind: _TypeAlias = _typing.Literal["_behind", b"_behind"]  # noqa: Y015
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__behind) -> _WhichOneofReturnType__behind | None: ...
+    _WhichOneofReturnType__predecessor: _TypeAlias = _typing.Literal["predecessor"]  # noqa: Y015
+    _WhichOneofArgType__predecessor: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__predecessor) -> _WhichOneofReturnType__predecessor | None: ...
 
 Global___RunTask: _TypeAlias = RunTask  # noqa: Y015
 
@@ -862,7 +856,7 @@ class Ping(_message.Message):
 
     NEXT_MS_FIELD_NUMBER: _builtins.int
     next_ms: _builtins.int
-    """Longest time until the next message of the master; 0 from masters that do not send it."""
+    """Longest time until the next message of the master."""
     def __init__(
         self,
         *,

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from agent.checkpoints.records import AgentAdmitted, EpochSeen, ProcessBegun, Record
+from agent.checkpoints.records import AgentRegistered, EpochSeen, ProcessSpawned, Record
 from agent.dispatch import Agent
 from agent.effects import AgentEffect
 from agent.events import KillTasks, LinkOpened, ProcessExited
@@ -43,10 +43,10 @@ def test_acknowledged_reports_are_left_out() -> None:
     agent = agent_with_running_task()
     said(agent, ReportsTaken((uuid(1), uuid(2))))
     assert records_of(agent.state) == [
-        AgentAdmitted(AGENT),
+        AgentRegistered(AGENT),
         EpochSeen(EPOCH),
         accepted(settled=2),
-        ProcessBegun(KEY, 7, 42, 99, "boot-1"),
+        ProcessSpawned(KEY, 7, 42, 99, "boot-1"),
     ]
 
 

@@ -1,15 +1,16 @@
+from pathlib import Path
+from typing import get_args
+
 import pytest
 from msgspec.structs import replace
 
 from agent.checkpoints import records as rec
-from agent.checkpoints.record_codec import (
-    UnreadableRecordError,
-    records_from_bytes,
-    records_to_bytes,
-)
-from agent.held.task import TaskNotes, WatchNotes
-from tests.agent.executors.one_executor import EXECUTOR, NAME, NOTES
+from agent.checkpoints.records import records_from_bytes, records_to_bytes
+from agent.codecs.json_codec import DecodeError
+from agent.held.task import TaskMetadata, TaskMonitoring
+from tests.agent.executors.one_executor import EXECUTOR, METADATA, NAME
 from tests.agent.one_agent import AGENT, FINISHED, KEY, OTHER, report, uuid
+from tests.recorded_bytes import assert_as_recorded
 from trimast.model.checks import Check, CheckResult, Probe, ProbeKind
 from trimast.model.command import CommandInfo
 from trimast.model.container_status import ContainerStatus
@@ -21,14 +22,15 @@ from trimast.model.task_lifecycle import TaskState
 CHECK = Check(Probe(ProbeKind.COMMAND, CommandInfo("true")))
 STRANGE = TaskKey(FrameworkId('a "quoted" one, [1]'), TaskId("ünïcødé…"))
 RECORDS: list[rec.Record] = [
-    rec.AgentAdmitted(AGENT),
+    rec.AgentRegistered(AGENT),
     rec.EpochSeen(2**63),
-    rec.AgentDescribed("cpus:1", (("räck", "r:1"), ("a", ""))),
+    rec.StatusReported(replace(FINISHED, message="cannot unpack caf\udce9.txt")),
+    rec.AgentConfigured("cpus:1", (("räck", "r:1"), ("a", ""))),
     rec.TaskAccepted(STRANGE, 7, 3),
-    rec.TaskAccepted(STRANGE, 8, 0, TaskNotes("boot", 100, "näme", "cpus:1", True)),
-    rec.ProcessBegun(KEY, 7, 42, 99, "boot-1"),
-    rec.ReportMade(FINISHED),
-    rec.ReportMade(
+    rec.TaskAccepted(STRANGE, 8, 0, TaskMetadata("boot", 100, "näme", "cpus:1", True)),
+    rec.ProcessSpawned(KEY, 7, 42, 99, "boot-1"),
+    rec.StatusReported(FINISHED),
+    rec.StatusReported(
         report(
             9,
             TaskState.LOST,
@@ -39,20 +41,22 @@ RECORDS: list[rec.Record] = [
         )
     ),
     rec.ReportsAcknowledged((uuid(1), uuid(2))),
-    rec.TasksEnded(((KEY, 7), (OTHER, 8))),
-    rec.ExecutorAccepted(EXECUTOR, 7, NOTES),
+    rec.TasksForgotten(((KEY, 7), (OTHER, 8))),
+    rec.ExecutorAccepted(EXECUTOR, 7, METADATA),
     rec.ExecutorEnded(EXECUTOR, 7),
     rec.StatusesAcknowledged(KEY, 7, (uuid(1), uuid(2))),
-    rec.TaskAccepted(KEY, 7, 0, TaskNotes(executor_id=NAME)),
-    rec.TaskAccepted(KEY, 7, 0, TaskNotes(watch=WatchNotes(check=CHECK, max_completion_ms=5))),
-    rec.TaskAccepted(KEY, 7, 0, TaskNotes(limits=(("cpus", 5), ("mem", None)))),
-    rec.TaskAccepted(KEY, 7, 0, TaskNotes(limits=(("cpus", 5),), has_own_network=True)),
-    rec.TaskAccepted(KEY, 7, 0, TaskNotes(has_own_network=True)),
-    rec.TaskAccepted(KEY, 7, 0, TaskNotes(executor_id=NAME, group_size=2)),
-    rec.ReportMade(replace(FINISHED, limitation=Resources.of({"mem": 7}))),
-    rec.ReportMade(replace(FINISHED, is_paused=True)),
-    rec.ReportMade(replace(FINISHED, container=ContainerStatus("7-abc", 42, "10.0.0.1"))),
-    rec.ReportMade(
+    rec.TaskAccepted(KEY, 7, 0, TaskMetadata(executor_id=NAME)),
+    rec.TaskAccepted(
+        KEY, 7, 0, TaskMetadata(watch=TaskMonitoring(check=CHECK, max_completion_ms=5))
+    ),
+    rec.TaskAccepted(KEY, 7, 0, TaskMetadata(limits=(("cpus", 5), ("mem", None)))),
+    rec.TaskAccepted(KEY, 7, 0, TaskMetadata(limits=(("cpus", 5),), has_own_network=True)),
+    rec.TaskAccepted(KEY, 7, 0, TaskMetadata(has_own_network=True)),
+    rec.TaskAccepted(KEY, 7, 0, TaskMetadata(executor_id=NAME, group_size=2)),
+    rec.StatusReported(replace(FINISHED, limitation=Resources.of({"mem": 7}))),
+    rec.StatusReported(replace(FINISHED, is_paused=True)),
+    rec.StatusReported(replace(FINISHED, container=ContainerStatus("7-abc", 42, "10.0.0.1"))),
+    rec.StatusReported(
         replace(
             FINISHED,
             executor_id=NAME,
@@ -77,20 +81,26 @@ def test_records_never_contain_zero_bytes() -> None:
     "line",
     [
         b"",
-        b"[]",
+        b"[[]]",
         b"{}",
         b"null",
         b"5",
-        b'["no such kind"]',
-        b'["epoch"]',
-        b'["epoch",1,2]',
-        b'["taken","zz"]',
-        b'["ended",[1]]',
+        b'[["no such kind"]]',
+        b'[["EpochSeen"]]',
+        b'[["EpochSeen","1"]]',
+        b'[["ReportsAcknowledged",["z"]]]',
+        b'[["TasksForgotten",[1]]]',
         b"\xff",
-        b'[["admitted"]]',
-        b'["report",1,2,3,4,5,"00","no state","agent",1,null,"",null,null]',
+        b'[[["AgentRegistered"]]]',
+        b'[["StatusReported",["f","t","a","no state","agent",1]]]',
     ],
 )
 def test_an_unreadable_record_raises_an_error(line: bytes) -> None:
-    with pytest.raises(UnreadableRecordError):
+    with pytest.raises(DecodeError):
         records_from_bytes(line)
+
+
+def test_records_are_written_as_recorded() -> None:
+    assert {type(record) for record in RECORDS} == set(get_args(rec.Record))
+    written = [(type(record).__name__, records_to_bytes([record])) for record in RECORDS]
+    assert_as_recorded(Path(__file__).parent / "recorded" / "records", written)

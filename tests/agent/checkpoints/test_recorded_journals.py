@@ -3,15 +3,22 @@
 import shutil
 from pathlib import Path
 
-from agent.checkpoints.record_codec import records_from_bytes, records_to_bytes
-from agent.checkpoints.records import ExecutorEnded, ReportMade, StatusesAcknowledged, TaskAccepted
+from agent.checkpoints.records import (
+    ExecutorEnded,
+    StatusesAcknowledged,
+    StatusReported,
+    TaskAccepted,
+    records_from_bytes,
+    records_to_bytes,
+)
 from agent.codecs.journal_format import read_frames
-from agent.held.task import TaskNotes, WatchNotes
+from agent.held.task import TaskMetadata, TaskMonitoring
 from agent.launcher.journal import Journal
 from agent.launcher.launch import Launch
 from agent.launcher.messages import LaunchPhase
 from agent.recovering import recover
 from agent.state import AgentRules
+from tests.agent.launcher.rig import launch_id
 from tests.agent.one_agent import INFO
 from trimast.model.checks import Check, CheckResult, Probe, ProbeKind
 from trimast.model.container_status import ContainerStatus
@@ -34,23 +41,27 @@ def agent_journal() -> tuple[bytes, bytes]:
 
 def test_records_of_tasks_are_read() -> None:
     records = records_from_bytes(agent_journal()[1])
-    watch = WatchNotes(
+    watch = TaskMonitoring(
         Check(Probe(ProbeKind.TCP, port=80), 1, 2, 3), None, 9000, (("A", "1"),), "web"
     )
-    notes = TaskNotes("boot-1", 500, "name", "cpus:0.1", True, None, watch, ExecutorId("pair"))
-    assert TaskAccepted(KEY, 7, 1, notes) in records
+    metadata = TaskMetadata(
+        "boot-1", 500, "name", "cpus:0.1", True, None, watch, ExecutorId("pair")
+    )
+    assert TaskAccepted(KEY, 7, 1, metadata) in records
     limits = (("cpus", None), ("mem", 64000))
-    notes = TaskNotes("boot-1", None, "o", "mem:32", executor_id=ExecutorId("x"), limits=limits)
+    metadata = TaskMetadata(
+        "boot-1", None, "o", "mem:32", executor_id=ExecutorId("x"), limits=limits
+    )
     accepted = [record for record in records if isinstance(record, TaskAccepted)]
-    assert accepted[1].notes.limits == notes.limits
-    assert (accepted[1].notes.executor_id, accepted[1].notes.group_size) == ("x", 2)
-    assert accepted[2].notes.has_own_network
+    assert accepted[1].metadata.limits == metadata.limits
+    assert (accepted[1].metadata.executor_id, accepted[1].metadata.group_size) == ("x", 2)
+    assert accepted[2].metadata.has_own_network
     assert StatusesAcknowledged(OTHER, 8, (b"\3" * 16,)) in records
 
 
 def test_records_of_reports_are_read() -> None:
     records = records_from_bytes(agent_journal()[1])
-    plain, failed, full = [record for record in records if isinstance(record, ReportMade)]
+    plain, failed, full = [record for record in records if isinstance(record, StatusReported)]
     assert plain.update.uuid == bytes(range(16))
     assert failed.update.reason is StatusReason.CONTAINER_LIMITATION_MEMORY
     assert failed.update.limitation == Resources.of({"mem": 32000})
@@ -90,7 +101,13 @@ def test_the_journal_of_a_launcher_is_read(tmp_path: Path) -> None:
     assert journal.damage == []
     running, ended = LaunchPhase.RUNNING, LaunchPhase.ENDED
     assert journal.launches == {
-        "t": Launch("t", running, 11, 1, "boot", "/box", mark="by_order", cgroup="g"),
-        "u": Launch("u", ended, 12, 2, "boot", "/box", signal=9, memory=(1, 2, 3)),
-        "v": Launch("v", running, boot_id="boot", cgroup="g-v", launcher="5-6"),
+        launch_id("t"): Launch(
+            launch_id("t"), running, 11, 1, "boot", "/box", mark="by_order", cgroup="g"
+        ),
+        launch_id("u"): Launch(
+            launch_id("u"), ended, 12, 2, "boot", "/box", signal=9, memory=(1, 2, 3)
+        ),
+        launch_id("v"): Launch(
+            launch_id("v"), running, boot_id="boot", cgroup="g-v", launcher="5-6"
+        ),
     }

@@ -78,7 +78,7 @@ def test_a_lost_header_before_a_complete_frame_is_damage() -> None:
 
 
 def test_a_header_without_a_length_is_invalid() -> None:
-    start = b"TJ1 0000\xcd\xcf0b /1158026 "
+    start = b"TF1 0000\xcd\xcf0b /1158026 "
     forged = b"%b%08x\n%b" % (start, zlib.crc32(start), b"payload")
     with pytest.raises(JournalDamagedError):
         read_frames(frame(b"one") + forged + frame(b"two"))

@@ -123,15 +123,15 @@ def test_a_large_journal_is_compacted(path: Path) -> None:
 
 
 def test_an_interrupted_compaction_is_ignored(path: Path) -> None:
-    path.write_bytes(frame(b'["epoch",5]'))
+    path.write_bytes(frame(b'[["EpochSeen",5]]'))
     path.with_name("journal.new").write_bytes(b"half")
     assert read_journal(path) == [EpochSeen(5)]
     assert not path.with_name("journal.new").exists()
 
 
 def test_an_incomplete_last_write_is_cut_off(path: Path) -> None:
-    whole = frame(b'["epoch",5]')
-    path.write_bytes(whole + frame(b'["epoch",6]')[:-3])
+    whole = frame(b'[["EpochSeen",5]]')
+    path.write_bytes(whole + frame(b'[["EpochSeen",6]]')[:-3])
     assert read_journal(path) == [EpochSeen(5)]
     assert path.read_bytes() == whole
 
@@ -147,10 +147,10 @@ def test_an_incomplete_last_write_is_cut_off(path: Path) -> None:
     ("content", "what"),
     [
         (
-            b"x" + frame(b'["epoch",5]')[1:] + frame(b'["epoch",6]'),
+            b"x" + frame(b'[["EpochSeen",5]]')[1:] + frame(b'[["EpochSeen",6]]'),
             "damaged in the frame at byte 0",
         ),
-        (frame(b'["no such"]'), "no such"),
+        (frame(b'[["no such"]]'), "no such"),
         (b"a text that somebody put here by mistake", "damaged"),
     ],
 )

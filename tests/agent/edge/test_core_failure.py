@@ -6,21 +6,21 @@ import pytest
 
 from agent.edge import core_failure
 from agent.edge.core_failure import FAILURES_MAX, PERIOD_MS, FailureNotes
-from agent.giving_up import Launched
 from tests.agent.one_agent import KEY, OTHER
+from trimast.model.ids import LaunchId
 
 
 def test_notes_outlast_the_process(tmp_path: Path) -> None:
     path = tmp_path / "failures"
     assert FailureNotes(path).tasks == []
-    assert FailureNotes(path).add([Launched(KEY, 7)])
-    assert FailureNotes(path).add([Launched(OTHER, 8)])
-    assert FailureNotes(path).tasks == [Launched(KEY, 7), Launched(OTHER, 8)]
+    assert FailureNotes(path).add([LaunchId(KEY, 7)])
+    assert FailureNotes(path).add([LaunchId(OTHER, 8)])
+    assert FailureNotes(path).tasks == [LaunchId(KEY, 7), LaunchId(OTHER, 8)]
 
 
 def test_of_several_tasks_none_is_given_up_yet(tmp_path: Path) -> None:
     path = tmp_path / "failures"
-    assert FailureNotes(path).add([Launched(KEY, 7), Launched(OTHER, 8)])
+    assert FailureNotes(path).add([LaunchId(KEY, 7), LaunchId(OTHER, 8)])
     assert (FailureNotes(path).tasks, FailureNotes(path).suspects) == ([], [KEY, OTHER])
 
 
@@ -37,7 +37,7 @@ def test_an_agent_that_fails_too_often_may_not_start_again(
 
 
 def test_without_a_note_the_agent_would_fail_again(tmp_path: Path) -> None:
-    assert not FailureNotes(tmp_path / "missing" / "failures").add([Launched(KEY, 7)])
+    assert not FailureNotes(tmp_path / "missing" / "failures").add([LaunchId(KEY, 7)])
 
 
 def test_damaged_notes_do_not_keep_the_agent_from_starting(tmp_path: Path) -> None:

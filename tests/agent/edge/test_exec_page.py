@@ -20,7 +20,7 @@ from trimast.edge.http_server import HttpServer, new_application
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
 
-NO_BESIDES = ExecProcesses(lambda message: None, lambda: False)
+NO_BESIDES = ExecProcesses(lambda message: None)
 
 
 def post(root: Path, path: str, *, is_allowed: bool, **headers: str) -> tuple[int, str]:

@@ -4,15 +4,20 @@ from pathlib import Path
 
 import pytest
 
-from agent.checkpoints.record_codec import records_to_bytes
-from agent.checkpoints.records import AgentAdmitted, AgentDescribed, Record, TaskAccepted
+from agent.checkpoints.records import (
+    AgentConfigured,
+    AgentRegistered,
+    Record,
+    TaskAccepted,
+    records_to_bytes,
+)
 from agent.codecs.journal_format import frame
 from agent.config import AgentConfig
 from agent.edge.restoring import Reconfigured, restore
 from agent.edge.work_dir import WorkDir, open_work_dir
 from agent.effects import FindProcess
-from agent.giving_up import Launched
 from tests.agent.one_agent import AGENT, KEY, OTHER, CountedStamps, of_type
+from trimast.model.ids import LaunchId
 from trimast.model.task_lifecycle import TaskState
 
 
@@ -21,8 +26,8 @@ def work_dir(tmp_path: Path) -> WorkDir:
     """Of an agent with 1,000 cores and two tasks."""
     work_dir = open_work_dir(tmp_path)
     records: list[Record] = [
-        AgentAdmitted(AGENT),
-        AgentDescribed("cpus:1000", ()),
+        AgentRegistered(AGENT),
+        AgentConfigured("cpus:1000", ()),
         TaskAccepted(KEY, 7),
         TaskAccepted(OTHER, 8),
     ]
@@ -32,7 +37,7 @@ def work_dir(tmp_path: Path) -> WorkDir:
 
 def test_a_task_at_which_the_agent_has_failed_is_not_looked_for(work_dir: WorkDir) -> None:
     config = AgentConfig(masters=("m:1",), work_dir=work_dir.path, resources="cpus:1000")
-    state, effects = restore(config, work_dir, [Launched(KEY, 7)], CountedStamps())
+    state, effects = restore(config, work_dir, [LaunchId(KEY, 7)], CountedStamps())
     assert state.tasks[KEY].state is TaskState.ERROR
     assert of_type(effects, FindProcess) == [FindProcess(AGENT, OTHER, 8)]
 

@@ -9,6 +9,7 @@ from agent.edge.task_usage_page import Usage, add_task_usage_page
 from tests.agent.edge.pages import showing
 from tests.agent.edge.test_usage_pages import USED
 from tests.agent.one_agent import AGENT, KEY, agent_with_running_task
+from trimast.model.ids import LaunchId
 
 
 def get(tmp_path: Path, path: str, used: Usage) -> tuple[int, Any]:
@@ -30,7 +31,7 @@ def get(tmp_path: Path, path: str, used: Usage) -> tuple[int, Any]:
 
 
 def test_a_running_task_shows_what_it_uses_and_asked_for(tmp_path: Path) -> None:
-    status, shown = get(tmp_path, "/usage/f/t", {(KEY, 7): USED})
+    status, shown = get(tmp_path, "/usage/f/t", {LaunchId(KEY, 7): USED})
     assert (status, shown.pop("disk_bytes") >= 50_000) == (200, True)
     assert shown == {
         "at_s": 5.0,
@@ -46,8 +47,8 @@ def test_a_running_task_shows_what_it_uses_and_asked_for(tmp_path: Path) -> None
 
 def test_a_task_that_does_not_run_has_no_usage(tmp_path: Path) -> None:
     missing = (404, {"error": "this agent runs no such task"})
-    assert get(tmp_path, "/usage/f/other", {(KEY, 7): USED}) == missing
+    assert get(tmp_path, "/usage/f/other", {LaunchId(KEY, 7): USED}) == missing
 
 
 def test_usage_of_an_earlier_launch_is_not_shown(tmp_path: Path) -> None:
-    assert get(tmp_path, "/usage/f/t", {(KEY, 6): USED})[0] == 404
+    assert get(tmp_path, "/usage/f/t", {LaunchId(KEY, 6): USED})[0] == 404

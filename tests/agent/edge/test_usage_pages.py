@@ -12,13 +12,13 @@ from agent.edge.usage_metrics import UsageMetrics
 from agent.edge.usage_pages import add_usage_pages
 from tests.agent.edge.pages import giving_way, showing
 from tests.agent.one_agent import KEY, agent_with_running_task
-from trimast.model.ids import TaskKey
+from trimast.model.ids import LaunchId
 
 USED = TaskUsage(1.5, 0.5, 0.25, 100, 400, 200, 300, 3, 5.0)
 
 
-def get(path: str, used: Mapping[tuple[TaskKey, int], TaskUsage]) -> Any:
-    async def usage() -> Mapping[tuple[TaskKey, int], TaskUsage]:
+def get(path: str, used: Mapping[LaunchId, TaskUsage]) -> Any:
+    async def usage() -> Mapping[LaunchId, TaskUsage]:
         return used
 
     async def main() -> Any:
@@ -50,7 +50,7 @@ FIGURES = {
 
 def test_statistics_are_those_of_mesos() -> None:
     for path in ("/monitor/statistics", "/monitor/statistics.json", "/slave(1)/monitor/statistics"):
-        [row] = get(path, {(KEY, 7): USED})
+        [row] = get(path, {LaunchId(KEY, 7): USED})
         assert row == {
             "framework_id": "f",
             "executor_id": "t",
@@ -59,11 +59,11 @@ def test_statistics_are_those_of_mesos() -> None:
             "statistics": FIGURES,
         }
     assert get("/monitor/statistics", {}) == []
-    assert get("/monitor/statistics", {(KEY, 8): USED}) == [], "of an earlier launch"
+    assert get("/monitor/statistics", {LaunchId(KEY, 8): USED}) == [], "of an earlier launch"
 
 
 def test_containers_are_listed_with_and_without_usage() -> None:
-    [row] = get("/containers", {(KEY, 7): USED})
+    [row] = get("/containers", {LaunchId(KEY, 7): USED})
     assert row["container_id"] == row["status"]["container_id"]["value"] == container_id(KEY, 7)
     assert (row["status"]["executor_pid"], row["status"]["paused"]) == (42, False)
     assert row["statistics"] == FIGURES

@@ -4,7 +4,7 @@ from agent.dispatch import Agent
 from agent.effects import AgentEffect, SendToExecutor
 from agent.events import ExecutorReported, ExecutorSubscribed, ProcessStarted, RunTasks
 from agent.executor_messages import ExecutorMessage, ExecutorStatus
-from agent.held.executor import ExecutorNotes
+from agent.held.executor import ExecutorMetadata
 from tests.agent.one_agent import AGENT, FRAMEWORK, KEY, on_disk, said, uuid, welcomed_agent
 from trimast.model.agent_link import RunTask
 from trimast.model.command import CommandInfo
@@ -19,7 +19,7 @@ NAME = ExecutorId("x")
 EXECUTOR = ExecutorKey(FRAMEWORK, NAME)
 WHO = FrameworkInfo(name="mine", checkpoint=True)
 INFO = ExecutorInfo(NAME, command=CommandInfo("serve"), resources=Resources.of({"cpus": 50}))
-NOTES = ExecutorNotes(INFO, WHO, "user", "token", "boot-1")
+METADATA = ExecutorMetadata(INFO, WHO, "user", "token", "boot-1")
 FENCE = 7
 
 

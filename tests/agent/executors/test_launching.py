@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from agent.checkpoints.records import ExecutorAccepted, ProcessBegun, TaskAccepted
+from agent.checkpoints.records import ExecutorAccepted, ProcessSpawned, TaskAccepted
 from agent.dispatch import Agent
 from agent.effects import StartProcess, WriteRecords
 from agent.events import KillTasks, RunTasks
@@ -13,7 +13,7 @@ from tests.agent.executors.one_executor import (
     EXECUTOR,
     FENCE,
     INFO,
-    NOTES,
+    METADATA,
     agent_with_executor,
     agent_with_starting_executor,
     executor_started,
@@ -34,7 +34,7 @@ def test_an_executor_is_recorded_then_started() -> None:
     agent = welcomed_agent()
     accepted, executor = records_in(said(agent, run_by()))
     assert isinstance(accepted, TaskAccepted)
-    assert executor == ExecutorAccepted(EXECUTOR, FENCE, NOTES)
+    assert executor == ExecutorAccepted(EXECUTOR, FENCE, METADATA)
     [order] = of_type(on_disk(agent), StartProcess)
     assert isinstance(order, StartProcess)
     assert (order.key, order.fence, order.user) == (EXECUTOR.process_key, FENCE, "user")
@@ -61,7 +61,7 @@ def test_the_process_is_recorded() -> None:
     said(agent, run_by())
     on_disk(agent)
     [begun] = records_in(agent.handle(executor_started(), 0))
-    assert begun == ProcessBegun(EXECUTOR.process_key, FENCE, 42, 99, "boot-1")
+    assert begun == ProcessSpawned(EXECUTOR.process_key, FENCE, 42, 99, "boot-1")
 
 
 def test_a_task_is_rejected_if_its_executor_differs_from_the_running_one() -> None:

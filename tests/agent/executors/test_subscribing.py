@@ -15,7 +15,7 @@ from agent.recovering import recover
 from tests.agent.executors.one_executor import (
     EXECUTOR,
     FENCE,
-    NOTES,
+    METADATA,
     agent_with_executor,
     agent_with_starting_executor,
     executor_started,
@@ -59,14 +59,14 @@ def restarted(agent: Agent) -> tuple[Agent, list[object]]:
 
 def test_the_stream_begins_with_subscribed_followed_by_the_tasks() -> None:
     agent = agent_with_starting_executor()
-    assert told(subscribes(agent)) == [Subscribed(FRAMEWORK, NOTES, FENCE), Launch(task_of())]
+    assert told(subscribes(agent)) == [Subscribed(FRAMEWORK, METADATA, FENCE), Launch(task_of())]
 
 
 def test_a_second_stream_closes_the_first_and_repeats_no_task_launch() -> None:
     agent = agent_with_executor()
     effects = subscribes(agent, stream_id=2)
     assert of_type(effects, CloseExecutorStream) == [CloseExecutorStream(EXECUTOR, 1)]
-    assert told(effects) == [Subscribed(FRAMEWORK, NOTES, FENCE)]
+    assert told(effects) == [Subscribed(FRAMEWORK, METADATA, FENCE)]
     assert agent.handle(ExecutorUnsubscribed(EXECUTOR, 1), 0) == []
 
 
@@ -95,14 +95,14 @@ def test_after_a_restart_an_idle_executor_gets_its_idle_time_again() -> None:
     said(agent, ReportsTaken((uuid(50),)))
     agent, _ = restarted(agent)
     effects = agent.handle(ExecutorSubscribed(EXECUTOR, 9), 0)
-    assert told(effects) == [Subscribed(FRAMEWORK, NOTES, FENCE)]
+    assert told(effects) == [Subscribed(FRAMEWORK, METADATA, FENCE)]
     assert told(agent.handle(DeadlinePassed(), RULES.executor_idle_ms)) == [Shutdown()]
 
 
 def test_after_a_restart_a_task_that_the_executor_has_keeps_running() -> None:
     agent, _ = restarted(agent_with_executor())
     event = ExecutorSubscribed(EXECUTOR, 9, frozenset({KEY.task_id}))
-    assert told(agent.handle(event, 0)) == [Subscribed(FRAMEWORK, NOTES, FENCE)]
+    assert told(agent.handle(event, 0)) == [Subscribed(FRAMEWORK, METADATA, FENCE)]
     assert agent.state.tasks[KEY].is_live
 
 

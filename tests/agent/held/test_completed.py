@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from agent.dispatch import Agent
 from agent.events import ProcessExited
 from agent.held.completed import EXECUTORS_MAX, FRAMEWORKS_MAX, Completed, CompletedExecutor
-from agent.held.task import Phase, Task, TaskNotes
+from agent.held.task import Phase, Task, TaskMetadata
 from tests.agent.executors.one_executor import EXECUTOR, FENCE, agent_with_executor, reports
 from tests.agent.one_agent import (
     FRAMEWORK,
@@ -86,7 +86,7 @@ def test_a_task_whose_report_is_acknowledged_after_its_executor_has_ended_is_add
 
 def ended_task(framework: int, number: int) -> Task:
     key = TaskKey(FrameworkId(f"f{framework}"), TaskId(f"t{number}"))
-    return Task(key, 7, Phase.ENDED, TaskState.FINISHED, TaskNotes())
+    return Task(key, 7, Phase.ENDED, TaskState.FINISHED, TaskMetadata())
 
 
 def test_the_oldest_executors_and_frameworks_are_forgotten() -> None:

@@ -171,11 +171,11 @@ class GpuWorld(World):
         """Checks that no process has these GPUs, also none that an earlier agent has started."""
         records = {(r.key, r.fence): r for r in self.disk if isinstance(r, TaskAccepted)}
         busy = {*self.alive, *((other.key, other.fence) for other in self.starting)}
-        in_use = {gpu for place in busy for gpu in records[place].notes.gpus}
+        in_use = {gpu for place in busy for gpu in records[place].metadata.gpus}
         assert start.gpus
         assert not in_use & set(start.gpus)
         record = records[start.key, start.fence]
-        assert record.notes.gpus == start.gpus
+        assert record.metadata.gpus == start.gpus
         return record
 
 

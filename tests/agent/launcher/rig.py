@@ -1,21 +1,67 @@
 """A real launcher for a test, and the agent's end of its socket."""
 
+import json
 import os
 import socket
 import subprocess
 import time
 from collections.abc import Callable
+from dataclasses import asdict
 from glob import glob
 from pathlib import Path
 from typing import Any
 
+from msgspec.structs import fields
+
+from agent.codecs.journal_format import read_frames
+from agent.codecs.json_codec import encode
+from agent.launcher import messages
 from agent.launcher.cgroups.contract import PROCESS
-from agent.launcher.messages import Plain
+from agent.launcher.journal import RECORDS, Record
 from agent.launcher.processes import process_facts
-from agent.launcher.wire import SOCKET_NAME, FrameReader, frame_of
+from agent.launcher.wire import LENGTH_BYTES, REPORTS, SOCKET_NAME, FrameReader
 from trimast.edge.own_modules import isolated_module_command
+from trimast.model.ids import FrameworkId, LaunchId, TaskId, TaskKey
 
 BOUNDS = {"cpu_shares": 102, "mem_bytes": 32 << 20, "mem_soft_bytes": 32 << 20, "pids_max": 100}
+
+Plain = dict[str, Any]
+"""The fields of a message by name, with its class name as "type" and task ids for launch ids."""
+
+
+def launch_id(name: str) -> LaunchId:
+    return LaunchId(TaskKey(FrameworkId("f"), TaskId(name)), 1)
+
+
+def order_frame(order: Plain) -> bytes:
+    """Return the frame of an order, without validating it."""
+    given = dict(order)
+    row = [given.pop("type")]
+    for name in given.keys() & {"launch", "predecessor"}:
+        given[name] = launch_id(given[name])
+    if "launches" in given:
+        given["launches"] = [launch_id(name) for name in given["launches"]]
+    if hasattr(messages, row[0]):
+        row += [given.pop(each.name, each.default) for each in fields(getattr(messages, row[0]))]
+    assert not given, "the order has no such fields"
+    body = encode(row)
+    return len(body).to_bytes(LENGTH_BYTES, "big") + body
+
+
+def report_fields(report: messages.Report) -> Plain:
+    kind, *values = json.loads(encode(report))
+    plain = {"type": kind, **dict(zip(report.__struct_fields__, values, strict=True))}
+    match report:
+        case messages.TaskReport():
+            plain["launch"] = report.launch.key.task_id
+        case messages.TaskList():
+            plain["live"] = [launch.key.task_id for launch in report.live]
+            plain["done"] = [launch.key.task_id for launch in report.done]
+        case messages.UsageReport():
+            plain["launches"] = {each.key.task_id: asdict(used) for each, used in report.launches}
+        case _:
+            pass
+    return plain
 
 
 class Rig:
@@ -73,9 +119,9 @@ class Rig:
         folder = os.open(self.folder, os.O_RDONLY)
         self.connection.connect(f"/proc/self/fd/{folder}/{SOCKET_NAME}")
         os.close(folder)
-        self.reader = FrameReader()
+        self.reader = FrameReader(REPORTS)
         self.told = []
-        self.say(do="hello", version=1)
+        self.say(type="Hello", version=1)
         greeting = self.next()
         self.has_cgroups = greeting["isolation"] != PROCESS
         return greeting
@@ -83,24 +129,24 @@ class Rig:
     def say(self, **message: Any) -> None:
         self.say_all([message])
 
-    def say_all(self, messages: list[Plain]) -> None:
+    def say_all(self, orders: list[Plain]) -> None:
         """In one write, so that the launcher reads them together."""
         assert self.connection is not None
-        self.connection.sendall(b"".join(map(frame_of, messages)))
+        self.connection.sendall(b"".join(map(order_frame, orders)))
 
     def next(self) -> Plain:
         assert self.connection is not None
         while not self.told:
             data = self.connection.recv(65536)
             assert data, "the launcher has hung up"
-            self.told += self.reader.feed(data)
+            self.told += map(report_fields, self.reader.feed(data))
         return self.told.pop(0)
 
     def order(self, name: str, line: str, **more: Any) -> Plain:
         for stream in ("stdout", "stderr"):
             (self.boxes / f"{name}.{stream}").touch()
         return {
-            "do": "start",
+            "type": "StartTask",
             "launch": name,
             "program": "/bin/sh",
             "arguments": ["sh", "-c", line],
@@ -125,8 +171,13 @@ class Rig:
         folder: str = "",
     ) -> Plain:
         place = {"pid": pid, "start_ticks": start_ticks, "boot_id": boot_id}
-        self.say(do="watch", launch=name, folder=folder or str(self.boxes), **place)
+        self.say(type="WatchTask", launch=name, folder=folder or str(self.boxes), **place)
         return self.next()
+
+    def records(self) -> list[Record]:
+        """Return the complete records in the launcher's journal."""
+        payloads, _ = read_frames((self.folder / "journal").read_bytes())
+        return [record for payload in payloads for record in RECORDS.decode(payload)]
 
     def kill(self) -> None:
         self.process.kill()
@@ -137,7 +188,7 @@ class Rig:
             self.connection.close()
         if self.process.poll() is None:
             self.connect()
-            self.say(do="end")
+            self.say(type="Shutdown")
             self.process.wait(10)
         for process in self.processes:
             process.kill()

@@ -5,8 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher.messages import CAN_CLOSE_DEVICES, Plain
-from tests.agent.launcher.rig import BOUNDS, Rig
+from tests.agent.launcher.rig import BOUNDS, Plain, Rig
 from tests.agent.launcher.test_executing import output, start
 
 ZERO, FULL = [1, 5], [1, 7]
@@ -16,7 +15,7 @@ DEVICES = Path("/sys/fs/cgroup/devices")
 
 @pytest.fixture
 def closing(held: Rig) -> Rig:
-    can_close = CAN_CLOSE_DEVICES in held.connect()["can"]
+    can_close = held.connect()["can_close_devices"]
     if not held.has_cgroups or os.geteuid() != 0:
         pytest.skip("needs root and cgroups")
     assert can_close, (held.folder.parent / "log").read_text()
@@ -56,11 +55,11 @@ def test_tasks_keep_the_rules_for_devices_under_which_the_agent_was_started(
         closing.kill()
         closing.through = ["sh", "-c", f'echo $$ > {unit}/cgroup.procs; exec "$@"', "sh"]
         closing.run()
-        assert (CAN_CLOSE_DEVICES in closing.connect()["can"]) is not is_list
+        assert (closing.connect()["can_close_devices"]) is not is_list
         closing.start("a", OPEN_ONES)
         assert seen_by(closing, "a") == ["zero"]
     finally:
-        closing.say(do="end")
+        closing.say(type="Shutdown")
         closing.process.wait(10)
         unit.rmdir()
 
@@ -69,9 +68,9 @@ def test_a_task_takes_no_slot_in_which_other_devices_are_closed(closing: Rig) ->
     closing.say_all(
         [
             closing.order("a", "true"),
-            closing.order("b", OPEN_ONES, behind="a", **without(ZERO)),
-            closing.order("c", OPEN_ONES, behind="b", **without(ZERO)),
-            closing.order("d", OPEN_ONES, behind="c", **without(FULL)),
+            closing.order("b", OPEN_ONES, predecessor="a", **without(ZERO)),
+            closing.order("c", OPEN_ONES, predecessor="b", **without(ZERO)),
+            closing.order("d", OPEN_ONES, predecessor="c", **without(FULL)),
         ]
     )
     assert seen_by(closing, "b", "c", "d") == ["full", "full", "zero"]

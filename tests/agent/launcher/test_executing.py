@@ -10,9 +10,8 @@ from typing import Any
 import pytest
 
 from agent.launcher.cgroups.contract import PROCESS
-from agent.launcher.messages import Plain
 from tests.agent.cgroup_root import cgroup_root
-from tests.agent.launcher.rig import Rig, await_that, is_alive
+from tests.agent.launcher.rig import Plain, Rig, await_that, is_alive
 from tests.agent.launcher.test_keeper import KeptRig, kept_rig
 
 IS_ROOT = os.geteuid() == 0
@@ -33,7 +32,7 @@ def begin(rig: Rig, line: str, number: int = 1, **more: Any) -> Plain:
         "files": [None, None, None],
         **more,
     }
-    rig.say(do="exec", **order)
+    rig.say(type="StartExec", **order)
     return rig.next()
 
 
@@ -80,7 +79,7 @@ def test_a_missing_program_with_a_long_name_does_not_end_the_launcher(held: Rig)
 def test_a_signal_that_does_not_exist_is_ignored(held: Rig) -> None:
     start(held)
     begin(held, "sleep 0.1")
-    held.say(do="signal_exec", number=1, signal=1 << 40)
+    held.say(type="SignalExec", number=1, signal=1 << 40)
     assert (news := held.next())["phase"] == "ended"
     assert news["code"] == 0
 
@@ -131,15 +130,15 @@ def test_a_command_ends_with_the_task(held: Rig, line: str) -> None:
     assert begin(held, line)["phase"] == "running"
     os.kill(pid, 9)
     says = [held.next(), held.next()]
-    assert sorted(news["say"] for news in says) == ["exec", "launch"]
-    assert [news["code"] for news in says if news["say"] == "exec"] == [-9]
+    assert sorted(news["type"] for news in says) == ["ExecReport", "TaskReport"]
+    assert [news["code"] for news in says if news["type"] == "ExecReport"] == [-9]
 
 
 def test_a_killed_command_ends_with_its_children(held: Rig) -> None:
     start(held)
     begin(held, "sleep 600 & echo $! > child.new; mv child.new child; wait")
     await_that((held.boxes / "child").exists)
-    held.say(do="signal_exec", number=1)
+    held.say(type="SignalExec", number=1)
     assert held.next()["code"] == -9
     child = int((held.boxes / "child").read_text())
     await_that(lambda: not is_alive(child))

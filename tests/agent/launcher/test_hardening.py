@@ -132,5 +132,5 @@ def test_signals_reach_a_task_in_a_pid_namespace(rig: Rig) -> None:
     rig.next()
     while not (rig.boxes / "ready").exists():
         rig.watch("t")
-    rig.say(do="signal", launch="t", number=15, mark="by_order")
+    rig.say(type="SignalTask", launch="t", number=15, mark="by_order")
     assert rig.next()["exit_code"] == 5

@@ -5,19 +5,23 @@ from pathlib import Path
 
 import pytest
 
+from agent.codecs.journal_format import JournalVersionError, frame
 from agent.launcher.journal import (
     NAME,
     Journal,
+    LaunchForgotten,
     ended_record,
-    forgotten_record,
     marked_record,
     started_record,
 )
 from agent.launcher.launch import Launch
 from agent.launcher.messages import LaunchPhase
+from tests.agent.edge.test_work_dir import INCOMPATIBLE_JOURNAL
+from tests.agent.launcher.rig import launch_id
+from trimast.model.ids import LaunchId
 
-FIRST = Launch("first", LaunchPhase.RUNNING, 11, 1, "boot", "/box")
-SECOND = Launch("second", LaunchPhase.RUNNING, 12, 2, "boot", "/box")
+FIRST = Launch(launch_id("first"), LaunchPhase.RUNNING, 11, 1, "boot", "/box")
+SECOND = Launch(launch_id("second"), LaunchPhase.RUNNING, 12, 2, "boot", "/box")
 
 
 def end(launch: Launch, phase: LaunchPhase = LaunchPhase.ENDED, **more: object) -> Launch:
@@ -33,22 +37,22 @@ def written(folder: Path) -> bytes:
     journal.append(
         [
             ended_record(end(FIRST, exit_code=3)),
-            ended_record(Launch("third", LaunchPhase.FAILED, why="no such")),
+            ended_record(Launch(launch_id("third"), LaunchPhase.FAILED, why="no such")),
         ]
     )
-    journal.append([forgotten_record("third")])
+    journal.append([LaunchForgotten(launch_id("third"))])
     journal.sync_ends()
     journal.close()
     return (folder / NAME).read_bytes()
 
 
-def read(folder: Path) -> tuple[dict[str, Launch], list[str]]:
+def read(folder: Path) -> tuple[dict[LaunchId, Launch], list[str]]:
     journal = Journal(str(folder))
     journal.close()
     return journal.launches, journal.damage
 
 
-WHOLE = {"first": end(FIRST, exit_code=3, mark="by_order"), "second": SECOND}
+WHOLE = {FIRST.name: end(FIRST, exit_code=3, mark="by_order"), SECOND.name: SECOND}
 
 
 def test_records_are_read_as_they_were_written(tmp_path: Path) -> None:
@@ -61,9 +65,13 @@ def test_the_journal_is_compacted(tmp_path: Path) -> None:
     journal = Journal(str(tmp_path), bytes_max=10)
     for number in range(50):
         journal.append(
-            [ended_record(Launch(f"n{number}", LaunchPhase.VANISHED, why="launcher_died"))]
+            [
+                ended_record(
+                    Launch(launch_id(f"n{number}"), LaunchPhase.VANISHED, why="launcher_died")
+                )
+            ]
         )
-        journal.append([forgotten_record(f"n{number}")])
+        journal.append([LaunchForgotten(launch_id(f"n{number}"))])
         journal.shrink(journal.launches)
     journal.close()
     assert (tmp_path / NAME).stat().st_size < 1000
@@ -72,19 +80,21 @@ def test_the_journal_is_compacted(tmp_path: Path) -> None:
 
 def test_a_cut_at_any_byte_restores_an_earlier_state(tmp_path: Path) -> None:
     data = written(tmp_path)
-    moments: list[dict[str, Launch]] = []
+    moments: list[dict[LaunchId, Launch]] = []
     for length in range(len(data) + 1):
         (tmp_path / NAME).write_bytes(data[:length])
         launches, damage = read(tmp_path)
         assert damage == []
-        assert launches == WHOLE or set(launches) <= {"first", "second", "third"}
+        assert launches == WHOLE or set(launches) <= {*WHOLE, launch_id("third")}
         if launches not in moments:
             moments.append(launches)
         # Later records can be written after the cut.
         journal = Journal(str(tmp_path))
-        journal.append([started_record(Launch("next", LaunchPhase.RUNNING, 13, 3, "boot", ""))])
+        journal.append(
+            [started_record(Launch(launch_id("next"), LaunchPhase.RUNNING, 13, 3, "boot", ""))]
+        )
         journal.close()
-        assert read(tmp_path)[0].keys() == launches.keys() | {"next"}
+        assert read(tmp_path)[0].keys() == launches.keys() | {launch_id("next")}
     assert moments[-1] == WHOLE
     assert len(moments) == 6
 
@@ -98,7 +108,7 @@ def test_a_flipped_bit_costs_one_frame_and_is_reported(tmp_path: Path) -> None:
         folder.mkdir()
         (folder / NAME).write_bytes(changed)
         launches, damage = read(folder)
-        last_frame = place >= data.rindex(b"TJ1 ")
+        last_frame = place >= data.rindex(b"TF1 ")
         if damage == []:
             # Only a changed length in the last frame looks like an interrupted write.
             assert last_frame
@@ -106,20 +116,33 @@ def test_a_flipped_bit_costs_one_frame_and_is_reported(tmp_path: Path) -> None:
         [where] = damage
         aside = where.partition(" at byte ")[0]
         assert Path(aside).read_bytes() == changed
-        assert launches != WHOLE or place >= data.rindex(b"TJ1 ", 0, data.rindex(b"TJ1 "))
-        assert launches.keys() <= {"first", "second", "third"}
+        assert launches != WHOLE or place >= data.rindex(b"TF1 ", 0, data.rindex(b"TF1 "))
+        assert launches.keys() <= {*WHOLE, launch_id("third")}
         # The journal now consists of the sound records, without damage.
         assert read(folder) == (launches, [])
 
 
 @pytest.mark.parametrize(
     "payload",
-    [b"[]", b'["what","x"]', b'["started_record","x",1]', b'["over","x","odd",0,0,""]', b"3"],
+    [
+        b"[[]]",
+        b'[["what","x"]]',
+        b'[["LaunchStarted",[["f","x"],1],1]]',
+        b'[["LaunchEnded",[["f","x"],1],"odd",0,0,"",[]]]',
+        b'[["LaunchEnded",[["f","x"],1],"running",0,0,"",[]]]',
+        b"3",
+    ],
 )
 def test_a_complete_frame_with_invalid_records_is_reported(tmp_path: Path, payload: bytes) -> None:
-    from agent.codecs.journal_format import frame
-
     data = written(tmp_path)
     (tmp_path / NAME).write_bytes(data + frame(payload))
     _launches, damage = read(tmp_path)
     assert damage == [f"{tmp_path / NAME}.damaged-1 at byte {len(data)}"]
+
+
+def test_a_journal_of_another_format_is_refused_and_left_unchanged(tmp_path: Path) -> None:
+    data = INCOMPATIBLE_JOURNAL.read_bytes()
+    (tmp_path / NAME).write_bytes(data)
+    with pytest.raises(JournalVersionError, match="has format TJ1"):
+        Journal(str(tmp_path))
+    assert [path.read_bytes() for path in tmp_path.iterdir()] == [data]

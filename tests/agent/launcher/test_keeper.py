@@ -1,6 +1,5 @@
 """After a launcher was killed, the next one learns how its tasks have ended."""
 
-import json
 import os
 import signal
 from collections.abc import Iterator
@@ -10,12 +9,13 @@ from pathlib import Path
 import pytest
 
 from agent.codecs.journal_format import frame, read_frames
+from agent.codecs.json_codec import encode
 from agent.launcher.cgroups.contract import PROCESS
 from agent.launcher.journal import starting_record
 from agent.launcher.orphans import CHILDREN, ORPHANS
 from agent.launcher.proc_stat import PARENT, boot_id, mark_of, stat_of
 from tests.agent.cgroup_root import cgroup_root
-from tests.agent.launcher.rig import Rig, await_that, is_alive, kind_of
+from tests.agent.launcher.rig import Rig, await_that, is_alive, kind_of, launch_id
 
 PRIVATE_KIB_MAX = 6 * 1024
 UNTIL_GO = "until test -e go; do sleep 0.01; done; "
@@ -55,7 +55,7 @@ def kept_rig(tmp_path: Path, root: str) -> Iterator[KeptRig]:
     rig.launcher = rig.connect()["pid"]
     yield rig
     rig.connect()
-    rig.say(do="end")
+    rig.say(type="Shutdown")
     for process in rig.processes:
         assert process.wait(10) == 0
         process.communicate()
@@ -78,7 +78,7 @@ def test_the_next_launcher_reports_how_a_task_has_ended(
     (kept.boxes / "go").touch()
     ended = kept.next()
     assert (ended["phase"], ended["exit_code"], ended["signal"]) == ("ended", exit_code, by_signal)
-    kept.say(do="list")
+    kept.say(type="ListTasks")
     await_that(lambda: list((kept.folder / ORPHANS).iterdir()) == [])
 
 
@@ -168,8 +168,8 @@ def test_a_task_that_was_not_started_yet_is_unknown_and_can_start(held_and_kept:
     kept.start("t", UNTIL_GO)
     kept.next()
     with (kept.folder / "journal").open("ab") as journal:
-        record = starting_record("u", boot_id(), "g-u", mark_of(kept.launcher))
-        journal.write(frame(json.dumps(record).encode()))
+        record = starting_record(launch_id("u"), boot_id(), "g-u", mark_of(kept.launcher))
+        journal.write(frame(encode([record])))
     kept.kill_launcher()
     await_that(lambda: list((kept.folder / ORPHANS).glob(f"{CHILDREN}-*[0-9]")) != [])
     kept.begin()
@@ -242,7 +242,7 @@ def test_a_task_is_recognised_in_another_time_namespace(kept: KeptRig) -> None:
     found = kept.watch("t")
     assert (found["phase"], found["pid"]) == ("running", running["pid"])
     assert found["start_ticks"] == running["start_ticks"] + 1000 * os.sysconf("SC_CLK_TCK")
-    kept.say(do="list")
+    kept.say(type="ListTasks")
     assert kept.next()["live"] == ["t"]
     assert is_alive(running["pid"])
     (kept.boxes / "go").touch()

@@ -9,6 +9,7 @@ import pytest
 from agent.launcher.launch import launch_of_child, report_of
 from agent.launcher.messages import LaunchPhase, StartTask
 from agent.launcher.processes import process_facts
+from tests.agent.launcher.rig import launch_id
 from trimast.edge.system_calls import pidfd_send_signal
 
 
@@ -21,13 +22,17 @@ def child() -> Iterator[int]:
 
 
 def test_a_launch_has_pid_start_time_and_boot_id_of_its_process(child: int) -> None:
-    order = StartTask("t", "/bin/true", (), {}, "/box", "out", "err", None, cgroup="g")
+    order = StartTask(launch_id("t"), "/bin/true", (), {}, "/box", "out", "err", None, cgroup="g")
     launch = launch_of_child(order, child, "boot-1")
     facts = process_facts(child)
     assert facts is not None
     try:
         report = report_of(launch)
-        assert (report.launch, report.phase, report.pid) == ("t", LaunchPhase.RUNNING, child)
+        assert (report.launch, report.phase, report.pid) == (
+            launch_id("t"),
+            LaunchPhase.RUNNING,
+            child,
+        )
         assert (report.start_ticks, report.boot_id) == (facts.start_ticks, "boot-1")
         assert (launch.folder, launch.cgroup, launch.is_child) == ("/box", "g", True)
         pidfd_send_signal(launch.handle, 0)  # Fails if the handle is not a pidfd.

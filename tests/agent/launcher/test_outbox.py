@@ -3,20 +3,21 @@
 from agent.launcher.launch import Launch, report_of
 from agent.launcher.messages import LaunchPhase, TaskList, TaskReport
 from agent.launcher.outbox import DELAY_S, Outbox
+from tests.agent.launcher.rig import launch_id
 
 SOON_S = DELAY_S / 2
 
 
 def running(name: str) -> TaskReport:
-    return report_of(Launch(name, LaunchPhase.RUNNING))
+    return report_of(Launch(launch_id(name), LaunchPhase.RUNNING))
 
 
 def ended(name: str) -> TaskReport:
-    return report_of(Launch(name, LaunchPhase.ENDED))
+    return report_of(Launch(launch_id(name), LaunchPhase.ENDED))
 
 
 def follow(outbox: Outbox, first: str, second: str, now_s: float) -> None:
-    outbox.note_successor(first, second)
+    outbox.note_successor(launch_id(first), launch_id(second))
     outbox.add(running(second), now_s)
     outbox.add(ended(first), now_s)
 
@@ -59,5 +60,5 @@ def test_the_last_of_a_line_does_not_wait() -> None:
 def test_an_answer_does_not_overtake_earlier_ends() -> None:
     outbox = after_the_first_of_a_line()
     follow(outbox, "b", "c", SOON_S)
-    outbox.add(TaskList(("c",), ("b",)), SOON_S)
-    assert outbox.take(SOON_S) == [ended("b"), TaskList(("c",), ("b",))]
+    outbox.add(TaskList((launch_id("c"),), (launch_id("b"),)), SOON_S)
+    assert outbox.take(SOON_S) == [ended("b"), TaskList((launch_id("c"),), (launch_id("b"),))]

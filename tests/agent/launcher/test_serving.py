@@ -13,17 +13,9 @@ from pathlib import Path
 import pytest
 
 from agent.launcher.listening import LOCK_NAME
-from agent.launcher.messages import (
-    CAN_BRIDGE,
-    CAN_EXEC,
-    CAN_LINE_UP,
-    CAN_RESIZE,
-    CAN_TERMINAL,
-    Plain,
-)
 from agent.launcher.processes import process_facts
-from agent.launcher.wire import SOCKET_NAME, FrameReader
-from tests.agent.launcher.rig import Rig
+from agent.launcher.wire import REPORTS, SOCKET_NAME, FrameReader
+from tests.agent.launcher.rig import Plain, Rig
 
 RSS_KIB_MAX = 25 * 1024
 
@@ -42,10 +34,10 @@ def wait_until(is_true: Callable[[], bool]) -> None:
 def test_the_greeting_has_version_and_pid(rig: Rig) -> None:
     greeting = rig.connect()
     assert greeting == {
-        "say": "hello",
-        "version": 2,
+        "type": "Greeting",
+        "version": 1,
         "pid": rig.process.pid,
-        "can": [CAN_EXEC, CAN_RESIZE, CAN_TERMINAL, CAN_LINE_UP, CAN_BRIDGE],
+        "can_close_devices": False,
         "damage": [],
         "isolation": "process",
         "isolation_why": "cgroups are not wanted",
@@ -64,10 +56,10 @@ def test_nothing_is_sent_before_the_greeting(rig: Rig) -> None:
     former.close()
     (rig.boxes / "go").touch()
     journal = rig.folder / "journal"
-    wait_until(lambda: b'"over"' in journal.read_bytes())
-    rig.reader = FrameReader()
-    rig.say(do="hello", version=1)
-    assert rig.next()["say"] == "hello"
+    wait_until(lambda: b"LaunchEnded" in journal.read_bytes())
+    rig.reader = FrameReader(REPORTS)
+    rig.say(type="Hello", version=1)
+    assert rig.next()["type"] == "Greeting"
 
 
 def test_only_its_own_user_can_connect(rig: Rig) -> None:
@@ -136,7 +128,7 @@ def test_an_end_without_an_agent_is_reported_to_the_next_one(rig: Rig) -> None:
     rig.connection.close()
     (rig.boxes / "go").touch()
     journal = rig.folder / "journal"
-    wait_until(lambda: b'"over"' in journal.read_bytes())
+    wait_until(lambda: b"LaunchEnded" in journal.read_bytes())
     rig.connect()
     assert of(rig.watch("t")) == ("t", "ended", 9, None)
 
@@ -148,7 +140,7 @@ def test_the_next_launcher_reports_an_end_until_it_is_forgotten(rig: Rig) -> Non
     rig.run()
     rig.connect()
     assert of(rig.watch("t")) == ("t", "ended", None, 9)
-    rig.say(do="forget", launches=["t", "unknown"])
+    rig.say(type="ForgetTasks", launches=["t", "unknown"])
     assert rig.watch("t")["phase"] == "unknown"
     rig.kill()
     rig.run()
@@ -187,8 +179,8 @@ def test_processes_of_another_boot_are_not_touched(rig: Rig) -> None:
     assert (vanished["phase"], vanished["why"]) == ("vanished", "machine_restarted")
     reused = rig.watch("v", place[0], place[1] - 1, running["boot_id"], "/another/box")
     assert (reused["phase"], reused["why"]) == ("vanished", "launcher_died")
-    rig.say(do="signal", launch="u", number=9, mark="")
-    rig.say(do="signal", launch="v", number=9, mark="")
+    rig.say(type="SignalTask", launch="u", number=9, mark="")
+    rig.say(type="SignalTask", launch="v", number=9, mark="")
     assert rig.watch("t") == running
     facts = process_facts(running["pid"])
     assert facts is not None
@@ -204,7 +196,7 @@ def test_a_process_that_only_the_agent_has_recorded_is_watched(rig: Rig) -> None
     rig.connect()
     place = (running["pid"], running["start_ticks"], running["boot_id"])
     assert rig.watch("t", *place) == running
-    rig.say(do="signal", launch="t", number=15, mark="by_order")
+    rig.say(type="SignalTask", launch="t", number=15, mark="by_order")
     assert rig.next()["mark"] == "by_order"
 
 
@@ -216,10 +208,10 @@ def test_unread_orders_of_a_former_agent_are_dropped(rig: Rig) -> None:
     folder = os.open(rig.folder, os.O_RDONLY)
     rig.connection.connect(f"/proc/self/fd/{folder}/{SOCKET_NAME}")
     os.close(folder)
-    rig.reader = FrameReader()
-    rig.say(do="hello", version=1)
+    rig.reader = FrameReader(REPORTS)
+    rig.say(type="Hello", version=1)
     os.kill(rig.process.pid, signal.SIGCONT)
-    assert rig.next()["say"] == "hello"
+    assert rig.next()["type"] == "Greeting"
     # The launcher may have received either order first. Its present answer is final.
     news = rig.watch("t")
     ran = (rig.boxes / "ledger").exists()
@@ -231,7 +223,7 @@ def test_unread_orders_of_a_former_agent_are_dropped(rig: Rig) -> None:
 def test_an_invalid_message_only_ends_the_connection(rig: Rig) -> None:
     rig.start("t", "exec sleep 60")
     running = rig.next()
-    rig.say(do="dance")
+    rig.say(type="Dance")
     assert rig.connection is not None
     assert rig.connection.recv(100) == b""
     rig.connect()
@@ -265,7 +257,7 @@ def test_an_idle_launcher_ends(tmp_path: Path) -> None:
 def test_after_leave_it_ends_with_the_last_task(rig: Rig) -> None:
     rig.start("t", "until test -e go; do sleep 0.01; done")
     rig.next()
-    rig.say(do="leave")
+    rig.say(type="Detach")
     assert rig.connection is not None
     rig.connection.close()
     with pytest.raises(subprocess.TimeoutExpired):
@@ -277,7 +269,7 @@ def test_after_leave_it_ends_with_the_last_task(rig: Rig) -> None:
 def test_the_end_order_kills_all_tasks(rig: Rig) -> None:
     rig.start("t", "trap '' TERM; sleep 60 & sleep 60")
     pid = rig.next()["pid"]
-    rig.say(do="end")
+    rig.say(type="Shutdown")
     assert rig.process.wait(10) == 0
     assert process_facts(pid) is None
 
@@ -314,10 +306,10 @@ def test_an_agent_that_does_not_read_does_not_block_the_launcher(rig: Rig) -> No
     rig.start("t", "until test -e go; do sleep 0.01; done")
     rig.next()
     for _ in range(2_000):
-        rig.say(do="watch", launch="t", pid=0, start_ticks=0, boot_id="", folder="")
+        rig.say(type="WatchTask", launch="t", pid=0, start_ticks=0, boot_id="", folder="")
     (rig.boxes / "go").touch()
     journal = rig.folder / "journal"
-    wait_until(lambda: b'"over"' in journal.read_bytes())
+    wait_until(lambda: b"LaunchEnded" in journal.read_bytes())
     assert rig.connection is not None
     assert select.select([rig.connection], [], [], 0)[0]
     log = [json.loads(line) for line in (rig.folder.parent / "log").read_text().splitlines()]

@@ -19,11 +19,11 @@ needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can create 
 @WAYS
 def test_files_in_shared_memory_end_with_their_task(held: Rig, box: dict[str, Any]) -> None:
     name = f"trimast-test-{os.getpid()}"
-    held.start("t", f"echo x > /dev/shm/{name}; ls /dev/shm; pwd", own_shm=True, box=box)
+    held.start("t", f"echo x > /dev/shm/{name}; ls /dev/shm; pwd", own_shm=True, restrictions=box)
     assert ended(held)["exit_code"] == 0
     assert (held.boxes / "t.stdout").read_text() == f"{name}\n{held.boxes}\n"
     assert not Path("/dev/shm", name).exists()
-    held.start("u", f"test -e /dev/shm/{name}", own_shm=True, box=box)
+    held.start("u", f"test -e /dev/shm/{name}", own_shm=True, restrictions=box)
     assert ended(held)["exit_code"] == 1
 
 

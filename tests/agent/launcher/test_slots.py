@@ -10,11 +10,20 @@ from typing import Any
 import pytest
 
 from agent.codecs.journal_format import frame, read_frames
+from agent.codecs.json_codec import encode
 from agent.launcher.cgroups.contract import CGROUP_1
 from agent.launcher.hardening import USUAL_CAPABILITIES
-from agent.launcher.messages import Plain
 from tests.agent.cgroup_root import cgroup_root
-from tests.agent.launcher.rig import BOUNDS, Rig, await_that, groups_of, is_alive, kind_of
+from tests.agent.launcher.rig import (
+    BOUNDS,
+    Plain,
+    Rig,
+    await_that,
+    groups_of,
+    is_alive,
+    kind_of,
+    launch_id,
+)
 from tests.agent.launcher.test_vforking import WITH_A_LIMIT
 
 UNTIL_GO = "until test -e $BOX/go; do sleep 0.01; done"
@@ -41,13 +50,15 @@ def line_up(rig: Rig, *commands: str, **more: Any) -> None:
     """The tasks are called a, b, c."""
     before = "first"
     for name, command in zip("abc", commands, strict=False):
-        rig.start(name, command, behind=before, own_shm=True, **{"restrictions": USUAL, **more})
+        rig.start(
+            name, command, predecessor=before, own_shm=True, **{"restrictions": USUAL, **more}
+        )
         before = name
 
 
 def go(rig: Rig, until: str, phase: str = "ended") -> Plain:
-    rig.say(do="list")
-    while rig.next()["say"] != "list":  # Now the launcher has all orders.
+    rig.say(type="ListTasks")
+    while rig.next()["type"] != "TaskList":  # Now the launcher has all orders.
         pass
     (rig.boxes / "go").touch()
     return report(rig, until, phase)
@@ -112,7 +123,7 @@ def test_a_cgroup_is_not_passed_on_by_a_task_that_has_survived_a_kill_for_memory
 )
 def test_a_task_with_other_limits_or_rights_gets_a_new_cgroup(line: Rig, more: Plain) -> None:
     line_up(line, "true")
-    line.start("b", WHERE, behind="a", **{"restrictions": USUAL, "folder": "/", **more})
+    line.start("b", WHERE, predecessor="a", **{"restrictions": USUAL, "folder": "/", **more})
     go(line, until="b")
     assert (output(line, "b"), groups_of(line)) == ("g-b", [])
 
@@ -120,9 +131,9 @@ def test_a_task_with_other_limits_or_rights_gets_a_new_cgroup(line: Rig, more: P
 @pytest.mark.parametrize(
     "order",
     [
-        {"do": "resize", "bounds": BOUNDS | {"pids_max": 50}},
-        {"do": "pause", "paused": False},
-        {"do": "signal", "number": int(signal.SIGCONT), "mark": ""},
+        {"type": "ResizeTask", "bounds": BOUNDS | {"pids_max": 50}},
+        {"type": "PauseTask", "paused": False},
+        {"type": "SignalTask", "number": int(signal.SIGCONT), "mark": ""},
     ],
 )
 def test_a_cgroup_that_may_have_changed_is_not_passed_on(line: Rig, order: Plain) -> None:
@@ -130,8 +141,8 @@ def test_a_cgroup_that_may_have_changed_is_not_passed_on(line: Rig, order: Plain
     os.mkfifo(line.boxes / "pipe")
     go(line, until="a", phase="running")
     line.say(**order, launch="a")
-    line.say(do="list")
-    while line.next()["say"] != "list":
+    line.say(type="ListTasks")
+    while line.next()["type"] != "TaskList":
         pass
     (line.boxes / "pipe").write_text("")
     report(line, "b")
@@ -144,8 +155,8 @@ def test_an_old_cgroup_is_not_passed_on(line: Rig) -> None:
     line.run()
     line.connect()
     line.start("second", UNTIL_GO)
-    line.start("a", WHERE, behind="second")
-    line.start("b", WHERE, behind="a")
+    line.start("a", WHERE, predecessor="second")
+    line.start("b", WHERE, predecessor="a")
     go(line, until="b")
     assert output(line, "b") == "g-b"
 
@@ -167,7 +178,7 @@ def test_tasks_that_can_mount_do_not_pass_on_their_mounts(line: Rig) -> None:
 
 def test_a_task_that_cannot_start_leaves_no_cgroup(line: Rig) -> None:
     line_up(line, "true")
-    line.start("b", "", behind="a", own_shm=True, restrictions=USUAL, program="/nothing")
+    line.start("b", "", predecessor="a", own_shm=True, restrictions=USUAL, program="/nothing")
     go(line, until="b", phase="failed")
     await_that(lambda: groups_of(line) == [])
 
@@ -181,17 +192,17 @@ def test_the_next_launcher_finds_a_task_in_the_cgroup_of_another(line: Rig, lost
     journal = line.folder / "journal"
     kept, _ = read_frames(b"" if lost == "all" else journal.read_bytes())
     if lost == "the end before it":
-        kept = [each for each in kept if b'"over","a"' not in each]
+        kept = [each for each in kept if b'"LaunchEnded",' + encode(launch_id("a")) not in each]
     journal.write_bytes(b"".join(map(frame, kept)))
     line.run()
     line.connect()
     place = {name: running[name] for name in ("pid", "start_ticks", "boot_id")}
-    line.say(do="watch", launch="b", folder=str(line.boxes), cgroup="g-b", **place)
-    line.say(do="list")
-    assert next(n for n in iter(line.next, None) if n["say"] == "list")["live"] == ["b"]
+    line.say(type="WatchTask", launch="b", folder=str(line.boxes), cgroup="g-b", **place)
+    line.say(type="ListTasks")
+    assert next(n for n in iter(line.next, None) if n["type"] == "TaskList")["live"] == ["b"]
     assert line.watch("b")["phase"] == "running"
     assert is_alive(running["pid"])
-    line.say(do="signal", launch="b", number=int(signal.SIGKILL), mark="")
+    line.say(type="SignalTask", launch="b", number=int(signal.SIGKILL), mark="")
     await_that(lambda: not is_alive(int(output(line, "b"))))
 
 
@@ -207,6 +218,6 @@ def test_a_task_whose_launcher_died_before_limiting_its_cpu_gets_its_limit(line:
     file.write_text(unlimited)
     line.run()
     line.connect()
-    line.start("b", "exec sleep 60", behind="a", bounds=bounds)
+    line.start("b", "exec sleep 60", predecessor="a", bounds=bounds)
     report(line, "b", "running")
     assert file.read_text().split()[0] == "50000"

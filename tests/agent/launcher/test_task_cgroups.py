@@ -13,8 +13,7 @@ from pathlib import Path
 import pytest
 
 from agent.launcher.cgroups.contract import CGROUP_1, CGROUP_2, PROCESS
-from agent.launcher.messages import Plain
-from tests.agent.launcher.rig import BOUNDS, Rig, await_that, groups_of, is_alive, kind_of
+from tests.agent.launcher.rig import BOUNDS, Plain, Rig, await_that, groups_of, is_alive, kind_of
 
 
 def pids_in(rig: Rig, name: str, count: int) -> list[int]:
@@ -58,7 +57,7 @@ def test_daemons_end_when_their_task_is_killed(held: Rig) -> None:
     kind = kind_of(held)
     held.start("t", DAEMONS + "wait")
     pids = pids_in(held, "pids", 3)
-    held.say(do="signal", launch="t", number=9, mark="by_order")
+    held.say(type="SignalTask", launch="t", number=9, mark="by_order")
     news = ended(held)
     assert (news["signal"], news["mark"]) == (9, "by_order")
     left = [pid for pid in pids if is_alive(pid)]
@@ -79,9 +78,9 @@ def test_a_fork_bomb_is_limited_and_can_be_killed(held: Rig) -> None:
     await_that(lambda: glob(place, recursive=True) != [])
     [count] = glob(place, recursive=True)
     await_that(lambda: int(Path(count).read_text()) == BOUNDS["pids_max"])
-    held.say(do="watch", launch="t", pid=0, start_ticks=0, boot_id="", folder="")
+    held.say(type="WatchTask", launch="t", pid=0, start_ticks=0, boot_id="", folder="")
     assert held.next()["phase"] == "running"
-    held.say(do="signal", launch="t", number=9, mark="by_order")
+    held.say(type="SignalTask", launch="t", number=9, mark="by_order")
     assert ended(held)["signal"] == 9
     assert groups_of(held) == []
 
@@ -116,8 +115,8 @@ def test_a_child_that_exceeds_the_memory_limit_is_reported(held: Rig) -> None:
 def test_a_task_can_be_killed_before_it_is_in_its_cgroup(held: Rig) -> None:
     """Both orders are sent together."""
     order = held.order("t", "touch ran; sleep 60")
-    kill = {"do": "signal", "launch": "t", "number": 9, "mark": "by_order"}
-    end = {"do": "end"}
+    kill = {"type": "SignalTask", "launch": "t", "number": 9, "mark": "by_order"}
+    end = {"type": "Shutdown"}
     os.kill(held.process.pid, signal.SIGSTOP)
     held.say_all([order, kill])
     os.kill(held.process.pid, signal.SIGCONT)
@@ -130,7 +129,7 @@ def test_a_stopped_task_can_be_killed(held: Rig) -> None:
     kind = kind_of(held)
     held.start("t", "sleep 60 & echo $! >> pids; kill -STOP $! $$")
     [child] = pids_in(held, "pids", 1)
-    held.say(do="signal", launch="t", number=9, mark="by_order")
+    held.say(type="SignalTask", launch="t", number=9, mark="by_order")
     assert ended(held)["signal"] == 9
     if kind == PROCESS:
         # The child got the same signal, but without a cgroup the launcher does not wait for it.
@@ -151,12 +150,12 @@ def test_a_paused_task_does_nothing_until_it_is_resumed(held: Rig) -> None:
     held.start("t", COUNTING)
     assert held.next()["paused"] is False
     await_that(lambda: beats(held) > 0)
-    held.say(do="pause", launch="t", paused=True)
+    held.say(type="PauseTask", launch="t", paused=True)
     assert held.next()["paused"] is True
     before = beats(held)
     time.sleep(0.1)
     assert beats(held) <= before + 2
-    held.say(do="pause", launch="t", paused=False)
+    held.say(type="PauseTask", launch="t", paused=False)
     assert held.next()["paused"] is False
     await_that(lambda: beats(held) > before + 2)
 
@@ -166,9 +165,9 @@ def test_a_paused_task_can_be_killed(held: Rig, number: int) -> None:
     held.start("t", COUNTING)
     held.next()
     pids_in(held, "pids", 1)
-    held.say(do="pause", launch="t", paused=True)
+    held.say(type="PauseTask", launch="t", paused=True)
     assert held.next()["paused"] is True
-    held.say(do="signal", launch="t", number=number, mark="by_order")
+    held.say(type="SignalTask", launch="t", number=number, mark="by_order")
     assert ended(held)["signal"] == number
     assert groups_of(held) == []
 
@@ -177,13 +176,13 @@ def test_the_next_launcher_knows_that_a_task_is_paused(held: Rig) -> None:
     held.start("t", COUNTING)
     held.next()
     pids_in(held, "pids", 1)
-    held.say(do="pause", launch="t", paused=True)
+    held.say(type="PauseTask", launch="t", paused=True)
     held.next()
     held.kill()
     held.run()
     held.connect()
     assert held.watch("t")["paused"] is True
-    held.say(do="signal", launch="t", number=15, mark="by_order")
+    held.say(type="SignalTask", launch="t", number=15, mark="by_order")
     assert ended(held)["phase"] == "vanished"
 
 
@@ -214,8 +213,8 @@ def test_an_unknown_cgroup_is_emptied_and_removed(held: Rig) -> None:
     (held.folder / "journal").unlink()
     held.run()
     kind = kind_of(held)
-    held.say(do="list")
-    assert held.next() == {"say": "list", "live": [], "done": []}
+    held.say(type="ListTasks")
+    assert held.next() == {"type": "TaskList", "live": [], "done": []}
     if kind == PROCESS:
         assert is_alive(pid)
         os.kill(pid, signal.SIGKILL)
@@ -232,11 +231,11 @@ def test_a_task_that_only_the_agent_has_recorded_is_found_with_its_cgroup(held: 
     held.run()
     held.connect()
     place = {name: running[name] for name in ("pid", "start_ticks", "boot_id")}
-    held.say(do="watch", launch="t", folder=str(held.boxes), cgroup="g-t", **place)
+    held.say(type="WatchTask", launch="t", folder=str(held.boxes), cgroup="g-t", **place)
     assert held.next()["phase"] == "running"
-    held.say(do="list")
+    held.say(type="ListTasks")
     held.next()
-    held.say(do="signal", launch="t", number=9, mark="")
+    held.say(type="SignalTask", launch="t", number=9, mark="")
     assert ended(held)["phase"] == "vanished"
     assert groups_of(held) == []
     for pid in pids_in(held, "pids", 3):
@@ -249,8 +248,8 @@ def test_the_end_order_leaves_nothing_behind(held: Rig) -> None:
     held.start("t", DAEMONS + "wait")
     held.start("u", COUNTING)
     pids = pids_in(held, "pids", 4)
-    held.say(do="pause", launch="u", paused=True)
-    held.say(do="end")
+    held.say(type="PauseTask", launch="u", paused=True)
+    held.say(type="Shutdown")
     assert held.process.wait(10) == 0
     left = [pid for pid in pids if is_alive(pid)]
     assert (left == []) == (kind != PROCESS)
@@ -281,9 +280,9 @@ def test_usage_is_reported(held: Rig) -> None:
     held.start("t", "echo $$ >> pids; exec sleep 60")
     held.next()
     pids_in(held, "pids", 1)
-    held.say(do="usage")
+    held.say(type="GetUsage")
     answer = held.next()
-    assert answer["say"] == "usage"
+    assert answer["type"] == "UsageReport"
     if kind == PROCESS:
         assert answer["launches"] == {}
         return
@@ -302,8 +301,8 @@ def test_limits_can_change_while_a_task_runs(held: Rig) -> None:
     kind = kind_of(held)
     held.start("t", "sleep 60")
     assert held.next()["phase"] == "running"
-    held.say(do="resize", launch="t", bounds={**BOUNDS, "mem_bytes": 64 << 20})
-    held.say(do="resize", launch="nobody", bounds=BOUNDS)
-    held.say(do="usage")
+    held.say(type="ResizeTask", launch="t", bounds={**BOUNDS, "mem_bytes": 64 << 20})
+    held.say(type="ResizeTask", launch="nobody", bounds=BOUNDS)
+    held.say(type="GetUsage")
     used = held.next()["launches"]
     assert [used[name]["mem_limit_bytes"] for name in used] == [64 << 20] * (kind != PROCESS)

@@ -9,10 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher.messages import Plain
 from agent.launcher.process_context import context_of
 from agent.launcher.terminal import resized, typed
-from tests.agent.launcher.rig import Rig, await_that
+from tests.agent.launcher.rig import Plain, Rig, await_that
 
 IS_ROOT = os.geteuid() == 0
 
@@ -84,7 +83,7 @@ def test_a_signal_ends_the_task_and_is_reported(held: Rig) -> None:
     start(held, "echo ready; exec sleep 600")
     with closing(attach(held)) as agent:
         read_until(agent, "ready\r\n")
-        held.say(do="signal", launch="t", number=15, mark="")
+        held.say(type="SignalTask", launch="t", number=15, mark="")
         assert held.next()["signal"] == 15
 
 

@@ -1,7 +1,6 @@
 """Tasks started by vfork have the same environment as forked ones."""
 
 import os
-import re
 import resource
 import signal
 from glob import glob
@@ -12,12 +11,20 @@ import pytest
 
 from agent.launcher.cgroups.contract import CGROUP_1, PROCESS
 from agent.launcher.hardening import USUAL_CAPABILITIES
-from agent.launcher.journal import Journal, starting_record
-from agent.launcher.message_codec import order_from_wire
+from agent.launcher.journal import Journal, LaunchStarted, starting_record
 from agent.launcher.messages import Order, StartTask
 from agent.launcher.proc_stat import boot_id
 from agent.launcher.vforking import PIDS_MAX_LEAST, can_vfork
-from tests.agent.launcher.rig import BOUNDS, Rig, groups_of, is_alive, kind_of
+from agent.launcher.wire import ORDERS, FrameReader
+from tests.agent.launcher.rig import (
+    BOUNDS,
+    Rig,
+    groups_of,
+    is_alive,
+    kind_of,
+    launch_id,
+    order_frame,
+)
 
 SAY_ALL = (
     "cat /proc/self/cgroup; grep -E '^(SigIgn|SigBlk|NoNew|Cap|Uid|Gid|Groups)' /proc/self/status;"
@@ -33,8 +40,9 @@ def order(**more: Any) -> Order:
     defaults = {"user": None, "cgroup": "g", "bounds": BOUNDS, "restrictions": {}}
     process = {"program": "p", "arguments": [], "environment": {}}
     files = {"folder": "/", "stdout": "", "stderr": ""}
-    start = {"do": "start", "launch": "t", **process, **files, **defaults, **more}
-    return order_from_wire(start)
+    start = {"type": "StartTask", "launch": "t", **process, **files, **defaults, **more}
+    [decoded] = FrameReader(ORDERS).feed(order_frame(start))
+    return decoded
 
 
 def ended(rig: Rig) -> dict[str, Any]:
@@ -116,7 +124,7 @@ def test_the_program_is_searched_in_the_tasks_path(held: Rig) -> None:
     program.write_text("#!/bin/sh\necho found\n")
     program.chmod(0o755)
     path = f"/nowhere:{held.boxes}/t.stdout:{program.parent}:/bin"
-    held.start("t", "", program="say", arguments=["say"], environment={"PATH": path})
+    held.start("t", "", program="say", arguments=["type"], environment={"PATH": path})
     assert ended(held)["exit_code"] == 0
     assert (held.boxes / "t.stdout").read_text() == "found\n"
 
@@ -148,7 +156,7 @@ def test_each_task_has_its_own_limits_and_the_launcher_none(held: Rig) -> None:
     if kind == CGROUP_1:
         groups = {"g-t64": "64", "g-t128": "128", "g-t256": "256"}
         assert found == {**groups, "launcher": "1024"}
-    held.say(do="end")
+    held.say(type="Shutdown")
     assert held.process.wait(10) == 0
 
 
@@ -160,7 +168,9 @@ def test_a_task_whose_launcher_died_while_starting_it_is_killed(held: Rig) -> No
     held.kill()
     (held.folder / "journal").unlink()
     journal = Journal(str(held.folder))
-    journal.append([starting_record(name, boot_id(), f"g-{name}", "1-1") for name in ("t", "u")])
+    journal.append(
+        [starting_record(launch_id(name), boot_id(), f"g-{name}", "1-1") for name in ("t", "u")]
+    )
     journal.close()
     held.run()
     held.connect()
@@ -184,8 +194,8 @@ def test_only_one_start_at_a_time_has_no_recorded_pid(held: Rig) -> None:
     orders = [held.order(f"t{number}", "sleep 60") for number in range(4)]
     held.say_all(orders)
     assert [held.next()["phase"] for _ in orders] == ["running"] * 4
-    text = (held.folder / "journal").read_text()
-    began = [(name, pid != "0") for name, pid in re.findall(r'"began","(\w+)",(\d+)', text)]
+    starts = [record for record in held.records() if isinstance(record, LaunchStarted)]
+    began = [(record.launch.key.task_id, record.pid != 0) for record in starts]
     # Without cgroups, tasks are forked, and wait at a gate until their pids are recorded.
     steps = (False, True) if held.has_cgroups else (True,)
     assert began == [(f"t{number}", has_pid) for number in range(4) for has_pid in steps]

@@ -3,7 +3,7 @@
 import pytest
 
 from agent import events as ev
-from agent.checkpoints.records import Record, ReportMade, ReportsAcknowledged
+from agent.checkpoints.records import Record, ReportsAcknowledged, StatusReported
 from agent.dispatch import Agent
 from agent.effects import WriteRecords
 from agent.reports.batching import (
@@ -47,7 +47,7 @@ def busy_agent() -> Agent:
 
 
 def states_in(records: list[Record]) -> list[TaskState]:
-    return [record.update.state for record in records if isinstance(record, ReportMade)]
+    return [record.update.state for record in records if isinstance(record, StatusReported)]
 
 
 def test_starting_is_sent_with_running() -> None:
@@ -82,7 +82,7 @@ def test_an_idle_agent_writes_reports_at_once() -> None:
     agent = agent_with_running_task()
     [write] = of_type(agent.handle(ev.ProcessExited(KEY, 7, 0, None), 0), WriteRecords)
     assert isinstance(write, WriteRecords)
-    assert write.records == (ReportMade(FINISHED),)
+    assert write.records == (StatusReported(FINISHED),)
 
 
 def test_a_busy_agent_writes_and_sends_all_reports_of_a_short_task_together() -> None:
@@ -137,7 +137,7 @@ def test_an_acknowledgement_is_written_with_the_next_batch() -> None:
     agent = agent_with_running_task()
     said(agent, ReportsTaken((uuid(1), uuid(2))))
     ended = agent.handle(ev.ProcessExited(KEY, 7, 0, None), 0)
-    assert records_in(ended) == [ReportsAcknowledged((uuid(1), uuid(2))), ReportMade(FINISHED)]
+    assert records_in(ended) == [ReportsAcknowledged((uuid(1), uuid(2))), StatusReported(FINISHED)]
 
 
 def test_an_acknowledgement_is_written_within_a_second() -> None:

@@ -34,7 +34,7 @@ def test_a_task_has_the_address_of_its_machine() -> None:
 def test_a_task_with_its_own_network_has_no_address() -> None:
     state = agent_with_running_task().state
     task = state.tasks[KEY]
-    task.notes = replace(task.notes, has_own_network=True)
+    task.metadata = replace(task.metadata, has_own_network=True)
     assert status_of_task(state, task) == ContainerStatus(container_id(KEY, 7), 42)
 
 

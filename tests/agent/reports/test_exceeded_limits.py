@@ -1,6 +1,6 @@
 """Tasks that exceed their disk are killed, and fail for that reason."""
 
-from agent.checkpoints.records import ReportMade
+from agent.checkpoints.records import StatusReported
 from agent.effects import KillProcess
 from agent.events import DiskExceeded, KillTasks, ProcessExited
 from agent.held.task import OverDisk
@@ -24,7 +24,7 @@ def test_a_task_that_exceeds_its_disk_is_killed_and_its_end_has_the_reason() -> 
     why = StatusReason.CONTAINER_LIMITATION_DISK
     assert effects[0] == NoteEnded(KEY, 7, TaskState.FAILED, message, why)
     [record] = records_in(effects)
-    assert isinstance(record, ReportMade)
+    assert isinstance(record, StatusReported)
     assert record.update.reason is why
     assert record.update.limitation == disk_limitation(EXCEEDED.over)
 

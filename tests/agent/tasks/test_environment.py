@@ -70,7 +70,7 @@ def test_the_commands_of_checks_have_the_same_variables() -> None:
     [order] = of_type(on_disk(agent), StartProcess)
     assert isinstance(order, StartProcess)
     assert order.task == replace(info, command=replace(info.command, environment=(ROLE, IP)))
-    watch = agent.state.tasks[KEY].notes.watch
+    watch = agent.state.tasks[KEY].metadata.watch
     assert watch is not None
     assert watch.environment == (ROLE, IP)
     # Unchanged, because pages show this description and a master may send it again.

@@ -3,7 +3,7 @@
 import pytest
 
 from agent import effects as fx
-from agent.checkpoints.records import ReportMade
+from agent.checkpoints.records import StatusReported
 from agent.events import DeadlinePassed, KillTasks, ProcessExited, StartFailed
 from agent.log_notes import NoteEnded, OrderRefusal, RefuseOrder
 from agent.timers import Timer, TimerKind
@@ -86,7 +86,7 @@ def test_a_task_killed_before_it_is_recorded_never_starts() -> None:
             "Killed before it was started",
             StatusReason.TASK_KILLED_DURING_LAUNCH,
         ),
-        fx.WriteRecords(4, (ReportMade(killed),)),
+        fx.WriteRecords(4, (StatusReported(killed),)),
     ]
     effects = on_disk(agent)
     assert of_type(effects, fx.StartProcess) == []

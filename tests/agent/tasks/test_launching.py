@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from agent import effects as fx
 from agent import events as ev
-from agent.checkpoints.records import ProcessBegun, ReportMade
+from agent.checkpoints.records import ProcessSpawned, StatusReported
 from agent.dispatch import Agent
 from agent.journaling import records_of
 from agent.log_notes import NoteEnded, OrderRefusal, RefuseOrder
@@ -47,7 +47,7 @@ from trimast.model.task_lifecycle import TaskState
 
 def test_an_order_is_recorded_first() -> None:
     agent = welcomed_agent()
-    assert said(agent, run_order()) == [fx.WriteRecords(3, (accepted(), ReportMade(STARTING)))]
+    assert said(agent, run_order()) == [fx.WriteRecords(3, (accepted(), StatusReported(STARTING)))]
 
 
 def test_once_it_is_on_disk_the_task_is_started() -> None:
@@ -73,7 +73,7 @@ def test_a_started_process_is_recorded_then_reported() -> None:
     said(agent, run_order())
     on_disk(agent)
     assert agent.handle(started(), 0) == [
-        fx.WriteRecords(4, (ProcessBegun(KEY, 7, 42, 99, "boot-1"), ReportMade(RUNNING)))
+        fx.WriteRecords(4, (ProcessSpawned(KEY, 7, 42, 99, "boot-1"), StatusReported(RUNNING)))
     ]
     assert on_disk(agent) == [agent_link.StatusReports(LINK, (STARTING, RUNNING))]
 
@@ -91,7 +91,7 @@ def test_a_failed_start_is_reported() -> None:
     )
     assert agent.handle(ev.StartFailed(KEY, 7, "no such user"), 0) == [
         NoteEnded(KEY, 7, TaskState.FAILED, "no such user", StatusReason.CONTAINER_LAUNCH_FAILED),
-        fx.WriteRecords(4, (ReportMade(failed),)),
+        fx.WriteRecords(4, (StatusReported(failed),)),
     ]
 
 
@@ -140,7 +140,7 @@ def test_a_later_launch_under_the_same_id_replaces_an_ended_task() -> None:
     again = report(4, TaskState.STARTING, fence=8, sequence=1)
     assert effects == [
         fx.ReleaseSandbox(KEY, 7),
-        fx.WriteRecords(6, (accepted(fence=8), ReportMade(again))),
+        fx.WriteRecords(6, (accepted(fence=8), StatusReported(again))),
     ]
     assert on_disk(agent) == [fx.StartProcess(AGENT, KEY, 8, task_info(), "user")]
     assert said(agent, ReportsTaken((FINISHED.uuid,))) == []
@@ -211,7 +211,7 @@ def test_a_stopping_agent_starts_nothing() -> None:
 def line_up(agent: Agent) -> list[fx.AgentEffect]:
     """A second task, behind one that runs."""
     [run] = run_order(OTHER, fence=8).tasks
-    return said(agent, ev.RunTasks((replace(run, behind=KEY.task_id),)))
+    return said(agent, ev.RunTasks((replace(run, predecessor=KEY.task_id),)))
 
 
 def test_a_task_can_be_ordered_to_start_behind_another_one() -> None:
@@ -219,14 +219,14 @@ def test_a_task_can_be_ordered_to_start_behind_another_one() -> None:
     line_up(agent)
     [start] = of_type(on_disk(agent), fx.StartProcess)
     assert isinstance(start, fx.StartProcess)
-    assert (start.key, start.behind) == (OTHER, (KEY, 7))
+    assert (start.key, start.predecessor) == (OTHER, (KEY, 7))
 
 
 def test_a_task_whose_turn_does_not_come_was_dropped() -> None:
     agent = agent_with_running_task()
     line_up(agent)
     on_disk(agent)
-    agent.handle(ev.StartFailed(OTHER, 8, "returned", is_returned=True), 0)
+    agent.handle(ev.StartFailed(OTHER, 8, "returned", is_revoked=True), 0)
     assert agent.state.tasks[OTHER].state is TaskState.DROPPED
 
 
@@ -235,7 +235,7 @@ def test_a_task_that_is_killed_while_it_waits_says_so() -> None:
     line_up(agent)
     on_disk(agent)
     said(agent, ev.KillTasks((agent_link.KillTask(*OTHER, None),)))
-    agent.handle(ev.StartFailed(OTHER, 8, "returned", is_returned=True), 0)
+    agent.handle(ev.StartFailed(OTHER, 8, "returned", is_revoked=True), 0)
     last = agent.state.tasks[OTHER].stream.statuses[-1]
     assert (last.state, last.message) == (TaskState.KILLED, "Killed before it was started")
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from agent.checkpoints.records import ReportMade
+from agent.checkpoints.records import StatusReported
 from agent.effects import WriteRecords
 from agent.events import KillTasks, MemoryExceeded, ProcessExited, StopAsked
 from agent.log_notes import NoteEnded
@@ -28,7 +28,7 @@ def test_an_end_is_recorded_then_reported() -> None:
     agent = agent_with_running_task()
     assert agent.handle(ProcessExited(KEY, 7, 0, None), 0) == [
         NoteEnded(KEY, 7, TaskState.FINISHED, "Command exited with status 0"),
-        WriteRecords(5, (ReportMade(FINISHED),)),
+        WriteRecords(5, (StatusReported(FINISHED),)),
     ]
     assert on_disk(agent) == [StatusReports(LINK, (FINISHED,))]
 
@@ -54,7 +54,7 @@ def test_a_task_with_another_exit_status_than_0_has_failed(
         signal=signal,
     )
     [_note, write] = agent.handle(ProcessExited(KEY, 7, exit_code, signal), 0)
-    assert write == WriteRecords(5, (ReportMade(failed),))
+    assert write == WriteRecords(5, (StatusReported(failed),))
 
 
 def test_a_task_that_exceeded_its_memory_fails_with_its_usage() -> None:
@@ -62,7 +62,7 @@ def test_a_task_that_exceeded_its_memory_fails_with_its_usage() -> None:
     exceeded = MemoryExceeded(32 << 20, 1 << 20, 32 << 20)
     [note, write] = agent.handle(ProcessExited(KEY, 7, None, 9, exceeded), 0)
     [made] = records_in([write])
-    assert isinstance(made, ReportMade)
+    assert isinstance(made, StatusReported)
     assert made.update.limitation == Resources.of({"mem": 32_000})
     how = (
         "Memory limit exceeded: Requested: 32.0MB Maximum Used: 32.0MB Used at the end: 1.0MB;"

@@ -114,7 +114,7 @@ def test_tasks_of_jobs_have_a_framework_as_long_as_there_are_any() -> None:
 
 
 def test_tasks_that_are_sent_ahead_are_added_before_they_are_updated() -> None:
-    cluster = WatchedCluster(can_line_up=True)
+    cluster = WatchedCluster()
     cluster.connect("a1", an_agent(cpus=1))
     SEEN.clear()
     cluster.submit(count=20)

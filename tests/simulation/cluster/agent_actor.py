@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from agent import effects as fx
 from agent import events as ev
-from agent.checkpoints.records import AgentAdmitted, Record
+from agent.checkpoints.records import AgentRegistered, Record
 from agent.dispatch import Agent
 from agent.edge.link_codec import messages_from, order_from_proto
 from agent.recovering import recover
@@ -103,7 +103,7 @@ class AgentActor:
     def lose_all_but_its_name(self) -> None:
         """Replace its records by an old copy that only has its id."""
         assert not self.is_up
-        self._disk = [record for record in self._disk if isinstance(record, AgentAdmitted)]
+        self._disk = [record for record in self._disk if isinstance(record, AgentRegistered)]
 
     @property
     def is_writing(self) -> bool:

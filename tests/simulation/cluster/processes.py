@@ -55,8 +55,10 @@ class Processes:
         if self.loses_orders:
             return
         waiting = {(each.key, each.fence) for each in self.next_of.values()}
-        if order.behind is not None and (order.behind in self.running or order.behind in waiting):
-            self.next_of[order.behind] = order
+        if order.predecessor is not None and (
+            order.predecessor in self.running or order.predecessor in waiting
+        ):
+            self.next_of[order.predecessor] = order
             return
         self.starts[launch] = self.starts.get(launch, 0) + 1
         self.running[launch] = order.task.resources
@@ -89,22 +91,22 @@ class Processes:
         self.ends[launch] = ProcessExited(*launch, exit_code, signal)
         follower = self.next_of.pop(launch, None)
         if follower is not None and exit_code == 0:
-            self.start(replace(follower, behind=None))
+            self.start(replace(follower, predecessor=None))
         elif follower is not None:
             self._return(follower)
         if launch in self._watched:
             self.tell(self.ends[launch])
 
     def cancel(self, launch: Launch) -> None:
-        for behind, order in list(self.next_of.items()):
+        for predecessor, order in list(self.next_of.items()):
             if (order.key, order.fence) == launch:
-                del self.next_of[behind]
+                del self.next_of[predecessor]
                 self._return(order)
 
     def _return(self, order: StartProcess) -> None:
         """The launcher does not start it, nor any that waits for it."""
         launch = (order.key, order.fence)
-        self._tell_soon(StartFailed(*launch, "returned", is_returned=True))
+        self._tell_soon(StartFailed(*launch, "returned", is_revoked=True))
         follower = self.next_of.pop(launch, None)
         if follower is not None:
             self._return(follower)

@@ -6,8 +6,7 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 
-from agent.checkpoints.record_codec import records_to_bytes
-from agent.checkpoints.records import AgentAdmitted
+from agent.checkpoints.records import AgentRegistered, records_to_bytes
 from agent.codecs.journal_format import frame
 from agent.config import AgentConfig
 from agent.edge.access import joining
@@ -81,6 +80,6 @@ def test_an_agent_with_tasks_keeps_its_id(tmp_path: Path, monkeypatch: pytest.Mo
     masters = Masters(tries=1)
     monkeypatch.setattr(joining, "join", masters.join)
     journal = tmp_path / "journal"
-    journal.write_bytes(frame(records_to_bytes([AgentAdmitted(AgentId("S7"))])))
+    journal.write_bytes(frame(records_to_bytes([AgentRegistered(AgentId("S7"))])))
     asyncio.run(join_if_new(settings(tmp_path), journal))
     assert masters.names == ["S7"]

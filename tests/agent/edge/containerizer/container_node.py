@@ -18,7 +18,6 @@ from agent.edge.containerizer.launcher_containerizer import LauncherContainerize
 from agent.edge.containerizer.podman_containers import RECORDS
 from agent.edge.containerizer.podman_records import container_name, owner_of
 from agent.edge.containerizer.podman_rules import PodmanRules
-from agent.edge.containerizer.preparing import launch_name
 from agent.edge.sandbox.sandboxes import Sandboxes
 from agent.effects import FindProcess, StartProcess
 from agent.events import ProcessExited
@@ -27,7 +26,7 @@ from agent.launcher.cgroups.finding import cgroup_mounts, hierarchies
 from tests.agent.edge.containerizer import fake_podman
 from tests.agent.one_agent import AGENT, KEY, task_info
 from trimast.model.container import ContainerInfo, ImageInfo, Network, PortMapping
-from trimast.model.ids import TaskKey
+from trimast.model.ids import LaunchId, TaskKey
 from trimast.model.task import CommandInfo
 
 EventT = TypeVar("EventT")
@@ -131,7 +130,7 @@ class ContainerNode:
         return subprocess.run(asked, check=False).returncode == 0
 
     def _container(self, key: TaskKey) -> str:
-        return container_name(launch_name((key, 7)), owner_of(self.root / "launcher"))
+        return container_name(LaunchId(key, 7), owner_of(self.root / "launcher"))
 
 
 def fake_rules(folder: Path, monkeypatch: Any) -> PodmanRules:

@@ -6,22 +6,20 @@ from dataclasses import dataclass, field
 from agent import events as ev
 from agent.edge.containerizer.containerizer import ContainerEvent
 from agent.effects import FindProcess, ResizeProcess, StartProcess
-from trimast.model.ids import TaskKey
+from trimast.model.ids import LaunchId, TaskKey
 from trimast.model.resources import Resources
-
-Run = tuple[TaskKey, int]
 
 
 @dataclass(slots=True)
 class FakeMachine:
     """Survives a containerizer: the processes, and the results of those that have ended."""
 
-    commands: dict[Run, str] = field(default_factory=dict)
-    pids: dict[Run, int] = field(default_factory=dict)
-    asked: dict[Run, ev.StopReason] = field(default_factory=dict)
-    bounds: dict[Run, Resources] = field(default_factory=dict)
-    paused: set[Run] = field(default_factory=set)
-    ends: dict[Run, tuple[int | None, int | None]] = field(default_factory=dict)
+    commands: dict[LaunchId, str] = field(default_factory=dict)
+    pids: dict[LaunchId, int] = field(default_factory=dict)
+    asked: dict[LaunchId, ev.StopReason] = field(default_factory=dict)
+    bounds: dict[LaunchId, Resources] = field(default_factory=dict)
+    paused: set[LaunchId] = field(default_factory=set)
+    ends: dict[LaunchId, tuple[int | None, int | None]] = field(default_factory=dict)
 
 
 class FakeContainerizer:
@@ -36,7 +34,7 @@ class FakeContainerizer:
         self._on_event = on_event
         self._machine = machine or FakeMachine()
         self._orders: list[Callable[[], None]] = []
-        self._known: set[Run] = set()
+        self._known: set[LaunchId] = set()
 
     async def open(self) -> None:
         pass
@@ -48,13 +46,13 @@ class FakeContainerizer:
         pass  # The process has always started already.
 
     def find(self, order: FindProcess) -> None:
-        self._orders.append(lambda: self._find((order.key, order.fence)))
+        self._orders.append(lambda: self._find(LaunchId(order.key, order.fence)))
 
     def end_unknown(self) -> None:
         self._orders.append(self._end_unknown)
 
     def terminate(self, key: TaskKey, fence: int, *, by_order: bool) -> None:
-        run = (key, fence)
+        run = LaunchId(key, fence)
         self._machine.asked.setdefault(
             run, ev.StopReason.BY_ORDER if by_order else ev.StopReason.AGENT_STOPS
         )
@@ -62,16 +60,16 @@ class FakeContainerizer:
             self._orders.append(lambda: self._end(run, None, 15))
 
     def kill(self, key: TaskKey, fence: int) -> None:
-        self._orders.append(lambda: self._end((key, fence), None, 9))
+        self._orders.append(lambda: self._end(LaunchId(key, fence), None, 9))
 
     def pause(self, key: TaskKey, fence: int, *, paused: bool) -> None:
-        self._orders.append(lambda: self._pause((key, fence), paused))
+        self._orders.append(lambda: self._pause(LaunchId(key, fence), paused))
 
     def resize(self, order: ResizeProcess) -> None:
-        self._machine.bounds[order.key, order.fence] = order.resources
+        self._machine.bounds[LaunchId(order.key, order.fence)] = order.resources
 
     def forget(self, key: TaskKey, fence: int) -> None:
-        self._machine.ends.pop((key, fence), None)
+        self._machine.ends.pop(LaunchId(key, fence), None)
 
     async def close(self, *, end: bool) -> None:
         self._orders.clear()
@@ -85,7 +83,7 @@ class FakeContainerizer:
 
     def _start(self, order: StartProcess) -> None:
         command = order.task.command.value
-        run = order.key, order.fence
+        run = LaunchId(order.key, order.fence)
         if command not in {"true", "false", "sleep", "stubborn"}:
             self._on_event(ev.StartFailed(*run, f"Cannot start the task: {command}"))
             return
@@ -96,7 +94,7 @@ class FakeContainerizer:
         if command in {"true", "false"}:
             self._orders.append(lambda: self._end(run, int(command == "false"), None))
 
-    def _find(self, run: Run) -> None:
+    def _find(self, run: LaunchId) -> None:
         machine = self._machine
         if run not in machine.pids:
             self._on_event(ev.ProcessMissing(*run))
@@ -109,7 +107,7 @@ class FakeContainerizer:
         if run in machine.ends:
             self._on_event(ev.ProcessExited(*run, *machine.ends[run]))
 
-    def _pause(self, run: Run, paused: bool) -> None:
+    def _pause(self, run: LaunchId, paused: bool) -> None:
         if run in self._machine.commands and (run in self._machine.paused) != paused:
             (self._machine.paused.add if paused else self._machine.paused.discard)(run)
             self._on_event(ev.ProcessPaused(*run, paused))
@@ -119,7 +117,7 @@ class FakeContainerizer:
             if run not in self._known:
                 self._end(run, None, 9)
 
-    def _end(self, run: Run, exit_code: int | None, signal: int | None) -> None:
+    def _end(self, run: LaunchId, exit_code: int | None, signal: int | None) -> None:
         if self._machine.commands.pop(run, None) is not None:
             self._machine.ends[run] = (exit_code, signal)
             if run in self._known:

@@ -14,13 +14,13 @@ from agent.edge.containerizer.bridge_network import ADDRESSES, why_no_bridge
 from agent.edge.containerizer.bridges import Bridges
 from agent.edge.containerizer.containerizer import ContainerEvent
 from agent.edge.containerizer.podman_records import container_name, owner_of
-from agent.edge.containerizer.preparing import launch_name
 from agent.effects import FindProcess
 from agent.events import ProcessExited, ProcessStarted
 from tests.agent.edge.containerizer import dying_agents
 from tests.agent.edge.containerizer.dying_agents import PORTS, bridged, containerizer
 from tests.agent.edge.waiting import until
 from tests.agent.one_agent import AGENT, KEY
+from trimast.model.ids import LaunchId
 
 pytestmark = pytest.mark.skipif(bool(why_no_bridge()), reason=why_no_bridge())
 
@@ -31,7 +31,7 @@ SERVER = f"exec {sys.executable} -m http.server {PORT}"
 def taken(folder: Path, fences: range) -> list[str]:
     """What these tasks still have of the machine: records, addresses and ports."""
     owner = owner_of(folder / "launcher")
-    names = [container_name(launch_name((KEY, fence)), owner) for fence in fences]
+    names = [container_name(LaunchId(KEY, fence), owner) for fence in fences]
     # Addresses may be released meanwhile, and their files vanish.
     commands = ["iptables-save"], ["grep", "-rsh", ".", ADDRESSES]
     found = [subprocess.run(each, stdout=subprocess.PIPE, text=True).stdout for each in commands]
@@ -74,9 +74,9 @@ def test_a_task_counts_as_started_before_it_has_its_address(tmp_path: Path) -> N
     events: list[ContainerEvent] = []
     bridges = Bridges(tmp_path / "launcher", BRIDGE_SUBNET, events.append)
     bridges.open()
-    bridges.order(launch_name((KEY, 7)), ())
+    bridges.order(LaunchId(KEY, 7), ())
     started = ProcessStarted(KEY, 7, pid=42, start_ticks=1)
-    bridges.on_event((KEY, 7), started)
+    bridges.on_event(LaunchId(KEY, 7), started)
     assert events == [started]
 
 

@@ -8,14 +8,15 @@ import pytest
 from agent.edge.containerizer.executing import ExecFailed, ExecOrder, ExecProcesses
 from agent.launcher.messages import ExecReport, LaunchPhase, SignalExec, StartExec
 from tests.agent.edge.waiting import until
+from tests.agent.launcher.rig import launch_id
 
-ORDER = ExecOrder("t", "sh", ["sh"], Path("/box"), has_pipes=True)
+ORDER = ExecOrder(launch_id("t"), "sh", ["sh"], Path("/box"), has_pipes=True)
 
 
 def test_start_and_end_are_reported() -> None:
     async def main() -> None:
         sent: list[StartExec | SignalExec] = []
-        exec_processes = ExecProcesses(sent.append, lambda: True)
+        exec_processes = ExecProcesses(sent.append)
         starting = asyncio.create_task(exec_processes.start(ORDER))
         await until(lambda: bool(sent))
         exec_processes.on_report(ExecReport(1, LaunchPhase.RUNNING, 42))
@@ -32,7 +33,7 @@ def test_start_and_end_are_reported() -> None:
 def test_a_failed_start_raises_the_reason() -> None:
     async def main() -> None:
         sent: list[StartExec | SignalExec] = []
-        exec_processes = ExecProcesses(sent.append, lambda: True)
+        exec_processes = ExecProcesses(sent.append)
         starting = asyncio.create_task(exec_processes.start(ORDER))
         await until(lambda: bool(sent))
         exec_processes.on_report(
@@ -48,20 +49,11 @@ def test_a_failed_start_raises_the_reason() -> None:
 def test_exec_processes_fail_when_the_launcher_is_lost() -> None:
     async def main() -> None:
         sent: list[StartExec | SignalExec] = []
-        exec_processes = ExecProcesses(sent.append, lambda: True)
+        exec_processes = ExecProcesses(sent.append)
         starting = asyncio.create_task(exec_processes.start(ORDER))
         await until(lambda: bool(sent))
         exec_processes.on_launcher_lost()
         with pytest.raises(ExecFailed, match="launcher"):
             await starting
-
-    asyncio.run(main())
-
-
-def test_an_old_launcher_gets_no_exec_orders() -> None:
-    async def main() -> None:
-        exec_processes = ExecProcesses(lambda message: pytest.fail(str(message)), lambda: False)
-        with pytest.raises(ExecFailed, match="version"):
-            await exec_processes.start(ORDER)
 
     asyncio.run(main())

@@ -8,6 +8,7 @@ from agent.edge.containerizer.gpu_devices import MachineGpus, gpu_devices, machi
 from agent.isolation.gpus import gpu_variables
 from agent.launcher.cgroups.contract import Bounds
 from agent.launcher.messages import StartTask
+from tests.agent.launcher.rig import launch_id
 
 THREE = ((195, 2), (195, 0), (195, 1))
 
@@ -15,7 +16,7 @@ THREE = ((195, 2), (195, 0), (195, 1))
 def restricted(machine: MachineGpus, gpus: str, *, close: bool) -> tuple[list[int], str, str]:
     """The closed minor numbers, and the GPUs for ROCm and for CUDA."""
     variables = dict(gpu_variables(tuple(gpus)))
-    start = StartTask("t", "true", (), variables, "/", "o", "e", None, bounds=Bounds(2))
+    start = StartTask(launch_id("t"), "true", (), variables, "/", "o", "e", None, bounds=Bounds(2))
     start = machine.restrict(start, tuple(gpus), close=close)
     assert start.bounds is not None
     assert start.environment.get("TRIMAST_GPUS", "") == ",".join(gpus)

@@ -1,46 +1,32 @@
-"""Orders that wait until the task before them has been ordered, or has ended."""
+"""Start orders wait until the order of their predecessor has been sent."""
 
 import pytest
 
 from agent.edge.containerizer.line import Line
-from agent.edge.containerizer.preparing import Run, launch_name
 from agent.launcher.messages import StartTask
-from tests.agent.one_agent import KEY, OTHER
+from tests.agent.launcher.rig import launch_id
 
-FIRST, SECOND = (KEY, 7), (OTHER, 8)
-
-
-def start_of(run: Run, behind: Run | None = None) -> StartTask:
-    place = "" if behind is None else launch_name(behind)
-    name = launch_name(run)
-    return StartTask(name, "/bin/true", (), {}, "/box", "out", "err", None, behind=place)
+FIRST = StartTask(launch_id("a"), "/bin/true", (), {}, "/box", "out", "err", None)
+SECOND = StartTask(
+    launch_id("b"), "/bin/true", (), {}, "/box", "out", "err", None, predecessor=FIRST.launch
+)
 
 
-def test_an_order_follows_that_of_the_task_before_it() -> None:
-    line = Line(lambda: True)
-    line.begin(FIRST)
-    line.begin(SECOND)
-    second = start_of(SECOND, behind=FIRST)
-    assert line.must_wait(SECOND, second)
-    assert not line.must_wait(FIRST, start_of(FIRST))
-    assert line.sent(start_of(FIRST)) == (SECOND, second)
-    assert not line.must_wait(SECOND, second), "the launcher knows the first one"
-
-
-def test_with_an_earlier_launcher_it_waits_for_the_end() -> None:
-    line = Line(lambda: False)
-    second = start_of(SECOND, behind=FIRST)
-    assert line.sent(start_of(FIRST)) is None
-    assert line.must_wait(SECOND, second)
-    assert line.ended(FIRST) == (SECOND, second)
-    assert not line.must_wait(SECOND, second)
+def test_an_order_follows_that_of_its_predecessor() -> None:
+    line = Line()
+    line.begin(FIRST.launch)
+    line.begin(SECOND.launch)
+    assert line.must_wait(SECOND)
+    assert not line.must_wait(FIRST)
+    assert line.release(FIRST.launch) == SECOND
+    assert not line.must_wait(SECOND), "the launcher knows the first one"
 
 
 @pytest.mark.parametrize("is_waiting", [True, False])
 def test_a_waiting_order_can_be_cancelled(is_waiting: bool) -> None:
-    line = Line(lambda: True)
-    line.begin(FIRST)
+    line = Line()
+    line.begin(FIRST.launch)
     if is_waiting:
-        line.must_wait(SECOND, start_of(SECOND, behind=FIRST))
-    assert line.cancel(SECOND) is is_waiting
-    assert line.ended(FIRST) is None
+        line.must_wait(SECOND)
+    assert line.cancel(SECOND.launch) is is_waiting
+    assert line.release(FIRST.launch) is None

@@ -14,6 +14,7 @@ from agent.edge.containerizer.podman_rules import PodmanRules
 from agent.effects import StartProcess
 from agent.isolation.gpus import gpu_variables
 from agent.launcher.cgroups.contract import Bounds
+from tests.agent.launcher.rig import launch_id
 from tests.agent.one_agent import AGENT, KEY, task_info
 from trimast.framework.reserving import create_volume
 from trimast.model.container import ContainerInfo, ImageInfo, Network, Rlimit, Volume
@@ -22,7 +23,7 @@ from trimast.model.task import CommandInfo
 
 PLACE = ContainerPlace(
     "trimast-1",
-    "[]",
+    launch_id("t"),
     "owner",
     id_file="/run/x.id",
     monitor_file="/run/x.monitor",

@@ -14,7 +14,6 @@ import pytest
 
 from agent import events as ev
 from agent.edge.containerizer.podman_rules import PodmanRules
-from agent.edge.containerizer.preparing import launch_name
 from agent.isolation.modes import Isolation
 from tests.agent.edge.containerizer.container_node import (
     FAKE_IMAGE,
@@ -31,6 +30,7 @@ from tests.agent.one_agent import KEY, OTHER
 from tests.other_user import own_name
 from trimast.cli.local_cluster.free_ports import free_ports
 from trimast.model.container import PortMapping
+from trimast.model.ids import LaunchId
 
 Tell = Callable[[Story], None]
 STUBBORN = "trap '' TERM; while :; do sleep 1; done"
@@ -83,7 +83,7 @@ def test_a_container_can_have_a_terminal(tell: Tell) -> None:
     async def story(node: ContainerNode) -> None:
         node.start("read line; tty -s && echo got $line", terminal=(24, 80))
         await node.next(ev.ProcessStarted)
-        terminal = await node.processes.terminals.attach(launch_name((KEY, 7)))
+        terminal = await node.processes.terminals.attach(LaunchId(KEY, 7))
         assert terminal is not None
         await terminal.write(b"hello\n")
         shown = b""

@@ -9,9 +9,15 @@ from agent.edge.containerizer.podman_records import (
     container_name,
     last_error_in,
 )
+from tests.agent.launcher.rig import launch_id
 
 RECORD = ContainerRecord(
-    container_name("[]", "owner"), "[]", "/trimast/a/task-b", False, 64, "/x/stderr"
+    container_name(launch_id("t"), "owner"),
+    launch_id("t"),
+    "/trimast/a/task-b",
+    False,
+    64,
+    "/x/stderr",
 )
 
 

@@ -34,7 +34,7 @@ def test_an_executor_has_its_tasks_and_their_resources() -> None:
     executor = state.executors[EXECUTOR]
     assert (holding.executor, holding.key) == (executor, EXECUTOR.process_key)
     assert [task.key for task in holding.tasks] == [KEY]
-    assert holding.resources.covers(executor.notes.info.resources)
+    assert holding.resources.covers(executor.metadata.info.resources)
     assert framework_ids(state) == [KEY.framework_id]
 
 

@@ -12,8 +12,9 @@ from agent.edge.mesos import nested as subject
 from agent.edge.mesos.nested import Nested, NestedContainers, TooMany
 from agent.launcher.messages import ExecReport, LaunchPhase, SignalExec, StartExec
 from tests.agent.edge.waiting import until
+from tests.agent.launcher.rig import launch_id
 
-ORDER = ExecOrder("t", "sh", ["sh"], Path("/box"), has_pipes=True)
+ORDER = ExecOrder(launch_id("t"), "sh", ["sh"], Path("/box"), has_pipes=True)
 
 
 class Launcher:
@@ -24,7 +25,7 @@ class Launcher:
         self.outputs: dict[int, int] = {}
         self.counted: list[str] = []
         self.fails = False
-        self.exec_processes = ExecProcesses(self.hear, lambda: True)
+        self.exec_processes = ExecProcesses(self.hear)
         self.containers = NestedContainers(self.exec_processes, self.counted.append)
 
     def hear(self, message: StartExec | SignalExec) -> None:

@@ -27,15 +27,15 @@ from tests.agent.edge.pages import giving_way
 from tests.agent.executors.one_executor import EXECUTOR, agent_with_executor
 from tests.agent.one_agent import AGENT, KEY, agent_with_running_task, new_agent
 from trimast.edge.http_server import HttpServer, new_application
-from trimast.model.ids import TaskKey
+from trimast.model.ids import LaunchId
 
 JSON = "application/json"
 USED = TaskUsage(1.5, 0.5, 0.25, 100, 400, 200, 300, 3, 5.0)
 RUN = "slaves/agent-1/frameworks/f/executors/t/runs/7"
 
 
-async def used() -> dict[tuple[TaskKey, int], TaskUsage]:
-    return {(KEY, 7): USED}
+async def used() -> dict[LaunchId, TaskUsage]:
+    return {LaunchId(KEY, 7): USED}
 
 
 def ask(
@@ -49,7 +49,7 @@ def ask(
     if root is not None:
         (boxes.create(AGENT, KEY, 7) / "out").write_bytes(b"0123456789")
     files = FileCalls(PathLookup(boxes, place), threading.Lock())
-    nested = NestedContainers(ExecProcesses(lambda message: None, lambda: False), print)
+    nested = NestedContainers(ExecProcesses(lambda message: None), print)
     parents = Parents(state, boxes, lambda key, fence: False)
     api = OperatorApi(
         state,

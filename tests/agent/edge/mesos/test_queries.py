@@ -115,8 +115,8 @@ def test_the_state_contains_no_command_environment_or_data() -> None:
     command = CommandInfo(f"serve {secret}", environment=(("TOKEN", secret),))
     agent = agent_with_executor()
     executor = agent.state.executors[EXECUTOR]
-    info = replace(executor.notes.info, command=command, data=secret.encode())
-    executor.notes = dataclasses.replace(executor.notes, info=info)
+    info = replace(executor.metadata.info, command=command, data=secret.encode())
+    executor.metadata = replace(executor.metadata, info=info)
     message = Response.GetState()
     filled(fill_state(agent.state, message))
     [listed] = message.get_executors.executors

@@ -17,7 +17,7 @@ MIB = 1024 * 1024
 def test_a_task_that_exceeds_its_disk_is_reported(tmp_path: Path) -> None:
     state = agent_with_running_task().state
     task = state.tasks[KEY]
-    task.notes = replace(task.notes, resources="cpus:1;disk:1")
+    task.metadata = replace(task.metadata, resources="cpus:1;disk:1")
     boxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9)
     box = boxes.create(AGENT, KEY, 7)
     registry = CollectorRegistry()
@@ -53,7 +53,7 @@ def test_a_task_may_use_what_it_asked_for_or_what_is_usual(
     has_quota: bool, usual_mib: int, asked_mib: int, limit_mib: int | None
 ) -> None:
     task = agent_with_running_task().state.tasks[KEY]
-    task.notes = replace(task.notes, resources=f"cpus:1;disk:{asked_mib}")
+    task.metadata = replace(task.metadata, resources=f"cpus:1;disk:{asked_mib}")
     limits = DiskLimits(has_quota, usual_mib * MIB)
     assert limits.of(task) == (None if limit_mib is None else limit_mib * MIB)
     task.phase = Phase.ENDED

@@ -10,7 +10,7 @@ from trimast.model.task_lifecycle import TaskState
 
 
 def a_cluster(cpus: int = 1, agents: int = 1) -> JobCluster:
-    cluster = JobCluster(can_line_up=True)
+    cluster = JobCluster()
     for number in range(agents):
         cluster.connect(f"a{number}", an_agent(cpus=cpus))
     return cluster
@@ -78,14 +78,6 @@ def test_nothing_waits_behind_long_instances() -> None:
     cluster = a_cluster()
     cluster.submit(count=20)
     cluster.wait(5_000)
-    cluster.end("job.0.0")
-    assert in_line(cluster) == []
-
-
-def test_agents_of_earlier_versions_get_nothing_ahead() -> None:
-    cluster = JobCluster(can_line_up=False)
-    cluster.connect("a0", an_agent(cpus=1))
-    cluster.submit(count=20)
     cluster.end("job.0.0")
     assert in_line(cluster) == []
 
