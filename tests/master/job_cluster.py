@@ -1,5 +1,6 @@
 """A leader with jobs and simulated agents, which run tasks until a test ends them."""
 
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -131,9 +132,17 @@ class JobCluster(LedCluster):
         for agent_id, tasks in self.running.items():
             mine = [TaskId(task_id) for task_id in task_ids if task_id in tasks]
             updates = [self.ended(task_id, state, agent_id) for task_id in mine]
+            if state is not TaskState.FINISHED:
+                updates += [each for task in mine for each in self._revoke_line(task, agent_id)]
             if updates:
                 self.report_from(agent_id, *updates)
         self.wait(wait_ms)
+
+    def _revoke_line(self, task_id: TaskId, agent_id: AgentId) -> Iterator[StatusUpdate]:
+        """Revoke the tasks that were prefetched behind a failed one, as a real agent does."""
+        while task_id in self.lined_up:
+            task_id = self.lined_up[task_id].task.task_id
+            yield self.returned(task_id, agent_id)
 
     def report_from(self, agent_id: AgentId, *updates: StatusUpdate) -> None:
         self.feed(agent_link.StatusReports(self._link_of(agent_id), updates))

@@ -1,7 +1,5 @@
 """Messages about tasks and executors are filled in steps, while the agent's state changes."""
 
-import dataclasses
-
 from msgspec.structs import replace
 
 from agent.container_names import container_id
