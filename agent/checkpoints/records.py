@@ -1,6 +1,6 @@
 """The records of the agent's journal. Replayed in order, they restore the agent's state.
 
-Class names and the order of fields are the format: see docs/decisions/0043-formats-of-an-agent.md.
+Class names and the order of fields are the format: see docs/decisions/0044-formats-of-an-agent.md.
 """
 
 from collections.abc import Iterable
