@@ -12,30 +12,34 @@ SEEDS ?= 1000
 FUZZ_SECONDS ?= 60
 ODD_REQUESTS_SECONDS ?= 3600
 .DEFAULT_GOAL := help
-.PHONY: help setup demo test types tests test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools sim soak fuzz bench bench-setup pictures protos clean
+.PHONY: help help-all setup demo quick test types tests test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools sim soak fuzz bench bench-setup pictures protos clean
 
 help:
-	@echo "make demo    three masters, three agents, real work, and a leader killed in the middle"
-	@echo "make test    everything that must hold: format, lint, types, tests"
-	@echo "make check   the same without the tests that start processes"
-	@echo "make test-long  the tests that take longest"
-	@echo "make test-notebook  the first hour of a scientist, in a real Jupyter kernel"
-	@echo "make test-torch  a distributed program of PyTorch, which it installs, on a machine that dies"
-	@echo "make test-with-pauses  the same tests while random processes are paused, as on a busy machine"
-	@echo "make test-containers  build and run images and packages, as root"
-	@echo "make test-cgroups-v2  the tests of the launcher in a virtual machine with cgroups v2"
-	@echo "make test-pythons  the demo and the main tests with conda-forge's Python 3.11 to 3.15"
-	@echo "make test-mesos  compare all answers with those of a real Mesos 1.11.0, which it installs"
-	@echo "make test-upgrade FROM=COMMIT  update a working cluster of an earlier build to this one"
-	@echo "make sim     the replicated log under random faults: SEEDS=n, PROFILE=p; SEED=k replays one"
-	@echo "make soak    the same for long; two hundred leaders, then agents, killed under running tasks;"
-	@echo "             odd requests for an hour; full disks, frozen leaders; and twenty leaders killed"
-	@echo "             with 100,000 tasks"
-	@echo "make fuzz    readers of strangers' bytes, each for FUZZ_SECONDS=60"
-	@echo "make bench   how fast, beside a peer in the same run"
-	@echo "make bench-setup  the peers: Debian's etcd-server and nghttp2-client, HyperQueue, Nomad"
-	@echo "make pictures  take the pictures of the README again"
-	@echo "make protos  compile protos/ again after a change"
+	@echo "make demo      start a local cluster, run a job, and kill the leader halfway"
+	@echo "make quick     test the cores, in under 30 s"
+	@echo "make check     format, lint, types and unit tests"
+	@echo "make test      everything that CI runs, including real clusters"
+	@echo "make sim       simulate clusters under random faults (SEEDS=n; SEED=k replays one run)"
+	@echo "make help-all  list the other targets"
+
+help-all: help
+	@echo
+	@echo "make test-long          the slow tests"
+	@echo "make test-unprivileged  the tests that depend on privileges, as an ordinary user"
+	@echo "make test-with-pauses   the tests, while random processes are paused as on a busy machine"
+	@echo "make test-containers    build and run the images and packages (needs root)"
+	@echo "make test-cgroups-v2    the launcher's tests in a virtual machine with cgroups v2"
+	@echo "make test-pythons       the demo and the main tests on Python 3.11 to 3.15"
+	@echo "make test-mesos         compare all responses with those of a real Mesos 1.11.0"
+	@echo "make test-notebook      a typical session in a real Jupyter kernel"
+	@echo "make test-torch         a distributed PyTorch program that loses a machine"
+	@echo "make test-upgrade       a rolling upgrade from an earlier build (FROM=COMMIT)"
+	@echo "make soak               hours of simulations, killed processes, full disks and malformed requests"
+	@echo "make fuzz               fuzz each parser of untrusted input (FUZZ_SECONDS=60)"
+	@echo "make bench              benchmarks, each beside a peer in the same run"
+	@echo "make bench-setup        install the peers: etcd, nghttp2, HyperQueue and Nomad"
+	@echo "make pictures           retake the screenshots of the README"
+	@echo "make protos             regenerate the Python code in protos/"
 
 setup: .venv/ready
 
@@ -85,6 +89,11 @@ test-tools:
 
 demo: .venv/installed
 	$(BIN)/trimast demo
+
+# The pure directories: see ARCHITECTURE.md.
+CORES := agent/core master/leader master/registry master/views trimast/model
+quick: setup
+	$(BIN)/pytest -q -n 2 -m "not long" $(addprefix tests/,$(CORES))
 
 check: setup
 	$(BIN)/ruff format --check .
