@@ -135,7 +135,7 @@ async def run_master(config: MasterConfig) -> None:
     )
     # Not before the start, which restores the snapshot of this master itself.
     registry_log.replaced = lambda index: access.note_snapshot(index, wall_ms())
-    access.revoked = replicated_log.end_revoked_sessions
+    access.revoked = replicated_log.close_revoked_sessions
     directory = Directory(
         own_id,
         named_masters(config),

@@ -1,1 +1,1 @@
-"""A log that a quorum of processes agrees on, and what may be built on it."""
+"""A replicated log: a quorum of processes agrees on one sequence of commands through Raft."""

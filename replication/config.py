@@ -21,13 +21,13 @@ class PeerAddress(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class TlsFiles:
-    """PEM files of this replica. They may be replaced at any time: new sessions use the new ones.
+    """The PEM files of this replica. New sessions use the current files, so they can be rotated.
 
     Attributes:
-        ca: certificate authorities of the cluster: several during a change from one to another.
-        certificate: for the name `trimast://<cluster_id>/master/<replica_id>`.
-        key: of the certificate; only its owner may be able to read it.
-        is_revoked: whether the certificate of another replica, in DER format, was revoked.
+        ca: The cluster's certificate authorities. There are several during a rotation.
+        certificate: The certificate for `trimast://<cluster_id>/master/<replica_id>`.
+        key: The certificate's private key, which only its owner may be able to read.
+        is_revoked: Returns whether a peer's certificate, in DER format, was revoked.
     """
 
     ca: Path
@@ -38,137 +38,158 @@ class TlsFiles:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReplicationConfig:
-    """Raises `ValueError` for a value out of bounds, and names the setting."""
+    """The settings of one replica. A value that is out of bounds raises `ValueError`."""
 
     cluster_id: str
-    """The same for all replicas of a cluster, and for no other cluster. Letters, digits, `._-`."""
+    """The cluster's unique id, shared by all of its replicas. Letters, digits, `._-`."""
 
     replica_id: str
     """The id of this replica, fixed for its data directory. Letters, digits, `._-`."""
 
     data_directory: Path
-    """Used by this replica alone. Created if it does not exist."""
+    """The directory that only this replica uses. It is created if it does not exist."""
 
     listen_host: str = "127.0.0.1"
-    """The address on which the Raft link listens. Any but loopback needs `tls`."""
+    """The address on which the Raft link listens. Any address but loopback requires `tls`."""
 
     listen_port: int = 5053
-    """0 to 65535; 0 lets the system choose. Not used without peers."""
+    """The port of the Raft link, 0 to 65535; 0 lets the system choose. Unused without peers."""
 
     peers: Mapping[str, PeerAddress] = field(default_factory=dict)
-    """Addresses by id: all other members of a new cluster; or, for a replica that joins a cluster,
-    some of its members. Once this replica knows a configuration, it uses that instead. Empty: a
-    cluster of one replica."""
+    """The addresses of other replicas, by id.
+
+    A new cluster lists all other members, and a replica that joins a cluster lists some of them.
+    Once this replica knows a configuration, it uses that instead. Without peers, the cluster has
+    one replica.
+    """
 
     notes: Mapping[str, str] = field(default_factory=dict)
-    """A note for each member of a new cluster, by id, this replica included. The user of the log
-    defines it; the log does not interpret it."""
+    """An opaque application string for each member of a new cluster, including this one, by id."""
 
     command_version: int = 0
-    """The newest version of the commands that the state machine can read. The other replicas are
-    told, so that the user of the log can wait with new commands until all members know them. The
-    log does not interpret it. 0 to 2^32 - 1."""
+    """The newest command version that the state machine can read, from 0 to 2^32 - 1.
+
+    The log only passes it to the other replicas, so that the application can withhold new commands
+    until all members support them.
+    """
 
     advertised: PeerAddress | None = None
-    """The address at which other replicas reach this one. None: the one on which it listens."""
+    """The address at which peers reach this replica. None means the listening address."""
 
     tls: TlsFiles | None = None
-    """Both sides of each session authenticate with certificates. None: plaintext, allowed only if
-    all addresses are loopback."""
+    """Certificates for mutual TLS. None means plaintext, which is allowed only on loopback."""
 
     insecure: bool = False
     """Allow plaintext on other addresses too. Any client that reaches the port can then act as a
     replica, and change everything that the log controls."""
 
     allow_users: tuple[str, ...] = ()
-    """Other users of this machine whose replicas may connect over loopback, by name or uid. Root
-    and the user of this process may always."""
+    """Local users, by name or uid, whose replicas may connect over loopback.
+
+    Root and the user of this process are always allowed.
+    """
 
     election_timeout_min_ms: int = 450
-    """How long followers wait for a heartbeat before they start an election, and how long a leader
-    leads without an answer from a quorum. Time in which this process could not read its messages
-    does not count. At least 3 heartbeats."""
+    """How long followers wait for a heartbeat before they start an election.
+
+    A leader steps down if no quorum has responded for this long. Time in which this process could
+    not read its messages does not count. It must be at least 3 heartbeats.
+    """
 
     election_timeout_max_ms: int = 800
-    """Followers start an election at different times between the min and this. Above the min."""
+    """The upper end of the followers' staggered election timeouts. It must exceed the minimum."""
 
     heartbeat_ms: int = 100
     """How often a leader sends heartbeats. At least 10."""
 
-    change_patience_ms: int = 30_000
-    """A change of members fails if its new members make no progress for this long. At least
-    1000."""
+    change_timeout_ms: int = 30_000
+    """A membership change fails if its new members make no progress for this long. At least 1000.
+    """
 
     proposal_deadline_ms: int = 10_000
-    """A proposal without an outcome is answered `OutcomeUnknown` after this time. At least 100."""
+    """How long a proposal may wait before its outcome is `OutcomeUnknown`. At least 100."""
 
     pending_proposals_max: int = 10_000
-    """Proposals that may wait for their outcome. More are refused as `OVERLOADED`."""
+    """The maximum number of pending proposals. Further proposals are refused as `OVERLOADED`."""
 
-    entries_under_way_max: int = 1
-    """Entries of a leader that may wait for their commit. Further proposals gather for the next
-    entry, so a low number makes entries larger under load. At least 1."""
+    inflight_entries_max: int = 1
+    """The maximum number of uncommitted entries at the leader. At least 1.
+
+    Further proposals are batched into the next entry, so a low limit makes entries larger under
+    load.
+    """
 
     pending_bytes_max: int = 64 * MIB
-    """Bytes of all commands that may wait for their outcome. More are refused as `OVERLOADED`."""
+    """The maximum total size of pending commands. Further proposals are refused as `OVERLOADED`."""
 
     command_bytes_max: int = MIB
-    """The largest command. Larger ones are refused as `TOO_LARGE`. At most 1 MiB."""
+    """The maximum size of a command, at most 1 MiB. Larger ones are refused as `TOO_LARGE`."""
 
     entry_weight_max: int = 4096
-    """Greatest weight of the commands in one entry, unless it has a single one: see
-    `ReplicatedLog.propose`. An entry is applied in one turn of the event loop, so use a low value
-    if commands are slow to apply. At least 1."""
+    """The maximum total weight of an entry with several commands. At least 1.
 
-    apply_commands_per_turn_max: int = 500
-    """Commands applied in one turn of the event loop, or one entry if that has more. A turn ends
-    earlier if they take long."""
+    An entry is applied in one event loop iteration, so use a low value if commands are slow to
+    apply. See `ReplicatedLog.propose`.
+    """
+
+    apply_batch_commands_max: int = 500
+    """The maximum number of commands applied in one event loop iteration.
+
+    An entry is never split. The iteration yields earlier if the commands are slow.
+    """
 
     segment_bytes_max: int = 64 * MIB
-    """The log begins a new file when the current one has this size. At least 64 KiB."""
+    """The size at which the log starts a new segment file. At least 64 KiB."""
 
     snapshot_after_bytes: int = 64 * MIB
-    """A snapshot is written when commands of this size were applied since the last one. Then the
-    log before it is removed. At least 1."""
+    """The size of applied commands that triggers a snapshot and log compaction. At least 1."""
 
     snapshot_after_entries: int = 500_000
-    """The same for the number of entries. At least 1."""
+    """The number of applied entries that triggers a snapshot and log compaction. At least 1."""
 
     snapshot_retry_ms: int = 10_000
-    """Wait before the next try after a snapshot could not be written. At least 1."""
+    """The delay before a failed snapshot is retried. At least 1."""
 
     disk_reserve_bytes: int = 64 * MIB
-    """While less than this is free on the disk, the log does not grow: proposals are refused as
-    `DISK_FULL`; reads and elections go on. 0: it grows until writing fails."""
+    """The free disk space below which the log stops growing.
+
+    Proposals are then refused as `DISK_FULL`, while reads and elections continue. With 0, the log
+    grows until a write fails.
+    """
 
     trailing_entries: int = 5_000
-    """Entries kept in the log before a snapshot, for replicas that are a little behind."""
+    """The number of entries kept before a snapshot, for replicas that lag slightly."""
 
     trailing_bytes_max: int = 16 * MIB
-    """The same for their size."""
+    """The maximum total size of the trailing entries."""
 
     transfer_chunk_bytes: int = 128 * 1024
-    """Snapshots are sent to other replicas in parts of this size. 1 KiB to 1 MiB."""
+    """The size of the chunks in which snapshots are sent to peers. 1 KiB to 1 MiB."""
 
     digest_every_entries: int = 10_000
-    """How often replicas compare hashes of their states; less often if the state is larger than
-    4 MiB. A replica whose state differs from that of the others stops. At least 1."""
+    """How often replicas compare digests of their states. At least 1.
+
+    States above 4 MiB are compared less often. A replica whose state has diverged stops.
+    """
 
     state_format: str = ""
-    """The name of the format in which the state is written. Hashes are compared only between
-    replicas with the same format, because releases may differ in it. At most 64 characters."""
+    """The name of the state's format, at most 64 characters.
+
+    Releases may encode the state differently, so only replicas with the same format compare
+    digests.
+    """
 
     handshake_timeout_ms: int = 2_000
     """A new connection is closed if its handshake takes longer than this. At least 100."""
 
     reconnect_delay_min_ms: int = 20
-    """Wait before reconnecting to a peer; doubles with each failure. At least 1."""
+    """The initial delay of the exponential backoff for reconnecting to a peer. At least 1."""
 
     reconnect_delay_max_ms: int = 500
-    """The longest wait before reconnecting to a peer."""
+    """The maximum delay before reconnecting to a peer."""
 
     outbound_bytes_max: int = 32 * MIB
-    """A session is closed if this much data waits for a slow reader. At least 16 MiB."""
+    """The send backlog at which a session to a slow reader is closed. At least 16 MiB."""
 
     def __post_init__(self) -> None:
         _check(ID_PATTERN.fullmatch(self.cluster_id) is not None, "cluster_id", self.cluster_id)
@@ -190,11 +211,11 @@ class ReplicationConfig:
             "election_timeout_max_ms",
             self.election_timeout_max_ms,
         )
-        _check(self.change_patience_ms >= 1000, "change_patience_ms", self.change_patience_ms)
+        _check(self.change_timeout_ms >= 1000, "change_patience_ms", self.change_timeout_ms)
         _check(self.proposal_deadline_ms >= 100, "proposal_deadline_ms", self.proposal_deadline_ms)
         _check(self.pending_proposals_max >= 1, "pending_proposals_max", self.pending_proposals_max)
         _check(1 <= self.command_bytes_max <= MIB, "command_bytes_max", self.command_bytes_max)
-        _check(self.entries_under_way_max >= 1, "entries_under_way_max", self.entries_under_way_max)
+        _check(self.inflight_entries_max >= 1, "entries_under_way_max", self.inflight_entries_max)
         _check(
             self.pending_bytes_max >= self.command_bytes_max,
             "pending_bytes_max",
@@ -226,14 +247,14 @@ class ReplicationConfig:
             self.reconnect_delay_min_ms,
         )
         _check(self.outbound_bytes_max >= 16 * MIB, "outbound_bytes_max", self.outbound_bytes_max)
-        self._check_encrypted()
+        self._require_encryption()
 
     @property
     def is_local(self) -> bool:
-        """Whether it listens on loopback."""
+        """Whether this replica listens on loopback."""
         return _is_loopback(self.listen_host)
 
-    def _check_encrypted(self) -> None:
+    def _require_encryption(self) -> None:
         if self.tls is not None or self.insecure or not self.peers:
             return
         hosts = (self.listen_host, *(address.host for address in self.peers.values()))

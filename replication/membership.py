@@ -12,13 +12,13 @@ from replication.config import PeerAddress
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A voter of a configuration.
+    """A voting member of a configuration.
 
     Attributes:
-        disk_id: of the data directory that may vote under this name. Another one, such as an
-            emptied disk, may not vote until a configuration names it.
-        address: of its Raft link.
-        note: defined by the user of the log, which does not interpret it.
+        disk_id: The id of the data directory that may vote under this name. Any other directory,
+            such as an emptied one, may not vote until a configuration names it.
+        address: The address of the member's Raft link.
+        note: An opaque application string.
     """
 
     disk_id: str
@@ -28,14 +28,14 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class Configuration:
-    """The voters, from one seal in the log to the next.
+    """The set of voters between two seals in the log.
 
     Attributes:
-        number: counts configurations from 1; 0: this replica knows none.
-        members: by replica id.
-        departed: members of the previous configuration that left. They are notified.
-        base_index, base_term: of the seal of the previous configuration. A replica whose log does
-            not reach it cannot become leader.
+        number: The sequence number, from 1. It is 0 if this replica knows no configuration.
+        members: The voters by replica id.
+        departed: Members of the previous configuration that were removed and must be notified.
+        base_index, base_term: The position of the previous configuration's seal. A replica whose
+            log does not reach the seal cannot become leader.
     """
 
     number: int
@@ -63,10 +63,11 @@ class NewMember:
 
 @dataclass(frozen=True, slots=True)
 class MembershipChange:
-    """
+    """A request to add and remove members in one step.
+
     Attributes:
-        add: by replica id. An id that is a member already gets a new address or a new disk.
-        remove: ids of members, perhaps of the leader.
+        add: New members by replica id. An existing member gets a new address or a new disk.
+        remove: The ids of the members to remove, which may include the leader.
     """
 
     add: Mapping[str, NewMember] = field(default_factory=dict)
@@ -81,14 +82,15 @@ class MembershipChanged:
 
 
 class ChangeRefusalCause(StrEnum):
-    """
-    UNREADY: a new member was not reached, or did not receive the whole log, in time.
-    NO_QUORUM: too few of the next members are connected and up to date: writes would stop.
-    UNKNOWN: leadership was lost meanwhile. The change may have happened; it can be repeated safely.
+    """The reason why a membership change was refused.
+
+    * UNREADY: a new member was unreachable or did not catch up in time.
+    * NO_QUORUM: too few members of the next configuration are connected and up to date.
+    * UNKNOWN: leadership was lost. The change may have been committed, and is safe to retry.
     """
 
     NOT_LEADING = "not_leading"
-    UNDER_WAY = "under_way"
+    IN_PROGRESS = "in_progress"
     IMPOSSIBLE = "impossible"
     UNREADY = "unready"
     NO_QUORUM = "no_quorum"
@@ -97,10 +99,10 @@ class ChangeRefusalCause(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class ChangeRefused:
-    """Nothing has changed, unless the cause is UNKNOWN.
+    """A refused membership change. Nothing has changed, unless the cause is UNKNOWN.
 
     Attributes:
-        detail: names the obstacle.
+        detail: A message that names the obstacle.
     """
 
     cause: ChangeRefusalCause
@@ -116,11 +118,11 @@ class MembershipStatus:
     """The membership as one replica knows it.
 
     Attributes:
-        is_voter: the configuration names its disk, and its log is long enough to vote.
-        learners: replicas that are being brought up to date, by id, with the number of entries that
-            each lacks; None: not connected. Known to a leader only.
-        command_versions: the newest version of the commands that each member can read, by id, as
-            it said when it was last connected; None: never since this replica was started.
+        is_voter: Whether the configuration names this replica's disk and its log reaches the seal.
+        learners: The number of entries that each catching-up replica lacks, or None if it is not
+            connected. Only a leader has learners.
+        command_versions: The newest command version that each member reported, or None if the
+            member has not connected since this replica started.
     """
 
     configuration: Configuration

@@ -22,57 +22,56 @@ REJECTIONS: Final = (
     "tls_unknown_authority",
     "tls_wrong_identity",
 )
-"""Causes of `LogObserver.frame_rejected`.
+"""The causes passed to `LogObserver.frame_rejected`.
 
-`not_a_member`: a replica of this cluster that was removed, or waits to be added.
+`not_a_member` is a replica of this cluster that was removed or has not been added yet.
 """
 
 
 class LogObserver(Protocol):
-    """Called on the event loop. Must return at once and never raise."""
+    """Receives a replica's events on the event loop. Its methods must not block or raise."""
 
     def commands_committed(self, count: int) -> None:
-        """An entry with this many commands was applied here. 0: a new leader's empty entry."""
+        """Record an applied entry with `count` commands. A new leader's empty entry has 0."""
 
     def proposal_committed(self, latency_s: float) -> None:
-        """From `propose` to its `Committed` outcome, on the replica that proposed."""
+        """Record the time from `propose` to the `Committed` outcome, on the proposing replica."""
 
     def log_synced(self, duration_s: float, size_bytes: int) -> None:
-        """One write of the log reached stable storage."""
+        """Record that one write of the log has reached stable storage."""
 
     def leader_changed(self, leader_id: str | None) -> None:
-        """This replica has another leader than before, or none."""
+        """Record that this replica has a new leader, or none."""
 
     def frame_rejected(self, cause: str) -> None:
-        """A session was closed because of an invalid frame or certificate, or in its handshake.
-        `cause` is one of REJECTIONS."""
+        """Record a session that was closed for one of the causes in `REJECTIONS`."""
 
     def snapshot_written(self, index: int, size_bytes: int, duration_s: float) -> None:
-        """A snapshot of the state after this entry is durable."""
+        """Record that a snapshot of the state after entry `index` is durable."""
 
     def snapshot_failed(self) -> None:
-        """A snapshot could not be written or installed. It is retried later."""
+        """Record that a snapshot could not be written or installed. It is retried later."""
 
     def snapshot_installed(self, index: int, size_bytes: int) -> None:
-        """The state was replaced by a snapshot from the leader."""
+        """Record that a snapshot from the leader has replaced the state."""
 
     def disk_space_seen(self, free_bytes: int) -> None:
-        """Free space on the disk of the data directory."""
+        """Record the free space on the disk of the data directory."""
 
-    def configuration_begun(self, number: int, members: int) -> None:
-        """This replica uses this configuration from now on; 0: it knows none yet."""
+    def configuration_started(self, number: int, members: int) -> None:
+        """Record the configuration that this replica now uses. Number 0 means none yet."""
 
     def digest_compared(self) -> None:
-        """The hashes of this replica's state and of a peer's after the same entry were compared."""
+        """Record a comparison of this replica's state digest with a peer's at the same index."""
 
     def digest_mismatched(self) -> None:
-        """They differ, so one of the two replicas will stop."""
+        """Record that two digests differ, so one of the two replicas will stop."""
 
     def digest_judged(self, replica_id: str, is_wrong: bool) -> None:
-        """The hashes of a majority are equal. `is_wrong`: this replica has another one."""
+        """Record whether a replica's digest differs from the one that a majority agrees on."""
 
 
-class SilentObserver:
+class NullObserver:
     """Ignores all events."""
 
     def commands_committed(self, count: int) -> None: ...
@@ -93,7 +92,7 @@ class SilentObserver:
 
     def disk_space_seen(self, free_bytes: int) -> None: ...
 
-    def configuration_begun(self, number: int, members: int) -> None: ...
+    def configuration_started(self, number: int, members: int) -> None: ...
 
     def digest_compared(self) -> None: ...
 

@@ -10,11 +10,11 @@ from replication.membership import ChangeListener, MembershipChange, MembershipS
 
 @dataclass(frozen=True, slots=True)
 class Committed:
-    """Durable on a majority of replicas, and applied here. It can no longer be lost.
+    """The command is durable on a majority of replicas and was applied here. It cannot be lost.
 
     Attributes:
-        index: position in the log.
-        result: returned by the state machine.
+        index: The command's position in the log.
+        result: The value that the state machine returned.
     """
 
     index: int
@@ -22,7 +22,7 @@ class Committed:
 
 
 class RefusalCause(StrEnum):
-    """DISK_FULL: the leader's disk is nearly full. Reads still work."""
+    """The reason why a proposal was refused. With DISK_FULL, the leader still serves reads."""
 
     NOT_LEADING = "not_leading"
     TOO_LARGE = "too_large"
@@ -39,9 +39,9 @@ class ProposalRefused:
 
 @dataclass(frozen=True, slots=True)
 class OutcomeUnknown:
-    """Leadership was lost, or the proposal timed out. The command may be committed or not.
+    """Leadership was lost or the proposal timed out. The command may or may not be committed.
 
-    Propose it again only if committing it twice does no harm.
+    Retry the command only if it is idempotent.
     """
 
 
@@ -50,23 +50,23 @@ OutcomeListener = Callable[[ProposalOutcome], None]
 
 
 class TransferOutcome(StrEnum):
-    """The outcome of a transfer of leadership.
+    """The outcome of a leadership transfer.
 
-    HANDED_OVER: another replica leads, and this one knows it.
-    NOT_IN_TIME: there was no new leader within one election timeout. This one still leads, if it
-        can.
-    UNKNOWN_REPLICA: no other replica has this id.
-    OUT_OF_REACH: the target is not connected, or no replica is.
-    SHORT_OF_SPACE: the disk of the target, or of all others, is nearly full.
+    * TRANSFERRED: another replica leads, and this replica knows it.
+    * TIMED_OUT: no new leader emerged within one election timeout. This replica keeps leading if it
+      can.
+    * UNKNOWN_REPLICA: no other replica has this id.
+    * UNREACHABLE: the target is not connected, or no replica is.
+    * SHORT_OF_SPACE: the disk of the target, or of every other replica, is nearly full.
     """
 
-    HANDED_OVER = "handed_over"
+    TRANSFERRED = "transferred"
     NOT_LEADING = "not_leading"
     UNKNOWN_REPLICA = "unknown_replica"
-    OUT_OF_REACH = "out_of_reach"
+    UNREACHABLE = "unreachable"
     SHORT_OF_SPACE = "short_of_space"
-    UNDER_WAY = "under_way"
-    NOT_IN_TIME = "not_in_time"
+    IN_PROGRESS = "in_progress"
+    TIMED_OUT = "timed_out"
 
 
 TransferListener = Callable[[TransferOutcome], None]
@@ -74,26 +74,26 @@ TransferListener = Callable[[TransferOutcome], None]
 
 @dataclass(frozen=True, slots=True)
 class ReadReady:
-    """The state here includes every command that was committed before the read began.
+    """The local state includes every command that was committed before the read began.
 
     Attributes:
-        index: of the last entry applied here.
+        index: The index of the last entry applied here.
     """
 
     index: int
 
 
 class ReadRefusalCause(StrEnum):
-    """NOT_IN_TIME: no majority confirmed in time that this replica still leads."""
+    """The reason why a read was refused. TIMED_OUT means that no quorum confirmed the leader."""
 
     NOT_LEADING = "not_leading"
     OVERLOADED = "overloaded"
-    NOT_IN_TIME = "not_in_time"
+    TIMED_OUT = "timed_out"
 
 
 @dataclass(frozen=True, slots=True)
 class ReadRefused:
-    """The state here may be old."""
+    """The local state may be stale."""
 
     cause: ReadRefusalCause
 
@@ -104,13 +104,13 @@ ReadListener = Callable[[ReadOutcome], None]
 
 @dataclass(frozen=True, slots=True)
 class ElectionTimes:
-    """The last election that this replica has won, for reports about failovers.
+    """The timing of the last election that this replica won, for failover reports.
 
     Attributes:
-        heartbeat_ago_ms: age of the last message of the previous leader.
-        candidate_ago_ms: since this replica asked for votes, or for pre-votes.
-        elected_ago_ms: since it had a majority.
-        is_handover: the previous leader asked for the election.
+        heartbeat_ago_ms: The age of the previous leader's last message.
+        candidate_ago_ms: The time since this replica requested votes or pre-votes.
+        elected_ago_ms: The time since this replica won a majority.
+        is_handover: Whether the previous leader requested the election.
     """
 
     heartbeat_ago_ms: int
@@ -124,14 +124,14 @@ class LogStatus:
     """The status of one replica. All indexes count entries from 1.
 
     Attributes:
-        leader_id: the leader that this replica knows; None if it knows none.
-        leading: this replica leads, has contact with a majority, and its state is current.
-        leader_commit_index: the highest commit index that a leader has reported here; on a leader
-            its own. 0 before the first report: it is unknown how much this replica lacks.
-        entries_committed, commands_committed: since this process started.
-        is_short_of_space: the disk of this replica is nearly full, so that its log does not grow.
-        last_index: of the last entry in the log, committed or not.
-        election: None if this replica does not lead, or has taken over from no other leader.
+        leader_id: The leader that this replica knows, or None.
+        leading: Whether this replica leads, has contact with a quorum, and has a current state.
+        leader_commit_index: The highest commit index that a leader has reported to this replica, or
+            a leader's own. It is 0 before the first report, while the replica's lag is unknown.
+        entries_committed, commands_committed: Counts since this process started.
+        is_short_of_space: Whether the disk is nearly full, so that the log does not grow.
+        last_index: The index of the last entry in the log, committed or not.
+        election: None unless this replica leads and took over from another leader.
     """
 
     replica_id: str
@@ -149,14 +149,17 @@ class LogStatus:
 
 
 class LeadershipListener(Protocol):
-    """Is notified when this replica's leadership begins and ends, in the same turn of the loop."""
+    """Is notified when this replica gains or loses leadership, in the same event loop iteration."""
 
     def leadership_gained(self, term: int) -> None:
-        """An entry of this term is committed and applied here: the state is current."""
+        """Start leading. An entry of this term is committed and applied, so the state is current."""
 
     def leadership_lost(self, term: int) -> None:
-        """All open proposals were answered before: with `OutcomeUnknown`, or as refused if they
-        waited for a transfer of leadership."""
+        """Stop leading.
+
+        Every pending proposal has already received its outcome: `OutcomeUnknown`, or a refusal if
+        it was waiting for a leadership transfer.
+        """
 
 
 class ReplicatedLog(Protocol):
@@ -165,37 +168,39 @@ class ReplicatedLog(Protocol):
     def propose(self, command: bytes, on_outcome: OutcomeListener, weight: int = 1) -> None:
         """Propose a command.
 
-        Proposals made in one turn of the loop become one entry, up to a size and a weight.
-        `on_outcome` is called exactly once, never from within this call: right after the command
-        was applied here and before the next one is, or when it is refused or times out. After a
-        fatal error it is not called any more.
+        Proposals from one event loop iteration are batched into one entry, up to a size and a
+        weight. `on_outcome` is called exactly once, and never from within this call: right after
+        the command was applied here and before the next command is, or when the proposal is refused
+        or times out. It is not called after a fatal error.
 
         Args:
-            weight: how many small commands take as long to apply.
+            weight: The cost of applying the command, as a number of small commands.
         """
 
     def read(self, on_outcome: ReadListener) -> None:
-        """Begin a linearizable read of the state here.
+        """Start a linearizable read of the local state.
 
-        `on_outcome` is called exactly once, never from within this call. With `ReadReady` the state
-        may be read, in that call or later. Only a leader answers so, after a majority has confirmed
-        that it still leads. Reads of one turn share one round of messages.
+        `on_outcome` is called exactly once, and never from within this call. After `ReadReady`, the
+        state may be read in that callback or later. Only a leader reports `ReadReady`, after a
+        quorum has confirmed its leadership. Reads from one event loop iteration share one round of
+        messages.
         """
 
     def transfer_leadership(self, to: str | None, on_outcome: TransferListener) -> None:
         """Transfer leadership to `to`, or to the most up-to-date replica with enough disk space.
 
-        Meanwhile, for one election timeout at most, proposals wait. If the transfer succeeds they
-        are refused, else they are committed as usual. `on_outcome` is called exactly once, never
-        from within this call.
+        Proposals wait during the transfer, for at most one election timeout. They are refused if
+        the transfer succeeds, and committed as usual otherwise. `on_outcome` is called exactly
+        once, and never from within this call.
         """
 
     def change_members(self, change: MembershipChange, on_outcome: ChangeListener) -> None:
-        """Add members, remove members, or both at once. Writes pause for one election at most.
+        """Add members, remove members, or both in one step. Writes pause for at most one election.
 
-        New members are brought up to date first. A change is refused if too few of the next members
-        are connected. When it succeeds, leadership ends, and a member of the new configuration is
-        elected. `on_outcome` is called exactly once, never from within this call.
+        New members catch up first. The change is refused if too few members of the next
+        configuration are connected. When it succeeds, this replica steps down and the new
+        configuration elects a leader. `on_outcome` is called exactly once, and never from within
+        this call.
         """
 
     def membership(self) -> MembershipStatus: ...

@@ -9,13 +9,14 @@ class SnapshotUnreadable(Exception):
 
 
 class Capture(Protocol):
-    """The state after one entry. Later commands do not change it."""
+    """An immutable view of the state after one entry."""
 
     def chunks(self) -> Iterator[bytes]:
-        """The state as bytes. Equal states must give equal bytes. Called once.
+        """Yield the encoded state. Equal states must yield equal bytes.
 
-        Runs in another thread while commands are applied. The thread pauses after each chunk for
-        the event loop, so a chunk should take about a millisecond. 1 byte to 512 MiB each.
+        This is called once, in another thread, while commands are applied. The thread yields to the
+        event loop after each chunk, so a chunk should take about a millisecond. A chunk has 1 byte
+        to 512 MiB.
         """
 
 
@@ -23,38 +24,35 @@ class Restoration(Protocol):
     """A state that is being built from a snapshot, while the current one is still in use."""
 
     def take(self, chunk: bytes) -> None:
-        """Receive the next chunk of `Capture.chunks`, perhaps of another replica.
+        """Load the next chunk that `Capture.chunks` yielded, possibly on another replica.
 
-        Runs in another thread, so it must not touch anything that the event loop uses.
+        This runs in another thread, so it must not touch anything that the event loop uses.
 
         Raises:
-            SnapshotUnreadable: the current state is unchanged.
+            SnapshotUnreadable: The chunk is invalid. The current state is unchanged.
         """
 
-    def put_in_place(self) -> None:
-        """Replace the current state. Called on the event loop, after the last chunk."""
+    def install(self) -> None:
+        """Replace the current state. This is called on the event loop, after the last chunk."""
 
 
 class StateMachine(Protocol):
-    """Deterministic: must not use clocks, random numbers or the environment, and never waits."""
+    """A deterministic state machine. It must not block or use clocks, randomness or I/O."""
 
     def apply(self, index: int, command: bytes) -> object:
-        """Apply a committed command.
+        """Apply a committed command, and return the result for `Committed.result`.
 
-        Called once for every command on every replica, in the order of the log. Must not raise,
-        whatever the bytes: return a value that refuses an invalid command. An exception is a bug,
-        and stops the process.
+        This is called once for every command on every replica, in log order. It must not raise for
+        any input; an invalid command gets a refusal as its result. An exception is a bug and stops
+        the process.
 
         Args:
-            index: position in the log; the commands of one entry share it.
-            command: as it was proposed.
-
-        Returns:
-            The result for the proposer, which receives it as `Committed.result`.
+            index: The position in the log, which the commands of one entry share.
+            command: The bytes that were proposed.
         """
 
     def capture(self) -> Capture:
-        """Keep the current state for a snapshot. Runs on the event loop: a few ms at most."""
+        """Capture the state for a snapshot. This runs on the event loop and may take a few ms."""
 
     def restore(self, index: int) -> Restoration:
         """Begin to restore a snapshot that includes all entries up to `index`."""

@@ -1,10 +1,10 @@
-"""Chooses the best survivor when a majority of the disks is lost, and judges what may be missing.
+"""Chooses the best surviving replica after a quorum of disks is lost, and assesses the data loss.
 
-An entry is committed once a majority has it on disk. So with a majority of the disks nothing is
-lost, and there is nothing to recover. With fewer, the survivor whose last entry has the highest
-term, and of those the longest log, has every committed entry that any survivor has (Ongaro,
-"Consensus: Bridging Theory and Practice", 2014, section 3.6). If the missing disks are a majority,
-they may have committed further entries, which no survivor knows.
+An entry is committed once a majority has it on disk, so nothing is lost while a majority of the
+disks survives. With fewer disks, the best survivor is the one whose last entry has the highest
+term, and among those the one with the longest log. It has every committed entry that any survivor
+has (Ongaro, "Consensus: Bridging Theory and Practice", 2014, section 3.6). If the missing disks
+form a majority, they may have committed further entries that no survivor knows.
 """
 
 from collections.abc import Sequence
@@ -15,7 +15,7 @@ from replication.quorum import majority_of
 
 
 class RecoveryRefused(Exception):
-    """There is nothing to recover, or it is impossible. The text has the reason and the remedy."""
+    """Recovery is unnecessary or impossible. The message has the reason and the remedy."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,9 +23,9 @@ class Survivor:
     """One intact data directory.
 
     Attributes:
-        place: its name in messages, such as its path.
-        ballot_term: the highest term that it knows.
-        commit_index: up to this index it knows entries to be committed.
+        place: The directory's name in messages, such as its path.
+        ballot_term: The highest term that the replica has seen.
+        commit_index: The highest index that the replica knows to be committed.
     """
 
     place: str
@@ -50,15 +50,16 @@ class Survivor:
 
 
 @dataclass(frozen=True, slots=True)
-class Judgement:
-    """
+class Assessment:
+    """The result of comparing the survivors.
+
     Attributes:
-        best: the survivor with whose log the cluster continues.
-        certain_index: all entries up to it are committed.
-        missing: members of the configuration without a surviving disk.
-        may_be_lost: whether there may be committed entries that no survivor has.
-        why: the reason, in a sentence.
-        set_aside: survivors that cannot be used, each with the reason.
+        best: The survivor whose log the cluster continues from.
+        certain_index: The highest index that is certainly committed.
+        missing: The members of the configuration without a surviving disk.
+        may_be_lost: Whether there may be committed entries that no survivor has.
+        why: A sentence that explains `may_be_lost`.
+        set_aside: A message for each survivor that cannot be used.
     """
 
     best: Survivor
@@ -70,76 +71,79 @@ class Judgement:
 
     @property
     def possible(self) -> tuple[int, int] | None:
-        """First and last of the entries that may or may not be committed."""
+        """The first and last index of the entries that may or may not be committed."""
         first = self.certain_index + 1
         return (first, self.best.last_index) if first <= self.best.last_index else None
 
 
-def judge(survivors: Sequence[Survivor]) -> Judgement:
-    """
+def assess_survivors(survivors: Sequence[Survivor]) -> Assessment:
+    """Choose the survivor to continue from.
+
     Raises:
-        RecoveryRefused
+        RecoveryRefused: Recovery is unnecessary or impossible.
     """
-    _check_they_belong_together(survivors)
+    _require_same_cluster(survivors)
     number = max(survivor.configuration.number for survivor in survivors)
     newest = [each for each in survivors if each.configuration.number == number]
     configuration = newest[0].configuration
     if number == 0:
         raise RecoveryRefused(
-            "none of these was ever a member of a cluster: there is nothing to recover. Masters "
-            "with empty directories form a new cluster"
+            "none of these directories ever belonged to a cluster: there is nothing to "
+            "recover. Masters with empty directories form a new cluster"
         )
     if any(each.configuration.members != configuration.members for each in newest):
         raise RecoveryRefused(
-            f"these have different members in configuration {number}: some are from before a "
-            "restore of the cluster, others from after it; name only those from after it"
+            f"these directories have different members in configuration {number}: some "
+            "are from before a restore of the cluster, others from after it; name only "
+            "those from after it"
         )
-    able = [each for each in newest if each.has_base]
+    eligible = [each for each in newest if each.has_base]
     members = sorted(configuration.members)
     quorum = majority_of(len(members))
-    present = {each.replica_id for each in able if each.is_member}
+    present = {each.replica_id for each in eligible if each.is_member}
     missing = tuple(name for name in members if name not in present)
     if len(present) >= quorum:
         raise RecoveryRefused(
             f"{len(present)} of {len(members)} survive, and {quorum} are enough: nothing to "
             f"recover, start them ({', '.join(sorted(present))})"
         )
-    if not able:
+    if not eligible:
         raise RecoveryRefused(
-            f"none of these has entry {configuration.base_index}, with which configuration "
-            f"{number} begins: their logs are too old. Restore a backup"
+            f"none of these directories has entry {configuration.base_index}, with which "
+            f"configuration {number} begins: their logs are too old. Restore a backup"
         )
-    best = max(able, key=lambda each: (each.last_term, each.last_index, each.is_member))
-    return Judgement(
+    best = max(eligible, key=lambda each: (each.last_term, each.last_index, each.is_member))
+    return Assessment(
         best,
-        max(each.commit_index for each in able),
+        max(each.commit_index for each in eligible),
         missing,
         len(missing) >= quorum,
-        _why(len(members), quorum, missing, best),
-        tuple(_set_aside(each, number) for each in survivors if each not in able),
+        _explain_loss(len(members), quorum, missing, best),
+        tuple(_explain_exclusion(each, number) for each in survivors if each not in eligible),
     )
 
 
-def _check_they_belong_together(survivors: Sequence[Survivor]) -> None:
+def _require_same_cluster(survivors: Sequence[Survivor]) -> None:
     if not survivors:
         raise RecoveryRefused("none of the named data directories can be read")
     clusters = sorted({survivor.cluster_id for survivor in survivors})
     if len(clusters) > 1:
-        places = "; ".join(f"{each.place} is of {each.cluster_id!r}" for each in survivors)
+        places = "; ".join(f"{each.place} belongs to {each.cluster_id!r}" for each in survivors)
         raise RecoveryRefused(
-            f"these are of different clusters: {places}. Name those of one cluster"
+            f"these directories belong to different clusters: {places}. Name the "
+            "directories of one cluster"
         )
     by_id: dict[str, Survivor] = {}
     for survivor in survivors:
         other = by_id.setdefault(survivor.replica_id, survivor)
         if other is not survivor:
             raise RecoveryRefused(
-                f"{other.place} and {survivor.place} are both of {survivor.replica_id}; name only "
-                "the newer one"
+                f"{other.place} and {survivor.place} both belong to "
+                f"{survivor.replica_id}; name only the newer one"
             )
 
 
-def _why(members: int, quorum: int, missing: Sequence[str], best: Survivor) -> str:
+def _explain_loss(members: int, quorum: int, missing: Sequence[str], best: Survivor) -> str:
     names = ", ".join(missing)
     if len(missing) < quorum:
         return (
@@ -153,7 +157,7 @@ def _why(members: int, quorum: int, missing: Sequence[str], best: Survivor) -> s
     )
 
 
-def _set_aside(survivor: Survivor, number: int) -> str:
+def _explain_exclusion(survivor: Survivor, number: int) -> str:
     if survivor.configuration.number < number:
         return (
             f"{survivor.place} knows only configuration {survivor.configuration.number}, but there "

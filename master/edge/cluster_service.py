@@ -44,10 +44,10 @@ _Context = grpc.aio.ServicerContext[Any, Any]
 _TRANSFER_FAILURES = {
     TransferOutcome.NOT_LEADING: "this master has just lost leadership",
     TransferOutcome.UNKNOWN_REPLICA: "there is no such master",
-    TransferOutcome.OUT_OF_REACH: "the leader is not connected to that master",
+    TransferOutcome.UNREACHABLE: "the leader is not connected to that master",
     TransferOutcome.SHORT_OF_SPACE: "that master is short of disk space; see: trimast masters",
-    TransferOutcome.UNDER_WAY: "another transfer is in progress",
-    TransferOutcome.NOT_IN_TIME: (
+    TransferOutcome.IN_PROGRESS: "another transfer is in progress",
+    TransferOutcome.TIMED_OUT: (
         "that master did not take over in time; see who leads: trimast masters"
     ),
 }
@@ -251,7 +251,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
         if request.to != own_id:
             await self._record(leader, f"transfer leadership to {request.to or 'anybody'}", context)
             outcome = await hand_over(self._leader_check.replicated_log, to=request.to or None)
-            if outcome is not TransferOutcome.HANDED_OVER:
+            if outcome is not TransferOutcome.TRANSFERRED:
                 detail = f"{own_id} still leads: {_TRANSFER_FAILURES[outcome]}"
                 await abort(context, status_of(outcome), detail)
         leader_id = self._leader_check.replicated_log.status().leader_id

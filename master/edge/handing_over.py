@@ -20,4 +20,4 @@ async def hand_over_before_stop(replicated_log: ReplicatedLog, *, within_s: floa
         async with asyncio.timeout(within_s):
             return await hand_over(replicated_log)
     except TimeoutError:
-        return TransferOutcome.NOT_IN_TIME
+        return TransferOutcome.TIMED_OUT

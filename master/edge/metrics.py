@@ -335,7 +335,7 @@ class MasterMetrics:
     def disk_space_seen(self, free_bytes: int) -> None:
         self.disk_free.set(free_bytes)
 
-    def configuration_begun(self, number: int, members: int) -> None:
+    def configuration_started(self, number: int, members: int) -> None:
         self.configuration.set(number)
         self.members.set(members)
 

@@ -35,16 +35,16 @@ _CHANGE_STATUS: Final = {
     ChangeRefusalCause.IMPOSSIBLE: StatusCode.INVALID_ARGUMENT,
     ChangeRefusalCause.NO_QUORUM: StatusCode.ABORTED,
     ChangeRefusalCause.NOT_LEADING: StatusCode.UNAVAILABLE,
-    ChangeRefusalCause.UNDER_WAY: StatusCode.ABORTED,
+    ChangeRefusalCause.IN_PROGRESS: StatusCode.ABORTED,
     ChangeRefusalCause.UNKNOWN: StatusCode.UNAVAILABLE,
     ChangeRefusalCause.UNREADY: StatusCode.ABORTED,
 }
 _TRANSFER_STATUS: Final = {
-    TransferOutcome.NOT_IN_TIME: StatusCode.DEADLINE_EXCEEDED,
+    TransferOutcome.TIMED_OUT: StatusCode.DEADLINE_EXCEEDED,
     TransferOutcome.NOT_LEADING: StatusCode.UNAVAILABLE,
-    TransferOutcome.OUT_OF_REACH: StatusCode.ABORTED,
+    TransferOutcome.UNREACHABLE: StatusCode.ABORTED,
     TransferOutcome.SHORT_OF_SPACE: StatusCode.ABORTED,
-    TransferOutcome.UNDER_WAY: StatusCode.ABORTED,
+    TransferOutcome.IN_PROGRESS: StatusCode.ABORTED,
     TransferOutcome.UNKNOWN_REPLICA: StatusCode.NOT_FOUND,
 }
 _HTTP_STATUS: Final = {

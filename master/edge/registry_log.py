@@ -148,7 +148,7 @@ class RestoredRegistry:
         except BadMessage as error:
             raise SnapshotUnreadable(f"of entry {self._index}: {error}") from error
 
-    def put_in_place(self) -> None:
+    def install(self) -> None:
         assert self._reading.is_whole, "the engine gives all that was captured"
         replace_all(self._state, self._reading.state)
         self._in_place()

@@ -59,7 +59,7 @@ def replication_config(config: MasterConfig) -> ReplicationConfig:
         election_timeout_min_ms=config.election_timeout_min_ms,
         election_timeout_max_ms=config.election_timeout_max_ms,
         entry_weight_max=COMMANDS_A_TURN_MAX,
-        apply_commands_per_turn_max=COMMANDS_A_TURN_MAX,
+        apply_batch_commands_max=COMMANDS_A_TURN_MAX,
     )
 
 

@@ -1,4 +1,4 @@
-"""Notifies the user of the log when this replica's leadership begins and ends, once a term."""
+"""Notifies the application when this replica gains or loses leadership, once per term."""
 
 from collections.abc import Callable
 
@@ -8,14 +8,15 @@ from replication.observer import LogObserver
 from replication.replicated_log import LeadershipListener
 
 
-class Announcing:
-    """
+class LeadershipNotifier:
+    """Reports leadership changes to the listener and the observer.
+
     Args:
-        instance: of the current configuration.
-        applied_term: of the last applied entry; None between two configurations.
+        instance: Returns the Raft instance of the current configuration.
+        applied_term: Returns the term of the last applied entry, or None between configurations.
 
     Attributes:
-        term: in which this replica leads, once the listener knows; else None.
+        term: The term in which this replica leads, once the listener was notified; otherwise None.
     """
 
     def __init__(
@@ -35,15 +36,16 @@ class Announcing:
         self._leader_id: str | None = None
         self.term: int | None = None
 
-    def note(self) -> None:
-        """Called whenever leadership may have changed."""
+    def update(self) -> None:
+        """Notify the listener if leadership has changed."""
         instance = self._instance()
         core = instance.core
         leads = core.is_leader
         if self.term is not None and not (leads and core.term == self.term):
-            self.lose()
-        # N24: a new leader does not know which entries its predecessors have committed, until one
-        # of its own term is (section 6.4, step 1). Announced earlier, it would serve old state.
+            self.step_down()
+        # N24: a new leader does not know which entries its predecessors have committed until an
+        # entry of its own term is committed (section 6.4, step 1). Before that, it would serve
+        # stale state.
         if leads and self.term is None and self._applied_term() == core.term:
             self.term = core.term
             self._listener.leadership_gained(self.term)
@@ -52,7 +54,7 @@ class Announcing:
             self._leader_id = leader_id
             self._observer.leader_changed(leader_id)
 
-    def lose(self) -> None:
+    def step_down(self) -> None:
         if self.term is None:
             return
         term, self.term = self.term, None

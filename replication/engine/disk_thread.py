@@ -1,7 +1,7 @@
-"""Writes and syncs the log in a thread of its own, with little latency.
+"""Writes and syncs the log in a dedicated thread, with low latency.
 
-Every commit waits for the thread. An executor and a future take three turns of the event loop and
-some locks. Here a queue leads to the thread, and a descriptor that the loop watches leads back.
+Every commit waits for this thread. An executor and a future would cost three event loop iterations
+and several locks. Instead, a queue carries requests to the thread, and an eventfd wakes the loop.
 """
 
 import asyncio
@@ -15,8 +15,8 @@ from typing import Final
 from replication.engine.disk.wal_flush import Flush
 
 
-def perform(flush: Flush) -> float:
-    """Write and sync. Returns the seconds it took; raises `OSError`."""
+def perform_flush(flush: Flush) -> float:
+    """Write and sync, and return the duration in seconds. Raises `OSError` on failure."""
     began_s = time.monotonic()
     flush.perform()
     return time.monotonic() - began_s
@@ -24,13 +24,15 @@ def perform(flush: Flush) -> float:
 
 class DiskThread:
     def __init__(self, name: str, on_end: Callable[[Flush, float | Exception], None]) -> None:
-        """
+        """Start the thread.
+
         Args:
-            on_end: called on the event loop with the flush and its duration in seconds, or error.
+            on_end: Called on the event loop with the flush, and its duration in seconds or its
+                error.
         """
         self._loop = asyncio.get_running_loop()
         self._on_end = on_end
-        self._asked: Final[SimpleQueue[Flush | None]] = SimpleQueue()
+        self._requests: Final[SimpleQueue[Flush | None]] = SimpleQueue()
         self._done: Final[SimpleQueue[tuple[Flush, float | Exception]]] = SimpleQueue()
         self._wake_up = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         self._loop.add_reader(self._wake_up, self._collect)
@@ -40,22 +42,22 @@ class DiskThread:
         self._thread.start()
 
     def start(self, flush: Flush) -> None:
-        """One at a time."""
+        """Start a flush. Only one flush may run at a time."""
         self._idle.clear()
-        self._asked.put(flush)
+        self._requests.put(flush)
 
     async def stop(self) -> None:
-        """Returns when the current flush has ended and `on_end` was called."""
+        """Stop the thread, after the current flush has finished and `on_end` was called."""
         await self._idle.wait()
-        self._asked.put(None)
+        self._requests.put(None)
         self._thread.join()
         self._loop.remove_reader(self._wake_up)
         os.close(self._wake_up)
 
     def _work(self) -> None:
-        while (flush := self._asked.get()) is not None:
+        while (flush := self._requests.get()) is not None:
             try:
-                result: float | Exception = perform(flush)
+                result: float | Exception = perform_flush(flush)
             except Exception as error:
                 result = error
             self._done.put((flush, result))

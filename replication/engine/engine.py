@@ -1,14 +1,15 @@
-"""One replica as a state machine: it receives frames, sessions, syncs and time, and takes steps.
+"""One replica as a state machine, driven by frames, sessions, fsyncs and time.
 
-It never waits or starts anything, so an event loop and the simulator can drive it. After `wake`
-they call `step`, run what `take_flush` and `take_job` return, and come back at `next_deadline_s`.
+The engine never blocks or starts anything, so both an event loop and the simulator can drive it.
+After `wake`, the driver calls `step`, runs what `take_flush` and `take_job` return, and calls
+`step` again at `next_deadline_s`.
 """
 
 from collections.abc import Callable
 from random import Random
 
 from replication.config import ReplicationConfig
-from replication.engine.announcing import Announcing
+from replication.engine.announcing import LeadershipNotifier
 from replication.engine.disk import entry
 from replication.engine.disk.files import Directory
 from replication.engine.disk.job_queue import Job, JobQueue
@@ -40,14 +41,14 @@ from replication.state_machine import Restoration, StateMachine
 
 
 class Engine:
-    """Implements `ReplicatedLog`.
+    """Implements `ReplicatedLog` without performing I/O of its own.
 
     Args:
-        state_machine: holds the state of the store's newest snapshot, if there is one.
-        membership: of the same data directory as `wal` and `store`.
-        files: that directory.
-        now_s: seconds, without the time in which messages could not be read: `ListeningClock`.
-        wake: asks the driver for a `step`, later; called often.
+        state_machine: Holds the state of the store's newest snapshot, if there is one.
+        membership: The membership store in the same data directory as `wal` and `store`.
+        files: The data directory.
+        now_s: A `ListeningClock`, which excludes the time in which messages could not be read.
+        wake: Asks the driver to call `step` soon. It is called often.
     """
 
     def __init__(
@@ -74,7 +75,7 @@ class Engine:
         self._wake = wake
         self._fail_stop = fail_stop
         self._jobs = JobQueue()
-        self._snapshotting = Snapshotting(
+        self._compactor = Snapshotting(
             config,
             store=store,
             files=files,
@@ -87,7 +88,7 @@ class Engine:
             being_sent=lambda: self._instance.leading.sending.being_sent,
         )
         self._proposals = Proposals(config, now_s=now_s, observer=observer)
-        self._applying = Applying(
+        self._applier = Applying(
             config,
             state_machine=state_machine,
             wal=wal,
@@ -97,11 +98,11 @@ class Engine:
             now_s=now_s,
             on_entry=self._entry_applied,
         )
-        self._announcing = Announcing(
+        self._notifier = LeadershipNotifier(
             listener,
             instance=lambda: self._instance,
             applied_term=lambda: (
-                None if self._participation.is_between else self._applying.applied_term
+                None if self._participation.is_between else self._applier.applied_term
             ),
             proposals=self._proposals,
             observer=observer,
@@ -122,15 +123,15 @@ class Engine:
         )
         self._participation = Participation(
             parts,
-            applied_index=lambda: self._applying.applied_index,
-            before_end=self._announcing.lose,
+            applied_index=lambda: self._applier.applied_index,
+            before_end=self._notifier.step_down,
             wake=wake,
         )
 
-    # Called by the user of the log.
+    # Called by the application.
 
     def propose(self, command: bytes, on_outcome: OutcomeListener, weight: int = 1) -> None:
-        if self._is_over:
+        if self._has_stopped:
             return
         self._proposals.is_short_of_space = self._instance.is_short_of_space
         self._proposals.add(command, on_outcome, weight, is_leading=self.is_leading)
@@ -138,19 +139,19 @@ class Engine:
             self._wake()
 
     def read(self, on_outcome: ReadListener) -> None:
-        if self._is_over:
+        if self._has_stopped:
             return
         self._instance.reads.add(on_outcome, is_leading=self.is_leading)
         self._wake()
 
     def transfer_leadership(self, to: str | None, on_outcome: TransferListener) -> None:
-        if self._is_over:
+        if self._has_stopped:
             return
         self._instance.transferring.begin(to, on_outcome, is_leading=self.is_leading)
         self._wake()
 
     def change_members(self, change: MembershipChange, on_outcome: ChangeListener) -> None:
-        if self._is_over:
+        if self._has_stopped:
             return
         self._instance.changing.begin(change, on_outcome, is_leading=self.is_leading)
         self._wake()
@@ -165,11 +166,11 @@ class Engine:
             leading=self.is_leading,
             term=self._instance.core.term,
             commit_index=self._instance.core.commit_index,
-            applied_index=self._applying.applied_index,
+            applied_index=self._applier.applied_index,
             leader_commit_index=self._instance.leader_commit_index,
             last_index=self._wal.last_index,
-            entries_committed=self._applying.entries_committed,
-            commands_committed=self._applying.commands_committed,
+            entries_committed=self._applier.entries_committed,
+            commands_committed=self._applier.commands_committed,
             is_short_of_space=self._participation.is_short_of_space,
             election=self._instance.elections.last_election(),
         )
@@ -177,15 +178,15 @@ class Engine:
     @property
     def is_leading(self) -> bool:
         return (
-            not self._is_over
-            and self._announcing.term is not None
+            not self._has_stopped
+            and self._notifier.term is not None
             and self._instance.core.is_leader
             and self._instance.leading.has_quorum()
         )
 
     @property
     def leader_id(self) -> str | None:
-        return None if self._is_over else self._instance.elections.known_leader
+        return None if self._has_stopped else self._instance.elections.known_leader
 
     @property
     def open_sessions(self) -> frozenset[str]:
@@ -193,35 +194,35 @@ class Engine:
 
     @property
     def info(self) -> ReplicaInfo:
-        """Sent to a peer when a session begins. All of it is on disk."""
+        """The replica's durable state, which is sent to a peer when a session opens."""
         with self._fail_stop:
             self._wal.make_term_durable()
         return self._participation.info
 
     def follower(self, peer: str) -> Follower | None:
-        """The record that a leader has of this peer; None unless this replica leads."""
+        """Return the leader's progress record of a peer, or None unless this replica leads."""
         return self._instance.leading.follower(peer) if self._instance.core.is_leader else None
 
     # Called by the driver.
 
     def session_opened(self, peer: str, info: ReplicaInfo) -> None:
-        if self._is_over:
+        if self._has_stopped:
             return
         with self._fail_stop:
             self._participation.session_opened(peer, info)
             self._wake()
 
     def session_closed(self, peer: str, *, by_peer: bool) -> None:
-        """`by_peer`: the other side closed it, as its system does for a process that is killed."""
-        if self._is_over:
+        """Handle a closed session. `by_peer` is also true if the peer's process was killed."""
+        if self._has_stopped:
             return
         with self._fail_stop:
             self._participation.session_closed(peer, by_peer=by_peer)
             self._wake()
 
     def received(self, peer: str, frame: bytes) -> None:
-        """Raises `wire.MalformedFrame` and then has changed nothing."""
-        if self._is_over or peer not in self._participation.peer_infos:
+        """Handle a frame. Raises `wire.MalformedFrame`, without any effect, if it is invalid."""
+        if self._has_stopped or peer not in self._participation.peer_infos:
             return
         message = wire.decode(frame)
         with self._fail_stop:
@@ -235,11 +236,11 @@ class Engine:
                     self._instance.received(peer, message)
                     if self._instance.needs_no_step(message.body):
                         return
-            self._announcing.note()
+            self._notifier.update()
             self._wake()
 
     def step(self) -> None:
-        if self._is_over:
+        if self._has_stopped:
             return
         with self._fail_stop:
             if self._participation.run():
@@ -248,8 +249,8 @@ class Engine:
                 self._is_stepping = False
 
     def next_deadline_s(self) -> float:
-        """When to call `step` again at the latest; infinite after a stop."""
-        if self._is_over or self._participation.is_waiting_for_disk:
+        """Return the latest time at which to call `step` again, or infinity after a stop."""
+        if self._has_stopped or self._participation.is_waiting_for_disk:
             return float("inf")
         return min(
             self._instance.next_deadline_s(),
@@ -258,15 +259,15 @@ class Engine:
         )
 
     def space_changed(self, *, is_short: bool) -> None:
-        """Called when the disk has too little space left, or enough again."""
+        """Record that the disk has run low on space, or has enough space again."""
         self._participation.is_short_of_space = is_short
         self._wake()
 
     def take_flush(self) -> Flush | None:
-        return None if self._is_over else self._wal.take_flush()
+        return None if self._has_stopped else self._wal.take_flush()
 
     def flushed(self, flush: Flush, duration_s: float) -> None:
-        if self._is_over:
+        if self._has_stopped:
             return
         with self._fail_stop:
             self._observer.log_synced(duration_s, flush.size_bytes)
@@ -277,8 +278,8 @@ class Engine:
                 self._wake()
 
     def take_marker(self) -> Flush | None:
-        """After a while without a flush. `marker_written` must follow, and no `flushed`."""
-        return None if self._is_over else self._wal.take_marker()
+        """Return the sync marker to write after an idle period, and expect `marker_written`."""
+        return None if self._has_stopped else self._wal.take_marker()
 
     def marker_written(self) -> None:
         self._wal.marker_written()
@@ -286,22 +287,22 @@ class Engine:
             self._wake()  # The next configuration begins once nothing is being written.
 
     def take_job(self) -> Job | None:
-        """Long work on files. Its steps may run in another thread, which pauses after each."""
-        return None if self._is_over else self._jobs.take()
+        """Return the next long file operation. Its steps may run in another thread."""
+        return None if self._has_stopped else self._jobs.take()
 
-    def job_ended(self, job: Job, error: Exception | None) -> None:
-        if self._is_over:
+    def job_finished(self, job: Job, error: Exception | None) -> None:
+        if self._has_stopped:
             return
         with self._fail_stop:
             self._jobs.ended(job, error)
             self._wake()
 
     def stop(self) -> None:
-        """Answer everything that is open, and stop leading. Later calls do nothing."""
-        if self._is_over:
+        """Resolve all pending requests and stop leading. Later calls do nothing."""
+        if self._has_stopped:
             return
         with self._fail_stop:
-            self._announcing.lose()
+            self._notifier.step_down()
             self._proposals.answer_refused()
             self._instance.reads.abandon_all()
             self._instance.transferring.abandon()
@@ -309,7 +310,7 @@ class Engine:
         self._is_stopped = True
 
     @property
-    def _is_over(self) -> bool:
+    def _has_stopped(self) -> bool:
         return self._is_stopped or self._fail_stop.fatal is not None
 
     @property
@@ -323,23 +324,23 @@ class Engine:
 
     def _step(self) -> None:
         self._instance.run_timers()
-        self._announcing.note()
+        self._notifier.update()
         self._proposals.answer_refused()
         self._proposals.expire()
         self._instance.transferring.yield_if_short(is_leading=self.is_leading)
-        self._instance.transferring.run(applied_index=self._applying.applied_index)
+        self._instance.transferring.run(applied_index=self._applier.applied_index)
         commit_index, last_index = self._instance.core.commit_index, self._wal.last_index
         self._tick()
         self._seal()
         self._apply()
         if self._proposals.can_go_on and not self._participation.is_between:
-            # Commits made room for waiting proposals, or their proposers proposed more.
+            # Commits have made room for waiting proposals, or their callbacks have proposed more.
             self._tick()
         if commit_index < self._instance.core.commit_index and last_index == self._wal.last_index:
             self._instance.leading.commit_advanced()
-        self._snapshotting.run(self._applying.applied_index)
-        self._announcing.note()
-        self._instance.reads.run(applied_index=self._applying.applied_index)
+        self._compactor.run(self._applier.applied_index)
+        self._notifier.update()
+        self._instance.reads.run(applied_index=self._applier.applied_index)
         if self._can_go_on:
             self._wake()
 
@@ -348,7 +349,7 @@ class Engine:
         if not self._instance.may_tick:
             return
         self._proposals.is_held = self._instance.is_holding
-        payload = self._proposals.pack() if self._announcing.term is not None else None
+        payload = self._proposals.pack() if self._notifier.term is not None else None
         if payload is not None:
             core.append(payload)
         first_new = self._wal.last_index + 1
@@ -366,29 +367,29 @@ class Engine:
         if self._participation.is_between:
             return
         settled_index = self._instance.core.settled_index
-        sealed = self._applying.run(settled_index, number=self._membership.configuration.number)
+        sealed = self._applier.run(settled_index, number=self._membership.configuration.number)
         if sealed is not None:
             self._participation.seal_applied(sealed)
-        elif self._applying.applied_index < settled_index:
+        elif self._applier.applied_index < settled_index:
             self._wake()
 
     def _entry_applied(self, index: int, size_bytes: int) -> None:
-        self._snapshotting.applied(size_bytes)
+        self._compactor.applied(size_bytes)
         self._instance.digesting.applied(index)
 
     def _install(self, snapshot: SnapshotInfo, restoration: Restoration) -> None:
-        """Use a leader's snapshot, which is on disk, unless the state here is newer (S4f)."""
+        """Install a leader's durable snapshot, unless the local state is newer (S4f)."""
         index, term = snapshot.index, snapshot.term
-        if index > self._applying.applied_index:
-            restoration.put_in_place()
+        if index > self._applier.applied_index:
+            restoration.install()
             if self._wal.term_at(index) != term:
                 # The log conflicts with what was committed, or ends before the snapshot.
                 self._wal.restart_behind(index, term)
             self._wal.setRaftCommitIndex(index)
             self._instance.core.skip_to(index)
-            self._applying.applied_index = index
+            self._applier.applied_index = index
             self._observer.snapshot_installed(index, snapshot.size_bytes)
-        self._snapshotting.has_newer(snapshot)
+        self._compactor.has_newer(snapshot)
 
     def _seal(self) -> None:
         changing = self._instance.changing

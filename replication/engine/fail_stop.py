@@ -1,7 +1,8 @@
-"""Stops a replica for good at its first failure that cannot be handled.
+"""Stops a replica permanently at its first unrecoverable failure.
 
-Nothing is retried. After a failed write it is unknown what the disk holds, and after an exception
-pysyncobj is half updated. A replica that went on could acknowledge what it does not have.
+Nothing is retried. After a failed write, the contents of the disk are unknown, and after an
+exception, pysyncobj is partially updated. A replica that continued could acknowledge entries that
+it does not have.
 """
 
 import errno
@@ -24,7 +25,8 @@ class FatalCause(StrEnum):
     ENGINE_BROKEN = "engine_broken"
     STATE_MACHINE_RAISED = "state_machine_raised"
     STATE_DIVERGED = "state_diverged"
-    """Start it with an empty directory: it receives the state from the others, and votes again."""
+    """The remedy is a restart with an empty directory, so that the replica copies its peers' state.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +39,7 @@ class Fatal:
     def __str__(self) -> str:
         if self.cause is FatalCause.OUT_OF_MEMORY:
             return (
-                "the system gave this process no more memory: raise the limit of its unit or "
+                "the process ran out of memory: raise the limit of its unit or "
                 "container, or free memory on the machine, then start it again"
             )
         return str(self.error) or repr(self.error)
@@ -48,10 +50,10 @@ class PysyncobjFailed(Exception):
 
 
 class FailStop:
-    """Guards every entry into the engine.
+    """A context manager that guards every call into the engine.
 
     Args:
-        on_fatal: called once. Must end the process, or at least this replica, for good.
+        on_fatal: Called once. It must terminate the process, or at least this replica.
     """
 
     def __init__(self, on_fatal: Callable[[Fatal], None]) -> None:
@@ -94,7 +96,7 @@ class FailStop:
         return True
 
     def _on_logged_error(self, message: str) -> None:
-        # Replicas in one process share the logger: only the one at work is concerned.
+        # Replicas in one process share the logger, and only the one that is executing has failed.
         if self._depth > 0:
             self._logged_error = message
 

@@ -6,22 +6,28 @@ from typing import Final
 
 from replication.engine.disk.sync_placement import SyncPlacement
 from replication.engine.disk.wal_flush import Flush
-from replication.engine.disk_thread import DiskThread, perform
+from replication.engine.disk_thread import DiskThread, perform_flush
 from replication.engine.engine import Engine
 from replication.engine.link.send_queue import SendQueue
 from replication.engine.members.membership_store import MembershipStore
 
 _MARKER_AFTER_S: Final = 0.02
-"""How long after a flush its marker is written, which lets a later start tell damage from a torn
-write. In the thread: even a write without a sync can take seconds on a busy file system."""
+"""The delay between a flush and its sync marker, which lets recovery tell corruption from a torn
+write.
+
+The marker is written in the thread, since even an unsynced write can take seconds on a busy file
+system.
+"""
 
 
-class Flushing:
-    """
+class Flusher:
+    """Runs the engine's flushes.
+
     Args:
-        is_busy: whether this process writes other large files now.
-        after_flush: called after a flush in the thread.
-        on_failure: called when a write or sync has failed: what is on the disk is unknown.
+        is_busy: Returns whether this process is writing other large files.
+        after_flush: Called after a flush in the thread.
+        on_failure: Called when a write or sync has failed, which leaves the disk's contents
+            unknown.
     """
 
     def __init__(
@@ -42,22 +48,22 @@ class Flushing:
         self._is_busy = is_busy
         self._after_flush = after_flush
         self._on_failure = on_failure
-        self._thread = DiskThread(f"raft-disk-{replica_id}", self._ended)
+        self._thread = DiskThread(f"raft-disk-{replica_id}", self._on_flush_done)
         self._placement = SyncPlacement(replica_id)
         self._marker_timer: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
-        """Write what waits, unless a flush is under way, and send the messages that wait."""
+        """Write pending entries unless a flush is in progress, and send pending messages."""
         flush = self._engine.take_flush()
         if flush is not None and not self._is_on_loop():
             self._thread.start(flush)
             flush = None
-        # Meanwhile: these messages do not depend on the sync.
+        # These messages do not depend on the sync, so they are sent in parallel with it.
         self._send_queue.send_all()
         if flush is None:
             return
         try:
-            duration_s = perform(flush)
+            duration_s = perform_flush(flush)
         except Exception as error:
             self._on_failure(error)
         else:
@@ -69,17 +75,17 @@ class Flushing:
             self._marker_timer = None
 
     async def stop(self) -> None:
-        """Returns when the current flush has ended."""
+        """Stop after the current flush has finished."""
         self.cancel()
         await self._thread.stop()
 
     def _is_on_loop(self) -> bool:
         if self._is_busy():
-            return False  # Then small syncs take long as well.
+            return False  # Even small syncs are slow while large files are written.
         engine, voters = self._engine, self._membership.configuration.members
         return self._placement.is_on_loop(engine.leader_id, voters, engine.open_sessions)
 
-    def _ended(self, flush: Flush, result: float | Exception) -> None:
+    def _on_flush_done(self, flush: Flush, result: float | Exception) -> None:
         if isinstance(result, Exception):
             self._on_failure(result)
         elif flush.is_marker:
@@ -94,10 +100,10 @@ class Flushing:
         self._engine.flushed(flush, duration_s)
         self._send_queue.send_all()
         if self._marker_timer is None:
-            self._marker_timer = self._loop.call_later(_MARKER_AFTER_S, self._note)
+            self._marker_timer = self._loop.call_later(_MARKER_AFTER_S, self._write_marker)
 
-    def _note(self) -> None:
+    def _write_marker(self) -> None:
         self._marker_timer = None
-        note = self._engine.take_marker()
-        if note is not None:
-            self._thread.start(note)
+        marker = self._engine.take_marker()
+        if marker is not None:
+            self._thread.start(marker)

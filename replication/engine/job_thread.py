@@ -8,18 +8,21 @@ from typing import Final
 
 from replication.engine.disk.job_queue import Job
 
-_REST_MIN_S: Final = 0.0001
-_REST_MAX_S: Final = 0.005
-"""The thread pauses as long as the step took, so the interpreter and a core are free half of the
-time. Without pauses the event loop would wait up to 5 ms for the interpreter whenever it wakes."""
+_PAUSE_MIN_S: Final = 0.0001
+_PAUSE_MAX_S: Final = 0.005
+"""The thread pauses for as long as its last step took, up to this limit.
+
+That frees the GIL and a core half of the time. Without pauses, the event loop would wait up to 5 ms
+for the GIL whenever it wakes.
+"""
 
 
-def rest_after(took_s: float) -> float:
-    return min(max(took_s, _REST_MIN_S), _REST_MAX_S)
+def pause_after(took_s: float) -> float:
+    return min(max(took_s, _PAUSE_MIN_S), _PAUSE_MAX_S)
 
 
 class JobThread:
-    """Separate from the thread that writes the log, which must not wait for a snapshot."""
+    """Runs long jobs separately from the log's thread, which must not wait for a snapshot."""
 
     def __init__(self, name: str, on_end: Callable[[Job, Exception | None], None]) -> None:
         self._loop = asyncio.get_running_loop()
@@ -33,12 +36,12 @@ class JobThread:
         return self._job is not None
 
     def start(self, job: Job) -> None:
-        """One at a time."""
+        """Start a job. Only one job may run at a time."""
         self._job = self._loop.run_in_executor(self._thread, self._do_steps, job)
-        self._job.add_done_callback(lambda done: self._ended(job, done))
+        self._job.add_done_callback(lambda done: self._on_job_done(job, done))
 
     async def stop(self) -> None:
-        """Ends the current job after its current step, without calling `on_end`."""
+        """Abort the current job after its current step, without calling `on_end`."""
         self._is_stopping = True
         if self._job is not None:
             await asyncio.wait([self._job])
@@ -49,10 +52,10 @@ class JobThread:
         for _ in job.steps:
             if self._is_stopping:
                 return
-            time.sleep(rest_after(time.perf_counter() - began_s))
+            time.sleep(pause_after(time.perf_counter() - began_s))
             began_s = time.perf_counter()
 
-    def _ended(self, job: Job, done: "asyncio.Future[None]") -> None:
+    def _on_job_done(self, job: Job, done: "asyncio.Future[None]") -> None:
         self._job = None
         error = done.exception()
         assert error is None or isinstance(error, Exception)

@@ -1,14 +1,15 @@
-"""Imports pysyncobj, and refuses any release but the one that the engine was audited with.
+"""Imports pysyncobj, and refuses any release other than the audited one.
 
-Its defects, and how the engine closes each, are in `docs/pysyncobj-defects.md`.
+`docs/pysyncobj-defects.md` lists its defects and our workarounds. All access to pysyncobj goes
+through this module and `raft/core.py`, which use these names:
 
-Names of pysyncobj that are used anywhere, all of them through this file and `core.py`: the module
-globals `createJournal` and `PIPE_NOTIFIER_ENABLED`, the methods `doTick`, `_applyCommand`,
-`_isLeader` and `_getLeader`, the properties `raftCommitIndex`, `raftLastApplied` and
-`raftCurrentTerm`, the private `__serializer`, `__raftLastApplied` and `__raftCommitIndex` for what
-snapshots do, `_poller` for what is never polled, `__sendAppendEntries` and `__newAppendEntriesTime`
-for what must not wait for a heartbeat, and the classes `Journal`, `Node` and `Transport` to derive
-from.
+* the module globals `createJournal` and `PIPE_NOTIFIER_ENABLED`;
+* the methods `doTick`, `_applyCommand`, `_isLeader` and `_getLeader`;
+* the properties `raftCommitIndex`, `raftLastApplied` and `raftCurrentTerm`;
+* `__serializer`, `__raftLastApplied` and `__raftCommitIndex`, to install snapshots;
+* `_poller`, which is never polled;
+* `__sendAppendEntries` and `__newAppendEntriesTime`, to send without waiting for a heartbeat;
+* the base classes `Journal`, `Node` and `Transport`.
 """
 
 import hashlib
@@ -41,11 +42,11 @@ NOT_SERIALIZING: Final[int] = syncobj.SERIALIZER_STATE.NOT_SERIALIZING
 
 
 class PysyncobjNotAudited(Exception):
-    """The installed pysyncobj is not the release whose defects the engine closes."""
+    """The installed pysyncobj is not the release whose defects the engine works around."""
 
 
 def prepare() -> None:
-    """Check the release, and replace the two things that pysyncobj has no setting for."""
+    """Check the release, and replace the two globals for which pysyncobj has no setting."""
     path = Path(syncobj.__file__)
     found_sha256 = hashlib.sha256(path.read_bytes()).hexdigest()
     if found_sha256 != SHA256_PINNED:
@@ -53,9 +54,9 @@ def prepare() -> None:
             f"{path} is release {VERSION} with sha256 {found_sha256}; the engine needs release "
             f"{VERSION_PINNED} with sha256 {SHA256_PINNED}. Audit and simulate before changing it."
         )
-    # S3: its own journal never syncs. `journalFile` carries our journal instead of a file name.
+    # S3: pysyncobj's journal never syncs. `journalFile` carries our journal instead of a file name.
     syncobj.createJournal = _our_journal
-    # S7e: its pipe blocks after 65 536 proposals. We wake the loop ourselves.
+    # S7e: pysyncobj's pipe blocks after 65,536 proposals. We wake the event loop ourselves.
     syncobj.PIPE_NOTIFIER_ENABLED = False
 
 

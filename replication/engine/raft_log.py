@@ -1,5 +1,4 @@
-"""The replicated log for a real process: connects the engine to an event loop, a disk and a
-network."""
+"""The replicated log of a real process: connects the engine to the event loop, disk and network."""
 
 import asyncio
 import time
@@ -13,12 +12,12 @@ import structlog
 
 from replication.config import ReplicationConfig
 from replication.engine.disk.data_directory import DataDirectory
-from replication.engine.disk.disk_space import DiskSpace
+from replication.engine.disk.disk_space import DiskSpaceMonitor
 from replication.engine.disk.snapshot_store import SnapshotStore
 from replication.engine.disk.wal import Wal
 from replication.engine.engine import Engine
 from replication.engine.fail_stop import FailStop, Fatal
-from replication.engine.flushing import Flushing
+from replication.engine.flushing import Flusher
 from replication.engine.job_thread import JobThread
 from replication.engine.link.messages import ReplicaInfo
 from replication.engine.link.net import Net
@@ -27,7 +26,7 @@ from replication.engine.members.membership_store import MembershipStore
 from replication.engine.members.repairing import open_log
 from replication.engine.raft.listening_clock import ListeningClock
 from replication.membership import ChangeListener, MembershipChange, MembershipStatus
-from replication.observer import LogObserver, SilentObserver
+from replication.observer import LogObserver, NullObserver
 from replication.replicated_log import (
     LeadershipListener,
     LogStatus,
@@ -45,14 +44,13 @@ log = structlog.get_logger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class PeerStatus:
-    """Another replica, as this one sees it.
+    """Another replica, as this replica sees it. Only a leader knows the last three fields.
 
     Attributes:
-        connected: there is a session with this peer now.
-        contact_ago_ms: age of the newest message that this peer has answered. None unless this
-            replica leads, as the following ones.
-        lag_entries: entries of this leader's log that the peer has not acknowledged.
-        round_trip_ms: from sending a message until its answer, smoothed; None before the first.
+        connected: Whether a session with the peer is open.
+        contact_ago_ms: The age of the newest message to which the peer has responded.
+        lag_entries: The number of entries that the peer has not acknowledged.
+        round_trip_ms: The smoothed round-trip time, or None before the first response.
     """
 
     replica_id: str
@@ -65,7 +63,7 @@ class PeerStatus:
 
 
 class RaftLog:
-    """Implements `ReplicatedLog`. Make one with `start`."""
+    """Implements `ReplicatedLog`. Use `start` to create an instance."""
 
     def __init__(
         self,
@@ -87,17 +85,18 @@ class RaftLog:
         self._wal = wal
         self._on_fatal = on_fatal
         self._loop = asyncio.get_running_loop()
-        self._fail_stop: Final = FailStop(self._died)
+        self._fail_stop: Final = FailStop(self._on_failure)
         self._job_thread = JobThread(
-            f"raft-jobs-{config.replica_id}", lambda job, error: self._engine.job_ended(job, error)
+            f"raft-jobs-{config.replica_id}",
+            lambda job, error: self._engine.job_finished(job, error),
         )
         self._step_handle: asyncio.Handle | None = None
-        self._alarm: asyncio.TimerHandle | None = None
+        self._timer: asyncio.TimerHandle | None = None
         self._clock = ListeningClock(self._loop.time, look_every_s=config.heartbeat_ms / 1000)
         random = Random()
         self._net = Net(config, self, random=random, observer=observer, tls=tls)
         self._send_queue = SendQueue(self._net)
-        self._space = DiskSpace(
+        self._space = DiskSpaceMonitor(
             directory.path,
             reserve_bytes=config.disk_reserve_bytes,
             observer=observer,
@@ -118,7 +117,7 @@ class RaftLog:
             wake=self._wake,
             fail_stop=self._fail_stop,
         )
-        self._flushing = Flushing(
+        self._flusher = Flusher(
             config.replica_id,
             engine=self._engine,
             membership=membership,
@@ -140,21 +139,22 @@ class RaftLog:
     ) -> "RaftLog":
         """Lock the data directory, recover the log from it, and connect to the cluster.
 
-        On return the state machine holds the newest snapshot and nothing else. Entries that this
-        replica knows to be committed are applied in the next turns of the loop, the others when a
-        leader reports them as committed.
+        On return, the state machine holds only the newest snapshot. Entries that this replica knows
+        to be committed are applied in the next event loop iterations, and the others when a leader
+        reports them as committed.
 
         Args:
-            on_fatal: called once if this replica must stop. The process must then exit.
+            on_fatal: Called once if this replica must stop. The process must then exit.
 
         Raises:
-            DataDirectoryRefused: of another replica, in use, or not usable.
-            TlsFilesRefused: the certificate, its key or the authority cannot be used.
-            WalDamaged, SnapshotDamaged, TermFileDamaged: the disk of a single replica has lost
-                data. One of several receives it from the others instead.
-            CheckedFileDamaged, ConfigurationUnreadable: the configuration cannot be read.
-            SnapshotUnreadable: a newer program wrote the snapshot.
-            OSError: the log cannot be read, or the address cannot be listened on.
+            DataDirectoryRefused: The directory belongs to another replica, is in use, or is
+                unusable.
+            TlsFilesRefused: The certificate, its key or the authority cannot be used.
+            WalDamaged, SnapshotDamaged, TermFileDamaged: The only replica has lost data. A replica
+                with peers copies the data from them instead.
+            CheckedFileDamaged, ConfigurationUnreadable: The configuration cannot be read.
+            SnapshotUnreadable: A newer release wrote the snapshot.
+            OSError: The log cannot be read, or the address cannot be bound.
         """
         began_s = time.monotonic()
         tls = _link_tls(config)
@@ -173,7 +173,7 @@ class RaftLog:
             if store.newest is not None:
                 restoration = state_machine.restore(store.newest.index)
                 await asyncio.to_thread(_restore, store, restoration)
-                restoration.put_in_place()
+                restoration.install()
         except BaseException:
             directory.release()
             raise
@@ -194,7 +194,7 @@ class RaftLog:
             state_machine,
             leadership_listener,
             on_fatal=on_fatal,
-            observer=SilentObserver() if observer is None else observer,
+            observer=NullObserver() if observer is None else observer,
             tls=tls,
         )
         started._fail_stop.arm()
@@ -208,7 +208,7 @@ class RaftLog:
         return started
 
     def propose(self, command: bytes, on_outcome: OutcomeListener, weight: int = 1) -> None:
-        """See `ReplicatedLog.propose`. After a stop or a fatal end nothing is answered."""
+        """See `ReplicatedLog.propose`. No outcome is reported after a stop or a fatal error."""
         self._engine.propose(command, on_outcome, weight)
 
     def read(self, on_outcome: ReadListener) -> None:
@@ -227,7 +227,7 @@ class RaftLog:
         return self._engine.status()
 
     def applied_position(self) -> tuple[int, int]:
-        """Index and term of the last applied entry."""
+        """Return the index and term of the last applied entry."""
         index = self._engine.status().applied_index
         return index, self._wal.term_at(index) or 0
 
@@ -249,25 +249,25 @@ class RaftLog:
             round_trip_ms=follower.round_trip_s * 1000 or None,
         )
 
-    def end_revoked_sessions(self) -> None:
-        """Call it when certificates have been revoked: see `TlsFiles.is_revoked`."""
+    def close_revoked_sessions(self) -> None:
+        """Close the sessions of peers whose certificates were revoked. See `TlsFiles.is_revoked`."""
         self._net.end_revoked()
 
     def certificate_expires_in_s(self) -> float | None:
-        """Seconds until the certificate on disk expires; None without TLS."""
+        """Return the seconds until the certificate on disk expires, or None without TLS."""
         return None if self._tls is None else self._tls.expires_in_s()
 
     async def stop(self) -> None:
-        """Stop as after a crash, only that the others notice it at once.
+        """Stop as if the replica had crashed, except that its peers notice immediately.
 
-        Before the first wait, open proposals are answered `OutcomeUnknown`, and `leadership_lost`
-        is called.
+        Before the first await, pending proposals receive `OutcomeUnknown`, and `leadership_lost` is
+        called.
         """
         self._engine.stop()
         self._space.stop()
-        self._cancel_alarm()
+        self._cancel_timer()
         await self._net.close()
-        await self._flushing.stop()
+        await self._flusher.stop()
         await self._job_thread.stop()
         self._fail_stop.disarm()
         self._wal.close()
@@ -293,10 +293,10 @@ class RaftLog:
     def all_received(self) -> None:
         if not self._engine.is_leading:
             # The leader waits for this disk, so the sync comes first.
-            self._flushing.start()
+            self._flusher.start()
         self._step_now()
 
-    # The loop.
+    # Scheduling on the event loop.
 
     def _wake(self) -> None:
         if self._step_handle is None:
@@ -305,14 +305,14 @@ class RaftLog:
     def _step(self) -> None:
         self._step_handle = None
         self._engine.step()
-        self._flushing.start()
+        self._flusher.start()
         job = self._engine.take_job()
         if job is not None:
             self._job_thread.start(job)
-        self._set_alarm()
+        self._set_timer()
 
     def _step_now(self) -> None:
-        """Take a pending step now instead of in the next turn of the loop."""
+        """Run a pending step now instead of in the next event loop iteration."""
         if self._step_handle is not None:
             self._step_handle.cancel()
             self._step()
@@ -322,31 +322,31 @@ class RaftLog:
         # next sync as successful without writing the lost pages. So it is never retried.
         self._fail_stop.stop(error)
 
-    def _set_alarm(self) -> None:
+    def _set_timer(self) -> None:
         deadline_s = self._clock.next_look_s(self._engine.next_deadline_s())
-        if self._alarm is not None:
-            if self._alarm.when() <= deadline_s:
-                # An early alarm is cheaper than a new one for each message.
+        if self._timer is not None:
+            if self._timer.when() <= deadline_s:
+                # A timer that fires early is cheaper than a new timer for each message.
                 return
-            self._alarm.cancel()
-            self._alarm = None
+            self._timer.cancel()
+            self._timer = None
         if deadline_s != float("inf"):
-            self._alarm = self._loop.call_at(deadline_s, self._ring)
+            self._timer = self._loop.call_at(deadline_s, self._on_timer)
 
-    def _ring(self) -> None:
-        self._alarm = None
+    def _on_timer(self) -> None:
+        self._timer = None
         self._step()
 
-    def _cancel_alarm(self) -> None:
-        if self._alarm is not None:
-            self._alarm.cancel()
-            self._alarm = None
+    def _cancel_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
 
-    def _died(self, fatal: Fatal) -> None:
+    def _on_failure(self, fatal: Fatal) -> None:
         self._net.abort()
         self._space.stop()
-        self._cancel_alarm()
-        self._flushing.cancel()
+        self._cancel_timer()
+        self._flusher.cancel()
         log.critical(
             "raft_replica_died",
             replica_id=self._config.replica_id,
@@ -380,7 +380,7 @@ def _restore(store: SnapshotStore, restoration: Restoration) -> None:
 def _link_tls(config: ReplicationConfig) -> "LinkTls | None":
     if config.tls is None:
         return None
-    # Imported late: the library for certificates takes 50 ms, and is needed with TLS only.
+    # The import takes 50 ms, and only TLS needs it.
     from replication.engine.link.link_tls import LinkTls
 
     return LinkTls(config.tls, cluster_id=config.cluster_id, replica_id=config.replica_id)

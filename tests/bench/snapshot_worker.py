@@ -102,7 +102,7 @@ def restart(folder: Path, tasks: int) -> dict[str, float]:
     restoration = registry.restore(1)
     for chunk in reader.chunks():
         restoration.take(chunk)
-    restoration.put_in_place()
+    restoration.install()
     load_s = time.process_time() - began
     assert len(registry.state.tasks) == tasks
     return {

@@ -124,7 +124,7 @@ def log_entry(data: bytes) -> None:
     with contextlib.suppress(entry.EntryUnreadable):
         assert entry.pack(entry.unpack(data)) == data or not data
     with contextlib.suppress(entry.EntryUnreadable):
-        entry.seal_in(data, 2, 1)
+        entry.unpack_seal(data, 2, 1)
 
 
 def configuration(data: bytes) -> None:

@@ -97,7 +97,7 @@ class InMemoryLog:
         if not self._is_leading:
             outcome = TransferOutcome.NOT_LEADING
         elif to is None:
-            outcome = TransferOutcome.OUT_OF_REACH
+            outcome = TransferOutcome.UNREACHABLE
         else:
             outcome = TransferOutcome.UNKNOWN_REPLICA
         self._later(lambda: on_outcome(outcome))

@@ -2,7 +2,7 @@ from itertools import combinations
 
 import pytest
 
-from replication.quorum import is_in_every_majority, is_majority, majority_of
+from replication.quorum import intersects_every_majority, is_majority, majority_of
 
 
 @pytest.mark.parametrize("members", range(1, 10))
@@ -16,4 +16,6 @@ def test_two_majorities_share_a_member_and_two_smaller_groups_need_not(members: 
 @pytest.mark.parametrize("members", range(1, 10))
 def test_a_group_is_in_every_majority_if_the_others_are_none(members: int) -> None:
     for count in range(members + 1):
-        assert is_in_every_majority(count, members) is not is_majority(members - count, members)
+        assert intersects_every_majority(count, members) is not is_majority(
+            members - count, members
+        )

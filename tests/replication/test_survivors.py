@@ -6,7 +6,7 @@ import pytest
 
 from replication.config import PeerAddress
 from replication.membership import Configuration, Member
-from replication.survivors import RecoveryRefused, Survivor, judge
+from replication.survivors import RecoveryRefused, Survivor, assess_survivors
 
 
 def members(*names: str) -> dict[str, Member]:
@@ -46,15 +46,15 @@ def survivor(
 def test_the_highest_last_term_wins_then_the_longest_log() -> None:
     long_but_old = survivor("m1", (2, 90), 40)
     newer = survivor("m2", (3, 60), 30)
-    judgement = judge([long_but_old, newer])
+    judgement = assess_survivors([long_but_old, newer])
     assert judgement.best is newer
     assert judgement.certain_index == 40
     assert judgement.possible == (41, 60)
-    assert judge([survivor("m1", (3, 61), 5), newer]).best.replica_id == "m1"
+    assert assess_survivors([survivor("m1", (3, 61), 5), newer]).best.replica_id == "m1"
 
 
 def test_a_quorum_among_the_missing_may_have_committed_more() -> None:
-    judgement = judge([survivor("m1", (2, 50), 50), survivor("m2", (2, 48), 48)])
+    judgement = assess_survivors([survivor("m1", (2, 50), 50), survivor("m2", (2, 48), 48)])
     assert judgement.missing == ("m3", "m4", "m5")
     assert judgement.may_be_lost
     assert "entries after 50 that no survivor has" in judgement.why
@@ -62,7 +62,9 @@ def test_a_quorum_among_the_missing_may_have_committed_more() -> None:
 
 
 def test_half_of_an_even_number_has_every_committed_entry() -> None:
-    judgement = judge([survivor("m1", (2, 50), 50, FOUR), survivor("m2", (2, 48), 48, FOUR)])
+    judgement = assess_survivors(
+        [survivor("m1", (2, 50), 50, FOUR), survivor("m2", (2, 48), 48, FOUR)]
+    )
     assert judgement.missing == ("m3", "m4")
     assert not judgement.may_be_lost
     assert "every committed entry is on a survivor, and m1 has all of them" in judgement.why
@@ -71,19 +73,21 @@ def test_half_of_an_even_number_has_every_committed_entry() -> None:
 def test_a_lost_minority_needs_no_recovery() -> None:
     three = [survivor(name, (2, 50), 50) for name in ("m1", "m2", "m3")]
     with pytest.raises(RecoveryRefused, match=r"3 of 5 survive.*nothing to recover, start them"):
-        judge(three)
+        assess_survivors(three)
 
 
 def test_a_replica_that_is_no_member_does_not_count_for_a_majority() -> None:
     emptied = survivor("m3", (2, 50), 50, disk_id="another")
-    judgement = judge([survivor("m1", (2, 50), 50), survivor("m2", (2, 50), 50), emptied])
+    judgement = assess_survivors(
+        [survivor("m1", (2, 50), 50), survivor("m2", (2, 50), 50), emptied]
+    )
     assert judgement.missing == ("m3", "m4", "m5")
     assert judgement.best.is_member
 
 
 def test_a_survivor_with_an_older_configuration_is_set_aside() -> None:
     old = survivor("m1", (9, 900), 900, replace(FIVE, number=2))
-    judgement = judge([old, survivor("m2", (2, 50), 20)])
+    judgement = assess_survivors([old, survivor("m2", (2, 50), 20)])
     assert (judgement.best.replica_id, judgement.certain_index) == ("m2", 20)
     assert (
         "/m1 knows only configuration 2, but there is a configuration 3" in judgement.set_aside[0]
@@ -92,33 +96,35 @@ def test_a_survivor_with_an_older_configuration_is_set_aside() -> None:
 
 def test_a_survivor_whose_log_ends_before_the_configuration_is_set_aside() -> None:
     behind = survivor("m1", (1, 9), 9)
-    judgement = judge([behind, survivor("m2", (2, 50), 20)])
+    judgement = assess_survivors([behind, survivor("m2", (2, 50), 20)])
     assert judgement.best.replica_id == "m2"
     assert judgement.missing == ("m1", "m3", "m4", "m5")
     with pytest.raises(RecoveryRefused, match="Restore a backup"):
-        judge([behind])
+        assess_survivors([behind])
 
 
 def test_mixed_clusters_are_refused() -> None:
     with pytest.raises(RecoveryRefused, match="/m1 is of 'prod'; /m2 is of 'test'"):
-        judge([survivor("m1", (1, 50), 1), survivor("m2", (1, 50), 1, cluster_id="test")])
+        assess_survivors(
+            [survivor("m1", (1, 50), 1), survivor("m2", (1, 50), 1, cluster_id="test")]
+        )
 
 
 def test_two_lives_of_a_cluster_are_refused() -> None:
     other = replace(FIVE, members=members("m1", "m2", "m9"))
     with pytest.raises(RecoveryRefused, match="from before a restore"):
-        judge([survivor("m1", (1, 50), 1), survivor("m2", (1, 50), 1, other)])
+        assess_survivors([survivor("m1", (1, 50), 1), survivor("m2", (1, 50), 1, other)])
 
 
 def test_two_copies_of_one_disk_are_refused() -> None:
     one = survivor("m1", (1, 50), 1)
     with pytest.raises(RecoveryRefused, match="/m1 and /copy are both of m1"):
-        judge([one, replace(one, place="/copy")])
+        assess_survivors([one, replace(one, place="/copy")])
 
 
 def test_blank_directories_are_nothing_to_recover() -> None:
     blank = Configuration(0, {})
     with pytest.raises(RecoveryRefused, match="was ever a member"):
-        judge([survivor("m1", (0, 1), 1, blank)])
+        assess_survivors([survivor("m1", (0, 1), 1, blank)])
     with pytest.raises(RecoveryRefused, match="none of the named data directories"):
-        judge([])
+        assess_survivors([])

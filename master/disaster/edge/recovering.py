@@ -24,7 +24,7 @@ from replication.engine.disk.identity import DataDirectoryRefused
 from replication.engine.rescue.inspecting import FAULTS, Findings
 from replication.engine.rescue.restored_directory import NUMBERS_SKIPPED, base_beyond, lay_base
 from replication.membership import Configuration, Member
-from replication.survivors import Judgement, RecoveryRefused, Survivor, judge
+from replication.survivors import Assessment, RecoveryRefused, Survivor, assess_survivors
 from trimast.edge.wire.bad_message import BadMessage
 from trimast.model.printable import printable
 
@@ -135,7 +135,7 @@ def plan(founds: Sequence[Found]) -> dict[str, Any]:
     """
     survivors, unusable = _survivors(founds)
     try:
-        judgement = judge(survivors)
+        judgement = assess_survivors(survivors)
     except RecoveryRefused as error:
         notes = "".join(f"\n  {each}" for each in unusable)
         raise Failed(f"{error}{notes}") from error
@@ -160,7 +160,7 @@ def plan(founds: Sequence[Found]) -> dict[str, Any]:
     }
 
 
-def _alone(judgement: Judgement, base_index: int, base_term: int) -> Configuration:
+def _alone(judgement: Assessment, base_index: int, base_term: int) -> Configuration:
     best = judgement.best
     before = best.configuration
     number = before.number + NUMBERS_SKIPPED
@@ -208,7 +208,7 @@ def _survivors(founds: Sequence[Found]) -> tuple[list[Survivor], list[str]]:
     return survivors, unusable
 
 
-def _registry_fields(findings: Findings, judgement: Judgement) -> dict[str, Any]:
+def _registry_fields(findings: Findings, judgement: Assessment) -> dict[str, Any]:
     certain = min(judgement.certain_index, judgement.best.last_index)
     try:
         with_certain = counts_of(registry_after(findings, certain)).as_fields()

@@ -29,7 +29,7 @@ def registry_in_chunks(index: int, chunks: Iterable[bytes]) -> RegistryState:
     restoration = registry.restore(index)
     for chunk in chunks:
         restoration.take(chunk)
-    restoration.put_in_place()
+    restoration.install()
     return registry.state
 
 

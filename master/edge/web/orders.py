@@ -80,7 +80,7 @@ class Orders:
     async def _transfer(self, leader: ActiveLeader, _about: About) -> None:
         await self._begin(leader, "transfer leadership to anybody")
         outcome = await hand_over(self._leader_check.replicated_log)
-        if outcome is not TransferOutcome.HANDED_OVER:
+        if outcome is not TransferOutcome.TRANSFERRED:
             raise OrderRefused(f"leadership was not transferred: {outcome.replace('_', ' ')}")
 
     async def _kill_leader(self, leader: ActiveLeader, _about: About) -> None:

@@ -1,5 +1,4 @@
-"""Checks the free disk space every second, so that the log stops growing before the disk is
-full."""
+"""Checks the free disk space every second, so that the log stops growing before the disk is full."""
 
 import asyncio
 import shutil
@@ -13,14 +12,15 @@ from replication.observer import LogObserver
 
 log = structlog.get_logger(__name__)
 
-_EVERY_S: Final = 1.0
+_INTERVAL_S: Final = 1.0
 
 
-class DiskSpace:
-    """
+class DiskSpaceMonitor:
+    """Monitors the free space of a data directory.
+
     Args:
-        reserve_bytes: with less than this the disk is short of space, until twice as much is free.
-        on_change: called with whether the disk is short of space.
+        reserve_bytes: The disk is short of space from this threshold until twice as much is free.
+        on_change: Called with whether the disk is short of space.
     """
 
     def __init__(
@@ -39,7 +39,7 @@ class DiskSpace:
         self._timer: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
-        self._look()
+        self._poll()
 
     def stop(self) -> None:
         if self._timer is not None:
@@ -66,8 +66,8 @@ class DiskSpace:
             log.info("disk_has_space_again", path=str(self._path), free_bytes=free_bytes)
         self._on_change(is_short)
 
-    def _look(self) -> None:
-        self._timer = asyncio.get_running_loop().call_later(_EVERY_S, self._look)
+    def _poll(self) -> None:
+        self._timer = asyncio.get_running_loop().call_later(_INTERVAL_S, self._poll)
         try:
             free_bytes = shutil.disk_usage(self._path).free
         except OSError as error:

@@ -9,7 +9,7 @@ from replication.engine.disk import configuration_codec
 from replication.membership import Configuration
 
 _FORMAT: Final = 1
-_FORMAT_OF_SEALS: Final = 2
+_SEAL_FORMAT: Final = 2
 _COUNT: Final = struct.Struct("<BI")
 _LENGTH: Final = struct.Struct("<I")
 COMMAND_OVERHEAD_BYTES: Final = _LENGTH.size
@@ -28,18 +28,18 @@ def pack(commands: Sequence[bytes]) -> bytes:
 
 
 def pack_seal(configuration: Configuration) -> bytes:
-    """The payload of an entry that ends one configuration and names the next."""
-    return bytes((_FORMAT_OF_SEALS,)) + configuration_codec.encode(configuration)
+    """Return the payload of an entry that closes one configuration and names the next."""
+    return bytes((_SEAL_FORMAT,)) + configuration_codec.encode(configuration)
 
 
 def holds_commands(payload: bytes) -> bool:
-    """Whether it is neither a seal nor the empty entry with which each leader begins."""
-    return bool(payload) and payload[0] != _FORMAT_OF_SEALS
+    """Return whether the payload is neither a seal nor a new leader's empty entry."""
+    return bool(payload) and payload[0] != _SEAL_FORMAT
 
 
-def seal_in(payload: bytes, index: int, term: int) -> Configuration | None:
-    """The configuration that begins after this entry; None if it is not a seal."""
-    if payload[:1] != bytes((_FORMAT_OF_SEALS,)):
+def unpack_seal(payload: bytes, index: int, term: int) -> Configuration | None:
+    """Return the configuration that starts after this entry, or None if the entry is not a seal."""
+    if payload[:1] != bytes((_SEAL_FORMAT,)):
         return None
     try:
         configuration = configuration_codec.decode(payload[1:])
@@ -49,12 +49,12 @@ def seal_in(payload: bytes, index: int, term: int) -> Configuration | None:
 
 
 def commands_of(payload: bytes) -> list[bytes]:
-    """The commands that the state machine applies; a seal has none."""
+    """Return the commands that the state machine applies. A seal has none."""
     return unpack(payload) if holds_commands(payload) else []
 
 
 def unpack(payload: bytes) -> list[bytes]:
-    """The commands of an entry. The empty entry with which each leader begins has none."""
+    """Return the commands of an entry. A new leader's empty entry has none."""
     if not payload:
         return []
     try:
@@ -71,5 +71,7 @@ def unpack(payload: bytes) -> list[bytes]:
     except struct.error as error:
         raise EntryUnreadable(str(error)) from error
     if at != len(payload):
-        raise EntryUnreadable(f"{len(payload)} bytes where its lengths say {at}")
+        raise EntryUnreadable(
+            f"the entry has {len(payload)} bytes, but its commands add up to {at}"
+        )
     return commands

@@ -33,7 +33,7 @@ from replication.membership import (
     MembershipChanged,
     NewMember,
 )
-from replication.quorum import is_in_every_majority, is_majority
+from replication.quorum import intersects_every_majority, is_majority
 
 log = structlog.get_logger(__name__)
 
@@ -98,7 +98,7 @@ class ChangingMembers:
     def deadline_s(self) -> float:
         if self._change is None or self._change.is_sealed:
             return float("inf")
-        return self._change.progress_s + self.config.change_patience_ms / 1000
+        return self._change.progress_s + self.config.change_timeout_ms / 1000
 
     @property
     def learners(self) -> Mapping[str, NewMember]:
@@ -183,7 +183,7 @@ class ChangingMembers:
         if not is_leading:
             return ChangeRefused(ChangeRefusalCause.NOT_LEADING, "this replica does not lead")
         if self._change is not None:
-            return ChangeRefused(ChangeRefusalCause.UNDER_WAY, "another change is under way")
+            return ChangeRefused(ChangeRefusalCause.IN_PROGRESS, "another change is under way")
         if unknown:
             listed = ", ".join(sorted(members))
             return ChangeRefused(impossible, f"{unknown[0]} is no member; members are {listed}")
@@ -192,7 +192,7 @@ class ChangingMembers:
         # Every majority that can commit the seal must include a member that stays: if only leaving
         # members had it, and were then switched off, the next configuration would be lost.
         staying = frozenset(members) - change.remove
-        if not is_in_every_majority(len(staying), len(members)):
+        if not intersects_every_majority(len(staying), len(members)):
             return ChangeRefused(
                 impossible,
                 f"only {len(staying)} of {len(members)} members would stay; at least half must: "

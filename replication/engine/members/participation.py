@@ -217,7 +217,7 @@ class Participation:
         self._links.set_contacts(self._handshake.contacts({}))
         configuration = self._membership.configuration
         observer = self._parts.observer
-        observer.configuration_begun(configuration.number, len(configuration.members))
+        observer.configuration_started(configuration.number, len(configuration.members))
         return instance
 
     def _found_cluster(self) -> None:

@@ -42,7 +42,7 @@ class Applying:
         Args:
             on_entry: called with index and size in bytes of each entry that was applied.
         """
-        self._commands_max = config.apply_commands_per_turn_max
+        self._commands_max = config.apply_batch_commands_max
         self._state_machine = state_machine
         self._wal = wal
         self._proposals = proposals
@@ -70,7 +70,7 @@ class Applying:
             found = self._wal.entry_at(index)
             assert found is not None, f"entry {index} is not in the log"
             payload = found[0][1:]
-            sealed = entry.seal_in(payload, index, found[2])
+            sealed = entry.unpack_seal(payload, index, found[2])
             commands = [] if sealed else entry.unpack(payload)
             self._apply(index, commands)
             commands_left -= max(1, len(commands))

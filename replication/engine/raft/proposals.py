@@ -64,7 +64,7 @@ class Proposals:
         if self.is_held:
             return False
         under_way = len(self._packed) + len(self._logged)
-        return under_way < self._config.entries_under_way_max
+        return under_way < self._config.inflight_entries_max
 
     def next_deadline_s(self) -> float:
         while self._by_age and self._by_age[0].is_answered:

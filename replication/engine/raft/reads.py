@@ -95,7 +95,7 @@ class Reads:
         if asked.is_confirmed and applied_index >= asked.read_index:
             self._end_round(asked, ReadReady(applied_index))
         elif self._now_s() >= asked.deadline_s:
-            self._end_round(asked, ReadRefused(ReadRefusalCause.NOT_IN_TIME))
+            self._end_round(asked, ReadRefused(ReadRefusalCause.TIMED_OUT))
 
     def abandon_all(self) -> None:
         """Leadership is lost."""

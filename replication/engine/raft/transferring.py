@@ -98,7 +98,7 @@ class Transferring:
         target = self._most_advanced() if to is None else to
         refusal = self._refusal(target, is_leading=is_leading)
         if refusal is not None or target is None:
-            self._answers.append((on_outcome, refusal or TransferOutcome.OUT_OF_REACH))
+            self._answers.append((on_outcome, refusal or TransferOutcome.UNREACHABLE))
             return
         # Proposals wait no longer than they would for a new leader if this one had died.
         deadline_s = self._now_s() + self._timeout_s
@@ -163,27 +163,27 @@ class Transferring:
         if not is_leading:
             return TransferOutcome.NOT_LEADING
         if self._transfer is not None:
-            return TransferOutcome.UNDER_WAY
+            return TransferOutcome.IN_PROGRESS
         if target is not None and target not in self._peers:
             return TransferOutcome.UNKNOWN_REPLICA
         in_reach = self._outbox.open_sessions
         if target in self._short_peers & in_reach or (target is None and self._short_peers):
             return TransferOutcome.SHORT_OF_SPACE
         if target not in in_reach:
-            return TransferOutcome.OUT_OF_REACH
+            return TransferOutcome.UNREACHABLE
         return None
 
     def _outcome(self, transfer: _Transfer) -> TransferOutcome | None:
         # A newer term alone proves only that an election has begun: the target may lose it.
         leader_id = self._elections.known_leader
         if self._core.term > transfer.term and leader_id not in {None, self._replica_id}:
-            return TransferOutcome.HANDED_OVER
+            return TransferOutcome.TRANSFERRED
         if self._now_s() >= transfer.deadline_s:
-            return TransferOutcome.NOT_IN_TIME
+            return TransferOutcome.TIMED_OUT
         # After a newer term, the others decide the election, with or without this connection.
         is_in_reach = transfer.target in self._outbox.open_sessions
         if self._leads_in(transfer.term) and not is_in_reach:
-            return TransferOutcome.OUT_OF_REACH
+            return TransferOutcome.UNREACHABLE
         return None
 
     def _has_all(self, target: str, applied_index: int) -> bool:

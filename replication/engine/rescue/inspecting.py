@@ -125,7 +125,7 @@ class Findings:
             name = self.snapshots[-1].file
             for chunk in SnapshotReader(self._view, name).chunks():
                 restoration.take(chunk)
-            restoration.put_in_place()
+            restoration.install()
             done = snapshot.index
         self._apply(range(done + 1, index + 1), state_machine)
 

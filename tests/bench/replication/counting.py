@@ -36,5 +36,5 @@ class RestoredCount:
     def take(self, chunk: bytes) -> None:
         self._digits += chunk
 
-    def put_in_place(self) -> None:
+    def install(self) -> None:
         self._counting.count = int(self._digits)

@@ -139,7 +139,7 @@ def test_progress_names_masters_that_are_catching_up() -> None:
         (ChangeRefusalCause.NOT_LEADING, grpc.StatusCode.UNAVAILABLE),
         (ChangeRefusalCause.UNKNOWN, grpc.StatusCode.UNAVAILABLE),
         (ChangeRefusalCause.IMPOSSIBLE, grpc.StatusCode.INVALID_ARGUMENT),
-        (ChangeRefusalCause.UNDER_WAY, grpc.StatusCode.ABORTED),
+        (ChangeRefusalCause.IN_PROGRESS, grpc.StatusCode.ABORTED),
         (ChangeRefusalCause.UNREADY, grpc.StatusCode.ABORTED),
         (ChangeRefusalCause.NO_QUORUM, grpc.StatusCode.ABORTED),
     ],

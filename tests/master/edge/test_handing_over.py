@@ -21,7 +21,7 @@ def test_the_outcome_is_awaited() -> None:
     async def story() -> None:
         log = log_that_is_led(asyncio.get_running_loop().call_soon)
         assert await hand_over(log, to="m9") is TransferOutcome.UNKNOWN_REPLICA
-        assert await hand_over_before_stop(log, within_s=1.0) is TransferOutcome.OUT_OF_REACH
+        assert await hand_over_before_stop(log, within_s=1.0) is TransferOutcome.UNREACHABLE
         log.lose_leadership()
         assert await hand_over_before_stop(log, within_s=1.0) is TransferOutcome.NOT_LEADING
 
@@ -31,6 +31,6 @@ def test_the_outcome_is_awaited() -> None:
 def test_handing_over_has_a_timeout() -> None:
     async def story() -> None:
         log = log_that_is_led(lambda turn: None)
-        assert await hand_over_before_stop(log, within_s=1.0) is TransferOutcome.NOT_IN_TIME
+        assert await hand_over_before_stop(log, within_s=1.0) is TransferOutcome.TIMED_OUT
 
     run_in_virtual_time(story())

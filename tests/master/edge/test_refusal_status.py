@@ -23,7 +23,7 @@ LOST = {
     [
         *RefusalReason,
         *ChangeRefusalCause,
-        *(why for why in TransferOutcome if why is not TransferOutcome.HANDED_OVER),
+        *(why for why in TransferOutcome if why is not TransferOutcome.TRANSFERRED),
     ],
 )
 def test_clients_do_not_repeat_what_a_leader_has_refused(

@@ -62,7 +62,7 @@ def test_an_installed_snapshot_announces_its_epoch() -> None:
     restored = behind.restore(4)
     for chunk in ahead.capture().chunks():
         restored.take(chunk)
-    restored.put_in_place()
+    restored.install()
     assert told == [4, 2]
 
 

@@ -149,7 +149,7 @@ def restored(log: RegistryLog, index: int = 1) -> RegistryLog:
     for chunk in log.capture().chunks():
         restoration.take(chunk)
     assert held == RegistryState(), "nothing changes before all is read"
-    restoration.put_in_place()
+    restoration.install()
     assert held is other.state
     return other
 

@@ -12,7 +12,7 @@ def answer_all(a: LoneReplica, term: int, matched_below: int) -> None:
 
 def test_leadership_is_announced_once_all_earlier_entries_are_applied() -> None:
     """N24: the entries of older leaders first, then one of its own."""
-    with lone_replica("a", apply_commands_per_turn_max=1) as a:
+    with lone_replica("a", apply_batch_commands_max=1) as a:
         a.receive_append("b", 1, (1, 0), entries(1, 1, 1, 1))
         a.run(0.01)
         a.replica.engine._instance.elections._campaign()

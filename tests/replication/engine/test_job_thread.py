@@ -5,7 +5,7 @@ import threading
 from collections.abc import Iterator
 
 from replication.engine.disk.job_queue import Job
-from replication.engine.job_thread import JobThread, rest_after
+from replication.engine.job_thread import JobThread, pause_after
 
 
 class Ends:
@@ -89,6 +89,6 @@ def test_a_stop_waits_for_the_step_under_way_and_no_more_are_done() -> None:
 
 
 def test_it_rests_as_long_as_it_worked_within_bounds() -> None:
-    assert rest_after(0.002) == 0.002
-    assert rest_after(0.0) == 0.0001
-    assert rest_after(3.0) == 0.005
+    assert pause_after(0.002) == 0.002
+    assert pause_after(0.0) == 0.0001
+    assert pause_after(3.0) == 0.005

@@ -33,7 +33,7 @@ def from_snapshot_of(log: RegistryLog, index: int) -> RegistryLog:
     restoration = copy.restore(index)
     for chunk in state_bytes(log):
         restoration.take(chunk)
-    restoration.put_in_place()
+    restoration.install()
     return copy
 
 

@@ -17,12 +17,12 @@ class CapturedCommands:
 
 
 class RestoredCommands:
-    def __init__(self, put_in_place: Callable[[list[bytes]], None]) -> None:
+    def __init__(self, install: Callable[[list[bytes]], None]) -> None:
         self._commands: list[bytes] = []
-        self._put_in_place = put_in_place
+        self._put_in_place = install
 
     def take(self, chunk: bytes) -> None:
         self._commands += entry.unpack(chunk)
 
-    def put_in_place(self) -> None:
+    def install(self) -> None:
         self._put_in_place(self._commands)

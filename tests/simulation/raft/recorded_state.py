@@ -60,7 +60,7 @@ class RecordedState:
     def restore(self, index: int) -> RestoredCommands:
         starts = self.starts
 
-        def put_in_place(commands: list[bytes]) -> None:
+        def install(commands: list[bytes]) -> None:
             assert self.starts == starts
             if commands != self.world.ledger.fold(index):
                 raise Violation(f"{self.name} restores something else than entries up to {index}")
@@ -75,7 +75,7 @@ class RecordedState:
             self._index_applied = index
             self._commands_at_index = []
 
-        return RestoredCommands(put_in_place)
+        return RestoredCommands(install)
 
     def _check_entry(self) -> None:
         """R5: no two replicas apply different entries at one index."""

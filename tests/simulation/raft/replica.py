@@ -15,7 +15,7 @@ from replication.engine.members.membership_store import MembershipStore
 from replication.engine.members.repairing import open_log
 from replication.engine.raft.listening_clock import ListeningClock
 from replication.membership import ChangeListener, MembershipChange
-from replication.observer import SilentObserver
+from replication.observer import NullObserver
 from replication.replicated_log import ProposalOutcome, ReadListener, TransferListener
 from tests.simulation.raft.disk import PowerLoss, SimDisk
 from tests.simulation.raft.recorded_state import RecordedState
@@ -65,7 +65,7 @@ class Replica(RecordedState):
             restoration = self.restore(store.newest.index)
             for chunk in store.chunks(store.newest):
                 restoration.take(chunk)
-            restoration.put_in_place()
+            restoration.install()
         self.store = store
         self.clock = ListeningClock(
             lambda: self.world.now_s, look_every_s=self.config.heartbeat_ms / 1000
@@ -74,7 +74,7 @@ class Replica(RecordedState):
             self.config,
             state_machine=self,
             listener=self,
-            observer=SilentObserver(),
+            observer=NullObserver(),
             wal=self.wal,
             store=store,
             membership=self.membership,
@@ -308,10 +308,10 @@ class Replica(RecordedState):
         try:
             next(job.steps)
         except StopIteration:
-            self.engine.job_ended(job, None)
+            self.engine.job_finished(job, None)
             self._after()
         except Exception as error:
-            self.engine.job_ended(job, error)
+            self.engine.job_finished(job, error)
             self._after()
         else:
             self._later(self._job_step_s(job), lambda: self._do_step(job))

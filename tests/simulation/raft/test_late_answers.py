@@ -67,7 +67,7 @@ def lose_a_minority(world: World) -> None:
 
 
 def test_an_answer_from_an_older_term_acknowledges_nothing() -> None:
-    with simulated(1, "abcde", entries_under_way_max=64) as world:
+    with simulated(1, "abcde", inflight_entries_max=64) as world:
         assert told_too_late(world) == []
         lose_a_minority(world)
         states = [replica.state for replica in world.replicas.values()]
@@ -86,7 +86,7 @@ def test_answers_without_their_term_are_noticed(monkeypatch: pytest.MonkeyPatch)
             received(self, peer, envelope)
 
     monkeypatch.setattr(RaftInstance, "_received_answer", without_term)
-    with simulated(1, "abcde", entries_under_way_max=64) as world:
+    with simulated(1, "abcde", inflight_entries_max=64) as world:
         assert [type(outcome) for outcome in told_too_late(world)] == [Committed]
         with suppress(Violation):  # R5: another command is applied where this one was.
             lose_a_minority(world)

@@ -35,7 +35,7 @@ def test_a_cluster_under_random_faults_keeps_every_guarantee(seed: int) -> None:
     # Half of the runs with a long pipeline, where more can go wrong.
     under_way = 1 if seed % 2 else 64
     profile = profile_of(seed)
-    with simulated(seed, names, entries_under_way_max=under_way) as world:
+    with simulated(seed, names, inflight_entries_max=under_way) as world:
         if profile == "members":
             world.add_spares("de" if len(names) == 3 else "f")
         story = Story(world, trouble_s=15.0, profile=PROFILES[profile])

@@ -155,7 +155,7 @@ def test_a_snapshot_that_moves_a_replica_backwards_is_noticed(
             begin(self, peer)
 
     def install(self: Engine, snapshot: SnapshotInfo, restoration: Restoration) -> None:
-        restoration.put_in_place()
+        restoration.install()
         self._applying.applied_index = snapshot.index
 
     monkeypatch.setattr(SendingSnapshots, "begin", begin_once)

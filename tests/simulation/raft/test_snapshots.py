@@ -33,7 +33,7 @@ def test_a_cluster_with_frequent_snapshots_keeps_every_guarantee(seed: int) -> N
     names = "abcde" if seed % 12 == 11 else "abc"
     under_way = 1 if seed % 2 else 64
     profile = {3: "members", 4: "reorder"}.get(seed % 5, "mixed")
-    with simulated(seed, names, entries_under_way_max=under_way, **SETTINGS) as world:
+    with simulated(seed, names, inflight_entries_max=under_way, **SETTINGS) as world:
         if profile == "members":
             world.add_spares("de" if len(names) == 3 else "f")
         faults = ("full_disk", "rot") if profile == "members" else ("full_disk", "full_disk")
@@ -45,7 +45,7 @@ def test_a_cluster_with_frequent_snapshots_keeps_every_guarantee(seed: int) -> N
 def test_a_snapshot_transfer_resumes_after_lost_messages(seed: int) -> None:
     """The leader does not learn that the receiver has discarded its file."""
     under_way = 1 if seed % 2 else 64
-    with simulated(seed, entries_under_way_max=under_way, **SETTINGS) as world:
+    with simulated(seed, inflight_entries_max=under_way, **SETTINGS) as world:
         faults = ("full_disk", "full_disk")
         Story(world, trouble_s=15.0, profile=PROFILES["reorder"], more_faults=faults).tell()
 

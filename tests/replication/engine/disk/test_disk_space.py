@@ -6,8 +6,8 @@ from pathlib import Path
 
 import structlog
 
-from replication.engine.disk.disk_space import DiskSpace
-from replication.observer import SilentObserver
+from replication.engine.disk.disk_space import DiskSpaceMonitor
+from replication.observer import NullObserver
 from replication.replicated_log import Committed, ProposalRefused, ReadReady, RefusalCause
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated
@@ -28,8 +28,8 @@ def committed(world: World, replica: Replica, command: bytes) -> object:
 
 def test_a_shortage_of_space_ends_when_twice_the_reserve_is_free() -> None:
     told: list[bool] = []
-    space = DiskSpace(
-        Path("."), reserve_bytes=100, observer=SilentObserver(), on_change=told.append
+    space = DiskSpaceMonitor(
+        Path("."), reserve_bytes=100, observer=NullObserver(), on_change=told.append
     )
     for free_bytes in (500, 100, 99, 0, 150, 199, 200, 120, 99):
         space.judge(free_bytes)
@@ -37,8 +37,8 @@ def test_a_shortage_of_space_ends_when_twice_the_reserve_is_free() -> None:
 
 
 def test_a_nearly_full_disk_is_logged_with_its_path_and_a_remedy() -> None:
-    space = DiskSpace(
-        Path("/data"), reserve_bytes=100, observer=SilentObserver(), on_change=lambda is_short: None
+    space = DiskSpaceMonitor(
+        Path("/data"), reserve_bytes=100, observer=NullObserver(), on_change=lambda is_short: None
     )
     with structlog.testing.capture_logs() as logs:
         space.judge(99)

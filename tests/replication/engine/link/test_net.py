@@ -17,14 +17,14 @@ from replication.engine.link import wire
 from replication.engine.link.messages import Envelope, ReplicaInfo, Stale
 from replication.engine.link.net import HANDSHAKES_MAX, Net
 from replication.engine.link.session import HANDSHAKE_FRAME_BYTES_MAX
-from replication.observer import REJECTIONS, SilentObserver
+from replication.observer import REJECTIONS, NullObserver
 from tests.replication.real_cluster import free_ports, until
 
 _incarnations = itertools.count(100)
 GOOD = wire.encode(Envelope(1, 0, Stale()))
 
 
-class User(SilentObserver):
+class User(NullObserver):
     """Records events of the network, and accepts frames like the engine."""
 
     def __init__(self) -> None:

@@ -125,7 +125,7 @@ def test_one_change_at_a_time() -> None:
     leader.ask(add="d")
     leader.ask(add="e")
     leader.run()
-    assert leader.refusal().cause is ChangeRefusalCause.UNDER_WAY
+    assert leader.refusal().cause is ChangeRefusalCause.IN_PROGRESS
 
 
 def test_a_change_that_changes_nothing_succeeds_at_once() -> None:

@@ -12,7 +12,7 @@ from replication.engine.disk.wal import Wal
 from replication.engine.raft.applying import Applying, StateMachineRaised
 from replication.engine.raft.proposals import Proposals
 from replication.membership import Configuration, Member
-from replication.observer import SilentObserver
+from replication.observer import NullObserver
 from replication.replicated_log import Committed, ProposalOutcome
 from tests.replication.real_cluster import Recorder
 from tests.simulation.raft.disk import SimDisk
@@ -31,9 +31,9 @@ class Log:
             cluster_id="blue",
             replica_id="a",
             data_directory=Path("nowhere"),
-            apply_commands_per_turn_max=commands_max,
+            apply_batch_commands_max=commands_max,
         )
-        observer = SilentObserver()
+        observer = NullObserver()
         self.machine = Recorder()
         self.proposals = Proposals(config, now_s=lambda: 0.0, observer=observer)
         self.now_s = 0.0

@@ -78,7 +78,7 @@ def test_a_leader_does_not_count_itself_before_its_own_sync() -> None:
 
 
 def test_entries_are_sent_once_in_a_session() -> None:
-    with lone_replica("a", entries_under_way_max=100) as a:
+    with lone_replica("a", inflight_entries_max=100) as a:
         term = lead(a, "b")
         a.receive("b", term, Matched(3), echo=last_sequence(a, "b"))
         a.run(0.01)
@@ -252,7 +252,7 @@ def test_a_follower_far_behind_is_not_flooded() -> None:
 
 
 def test_a_follower_that_lacks_many_small_entries_gets_them_in_small_portions_one_by_one() -> None:
-    with simulated(4, entries_under_way_max=1_000) as world:
+    with simulated(4, inflight_entries_max=1_000) as world:
         a = world.elect("a")
         world.replicas["c"].crash(power=False)
         for number in range(3_000):
@@ -279,7 +279,7 @@ def test_a_follower_that_lacks_many_small_entries_gets_them_in_small_portions_on
 
 
 def seconds_to_catch_up_with(entries: int) -> float:
-    with simulated(4, entries_under_way_max=1_000) as world:
+    with simulated(4, inflight_entries_max=1_000) as world:
         a = world.elect("a")
         world.replicas["c"].crash(power=False)
         for number in range(entries):

@@ -123,7 +123,7 @@ def test_a_leader_that_was_frozen_serves_no_old_state() -> None:
 
 
 def test_a_read_waits_until_committed_entries_are_applied() -> None:
-    with simulated(7, apply_commands_per_turn_max=1) as world:
+    with simulated(7, apply_batch_commands_max=1) as world:
         a = led(world)
         a.engine._apply, apply = (lambda: None), a.engine._apply  # type: ignore[method-assign]
         world.propose(a, b"x")
@@ -144,7 +144,7 @@ def test_a_read_without_answers_is_refused_after_its_deadline() -> None:
             world.network.hold(other, "a", 0.3)
         outcomes = ask(a)
         world.run(0.25)
-        assert outcomes == [ReadRefused(ReadRefusalCause.NOT_IN_TIME)]
+        assert outcomes == [ReadRefused(ReadRefusalCause.TIMED_OUT)]
         assert a.engine.is_leading
 
 

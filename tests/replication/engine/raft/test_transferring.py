@@ -38,7 +38,7 @@ def test_the_named_replica_leads_within_milliseconds() -> None:
             outcomes = hand_over(a, "c")
             assert world.run(2.0, until=lambda world=world: world.leader() is world.replicas["c"])  # type: ignore[misc]
             assert world.now_s - began_s < 0.02
-            assert wait_for(world, outcomes) is TransferOutcome.HANDED_OVER
+            assert wait_for(world, outcomes) is TransferOutcome.TRANSFERRED
             assert world.ledger.leaders[1, term + 1] == "c"
             world.run(3.0)
             assert max(world.ledger.leaders) == (1, term + 1)
@@ -50,7 +50,7 @@ def test_the_most_up_to_date_follower_becomes_leader() -> None:
         world.network.hold("a", "b", 5.0)
         world.propose(a, b"x")
         world.run(0.1)
-        assert wait_for(world, hand_over(a)) is TransferOutcome.HANDED_OVER
+        assert wait_for(world, hand_over(a)) is TransferOutcome.TRANSFERRED
         assert world.run(0.1, until=lambda: world.leader() is world.replicas["c"])
 
 
@@ -60,7 +60,7 @@ def test_a_replica_short_of_space_is_no_target_of_a_transfer() -> None:
         world.replicas["b"].engine.space_changed(is_short=True)
         world.run(0.3)
         assert wait_for(world, hand_over(a, "b")) is TransferOutcome.SHORT_OF_SPACE
-        assert wait_for(world, hand_over(a)) is TransferOutcome.HANDED_OVER
+        assert wait_for(world, hand_over(a)) is TransferOutcome.TRANSFERRED
         assert world.run(0.1, until=lambda: world.leader() is world.replicas["c"])
 
 
@@ -82,7 +82,7 @@ def test_a_transfer_commits_earlier_proposals_and_refuses_later_ones() -> None:
         transfer = hand_over(a)
         meanwhile = world.propose(a, b"meanwhile")
         world.run(0.5)
-        assert transfer == [TransferOutcome.HANDED_OVER]
+        assert transfer == [TransferOutcome.TRANSFERRED]
         assert [type(outcome) for outcome in before] == [Committed]
         assert meanwhile == [ProposalRefused(RefusalCause.NOT_LEADING)]
         assert all(replica.state == [b"before"] for replica in world.replicas.values())
@@ -103,7 +103,7 @@ def test_a_leader_goes_on_after_a_transfer_that_timed_out() -> None:
         meanwhile = world.propose(a, b"two")
         world.run(0.3)
         assert meanwhile == []
-        assert wait_for(world, transfer) is TransferOutcome.NOT_IN_TIME
+        assert wait_for(world, transfer) is TransferOutcome.TIMED_OUT
         world.run(0.1)
         assert [type(outcome) for outcome in meanwhile] == [Committed]
         assert len(world.ledger.leaders) == leaders
@@ -120,7 +120,7 @@ def test_a_transfer_ends_when_its_target_disconnects() -> None:
         world.run(0.05)
         world.network.reset("a", "b")
         assert world.run(0.1, until=lambda: bool(transfer))
-        assert transfer == [TransferOutcome.OUT_OF_REACH]
+        assert transfer == [TransferOutcome.UNREACHABLE]
         assert a.engine.is_leading
 
 
@@ -147,14 +147,14 @@ def test_an_impossible_transfer_is_refused() -> None:
         assert wait_for(world, hand_over(world.replicas["b"])) is TransferOutcome.NOT_LEADING
         assert wait_for(world, hand_over(a, "z")) is TransferOutcome.UNKNOWN_REPLICA
         first, second = hand_over(a, "b"), hand_over(a, "c")
-        assert wait_for(world, second) is TransferOutcome.UNDER_WAY
-        assert wait_for(world, first) is TransferOutcome.HANDED_OVER
+        assert wait_for(world, second) is TransferOutcome.IN_PROGRESS
+        assert wait_for(world, first) is TransferOutcome.TRANSFERRED
 
 
 def test_a_single_replica_cannot_transfer_leadership() -> None:
     with simulated(9, "a") as world:
         a = world.elect("a")
-        assert wait_for(world, hand_over(a)) is TransferOutcome.OUT_OF_REACH
+        assert wait_for(world, hand_over(a)) is TransferOutcome.UNREACHABLE
 
 
 def test_pending_transfers_are_answered_when_the_replica_stops() -> None:
@@ -163,7 +163,7 @@ def test_pending_transfers_are_answered_when_the_replica_stops() -> None:
         world.run(0.5)
         transfer = hand_over(a)
         a.engine.stop()
-        assert transfer == [TransferOutcome.NOT_IN_TIME]
+        assert transfer == [TransferOutcome.TIMED_OUT]
 
 
 def test_only_a_transfer_wins_votes_from_followers_of_a_live_leader() -> None:
