@@ -8,7 +8,7 @@ import time
 from protos.trimast.v1 import cluster_pb2
 from tests.integration.conftest import StartCluster
 from tests.integration.registry_client import RegistryClient
-from trimast.cli.asking_leader import the_leader
+from trimast.cli.asking_leader import connect_to_leader
 from trimast.cli.connecting import Masters
 from trimast.cli.local_cluster.cluster_file import ClusterFile
 from trimast.cli.local_cluster.leader import leader_of
@@ -17,7 +17,7 @@ from trimast.cli.portions import portions
 
 
 async def frameworks_of_the_leader(cluster: ClusterFile) -> set[str]:
-    async with the_leader(Masters(tuple(cluster.master_addresses), 10)) as leader:
+    async with connect_to_leader(Masters(tuple(cluster.master_addresses), 10)) as leader:
         call = leader.ListFrameworks(cluster_pb2.ListFrameworksRequest(completed=True))
         replies = [reply async for reply in portions(call, silence_max_s=10)]
     assert all(reply.leading for reply in replies)
@@ -34,7 +34,9 @@ def test_leadership_is_transferred_to_the_named_master(start_cluster: StartClust
                 old = await leader_of(cluster, 10)
                 assert await client.write(f"w-{number}")
                 to = next(master.id for master in cluster.masters if master.id != old.id)
-                async with the_leader(Masters(tuple(cluster.master_addresses), 10)) as leader:
+                async with connect_to_leader(
+                    Masters(tuple(cluster.master_addresses), 10)
+                ) as leader:
                     request = cluster_pb2.TransferLeadershipRequest(to=to)
                     reply = await leader.TransferLeadership(request, timeout=5)
                 assert reply.leader_id == to

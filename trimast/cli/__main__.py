@@ -12,8 +12,8 @@ from trimast.edge.visible_tokens import hide_tokens
 CLUSTER = "Local cluster"
 MACHINES = "Several machines"
 WORK = "Work"
-LOOK = "Status"
-CARE = "Maintenance"
+STATUS = "Status"
+MAINTENANCE = "Maintenance"
 ACCESS = "Access"
 PROCESSES = "Servers"
 
@@ -25,40 +25,43 @@ INTERRUPTED = 130
     cls=LazyGroup,
     commands_by_title={
         CLUSTER: {
-            "demo": ("demo:demo", "Kill the leader during real work, and check the result."),
+            "demo": ("demo:demo", "Kill the leader while a job runs, and verify the result."),
             "up": ("local:up", "Start a local cluster."),
             "down": ("local:down", "Stop the local cluster and its tasks."),
-            "kill-leader": ("local:kill_leader", "Kill its leading master (kill -9)."),
+            "kill-leader": ("local:kill_leader", "Kill the leader of the local cluster (kill -9)."),
             "start-master": ("local:start_master", "Restart one stopped master."),
             "revive": ("local:revive_dead", "Restart all stopped masters and agents."),
             "drill": ("drill:drill", "Measure failovers by killing masters or agents."),
         },
         MACHINES: {
             "init": ("machines.init:init", "Create a cluster on this machine."),
-            "join": ("machines.join:join", "Make this machine a master or an agent."),
-            "login": ("machines.login:login", "Command a cluster from this machine."),
+            "join": (
+                "machines.join:join",
+                "Add this machine to a cluster as a master or an agent.",
+            ),
+            "login": ("machines.login:login", "Log in to a cluster from this machine."),
         },
         WORK: {
             "run": ("run:run", "Run a command on the cluster and return its exit code."),
-            "submit": ("submit:submit", "Put a job into the queue, and return at once."),
+            "submit": ("submit:submit", "Submit a job without waiting for it."),
             "job": ("job:job", "Show, wait for, cancel or retry a job; print its output."),
             "explain": ("explain:explain", "Explain why a job is waiting."),
             "task": ("task:task", "Show logs and files of a task; run commands in it; kill it."),
             "framework": ("framework:framework", "Remove a framework and its tasks."),
         },
-        LOOK: {
+        STATUS: {
             "jobs": ("jobs:jobs", "List jobs."),
-            "events": ("events:events", "Print what happens in the cluster."),
+            "events": ("events:events", "Stream cluster events."),
             "masters": ("masters:masters", "List masters: role, term and log position."),
             "agents": ("agents:agents", "List agents: state and resources."),
             "frameworks": ("frameworks:frameworks", "List frameworks."),
             "tasks": ("tasks:tasks", "List tasks, running or completed."),
-            "usage": ("usage:usage", "Print who has used how much of the cluster."),
+            "usage": ("usage:usage", "Show resource usage by role, user or job."),
             "offers": ("offers:offers", "List outstanding resource offers."),
             "health": ("health:health", "Check whether a master or an agent is ready."),
         },
-        CARE: {
-            "role": ("role:role", "Share the cluster between teams: weights, limits, guarantees."),
+        MAINTENANCE: {
+            "role": ("role:role", "Manage the weights and quotas of roles."),
             "transfer-leader": (
                 "transfer_leader:transfer_leader",
                 "Move leadership to another master.",
@@ -66,22 +69,22 @@ INTERRUPTED = 130
             "backup": ("backup:backup", "Back up the registry to a file, or check a backup."),
             "inspect": ("process:inspect", "Show the contents of a data directory or a backup."),
             "restore": ("process:restore", "Create a master's data directory from a backup."),
-            "recover": ("process:recover", "Continue with one master after a majority was lost."),
+            "recover": ("process:recover", "Recover from one master after losing quorum."),
         },
         ACCESS: {
-            "access": ("access.permissions:access", "List machines, people and permissions."),
-            "token": ("access.tokens:token", "Let machines and people join."),
-            "grant": ("access.permissions:grant", "Give a client permissions."),
-            "revoke": ("access.revoking:revoke", "End an identity at once."),
-            "web": ("proxy:open_web", "Open the web page with your certificate."),
-            "proxy": ("proxy:proxy", "Serve tools that have no certificates."),
-            "prometheus": ("prometheus:prometheus", "Print a configuration for Prometheus."),
-            "audit": ("access.audit:audit", "Print who has done what."),
+            "access": ("access.permissions:access", "List machines, users and permissions."),
+            "token": ("access.tokens:token", "Create join tokens for machines and users."),
+            "grant": ("access.permissions:grant", "Grant permissions to a user."),
+            "revoke": ("access.revoking:revoke", "Revoke the identity of a user or a machine."),
+            "web": ("proxy:open_web", "Open the web UI with your certificate."),
+            "proxy": ("proxy:proxy", "Run a local proxy for tools without certificates."),
+            "prometheus": ("prometheus:prometheus", "Print a Prometheus configuration."),
+            "audit": ("access.audit:audit", "Print or verify the audit log."),
         },
         PROCESSES: {
             "master": ("process:master", "Run a master, or change the set of masters."),
             "agent": ("process:agent", "Run an agent, drain it, or trust it."),
-            "completion": ("completion:completion", "Complete commands and ids in your shell."),
+            "completion": ("completion:completion", "Print a shell completion script."),
             "tls": (
                 "tls:tls",
                 "Provision certificates offline, or rotate the certificate authority.",
@@ -94,7 +97,7 @@ INTERRUPTED = 130
 def cli() -> None:
     """Trimast runs tasks on a cluster of machines, and keeps them running when its leader fails.
 
-    Exit codes: 0 success, 1 failure, 2 wrong usage, 3 no leader within --timeout.
+    Exit codes: 0 success, 1 failure, 2 usage error, 3 no leader within --timeout.
     """
 
 
@@ -109,7 +112,7 @@ def main() -> None:
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")
     try:
         # Commands return None; with standalone_mode=False click returns their exit code.
-        _end(cli.main(prog_name="trimast", standalone_mode=False))
+        _exit_process(cli.main(prog_name="trimast", standalone_mode=False))
     except click.exceptions.NoArgsIsHelpError as error:
         click.echo(error.format_message())
     except click.UsageError as error:
@@ -125,13 +128,13 @@ def main() -> None:
         # The reader of our output has closed the pipe, as `head` does.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         sys.exit(1)
-    except OSError as error:  # Of a file that the user has named.
+    except OSError as error:  # For example, a file that the user named cannot be opened.
         click.echo(f"trimast: {error}", err=True)
         sys.exit(1)
 
 
-def _end(code: int | None) -> NoReturn:
-    """The kernel cleans up after short commands: Python needs a tenth of their time for that."""
+def _exit_process(code: int | None) -> NoReturn:
+    """Exit, skipping interpreter cleanup for short commands, where it takes 10% of the time."""
     if "asyncio" in sys.modules:
         sys.exit(code)
     sys.stdout.flush()

@@ -11,24 +11,26 @@ import grpc.aio
 
 from protos.trimast.v1 import cluster_pb2_grpc
 from trimast.cli.connecting import Masters
-from trimast.cli.hidden_leader import LeaderOutOfReach, hidden_leader
+from trimast.cli.hidden_leader import LeaderUnreachable, find_hidden_leader
 from trimast.edge.leader_finder import LeaderAddress, LeaderFinder, NoLeader
 from trimast.edge.next_leader import Outcome, Request, order_leader
 from trimast.jobs.client import JobClient
 
-PATIENCE_S: Final = 2.0
-"""Time to search for the leader; then a follower answers. Longer than an election."""
+LEADER_SEARCH_S: Final = 2.0
+"""Time to search for the leader before querying a follower. It is longer than an election."""
 
 ReplyT = TypeVar("ReplyT")
 
 
 @asynccontextmanager
-async def the_leader(masters: Masters) -> AsyncIterator[cluster_pb2_grpc.ClusterStub]:
-    """For requests that only read, and those that must not be repeated; `ordered` is for others.
+async def connect_to_leader(masters: Masters) -> AsyncIterator[cluster_pb2_grpc.ClusterStub]:
+    """Connect to the leader, for reads and for requests that must not be retried.
+
+    Use `send_to_leader` for all other requests.
 
     Raises:
-        NoLeader: no master leads within the timeout.
-        LeaderOutOfReach: there is a leader, but this machine cannot reach it.
+        NoLeader: no leader was found within the timeout.
+        LeaderUnreachable: there is a leader, but this machine cannot reach it.
     """
     async with leader_channel(masters) as channel:
         yield cluster_pb2_grpc.ClusterStub(channel)
@@ -36,43 +38,44 @@ async def the_leader(masters: Masters) -> AsyncIterator[cluster_pb2_grpc.Cluster
 
 @asynccontextmanager
 async def leader_channel(masters: Masters) -> AsyncIterator[grpc.aio.Channel]:
-    """For other services than `Cluster`. Raises like `the_leader`."""
+    """Open a channel to the leader, for any service. Raises like `connect_to_leader`."""
     finder = LeaderFinder(masters.addresses, random=Random(), identity=masters.own_identity())
     try:
-        leader = await _found(finder, masters.timeout_s)
+        leader = await _find_leader(finder, masters.timeout_s)
         yield finder.channel(leader.grpc)
     finally:
         await finder.close()
 
 
-async def ordered(
+async def send_to_leader(
     masters: Masters,
     order: Request[ReplyT],
-    became: Request[ReplyT | Outcome] | None = None,
+    find_outcome: Request[ReplyT | Outcome] | None = None,
 ) -> ReplyT:
-    """Send a request that changes something, also across a failover: see `order_leader`.
+    """Send a write request, retrying across failovers; see `order_leader`.
 
     Raises:
-        NoLeader, LeaderOutOfReach: as `the_leader`.
+        NoLeader, LeaderUnreachable: see `connect_to_leader`.
     """
     finder = LeaderFinder(masters.addresses, random=Random(), identity=masters.own_identity())
     try:
-        return await order_leader(finder, order, became, timeout_s=masters.timeout_s)
+        return await order_leader(finder, order, find_outcome, timeout_s=masters.timeout_s)
     except NoLeader as error:
-        raise await explained(error, finder.addresses) from None
+        raise await diagnose_no_leader(error, finder.addresses) from None
     finally:
         await finder.close()
 
 
 @asynccontextmanager
-async def the_leader_or_a_follower(
+async def connect_to_leader_or_follower(
     masters: Masters,
 ) -> AsyncIterator[cluster_pb2_grpc.ClusterStub]:
-    """The leader, or a follower that forwards requests with `ask_leader` if the leader is
-    unreachable from this machine.
+    """Connect to the leader, or to a follower if this machine cannot reach the leader.
+
+    The follower forwards requests that set `ask_leader`.
 
     Raises:
-        NoLeader: no master leads within the timeout.
+        NoLeader: no leader was found within the timeout.
     """
     finder = LeaderFinder(masters.addresses, random=Random(), identity=masters.own_identity())
     try:
@@ -84,15 +87,12 @@ async def the_leader_or_a_follower(
 
 @asynccontextmanager
 async def job_client(masters: Masters) -> AsyncIterator[JobClient]:
-    """
-    Raises:
-        NoLeader, LeaderOutOfReach: as `the_leader`.
-    """
+    """Open a `JobClient`. Raises like `connect_to_leader`."""
     try:
         async with open_job_client(masters) as client:
             yield client
     except NoLeader as error:
-        raise await explained(error, masters.addresses) from None
+        raise await diagnose_no_leader(error, masters.addresses) from None
 
 
 def open_job_client(masters: Masters) -> JobClient:
@@ -104,34 +104,34 @@ def open_job_client(masters: Masters) -> JobClient:
     )
 
 
-async def explained(error: NoLeader, addresses: tuple[str, ...]) -> Exception:
-    """LeaderOutOfReach if one of these masters follows a leader; otherwise `error` itself."""
+async def diagnose_no_leader(error: NoLeader, addresses: tuple[str, ...]) -> Exception:
+    """Return LeaderUnreachable if one of these masters follows a leader, otherwise `error`."""
     finder = LeaderFinder(addresses, random=Random())
     try:
-        hidden = await hidden_leader(finder)
+        hidden = await find_hidden_leader(finder)
     finally:
         await finder.close()
-    return error if hidden is None else LeaderOutOfReach(str(hidden))
+    return error if hidden is None else LeaderUnreachable(str(hidden))
 
 
 async def _leader_or_follower(finder: LeaderFinder, timeout_s: float) -> str:
-    """Followers are asked again and again: they may be slow, or have no leader yet."""
+    """Return the address to query. Poll followers repeatedly, as they may have no leader yet."""
     end_s = time.monotonic() + timeout_s
     while True:
         try:
-            return (await finder.find(min(PATIENCE_S, end_s - time.monotonic()))).grpc
+            return (await finder.find(min(LEADER_SEARCH_S, end_s - time.monotonic()))).grpc
         except NoLeader as error:
-            hidden = await hidden_leader(finder)
+            hidden = await find_hidden_leader(finder)
             if hidden is not None:
                 follower, address = min(hidden.followers.items())
-                click.echo(f"trimast: {hidden}; {follower} asks it for you", err=True)
+                click.echo(f"trimast: {hidden}; forwarding through {follower}", err=True)
                 return address
             if error.is_refusal or time.monotonic() >= end_s:
                 raise
 
 
-async def _found(finder: LeaderFinder, timeout_s: float) -> LeaderAddress:
+async def _find_leader(finder: LeaderFinder, timeout_s: float) -> LeaderAddress:
     try:
         return await finder.find(timeout_s)
     except NoLeader as error:
-        raise await explained(error, finder.addresses) from None
+        raise await diagnose_no_leader(error, finder.addresses) from None

@@ -14,17 +14,17 @@ import click
 import grpc.aio
 
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
-from trimast.cli.asking_leader import the_leader
-from trimast.cli.connecting import Masters, chosen_masters, masters_options
-from trimast.cli.failing import Failed, LeaderMissing, WrongUse, run_async
-from trimast.cli.process import become
+from trimast.cli.asking_leader import connect_to_leader
+from trimast.cli.connecting import Masters, masters_options, resolve_masters
+from trimast.cli.failing import Failed, InvalidUsage, LeaderMissing, run_async
+from trimast.cli.process import exec_module
 from trimast.edge.leader_finder import LeaderFinder
 
 _MIB: Final = 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
-class Written:
+class BackupSummary:
     head: cluster_pb2.BackupHead
     size_bytes: int
     sha256: str
@@ -38,12 +38,12 @@ class Written:
     "--any",
     "any_master",
     is_flag=True,
-    help="Use the most recent registry of any master, also without a leader. It may be outdated.",
+    help="Use the most recent registry of any master, even without a leader. It may be stale.",
 )
 @click.option(
     "--data-dir",
     type=click.Path(path_type=Path, file_okay=False),
-    help="Read the data directory of a stopped master instead of asking the cluster.",
+    help="Read the data directory of a stopped master instead of querying the cluster.",
 )
 @click.option(
     "--check",
@@ -68,23 +68,25 @@ def backup(
     if checked is not None:
         if out or data_dir:
             raise click.UsageError("--check cannot be combined with --out or --data-dir")
-        become("master.disaster", ("inspect", "--backup", str(checked)))
+        exec_module("master.disaster", ("inspect", "--backup", str(checked)))
     if out is None:
         raise click.UsageError(
             "--out is missing: name the output file, as in --out registry.backup"
         )
     if data_dir is not None:
         replacing = ("--force",) if force else ()
-        become(
+        exec_module(
             "master.disaster",
             ("backup", "--data-dir", str(data_dir), "--out", str(out), *replacing),
         )
     if out.exists() and not force:
-        raise WrongUse(f"{out} exists already; use another name, or --force to overwrite it")
-    masters = chosen_masters(master, folder, timeout_s)
+        raise InvalidUsage(
+            f"{out} already exists; choose another name, or pass --force to overwrite it"
+        )
+    masters = resolve_masters(master, folder, timeout_s)
     written = run_async(lambda: _fetch(masters, out, any_master=any_master))
     head = written.head
-    current = "current" if head.leading else "maybe outdated"
+    current = "current" if head.leading else "possibly stale"
     click.echo(
         f"{out}: {head.cluster_id} after entry {head.index} ({current}), by {head.master_id}: "
         f"{head.agents} agents, {head.frameworks} frameworks, {head.tasks} tasks; "
@@ -93,10 +95,10 @@ def backup(
     )
 
 
-async def _fetch(masters: Masters, out: Path, *, any_master: bool) -> Written:
+async def _fetch(masters: Masters, out: Path, *, any_master: bool) -> BackupSummary:
     draft = out.with_name(out.name + ".partial")
     try:
-        asked = _any_master(masters) if any_master else the_leader(masters)
+        asked = _any_master(masters) if any_master else connect_to_leader(masters)
         async with asked as stub:
             written = await _receive(stub, draft, any_master=any_master)
         draft.rename(out)
@@ -110,7 +112,7 @@ async def _fetch(masters: Masters, out: Path, *, any_master: bool) -> Written:
 
 @asynccontextmanager
 async def _any_master(masters: Masters) -> AsyncIterator[cluster_pb2_grpc.ClusterStub]:
-    """The reachable master with the highest log index."""
+    """Connect to the reachable master with the highest applied index."""
     finder = LeaderFinder(masters.addresses, random=Random())
     best: tuple[int, str] | None = None
     try:
@@ -124,13 +126,15 @@ async def _any_master(masters: Masters) -> AsyncIterator[cluster_pb2_grpc.Cluste
                 continue
             best = max(best or (-1, ""), (reply.applied_index, address))
         if best is None:
-            raise LeaderMissing(f"no master answers at {', '.join(masters.addresses)}")
+            raise LeaderMissing(f"no master is reachable at {', '.join(masters.addresses)}")
         yield cluster_pb2_grpc.ClusterStub(finder.channel(best[1]))
     finally:
         await finder.close()
 
 
-async def _receive(stub: cluster_pb2_grpc.ClusterStub, draft: Path, *, any_master: bool) -> Written:
+async def _receive(
+    stub: cluster_pb2_grpc.ClusterStub, draft: Path, *, any_master: bool
+) -> BackupSummary:
     head: cluster_pb2.BackupHead | None = None
     digest = hashlib.sha256()
     size_bytes = 0
@@ -145,35 +149,35 @@ async def _receive(stub: cluster_pb2_grpc.ClusterStub, draft: Path, *, any_maste
                     file.write(reply.data)
                     digest.update(reply.data)
                     size_bytes += len(reply.data)
-                    _show(size_bytes)
+                    _show_progress(size_bytes)
                 case "end":
-                    is_whole = (
+                    is_complete = (
                         reply.end.size_bytes == size_bytes
                         and reply.end.sha256 == digest.digest()
                         and head is not None
                     )
-                    if not is_whole:
+                    if not is_complete:
                         raise Failed(
-                            "the backup was damaged in transfer and has been deleted; try again"
+                            "the backup was corrupted in transit and has been deleted; try again"
                         )
                     file.flush()
                     os.fsync(file.fileno())
                     assert head is not None
-                    _show_end()
-                    return Written(head, size_bytes, digest.hexdigest())
+                    _clear_progress()
+                    return BackupSummary(head, size_bytes, digest.hexdigest())
                 case _:
                     raise Failed(
-                        "the master is newer than this program, which cannot read its answer"
+                        "cannot read the response of the master, which is newer than this client"
                     )
     raise Failed("the master stopped before the backup was complete; try again")
 
 
-def _show(size_bytes: int) -> None:
+def _show_progress(size_bytes: int) -> None:
     if sys.stderr.isatty():
         click.echo(f"\r{size_bytes / _MIB:.1f} MiB", err=True, nl=False)
 
 
-def _show_end() -> None:
+def _clear_progress() -> None:
     if sys.stderr.isatty():
         click.echo("\r\033[K", err=True, nl=False)
 

@@ -1,4 +1,4 @@
-"""Sends a change of the set of masters, and follows it across failovers."""
+"""Sends a membership change to the leader, and retries it across failovers."""
 
 import asyncio
 import time
@@ -11,62 +11,63 @@ import click
 import grpc.aio
 
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
-from trimast.cli.asking_leader import the_leader
+from trimast.cli.asking_leader import connect_to_leader
 from trimast.cli.connecting import Masters
 from trimast.cli.failing import Failed, LeaderMissing
 from trimast.edge.leader_finder import LeaderFinder, NoLeader
 from trimast.edge.next_leader import LEADERS_MAX, Failure, failure_of
 
-AGAIN_S: Final = 0.2
+RETRY_S: Final = 0.2
 
 
-async def changed_masters(
+async def change_membership(
     request: cluster_pb2.ChangeMembersRequest, masters: Masters, patience_s: float
 ) -> cluster_pb2.ListMembersReply:
-    """Repeats the request after a leader change; it is idempotent.
+    """Change the membership, retrying the idempotent request after a leader change.
 
-    It may take minutes and so outlive several leaders. Only one that ends without having reported
-    progress may have ended because of the request: see `order_leader`.
+    The change may take minutes and outlive several leaders. Only a leader that fails before
+    reporting progress may have crashed because of the request; see `order_leader`.
     """
     end_s = time.monotonic() + patience_s
-    ended_at_once = 0
+    failures_without_progress = 0
     while True:
-        told: list[str] = []
+        printed: list[str] = []
         try:
-            done = await _ask_once(request, masters, told)
+            done = await _request_once(request, masters, printed)
             addresses = tuple(member.grpc for member in done.members)
             await _prove_quorum(changed(masters, addresses=addresses), end_s)
             return done
         except grpc.aio.AioRpcError as error:
             if failure_of(error) is Failure.ANSWERED or time.monotonic() >= end_s:
                 raise
-            ended_at_once = 0 if told else ended_at_once + 1
-            if ended_at_once == LEADERS_MAX:
+            failures_without_progress = 0 if printed else failures_without_progress + 1
+            if failures_without_progress == LEADERS_MAX:
                 raise Failed(
-                    f"{LEADERS_MAX} leaders ended during this request ({error.details()}); look"
-                    " for the reason in the logs, and for the outcome with: trimast master list"
+                    f"{LEADERS_MAX} leaders failed during this request "
+                    f"({error.details()}); check their logs for the cause, and the "
+                    "outcome with: trimast master list"
                 ) from error
-            click.echo(f"trying again: {error.details()}", err=True)
-            await asyncio.sleep(AGAIN_S)
+            click.echo(f"retrying: {error.details()}", err=True)
+            await asyncio.sleep(RETRY_S)
 
 
-async def _ask_once(
-    request: cluster_pb2.ChangeMembersRequest, masters: Masters, told: list[str]
+async def _request_once(
+    request: cluster_pb2.ChangeMembersRequest, masters: Masters, printed: list[str]
 ) -> cluster_pb2.ListMembersReply:
-    """Appends each new text about the progress to `told`."""
-    async with the_leader(masters) as leader:
+    """Send the request once, printing each new progress message and appending it to `printed`."""
+    async with connect_to_leader(masters) as leader:
         async for progress in leader.ChangeMembers(request):
             if progress.HasField("done"):
                 return progress.done
             text = _progress_text(progress.learners)
-            if told[-1:] != [text]:
+            if printed[-1:] != [text]:
                 click.echo(text, err=True)
-                told.append(text)
+                printed.append(text)
     raise Failed("the leader closed the call without a result; see: trimast master list")
 
 
 async def _prove_quorum(masters: Masters, end_s: float) -> None:
-    """Wait for a commit by the new members: only then can old ones be switched off."""
+    """Wait for a commit by the new members, after which the old ones can be shut down."""
     finder = LeaderFinder(masters.addresses, random=Random(), identity=masters.own_identity())
     try:
         while True:
@@ -81,7 +82,7 @@ async def _prove_quorum(masters: Masters, end_s: float) -> None:
                     raise LeaderMissing(
                         f"the change was made, but the new masters have not committed yet: {error}"
                     ) from error
-            await asyncio.sleep(AGAIN_S)
+            await asyncio.sleep(RETRY_S)
     finally:
         await finder.close()
 
@@ -90,7 +91,7 @@ def _progress_text(learners: Sequence[cluster_pb2.Learner]) -> str:
     if not learners:
         return "waiting for the commit"
     return "; ".join(
-        f"{learner.id} lacks {learner.lacks} entries"
+        f"{learner.id} is {learner.lacks} entries behind"
         if learner.HasField("lacks")
         else f"{learner.id} has not been reached yet"
         for learner in learners

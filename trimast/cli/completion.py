@@ -1,4 +1,4 @@
-"""`trimast completion`: completes commands, and names in the cluster, in the shell."""
+"""`trimast completion`: shell completion of commands, and of names in the cluster."""
 
 import asyncio
 import contextlib
@@ -8,12 +8,12 @@ from typing import Final
 import click
 from click.shell_completion import get_completion_class
 
-from trimast.cli.asking_leader import the_leader
-from trimast.cli.connecting import Masters, chosen_masters
+from trimast.cli.asking_leader import connect_to_leader
+from trimast.cli.connecting import Masters, resolve_masters
 
 SHELLS: Final = ("bash", "zsh", "fish")
 VARIABLE: Final = "_TRIMAST_COMPLETE"
-PATIENCE_S: Final = 0.2
+TIMEOUT_S: Final = 0.2
 SHOWN_MAX: Final = 100
 
 Completer = Callable[[click.Context, click.Parameter, str], list[str]]
@@ -47,7 +47,7 @@ async def _jobs(masters: Masters) -> AsyncIterator[str]:
 async def _tasks(masters: Masters) -> AsyncIterator[str]:
     from protos.trimast.v1 import cluster_pb2
 
-    async with the_leader(masters) as leader:
+    async with connect_to_leader(masters) as leader:
         async for portion in leader.ListTasks(cluster_pb2.ListTasksRequest()):
             for task in portion.tasks:
                 yield task.id
@@ -56,7 +56,7 @@ async def _tasks(masters: Masters) -> AsyncIterator[str]:
 async def _agents(masters: Masters) -> AsyncIterator[str]:
     from protos.trimast.v1 import cluster_pb2
 
-    async with the_leader(masters) as leader:
+    async with connect_to_leader(masters) as leader:
         async for portion in leader.ListAgents(cluster_pb2.ListAgentsRequest()):
             for agent in portion.agents:
                 yield agent.id
@@ -71,13 +71,13 @@ async def _roles(masters: Masters) -> AsyncIterator[str]:
 
 
 def _completer(ids: _Ids) -> Completer:
-    """Completes nothing if the cluster does not answer at once, instead of an error or a delay."""
+    """Return a completer that offers nothing if the cluster fails or responds slowly."""
 
     def complete(ctx: click.Context, _parameter: click.Parameter, typed: str) -> list[str]:
         found: list[str] = []
 
         async def ask() -> None:
-            masters = chosen_masters(ctx.params.get("master"), ctx.params.get("folder"), PATIENCE_S)
+            masters = resolve_masters(ctx.params.get("master"), ctx.params.get("folder"), TIMEOUT_S)
             async for name in ids(masters):
                 if name.startswith(typed):
                     found.append(name)
@@ -85,7 +85,7 @@ def _completer(ids: _Ids) -> Completer:
                     return
 
         with contextlib.suppress(Exception):
-            asyncio.run(asyncio.wait_for(ask(), PATIENCE_S))
+            asyncio.run(asyncio.wait_for(ask(), TIMEOUT_S))
         return found
 
     return complete

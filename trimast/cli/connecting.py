@@ -1,6 +1,6 @@
-"""Chooses the cluster that a command is for.
+"""Selects the cluster that a command connects to.
 
-All commands import this before they do anything, so it imports neither gRPC nor `cryptography`.
+Every command imports this module first, so it imports neither gRPC nor `cryptography`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
-from trimast.cli.failing import WrongUse
+from trimast.cli.failing import InvalidUsage
 from trimast.cli.local_cluster.cluster_file import BadClusterFile, load
 from trimast.edge.http_peer import HttpPeer
 from trimast.edge.tls.known_clusters import folder_for, identity_for
@@ -31,19 +31,20 @@ if TYPE_CHECKING:  # See `http_peer.py`.
     from trimast.edge.tls.own_identity import OwnIdentity
 
 TIMEOUT_DEFAULT_S: Final = 10.0
-UNKNOWN_S: Final = 1.0
-"""How long to search on a machine that knows no cluster, and has no master."""
+UNCONFIGURED_TIMEOUT_S: Final = 1.0
+"""The leader search timeout on a machine that has no configured cluster and no local master."""
 
 CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 
 
 @dataclass(frozen=True, slots=True)
 class Masters:
-    """
+    """The masters that a command connects to.
+
     Attributes:
-        addresses: gRPC addresses, `host:port`, at least one.
-        timeout_s: for finding the leader, and for each of its answers.
-        identity: default: as this user has logged in to the cluster.
+        addresses: at least one gRPC address, as `host:port`.
+        timeout_s: the timeout for finding the leader, and for each response.
+        identity: defaults to the identity with which this user logged in.
         is_local, http: see `FoundCluster`.
     """
 
@@ -72,18 +73,18 @@ class Masters:
         if own is not None:
             from trimast.edge.logs import set_up_logs
 
-            set_up_logs("warning", as_json=False)  # About certificates; not among the answers.
+            set_up_logs("warning", as_json=False)  # Keeps certificate logs out of the output.
         return own
 
     def certificate_folder(self) -> Path | None:
-        """That of `own_identity`, which takes long to import."""
+        """Return the directory of `own_identity` without its slow imports."""
         if self.identity is not None:
             return self.identity.folder
         return next(filter(None, map(folder_for, self.addresses)), None)
 
 
 def masters_options(command: CommandT) -> CommandT:
-    """Add the options --master, --dir and --timeout; `chosen_masters` evaluates them."""
+    """Add the options --master, --dir and --timeout; `resolve_masters` evaluates them."""
     for option in (
         click.option(
             "--timeout",
@@ -98,48 +99,53 @@ def masters_options(command: CommandT) -> CommandT:
             "--dir",
             "folder",
             type=click.Path(path_type=Path),
-            help="Folder of a local cluster to connect to.",
+            help="Directory of a local cluster to connect to.",
         ),
         click.option(
             "--master",
             "master",
             metavar="HOST:PORT,...",
             help="gRPC addresses of one or more masters. Default: the value of "
-            f"{MASTERS_VARIABLE}, else the local cluster, else the one of your last login.",
+            f"{MASTERS_VARIABLE}, else the local cluster, else the cluster of your last "
+            "login.",
         ),
     ):
         command = option(command)
     return command
 
 
-def chosen_masters(master: str | None, folder: Path | None, timeout_s: float) -> Masters:
+def resolve_masters(master: str | None, folder: Path | None, timeout_s: float) -> Masters:
     if master and folder:
-        raise click.UsageError("--master and --dir exclude each other")
+        raise click.UsageError("--master and --dir are mutually exclusive")
     try:
         if folder is None:
             found = FoundCluster(addresses_in(master, "--master")) if master else usual_cluster()
             is_guess = not master and not os.environ.get(MASTERS_VARIABLE)
-            if is_guess and found.masters == (ADDRESS_DEFAULT,) and not _listens(ADDRESS_DEFAULT):
+            if (
+                is_guess
+                and found.masters == (ADDRESS_DEFAULT,)
+                and not _is_listening(ADDRESS_DEFAULT)
+            ):
                 click.echo(
                     "trimast: no cluster is known here: start one with `trimast up`, log in to one"
                     " with `trimast login`, or name a master with --master HOST:PORT",
                     err=True,
                 )
-                timeout_s = min(timeout_s, UNKNOWN_S)
+                timeout_s = min(timeout_s, UNCONFIGURED_TIMEOUT_S)
             return Masters(found.masters, timeout_s, is_local=found.is_local, http=found.http)
         cluster = load(folder.absolute())
     except BadClusterFile as error:
-        raise WrongUse(str(error)) from error
+        raise InvalidUsage(str(error)) from error
     except ValueError as error:
         raise click.UsageError(str(error)) from error
     if cluster is None:
-        raise WrongUse(f"there is no cluster in {folder}; start one: trimast up --dir {folder}")
+        raise InvalidUsage(f"there is no cluster in {folder}; start one: trimast up --dir {folder}")
     return Masters(
         tuple(cluster.master_addresses), timeout_s, is_local=True, http=cluster.http_addresses
     )
 
 
-def _listens(address: str) -> bool:
+def _is_listening(address: str) -> bool:
     host, _, port = address.rpartition(":")
     try:
         with socket.create_connection((host, int(port)), timeout=1):

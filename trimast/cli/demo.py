@@ -1,4 +1,4 @@
-"""`trimast demo`: kills the leader of a cluster during real work, and checks the result."""
+"""`trimast demo`: kills the leader of a cluster while a job runs, and verifies the result."""
 
 import asyncio
 import shutil
@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from trimast.cli.failing import Failed, run_async
-from trimast.cli.local import cluster_failures
+from trimast.cli.local import local_cluster_errors
 
 
 @click.command()
@@ -16,7 +16,7 @@ from trimast.cli.local import cluster_failures
     "--keep",
     "folder",
     type=click.Path(path_type=Path, file_okay=False),
-    help="Keep data and logs in this folder.  [default: a temporary folder]",
+    help="Keep data and logs in this directory.  [default: a temporary directory]",
 )
 def demo(folder: Path | None) -> None:
     """Show a failover in less than a minute.
@@ -27,14 +27,14 @@ def demo(folder: Path | None) -> None:
     """
     own = Path(tempfile.mkdtemp(prefix="trimast-demo-")) if folder is None else folder
     try:
-        with cluster_failures():
-            run_async(lambda: _show(own, is_kept=folder is not None))
+        with local_cluster_errors():
+            run_async(lambda: _run_demo(own, is_kept=folder is not None))
     finally:
         if folder is None:
             shutil.rmtree(own, ignore_errors=True)
 
 
-async def _show(folder: Path, *, is_kept: bool) -> None:
+async def _run_demo(folder: Path, *, is_kept: bool) -> None:
     from rich.console import Console
 
     from trimast.cli.demonstrating.report import print_result

@@ -14,14 +14,14 @@ import click
 
 from trimast.cli.drilling.drill import Drill, DrillFailed
 from trimast.cli.drilling.report import AgentTrial, Trial, agent_summary_of, summary_of
-from trimast.cli.failing import Failed, WrongUse, run_async
-from trimast.cli.local import cluster_failures
+from trimast.cli.failing import Failed, InvalidUsage, run_async
+from trimast.cli.local import local_cluster_errors
 from trimast.cli.local_cluster.cluster_file import ClusterFile, load
 from trimast.cli.local_cluster.lifecycle import bring_down, bring_up, cluster_in, default_folder
 
 TASKS_DEFAULT = 6
 TrialT = TypeVar("TrialT", Trial, AgentTrial)
-RESOURCES_OF_OWN = "cpus:4;mem:2048;disk:1024"
+TEMPORARY_CLUSTER_RESOURCES = "cpus:4;mem:2048;disk:1024"
 
 
 @click.group()
@@ -33,8 +33,8 @@ folder_option = click.option(
     "--dir",
     "folder",
     type=click.Path(path_type=Path, file_okay=False),
-    help="A local cluster that runs.  [default: the usual one; if it does not run, one made for "
-    "the drill and removed afterwards]",
+    help="Directory of a running local cluster.  [default: the default cluster if it is "
+    "running, else a temporary one]",
 )
 times_option = click.option("--times", type=click.IntRange(1, 10_000), default=5, show_default=True)
 tasks_option = click.option(
@@ -56,14 +56,14 @@ def kill_leader(folder: Path | None, times: int, tasks: int, as_json: bool) -> N
     """Kill the leading master (kill -9) repeatedly.
 
     Measures the time from each kill until a new leader is elected, until it commits a write, and
-    until a framework gets an offer. Counts tasks that were lost, doubled or restarted, from the
-    tasks' own records and the list of processes. Exit code 1 if there are any.
+    until a framework gets an offer. Counts lost, duplicated and restarted tasks, using the tasks'
+    own records and the process list. Exits with 1 if there are any.
     """
-    with cluster_failures():
+    with local_cluster_errors():
         trials = run_async(
             lambda: _with_cluster(folder, times, tasks, Drill.trial, _line, masters_min=3)
         )
-    _report(trials, summary_of(trials), _print_for_people, as_json=as_json)
+    _report(trials, summary_of(trials), _print_summary, as_json=as_json)
 
 
 @drill.command("kill-agent")
@@ -81,24 +81,24 @@ def kill_agent(
 ) -> None:
     """Kill a random agent (kill -9) and restart it, repeatedly.
 
-    Measures the time until it is registered again, and counts lost, doubled and restarted tasks
-    like kill-leader.
+    Measures the time until the agent has reregistered, and counts lost, duplicated and restarted
+    tasks like kill-leader.
     """
 
     def trial(drill: Drill) -> Awaitable[AgentTrial]:
         return drill.agent_trial(with_launcher=with_launcher)
 
-    with cluster_failures():
+    with local_cluster_errors():
         trials = run_async(
             lambda: _with_cluster(folder, times, tasks, trial, _agent_line, masters_min=1)
         )
-    _report(trials, agent_summary_of(trials), _print_agents_for_people, as_json=as_json)
+    _report(trials, agent_summary_of(trials), _print_agent_summary, as_json=as_json)
 
 
 def _report(
     trials: list[TrialT],
     summary: dict[str, Any],
-    print_for_people: Callable[[list[TrialT], dict[str, Any]], None],
+    print_summary: Callable[[list[TrialT], dict[str, Any]], None],
     *,
     as_json: bool,
 ) -> None:
@@ -109,10 +109,10 @@ def _report(
         }
         print(json.dumps(document, indent=2))
     else:
-        print_for_people(trials, summary)
-    touched = [f"{summary[name]} {name}" for name in ("lost", "doubled", "restarted")]
+        print_summary(trials, summary)
+    affected = [f"{summary[name]} {name}" for name in ("lost", "doubled", "restarted")]
     if any(summary[name] for name in ("lost", "doubled", "restarted")):
-        raise Failed(f"tasks were lost, doubled or restarted: {', '.join(touched)}")
+        raise Failed(f"tasks were lost, duplicated or restarted: {', '.join(affected)}")
 
 
 async def _with_cluster(
@@ -127,28 +127,28 @@ async def _with_cluster(
     known = load((folder or default_folder()).absolute())
     if folder is not None or (known is not None and known.alive):
         return await _drill(
-            _running(folder or default_folder(), masters_min), times, tasks, trial, line
+            _require_running(folder or default_folder(), masters_min), times, tasks, trial, line
         )
     own = Path(tempfile.mkdtemp(prefix="trimast-drill-"))
     try:
         click.echo(f"no local cluster is running; started one in {own}", err=True)
-        cluster = await bring_up(own, resources=RESOURCES_OF_OWN)
+        cluster = await bring_up(own, resources=TEMPORARY_CLUSTER_RESOURCES)
         return await _drill(cluster, times, tasks, trial, line)
     finally:
         await asyncio.to_thread(bring_down, own)
         await asyncio.to_thread(shutil.rmtree, own, True)
 
 
-def _running(folder: Path, masters_min: int) -> ClusterFile:
-    with cluster_failures():
+def _require_running(folder: Path, masters_min: int) -> ClusterFile:
+    with local_cluster_errors():
         cluster = cluster_in(folder)
     dead = [member.id for member in cluster.members if member not in cluster.alive]
     if not cluster.alive:
-        raise WrongUse(f"the cluster in {folder} is stopped; start it: trimast up")
+        raise InvalidUsage(f"the cluster in {folder} is stopped; start it: trimast up")
     if dead:
-        raise WrongUse(f"{', '.join(dead)} not running; start them: trimast revive")
+        raise InvalidUsage(f"{', '.join(dead)} not running; start them: trimast revive")
     if len(cluster.masters) < masters_min:
-        raise WrongUse("this drill needs at least 3 masters")
+        raise InvalidUsage("this drill needs at least 3 masters")
     return cluster
 
 
@@ -183,33 +183,33 @@ async def _drill(
 
 
 def _line(number: int, trial: Trial) -> str:
-    touched = trial.tasks_lost + trial.tasks_doubled + trial.tasks_restarted
+    affected = trial.tasks_lost + trial.tasks_doubled + trial.tasks_restarted
     return (
         f"{number:4}  leader {trial.kill_to_leader_s:.3f} s  write {trial.kill_to_commit_s:.3f} s"
-        f"  offer {trial.kill_to_offer_s:.3f} s  tasks touched {touched}"
+        f"  offer {trial.kill_to_offer_s:.3f} s  tasks affected {affected}"
     )
 
 
-def _print_for_people(trials: list[Trial], summary: dict[str, Any]) -> None:
+def _print_summary(trials: list[Trial], summary: dict[str, Any]) -> None:
     print(f"{len(trials)} leaders killed")
     for what in ("commit", "offer"):
         p50_s, p99_s = summary[f"{what}_p50_s"], summary[f"{what}_p99_s"]
         print(f"  kill to first {what:6}  p50 {p50_s:.3f} s   p99 {p99_s:.3f} s")
-    _print_touched(summary)
+    _print_affected(summary)
 
 
 def _agent_line(number: int, trial: AgentTrial) -> str:
-    touched = trial.tasks_lost + trial.tasks_doubled + trial.tasks_restarted
-    return f"{number:4}  back {trial.kill_to_back_s:.3f} s  tasks touched {touched}"
+    affected = trial.tasks_lost + trial.tasks_doubled + trial.tasks_restarted
+    return f"{number:4}  back {trial.kill_to_back_s:.3f} s  tasks affected {affected}"
 
 
-def _print_agents_for_people(trials: list[AgentTrial], summary: dict[str, Any]) -> None:
+def _print_agent_summary(trials: list[AgentTrial], summary: dict[str, Any]) -> None:
     print(f"{len(trials)} agents killed")
     p50_s, p99_s = summary["back_p50_s"], summary["back_p99_s"]
     print(f"  kill to serving again  p50 {p50_s:.3f} s   p99 {p99_s:.3f} s")
-    _print_touched(summary)
+    _print_affected(summary)
 
 
-def _print_touched(summary: dict[str, Any]) -> None:
-    print(f"  tasks lost {summary['lost']}, doubled {summary['doubled']}", end="")
+def _print_affected(summary: dict[str, Any]) -> None:
+    print(f"  tasks lost {summary['lost']}, duplicated {summary['doubled']}", end="")
     print(f", restarted {summary['restarted']}")

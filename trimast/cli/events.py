@@ -10,8 +10,8 @@ from typing import Any, Final
 import aiohttp
 import click
 
-from trimast.cli.asking_leader import the_leader
-from trimast.cli.connecting import Masters, chosen_masters, masters_options
+from trimast.cli.asking_leader import connect_to_leader
+from trimast.cli.connecting import Masters, masters_options, resolve_masters
 from trimast.cli.failing import Failed, LeaderMissing, run_async
 from trimast.cli.masters import master_rows
 from trimast.edge.http_peer import HttpPeer
@@ -19,7 +19,7 @@ from trimast.model.printable import printable
 
 RETRY_S: Final = 0.2
 EVENTS_MAX: Final = 10_000
-"""As many as masters have."""
+"""The number of events that masters retain."""
 MESSAGE_BYTES_MAX: Final = 64 * 1024 * 1024
 
 Event = Mapping[str, Any]
@@ -32,7 +32,7 @@ Event = Mapping[str, Any]
     "first",
     type=click.IntRange(0),
     metavar="INDEX",
-    help="Begin with the events of this log entry. Default: the oldest that the master has.",
+    help="Start at this log index.  [default: the oldest retained event]",
 )
 @click.option("--follow/--no-follow", default=True, help="Wait for new events.  [default: follow]")
 @click.option("--json", "as_json", is_flag=True, help="Print each event as a line of JSON.")
@@ -44,8 +44,8 @@ def events(
     follow: bool,
     as_json: bool,
 ) -> None:
-    """Print what happens in the cluster: one line for each event, with its log index."""
-    masters = chosen_masters(master, folder, timeout_s)
+    """Stream cluster events, one per line, each with its log index."""
+    masters = resolve_masters(master, folder, timeout_s)
     after = None if first is None else max(0, first - 1)
     run_async(lambda: _print_events(masters, after, follow=follow, as_json=as_json))
 
@@ -64,9 +64,9 @@ def event_line(event: Event) -> str:
 
 
 async def _events(masters: Masters, after: int | None, *, follow: bool) -> AsyncIterator[Event]:
-    """Every event once, in order, whichever master sends it."""
+    """Yield every event once and in order, switching masters as necessary."""
     cursor = after
-    silent_since_s = time.monotonic()
+    last_received_s = time.monotonic()
     async with aiohttp.ClientSession() as session:
         while True:
             for address in await _addresses(masters):
@@ -77,19 +77,19 @@ async def _events(masters: Masters, after: int | None, *, follow: bool) -> Async
                             for event in found:
                                 yield event
                             cursor = max(cursor or 0, newest)
-                            silent_since_s = time.monotonic()
+                            last_received_s = time.monotonic()
                     if not follow:
                         return
                 except aiohttp.WSServerHandshakeError as error:
                     if error.status == 401:
-                        async with the_leader(masters):  # Tells why, over gRPC.
+                        async with connect_to_leader(masters):  # Raises with the reason, from gRPC.
                             pass
-                    raise Failed(f"{address} answered {error.status}: {error.message}") from error
+                    raise Failed(f"{address} returned {error.status}: {error.message}") from error
                 except aiohttp.ClientError:
                     continue
-            if time.monotonic() - silent_since_s > masters.timeout_s:
-                async with the_leader(masters):  # Or the reason why no master serves this user.
-                    raise LeaderMissing("no master answers over HTTP")
+            if time.monotonic() - last_received_s > masters.timeout_s:
+                async with connect_to_leader(masters):  # May raise a more specific error.
+                    raise LeaderMissing("no master is reachable over HTTP")
             await asyncio.sleep(RETRY_S)
 
 
@@ -104,7 +104,7 @@ def _connection(
 async def _batches(
     socket: "aiohttp.ClientWebSocketResponse[bool]", *, follow: bool
 ) -> AsyncIterator[tuple[int, list[Event]]]:
-    """Events, with the cursor behind them."""
+    """Yield each batch of events with the cursor that follows it."""
     end = 0
     async for message in socket:
         content = json.loads(message.data)
@@ -116,12 +116,15 @@ async def _batches(
                 if not follow and content["newest"] >= end:
                     return
             case "resync" | "skipped":
-                click.echo("trimast: some events are missing here: too old, or too many", err=True)
+                click.echo(
+                    "trimast: some events were skipped because they were too old or too many",
+                    err=True,
+                )
             case _:
                 pass
 
 
 async def _addresses(masters: Masters) -> list[str]:
-    """HTTP addresses of the masters that answer."""
+    """Return the HTTP addresses of the reachable masters."""
     rows = await master_rows(masters)
     return [row["http"] for row in rows if row["state"] != "unreachable" and row["http"]]

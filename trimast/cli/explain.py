@@ -1,13 +1,13 @@
-"""`trimast explain`: says why a job waits, or why a framework gets no offers."""
+"""`trimast explain`: explains why a job is waiting, or why a framework gets no offers."""
 
 from pathlib import Path
 
 import click
 
 from protos.trimast.v1 import cluster_pb2
-from trimast.cli.asking_leader import job_client, the_leader
+from trimast.cli.asking_leader import connect_to_leader, job_client
 from trimast.cli.completion import complete_job
-from trimast.cli.connecting import chosen_masters, masters_options
+from trimast.cli.connecting import masters_options, resolve_masters
 from trimast.cli.failing import run_async
 from trimast.model.printable import printable
 
@@ -22,7 +22,7 @@ def explain() -> None:
 @masters_options
 def explain_job(name: str, master: str | None, folder: Path | None, timeout_s: float) -> None:
     """Explain why instances of a job are waiting."""
-    masters = chosen_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, folder, timeout_s)
 
     async def ask() -> list[str]:
         async with job_client(masters) as client:
@@ -38,11 +38,11 @@ def explain_framework(
     framework_id: str, master: str | None, folder: Path | None, timeout_s: float
 ) -> None:
     """Explain why a framework gets no offers, or which it will get."""
-    masters = chosen_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, folder, timeout_s)
     request = cluster_pb2.ExplainFrameworkRequest(framework_id=framework_id)
 
     async def ask() -> list[str]:
-        async with the_leader(masters) as leader:
+        async with connect_to_leader(masters) as leader:
             reply = await leader.ExplainFramework(request, timeout=masters.timeout_s)
             return list(reply.lines)
 

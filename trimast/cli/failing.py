@@ -1,4 +1,4 @@
-"""Turns expected failures of a command into one line of text and an exit code."""
+"""Converts expected errors of a command to a one-line message and an exit code."""
 
 import signal
 from collections.abc import Callable, Coroutine, Iterator
@@ -10,7 +10,7 @@ import click
 from trimast.jobs.description import BadDescription
 from trimast.model.printable import printable_lines
 
-if TYPE_CHECKING:  # Short commands do without it.
+if TYPE_CHECKING:  # Short commands avoid this slow import.
     import grpc.aio
 
 INTERRUPTED: Final = 130
@@ -21,7 +21,7 @@ ResultT = TypeVar("ResultT")
 
 
 class Failed(click.ClickException):
-    """A failure whose text names the problem and the remedy."""
+    """An error whose message names the problem and the remedy."""
 
     exit_code = 1
 
@@ -29,7 +29,7 @@ class Failed(click.ClickException):
         click.echo(f"trimast: {printable_lines(self.format_message())}", file=file, err=True)
 
 
-class WrongUse(Failed):
+class InvalidUsage(Failed):
     exit_code = 2
 
 
@@ -46,12 +46,12 @@ class Terminated(Failed):
 
 
 class SignalReceived(KeyboardInterrupt):
-    """SIGTERM or SIGHUP, in commands that handle them: see `ended_by_signals`."""
+    """SIGTERM or SIGHUP was received; see `interrupt_on_signals`."""
 
 
 @contextmanager
-def ended_by_signals() -> Iterator[None]:
-    """SIGTERM and SIGHUP interrupt what runs here, as Ctrl-C does. `nohup` disables SIGHUP."""
+def interrupt_on_signals() -> Iterator[None]:
+    """Make SIGTERM and SIGHUP interrupt the block like Ctrl-C, unless they are ignored."""
 
     def interrupt(*_: object) -> None:
         raise SignalReceived
@@ -71,12 +71,12 @@ def run_async(work: Callable[[], Coroutine[Any, Any, ResultT]]) -> ResultT:
     """Run a command's coroutine. Ctrl-C cancels it, and the exit code is 130."""
     import asyncio
 
-    with told():
+    with cli_errors():
         return asyncio.run(work())
 
 
 @contextmanager
-def told() -> Iterator[None]:
+def cli_errors() -> Iterator[None]:
     """Convert expected errors, and Ctrl-C, to `Failed`."""
     try:
         yield
@@ -85,37 +85,37 @@ def told() -> Iterator[None]:
     except KeyboardInterrupt:
         raise Interrupted("interrupted") from None
     except BadDescription as error:
-        raise WrongUse(str(error)) from error
+        raise InvalidUsage(str(error)) from error
     except click.ClickException:
         raise
     except Exception as error:
-        failure = _failure_of(error)
+        failure = _convert_error(error)
         if failure is None:
             raise
         raise failure from error
 
 
-def _failure_of(error: Exception) -> Failed | None:
-    """None if it is not expected."""
+def _convert_error(error: Exception) -> Failed | None:
+    """Return the `Failed` for an expected error, or None for an unexpected one."""
     import grpc.aio
 
-    from trimast.cli.hidden_leader import LeaderOutOfReach
+    from trimast.cli.hidden_leader import LeaderUnreachable
     from trimast.edge.content import ContentRefused
     from trimast.edge.leader_finder import NoLeader
     from trimast.edge.next_leader import Unanswered
 
     match error:
-        case NoLeader() | LeaderOutOfReach():
+        case NoLeader() | LeaderUnreachable():
             return LeaderMissing(str(error))
         case Unanswered() | ContentRefused():
             return Failed(str(error))
         case grpc.aio.AioRpcError():
-            return Failed(_told(error))
+            return Failed(_format_rpc_error(error))
         case _:
             return None
 
 
-def _told(error: "grpc.aio.AioRpcError") -> str:
+def _format_rpc_error(error: "grpc.aio.AioRpcError") -> str:
     import grpc
 
     match error.code():
@@ -124,4 +124,4 @@ def _told(error: "grpc.aio.AioRpcError") -> str:
         case grpc.StatusCode.DEADLINE_EXCEEDED:
             return f"timeout: {error.details()}; see --timeout"
         case code:
-            return f"the master answered {code.name}: {error.details()}"
+            return f"the master returned {code.name}: {error.details()}"

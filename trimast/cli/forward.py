@@ -1,4 +1,4 @@
-"""`trimast job forward`: a port on this machine that leads to a service, wherever that runs."""
+"""`trimast job forward`: forwards a local port to a service, wherever it runs."""
 
 import asyncio
 import time
@@ -12,19 +12,19 @@ import click
 
 from trimast.cli.asking_leader import job_client
 from trimast.cli.completion import complete_job
-from trimast.cli.connecting import chosen_masters, masters_options
-from trimast.cli.failing import Failed, LeaderMissing, run_async, told
+from trimast.cli.connecting import masters_options, resolve_masters
+from trimast.cli.failing import Failed, LeaderMissing, cli_errors, run_async
 from trimast.edge.listening import reason_of
 from trimast.edge.local_users import LocalUsers
 from trimast.edge.logs import set_up_logs
 from trimast.jobs.client import JobClient
 
 LOOPBACK: Final = "127.0.0.1"
-FRESH_S: Final = 1.0
-"""Another program may get the port of an instance that has ended, so addresses are not kept."""
+ADDRESS_TTL_S: Final = 1.0
+"""How long addresses are cached. Another program may reuse the port of a terminated instance."""
 CONNECT_MAX_S: Final = 2.0
-MOVE_MAX_S: Final = 30.0
-"""How long a connection waits for an instance that can answer."""
+INSTANCE_WAIT_MAX_S: Final = 30.0
+"""How long a connection waits for a healthy instance."""
 _PAUSE_S: Final = 0.5
 _PIECE_BYTES: Final = 64 * 1024
 
@@ -35,18 +35,18 @@ _PIECE_BYTES: Final = 64 * 1024
     "--port",
     type=click.IntRange(0, 65_535),
     default=0,
-    help="The port on this machine.  [default: a free one]",
+    help="The local port.  [default: any free port]",
 )
 @masters_options
 def forward(
     name: str, port: int, master: str | None, folder: Path | None, timeout_s: float
 ) -> None:
-    """Open a port on 127.0.0.1 that leads to a service, until you stop it.
+    """Forward a port on 127.0.0.1 to a service, until interrupted.
 
-    Each connection goes to an instance that can answer at that moment. Only programs of this user,
-    and of root, can use the port. This machine has to reach the agents.
+    Each connection goes to a healthy instance. Only processes of this Unix user and of root can use
+    the port. The agents must be reachable from this machine.
     """
-    masters = chosen_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, folder, timeout_s)
 
     async def run() -> None:
         async with job_client(masters) as client:
@@ -61,19 +61,19 @@ class ServicePort:
         self._name = name
         self._users = LocalUsers()
         self._random = Random()
-        self._asking = asyncio.Lock()
-        self._asked_s = 0.0
+        self._refresh_lock = asyncio.Lock()
+        self._refreshed_s = 0.0
         self._addresses: Sequence[str] = ()
 
     async def serve(self, port: int) -> None:
-        """Raises Failed."""
+        """Forward connections forever. Raises Failed if the job or the port is unusable."""
         shown = await self._client.show(self._name)
         self._name = shown.job.name  # `last` may be another job later.
         if shown.job.HasField("ended_at_ms"):
-            raise Failed(f"{self._name} has ended")
+            raise Failed(f"{self._name} has finished")
         if any(each.state == "running" and not each.ports for each in shown.instances):
             raise Failed(f"{self._name} has no port: submit it with --ports 1")
-        set_up_logs("warning", as_json=False)  # About other users.
+        set_up_logs("warning", as_json=False)  # For warnings about other Unix users.
         try:
             server = await asyncio.start_server(self._accept, LOOPBACK, port)
         except OSError as error:
@@ -87,19 +87,19 @@ class ServicePort:
         try:
             if self._users.refusal_on("forward", writer.transport) is not None:
                 return
-            there = await self._connect()
-            if there is None:
-                click.echo(f"trimast: no instance of {self._name} answers", err=True)
+            upstream = await self._connect()
+            if upstream is None:
+                click.echo(f"trimast: no instance of {self._name} is reachable", err=True)
                 return
-            with suppress(OSError):  # Also the timeout of a dead machine.
-                await asyncio.gather(_copy(reader, there[1]), _copy(there[0], writer))
-            there[1].close()
+            with suppress(OSError):  # Includes timeouts after a machine has failed.
+                await asyncio.gather(_copy(reader, upstream[1]), _copy(upstream[0], writer))
+            upstream[1].close()
         finally:
             writer.close()
 
     async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter] | None:
-        """To any instance that can answer; None if there is none for too long."""
-        end_s = time.monotonic() + MOVE_MAX_S
+        """Connect to any healthy instance, or return None after a timeout."""
+        end_s = time.monotonic() + INSTANCE_WAIT_MAX_S
         while time.monotonic() < end_s:
             addresses = await self._find()
             for address in self._random.sample(addresses, len(addresses)):
@@ -111,22 +111,22 @@ class ServicePort:
         return None
 
     async def _find(self) -> Sequence[str]:
-        async with self._asking:
-            if time.monotonic() - self._asked_s >= FRESH_S:
+        async with self._refresh_lock:
+            if time.monotonic() - self._refreshed_s >= ADDRESS_TTL_S:
                 try:
-                    with told():
+                    with cli_errors():
                         self._addresses = (await self._client.show(self._name)).addresses
                 except LeaderMissing:
-                    pass  # Instances run on while no master leads.
+                    pass  # Instances keep running while there is no leader.
                 except Failed as error:
                     self._addresses = ()
                     click.echo(f"trimast: {error}", err=True)
-                self._asked_s = time.monotonic()
+                self._refreshed_s = time.monotonic()
             return self._addresses
 
 
 async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Until the end, which is passed on. The other direction may go on."""
+    """Copy until EOF and forward the EOF. The other direction stays open."""
     while piece := await reader.read(_PIECE_BYTES):
         writer.write(piece)
         await writer.drain()

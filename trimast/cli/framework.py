@@ -6,8 +6,8 @@ import click
 import grpc.aio
 
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
-from trimast.cli.asking_leader import ordered
-from trimast.cli.connecting import Masters, chosen_masters, masters_options
+from trimast.cli.asking_leader import send_to_leader
+from trimast.cli.connecting import Masters, masters_options, resolve_masters
 from trimast.cli.failing import Failed, run_async
 from trimast.edge.next_leader import Outcome
 
@@ -22,7 +22,7 @@ def framework() -> None:
 @masters_options
 def teardown(framework_id: str, master: str | None, folder: Path | None, timeout_s: float) -> None:
     """Remove a framework and kill its tasks. The framework cannot subscribe again."""
-    masters = chosen_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, folder, timeout_s)
     run_async(lambda: tear_down(masters, framework_id))
     click.echo(f"{framework_id} has been removed", err=True)
 
@@ -30,7 +30,7 @@ def teardown(framework_id: str, master: str | None, folder: Path | None, timeout
 async def tear_down(masters: Masters, framework_id: str) -> None:
     request = cluster_pb2.TeardownRequest(framework_id=framework_id)
 
-    async def became(channel: grpc.aio.Channel) -> cluster_pb2.TeardownReply | Outcome:
+    async def find_outcome(channel: grpc.aio.Channel) -> cluster_pb2.TeardownReply | Outcome:
         listing = cluster_pb2_grpc.ClusterStub(channel).ListFrameworks(
             cluster_pb2.ListFrameworksRequest()
         )
@@ -38,8 +38,10 @@ async def tear_down(masters: Masters, framework_id: str) -> None:
         return Outcome.NOTHING_DONE if framework_id in left else cluster_pb2.TeardownReply()
 
     try:
-        await ordered(
-            masters, lambda channel: cluster_pb2_grpc.ClusterStub(channel).Teardown(request), became
+        await send_to_leader(
+            masters,
+            lambda channel: cluster_pb2_grpc.ClusterStub(channel).Teardown(request),
+            find_outcome,
         )
     except grpc.aio.AioRpcError as error:
         if error.code() is not grpc.StatusCode.NOT_FOUND:

@@ -11,19 +11,20 @@ import grpc.aio
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.edge.leader_finder import LeaderFinder
 
-_ASK_TIMEOUT_S: Final = 0.5
+_QUERY_TIMEOUT_S: Final = 0.5
 
 
-class LeaderOutOfReach(Exception):
-    """There is a leader, but this machine cannot reach it; the text names its address."""
+class LeaderUnreachable(Exception):
+    """There is a leader, but this machine cannot reach it. The message names its address."""
 
 
 @dataclass(frozen=True, slots=True)
 class HiddenLeader:
-    """
+    """A leader that only other masters can reach.
+
     Attributes:
-        grpc: its address, which this machine cannot reach.
-        followers: addresses of masters that follow it, by their ids; at least one.
+        grpc: the leader's address.
+        followers: the address of each of its followers, by id; at least one.
     """
 
     master_id: str
@@ -39,11 +40,11 @@ class HiddenLeader:
         )
 
 
-async def hidden_leader(finder: LeaderFinder) -> HiddenLeader | None:
-    """None if no reachable master follows an unreachable one."""
-    replies = await _ask_all(finder, finder.addresses)
+async def find_hidden_leader(finder: LeaderFinder) -> HiddenLeader | None:
+    """Return the unreachable leader that a reachable master follows, or None."""
+    replies = await _query_all(finder, finder.addresses)
     named = {master.grpc for reply in replies.values() for master in reply.masters if master.grpc}
-    replies |= await _ask_all(finder, named.difference(finder.addresses))
+    replies |= await _query_all(finder, named.difference(finder.addresses))
     answered = {reply.master_id for reply in replies.values()}
     followers: dict[tuple[int, str, str], dict[str, str]] = defaultdict(dict)
     for address, reply in replies.items():
@@ -57,18 +58,18 @@ async def hidden_leader(finder: LeaderFinder) -> HiddenLeader | None:
     return HiddenLeader(master_id, where, followers[leader])
 
 
-async def _ask_all(
+async def _query_all(
     finder: LeaderFinder, addresses: Iterable[str]
 ) -> dict[str, cluster_pb2.WhoLeadsReply]:
-    """Replies of the reachable masters, by address."""
+    """Return the replies of the reachable masters, by address."""
     asked = sorted(addresses)
-    replies = await asyncio.gather(*(_ask(finder, address) for address in asked))
+    replies = await asyncio.gather(*(_query(finder, address) for address in asked))
     return {a: reply for a, reply in zip(asked, replies, strict=True) if reply is not None}
 
 
-async def _ask(finder: LeaderFinder, address: str) -> cluster_pb2.WhoLeadsReply | None:
+async def _query(finder: LeaderFinder, address: str) -> cluster_pb2.WhoLeadsReply | None:
     stub = cluster_pb2_grpc.ClusterStub(finder.channel(address))
     try:
-        return await stub.WhoLeads(cluster_pb2.WhoLeadsRequest(), timeout=_ASK_TIMEOUT_S)
+        return await stub.WhoLeads(cluster_pb2.WhoLeadsRequest(), timeout=_QUERY_TIMEOUT_S)
     except grpc.aio.AioRpcError:
         return None

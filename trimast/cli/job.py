@@ -12,12 +12,12 @@ import click
 from protos.trimast.v1 import jobs_pb2
 from trimast.cli.asking_leader import job_client
 from trimast.cli.completion import complete_job
-from trimast.cli.connecting import chosen_masters, masters_options
-from trimast.cli.failing import Failed, run_async, told
+from trimast.cli.connecting import masters_options, resolve_masters
+from trimast.cli.failing import Failed, cli_errors, run_async
 from trimast.cli.forward import forward
 from trimast.cli.job_progress import JobWatch
-from trimast.cli.listing import json_option, plain
-from trimast.cli.quick_jobs import QuickJobs
+from trimast.cli.listing import json_option, message_to_dict
+from trimast.cli.quick_jobs import HttpJobClient
 from trimast.edge.http_peer import HttpPeer
 from trimast.jobs.client import JobClient
 from trimast.jobs.errors import JobFailed
@@ -34,17 +34,17 @@ def job() -> None:
     """Inspect or control one job. NAME can be `last`."""
 
 
-def _ask(
+def _call_client(
     master: str | None,
     folder: Path | None,
     timeout_s: float,
-    ask: Callable[[JobClient], Awaitable[_Result]],
+    request: Callable[[JobClient], Awaitable[_Result]],
 ) -> _Result:
-    masters = chosen_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, folder, timeout_s)
 
     async def run() -> _Result:
         async with job_client(masters) as client:
-            return await ask(client)
+            return await request(client)
 
     return run_async(run)
 
@@ -52,9 +52,7 @@ def _ask(
 @job.command()
 @click.argument("name", shell_complete=complete_job)
 @masters_options
-@click.option(
-    "--addresses", is_flag=True, help="Print only where its healthy instances are: HOST:PORT each."
-)
+@click.option("--addresses", is_flag=True, help="Print only HOST:PORT of each healthy instance.")
 @json_option
 def show(
     name: str,
@@ -64,13 +62,13 @@ def show(
     addresses: bool,
     as_json: bool,
 ) -> None:
-    """Show the progress of a job, its open instances and its failures."""
-    shown = _ask(master, folder, timeout_s, lambda client: client.show(name))
+    """Show the progress of a job, its active instances and its failures."""
+    shown = _call_client(master, folder, timeout_s, lambda client: client.show(name))
     if addresses:
         print("".join(f"{address}\n" for address in shown.addresses), end="")
         return
     if as_json:
-        print(json.dumps(plain(shown), indent=2))
+        print(json.dumps(message_to_dict(shown), indent=2))
         return
     _print(shown)
 
@@ -79,9 +77,9 @@ def show(
 @click.argument("name", shell_complete=complete_job)
 @masters_options
 def wait(name: str, master: str | None, folder: Path | None, timeout_s: float) -> None:
-    """Wait until a job has ended, and return its exit code."""
-    masters = chosen_masters(master, folder, timeout_s)
-    with told(), QuickJobs(masters) as client:
+    """Wait for a job to finish, and exit with its exit code."""
+    masters = resolve_masters(master, folder, timeout_s)
+    with cli_errors(), HttpJobClient(masters) as client:
         sys.exit(JobWatch(masters, client, name).wait())
 
 
@@ -89,7 +87,11 @@ def wait(name: str, master: str | None, folder: Path | None, timeout_s: float) -
 @click.argument("name", shell_complete=complete_job)
 @masters_options
 @click.option("--stderr", "is_stderr", is_flag=True, help="Print stderr instead of stdout.")
-@click.option("--out", type=click.Path(path_type=Path, file_okay=False), help="Write files here.")
+@click.option(
+    "--out",
+    type=click.Path(path_type=Path, file_okay=False),
+    help="Write the output to files in this directory.",
+)
 def logs(
     name: str,
     master: str | None,
@@ -98,12 +100,14 @@ def logs(
     is_stderr: bool,
     out: Path | None,
 ) -> None:
-    """Print the output of all instances, in the order of their numbers.
+    """Print the output of all instances, ordered by instance number.
 
-    NAME.3 is the output of one instance. If some have failed, their errors follow on stderr.
+    NAME.3 selects one instance. The error output of failed instances follows on stderr.
     """
-    job_name, number = _instance(name)
-    shown, agents = _ask(master, folder, timeout_s, partial(_place, name=job_name, number=number))
+    job_name, number = _parse_instance(name)
+    shown, agents = _call_client(
+        master, folder, timeout_s, partial(_locate, name=job_name, number=number)
+    )
     row, failures = shown.job, shown.failures
     found = row.name
     numbers = None if number is None else {number}
@@ -113,7 +117,7 @@ def logs(
     if number is not None and number not in outputs.by_number and not outputs.missing:
         raise Failed(f"no agent has output of {found}.{number}; see: trimast job show {found}")
     for address, why in outputs.missing.items():
-        click.echo(f"trimast: the agent at {address} sends no output: {why}", err=True)
+        click.echo(f"trimast: cannot get output from the agent at {address}: {why}", err=True)
     for at, data in outputs.by_number.items():
         if out is None:
             sys.stdout.buffer.write(data)
@@ -126,15 +130,19 @@ def logs(
             sys.stderr.buffer.write(data)
     if outputs.missing:
         raise Failed("the output is incomplete")
-    if fault := why_cut(found, outputs.dropped):
-        raise Failed(fault)
+    if error := why_cut(found, outputs.dropped):
+        raise Failed(error)
 
 
 @job.command()
 @click.argument("name", shell_complete=complete_job)
 @click.argument("target", metavar="[DIR]", type=click.Path(path_type=Path), required=False)
 @click.option(
-    "--file", "pattern", default="*", metavar="PATTERN", help="Only these files, as in '*.npy'."
+    "--file",
+    "pattern",
+    default="*",
+    metavar="PATTERN",
+    help="Copy only matching files, such as '*.npy'.",
 )
 @masters_options
 def fetch(
@@ -149,7 +157,7 @@ def fetch(
 
     DIR is the name of the job by default.
     """
-    shown, agents = _ask(master, folder, timeout_s, partial(_place, name=name))
+    shown, agents = _call_client(master, folder, timeout_s, partial(_locate, name=name))
     found = shown.job
     try:
         fetched = fetch_files(agents, found, pattern, target or Path(found.name))
@@ -157,13 +165,13 @@ def fetch(
         raise Failed(str(error)) from None
     except OSError as error:
         raise Failed(f"{error.filename}: {error.strerror}") from None
-    click.echo(f"{len(fetched)} files are in {target or found.name}", err=True)
+    click.echo(f"copied {len(fetched)} files to {target or found.name}", err=True)
 
 
-async def _place(
+async def _locate(
     client: JobClient, name: str, number: int | None = None
 ) -> tuple[jobs_pb2.ShowJobReply, list[HttpPeer]]:
-    """The job, or one instance of it, and the agents that may have its files."""
+    """Return the job or one of its instances, and the agents that may have its files."""
     shown = await client.show(name, number)
     return shown, await (client.agents() if number is None else client.agents_of(shown))
 
@@ -173,40 +181,40 @@ async def _place(
 @masters_options
 def move(instance: str, master: str | None, folder: Path | None, timeout_s: float) -> None:
     """Restart one instance on another agent."""
-    name, number = _instance(instance)
+    name, number = _parse_instance(instance)
     if number is None:
         raise click.BadParameter(f"{instance!r} should look like web.3")
-    _ask(master, folder, timeout_s, lambda client: client.move(name, [number]))
+    _call_client(master, folder, timeout_s, lambda client: client.move(name, [number]))
     click.echo(f"{instance} is moving to another agent", err=True)
 
 
-def _instance(text: str) -> tuple[str, int | None]:
-    """The name of a job, and the number of an instance if there is one."""
+def _parse_instance(text: str) -> tuple[str, int | None]:
+    """Parse NAME or NAME.NUMBER into the job name and the instance number, if any."""
     name, dot, number = text.rpartition(".")
     is_number = number.isdecimal() and len(number) <= len(str(COUNT_MAX))
     return (name, int(number)) if dot and is_number else (text, None)
 
 
-def _add_order(order: str, about: str, answer: str) -> None:
-    @job.command(order, help=about)
+def _add_action(order: str, help_text: str, confirmation: str) -> None:
+    @job.command(order, help=help_text)
     @click.argument("name", shell_complete=complete_job)
     @masters_options
     def command(name: str, master: str | None, folder: Path | None, timeout_s: float) -> None:
-        ordered = _ask(master, folder, timeout_s, lambda client: client.order(name, order))
-        click.echo(f"{ordered} {answer}", err=True)
+        job_name = _call_client(master, folder, timeout_s, lambda client: client.order(name, order))
+        click.echo(f"{job_name} {confirmation}", err=True)
 
 
 job.add_command(forward)
-_add_order("cancel", "Stop all instances of a job.", "is being cancelled")
-_add_order("hold", "Start no more instances. Running ones continue.", "is held")
-_add_order("release", "Start instances of a held job again.", "is released")
-_add_order("retry", "Start failed and cancelled instances again.", "is being retried")
-_add_order(
+_add_action("cancel", "Stop all instances of a job.", "is being cancelled")
+_add_action("hold", "Stop starting new instances. Running instances continue.", "is held")
+_add_action("release", "Resume starting the instances of a held job.", "is released")
+_add_action("retry", "Retry failed and cancelled instances.", "is being retried")
+_add_action(
     "restart",
-    "Restart all running instances, those of a service a few at a time, as in an update.",
+    "Restart all running instances. A service gets a rolling restart.",
     "is being restarted",
 )
-_add_order("forget", "Remove a job that has ended from the list.", "is removed")
+_add_action("forget", "Remove a finished job from the job list.", "is removed")
 
 
 def _print(shown: jobs_pb2.ShowJobReply) -> None:
@@ -218,7 +226,7 @@ def _print(shown: jobs_pb2.ShowJobReply) -> None:
         f"{row.waiting} waiting, {row.failed} failed"
     )
     if row.version > 1:
-        old = f"; {row.outdated} instances run another one" if row.outdated else ""
+        old = f"; {row.outdated} instances run another version" if row.outdated else ""
         print(f"  version {row.version}{old}")
     for instance in shown.instances:
         ports = f"  ports {' '.join(map(str, instance.ports))}" if instance.ports else ""

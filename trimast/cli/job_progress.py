@@ -9,7 +9,7 @@ import click
 from trimast.cli.connecting import Masters
 from trimast.cli.failing import Failed
 from trimast.cli.listing import Row
-from trimast.cli.quick_jobs import QuickJobs
+from trimast.cli.quick_jobs import HttpJobClient
 from trimast.cli.sandbox.agent_http import AgentUnreachable
 from trimast.cli.sandbox.task_output import TaskOutput
 from trimast.jobs.errors import remedy_for
@@ -22,20 +22,20 @@ EXPLAIN_AFTER_S: Final = 3.0
 
 
 class JobWatch:
-    """Prints the output of a job with one instance, or else a line for each change.
+    """Prints the output of a single-instance job, or a line for each change of any other job.
 
     Args:
-        cancels: cancel the job if waiting is interrupted, or the output is not read any more.
+        cancels: cancel the job if the wait is interrupted or stdout is closed.
         is_quiet: print nothing.
 
     Attributes:
-        ended: the job and its instances, once it has ended.
+        ended: the job and its instances, once the job has finished.
     """
 
     def __init__(
         self,
         masters: Masters,
-        client: QuickJobs,
+        client: HttpJobClient,
         name: str,
         *,
         cancels: bool = False,
@@ -49,14 +49,14 @@ class JobWatch:
         self.ended: Row = {}
         self._outputs: dict[str, list[TaskOutput]] = {}
         self._shown = ""
-        self._told: list[str] = []
+        self._last_explanation: list[str] = []
 
     def wait(self) -> int:
-        """Returns the exit code. If it is interrupted, it can cancel the job."""
+        """Wait for the job to finish, and return its exit code."""
         try:
             self.ended = self._wait()
         except (KeyboardInterrupt, BrokenPipeError):
-            # Nobody reads the output any more, as after `| head -1`.
+            # The reader has closed the pipe, as after `| head -1`.
             if self._cancels:
                 self._client.cancel(self._name, "interrupted")
             raise
@@ -117,7 +117,7 @@ class JobWatch:
                     click.echo(f"trimast: the output may be incomplete: {error}", err=True)
                 return
             except Failed:
-                return  # It has not started to run yet.
+                return  # The task has not started yet.
 
     def _show_counts(self, job: Row) -> None:
         counts = f"{job['done']} of {job['count']} done, {job['running']} running"
@@ -130,21 +130,21 @@ class JobWatch:
             click.echo(f"{job['name']}: {counts}", err=True)
 
     def _explain(self, job: Row) -> None:
-        """Say why the job waits, if it does so for long."""
-        if not _waits(job):
+        """Print why the job is waiting, if the reason has changed."""
+        if not _is_waiting(job):
             return
         lines = list(self._client.explain(self._name))
-        if lines != self._told and _waits(self._client.show(self._name)["job"]):
-            self._told = lines
+        if lines != self._last_explanation and _is_waiting(self._client.show(self._name)["job"]):
+            self._last_explanation = lines
             click.echo("\n".join(map(printable, lines)), err=True)
 
 
-def _waits(job: Row) -> bool:
+def _is_waiting(job: Row) -> bool:
     return not job["running"] and job["ended_at_ms"] is None
 
 
 def _exit_code(ended: Row) -> int:
-    """The exit code of the first failure that is still known."""
+    """Return 0 if the job succeeded, or else the exit code of its first retained failure."""
     if ended["job"]["state"] == "done":
         return 0
     return next((row["exit_code"] for row in ended["failures"] if row["exit_code"]), 1)

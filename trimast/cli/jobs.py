@@ -7,17 +7,24 @@ from typing import Final
 
 import click
 
-from trimast.cli.connecting import Masters, chosen_masters, masters_options
-from trimast.cli.failing import told
-from trimast.cli.listing import Row, completed_option, json_option, none_now, print_rows, time_text
-from trimast.cli.quick_jobs import QuickJobs
+from trimast.cli.connecting import Masters, masters_options, resolve_masters
+from trimast.cli.failing import cli_errors
+from trimast.cli.listing import (
+    Row,
+    completed_option,
+    format_duration,
+    format_empty_listing,
+    json_option,
+    print_rows,
+)
+from trimast.cli.quick_jobs import HttpJobClient
 
 COUNTS: Final = ("count", "running", "unreachable", "waiting", "done", "failed")
 COLUMNS: Final = ("name", "state", *COUNTS, "priority", "owner")
-FOR_PEOPLE: Final = (*COLUMNS, "age", "took", "why")
-FOR_SCRIPTS: Final = (*COLUMNS, "submitted_at_ms", "ended_at_ms", "why")
+TABLE_COLUMNS: Final = (*COLUMNS, "age", "took", "why")
+JSON_COLUMNS: Final = (*COLUMNS, "submitted_at_ms", "ended_at_ms", "why")
 EXPLAINED_MAX: Final = 20
-"""Waiting jobs whose reasons are asked for."""
+"""The maximum number of waiting jobs for which a reason is requested."""
 
 
 @click.command()
@@ -28,22 +35,21 @@ def jobs(
     master: str | None, folder: Path | None, timeout_s: float, completed: bool, as_json: bool
 ) -> None:
     """List jobs."""
-    masters = chosen_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, folder, timeout_s)
     rows = job_rows(masters, completed=completed, explains=not as_json)
-    columns: Sequence[str] = FOR_SCRIPTS if as_json else FOR_PEOPLE
+    columns: Sequence[str] = JSON_COLUMNS if as_json else TABLE_COLUMNS
     if not as_json and not any(row["unreachable"] for row in rows):
         columns = [name for name in columns if name != "unreachable"]
-    none = f"{none_now('jobs', completed=completed)}; submit one: trimast submit -- CMD"
-    print_rows(rows, columns, as_json=as_json, none=none)
+    empty_message = (
+        f"{format_empty_listing('jobs', completed=completed)}; submit one: trimast submit -- CMD"
+    )
+    print_rows(rows, columns, as_json=as_json, empty_message=empty_message)
 
 
 def job_rows(masters: Masters, *, completed: bool, explains: bool) -> list[Row]:
-    """
-    Args:
-        explains: ask why jobs wait.
-    """
-    with told(), QuickJobs(masters) as client:
-        found = client.listed(completed=completed)
+    """Return a row for each job. With `explains`, include why jobs are waiting."""
+    with cli_errors(), HttpJobClient(masters) as client:
+        found = client.list_jobs(completed=completed)
         waiting = [job["name"] for job in found if job["state"] == "waiting" and not job["why"]]
         asked = waiting[:EXPLAINED_MAX] if explains else []
         reasons = {name: _reason(client, name) for name in asked}
@@ -53,12 +59,12 @@ def job_rows(masters: Masters, *, completed: bool, explains: bool) -> list[Row]:
     ]
 
 
-def _reason(client: QuickJobs, name: str) -> str:
-    """The first line is about all jobs alike, and the second one has the main reason."""
+def _reason(client: HttpJobClient, name: str) -> str:
+    """Return the main reason, which is the second line. The first line is generic."""
     return next(iter(client.explain(name)[1:]), "").strip()
 
 
 def _row(job: Row, now_ms: int) -> Row:
     begin_ms, end_ms = job["submitted_at_ms"], job["ended_at_ms"]
-    took = None if end_ms is None else time_text(end_ms - begin_ms)
-    return {**job, "age": time_text(now_ms - begin_ms), "took": took}
+    took = None if end_ms is None else format_duration(end_ms - begin_ms)
+    return {**job, "age": format_duration(now_ms - begin_ms), "took": took}

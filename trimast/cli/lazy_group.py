@@ -8,25 +8,27 @@ import click
 
 from trimast.cli.arguments import check_arguments
 
-Places = Mapping[str, tuple[str, str]]
-"""By name of the command: `module:attribute` below `trimast.cli`, and its help text."""
+CommandSpecs = Mapping[str, tuple[str, str]]
+"""Maps a command name to its `module:attribute` below `trimast.cli` and its help text."""
 
 
 class LazyGroup(click.Group):
-    def __init__(self, *args: Any, commands_by_title: Mapping[str, Places], **more: Any) -> None:
+    def __init__(
+        self, *args: Any, commands_by_title: Mapping[str, CommandSpecs], **more: Any
+    ) -> None:
         super().__init__(*args, **more)
         self._by_title = commands_by_title
-        self._places = {
-            name: at for places in commands_by_title.values() for name, at in places.items()
+        self._specs = {
+            name: at for specs in commands_by_title.values() for name, at in specs.items()
         }
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(self._places)
+        return list(self._specs)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if cmd_name not in self._places:
+        if cmd_name not in self._specs:
             return None
-        module, _, attribute = self._places[cmd_name][0].partition(":")
+        module, _, attribute = self._specs[cmd_name][0].partition(":")
         command = getattr(importlib.import_module(f"trimast.cli.{module}"), attribute)
         assert isinstance(command, click.Command)
         check_arguments(command)
@@ -40,11 +42,11 @@ class LazyGroup(click.Group):
         except click.UsageError as error:
             from difflib import get_close_matches
 
-            close = get_close_matches(args[0], self._places, n=1)
+            close = get_close_matches(args[0], self._specs, n=1)
             hint = f"; did you mean {close[0]!r}?" if close else ""
-            raise click.UsageError(f"there is no command {args[0]!r}{hint}", ctx) from error
+            raise click.UsageError(f"unknown command {args[0]!r}{hint}", ctx) from error
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        for title, places in self._by_title.items():
+        for title, specs in self._by_title.items():
             with formatter.section(title):
-                formatter.write_dl([(name, about) for name, (_, about) in places.items()])
+                formatter.write_dl([(name, about) for name, (_, about) in specs.items()])

@@ -10,7 +10,7 @@ import click
 
 from trimast.model.printable import printable
 
-if TYPE_CHECKING:  # Short commands do without it.
+if TYPE_CHECKING:  # Short commands avoid this slow import.
     from google.protobuf.message import Message
 
 Row = Mapping[str, Any]
@@ -34,11 +34,11 @@ _COLOURS: Final = {
     "no leader": "red",
 }
 
-_LIKE_TERMINALS: Final = frozenset({"FORCE_COLOR", "TTY_COMPATIBLE"})
-"""With these variables, `rich` may write colours into a pipe."""
+_FORCE_COLOUR_VARIABLES: Final = frozenset({"FORCE_COLOR", "TTY_COMPATIBLE"})
+"""Environment variables that make `rich` write colours into a pipe."""
 
 json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
-completed_option = click.option("--completed", is_flag=True, help="Include completed ones.")
+completed_option = click.option("--completed", is_flag=True, help="Also list completed entries.")
 
 
 def print_rows(
@@ -46,27 +46,30 @@ def print_rows(
     columns: Sequence[str],
     *,
     as_json: bool,
-    none: str,
-    rare: Sequence[str] = (),
+    empty_message: str,
+    optional_columns: Sequence[str] = (),
 ) -> None:
-    """
+    """Print rows as a table or as JSON.
+
     Args:
         columns: names of the values to show, in order.
-        none: text for an empty list.
-        rare: columns that people see only if some row has a value there.
+        empty_message: what to print if there are no rows.
+        optional_columns: columns that the table omits if no row has a value in them.
     """
     if as_json:
         print(json.dumps([{name: row[name] for name in columns} for row in rows], indent=2))
         return
     if not rows:
-        click.echo(none, err=True)
+        click.echo(empty_message, err=True)
         return
-    shown = [name for name in columns if name not in rare or any(row[name] for row in rows)]
+    shown = [
+        name for name in columns if name not in optional_columns or any(row[name] for row in rows)
+    ]
     _print_table(rows, shown)
 
 
-def plain(message: "Message") -> dict[str, Any]:
-    """All fields of a message for JSON, with numbers as numbers. None: not set."""
+def message_to_dict(message: "Message") -> dict[str, Any]:
+    """Convert a message to a dict for JSON, keeping numbers numeric. Unset fields are None."""
     return {field.name: _plain(message, field.name) for field in message.DESCRIPTOR.fields}
 
 
@@ -78,29 +81,29 @@ def _plain(message: "Message", name: str) -> Any:
     if field.has_presence and not message.HasField(name):
         return None
     if isinstance(value, Message):
-        return plain(value)
+        return message_to_dict(value)
     if isinstance(value, str | int | float):
         return value
-    return [plain(each) if isinstance(each, Message) else each for each in value]
+    return [message_to_dict(each) if isinstance(each, Message) else each for each in value]
 
 
-def time_text(duration_ms: int) -> str:
-    """In the largest unit of which there are at least two, as in 90s, 5m, 47h and 3d."""
+def format_duration(duration_ms: int) -> str:
+    """Format a duration in the largest unit that fits at least twice: 90s, 5m, 47h, 3d."""
     seconds = max(0, duration_ms) // 1000
     found = (f"{seconds // unit_s}{name}" for unit_s, name in _UNITS_S if seconds >= 2 * unit_s)
     return next(found, f"{seconds}s")
 
 
-def none_now(what: str, *, completed: bool) -> str:
-    """Text for an empty list that can include completed ones."""
+def format_empty_listing(what: str, *, completed: bool) -> str:
+    """Return the message for an empty listing that supports --completed."""
     return f"no {what}" if completed else f"no current {what} (--completed lists earlier ones)"
 
 
 def _print_table(rows: Sequence[Row], columns: Sequence[str]) -> None:
     are_numbers = [all(isinstance(row[name], int) for row in rows) for name in columns]
     lines = [[name.replace("_", " ") for name in columns]]
-    lines += [[_shown(row[name]) for name in columns] for row in rows]
-    if sys.stdout.isatty() or not _LIKE_TERMINALS.isdisjoint(os.environ):
+    lines += [[_format_cell(row[name]) for name in columns] for row in rows]
+    if sys.stdout.isatty() or not _FORCE_COLOUR_VARIABLES.isdisjoint(os.environ):
         _print_coloured(lines, columns, are_numbers)
         return
     # In a pipe, lines are not wrapped or truncated.
@@ -113,7 +116,7 @@ def _print_table(rows: Sequence[Row], columns: Sequence[str]) -> None:
 def _print_coloured(
     lines: Sequence[Sequence[str]], columns: Sequence[str], are_numbers: Sequence[bool]
 ) -> None:
-    """Fits the table to the terminal."""
+    """Print a coloured table that fits the terminal."""
     from rich.console import Console
     from rich.table import Table
     from rich.text import Text
@@ -131,7 +134,7 @@ def _print_coloured(
     Console().print(table)
 
 
-def _shown(value: object) -> str:
+def _format_cell(value: object) -> str:
     if value is None:
         return "-"
     if isinstance(value, bool):

@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from trimast.cli.connecting import TIMEOUT_DEFAULT_S
-from trimast.cli.failing import Failed, WrongUse, run_async, told
+from trimast.cli.failing import Failed, InvalidUsage, cli_errors, run_async
 from trimast.cli.local_cluster.cluster_file import BadClusterFile, ClusterFile, Master
 from trimast.cli.local_cluster.free_ports import NoFreePort
 from trimast.cli.local_cluster.leader import leader_of
@@ -37,7 +37,7 @@ folder_option = click.option(
     "folder",
     type=click.Path(path_type=Path, file_okay=False),
     default=default_folder,
-    help=f"Folder of the cluster's data and logs.  [default: {default_folder()}]",
+    help=f"Directory for the cluster's data and logs.  [default: {default_folder()}]",
 )
 json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 timeout_option = click.option(
@@ -52,19 +52,19 @@ timeout_option = click.option(
 
 
 @contextmanager
-def cluster_failures() -> Iterator[None]:
-    with told():
+def local_cluster_errors() -> Iterator[None]:
+    with cli_errors():
         try:
             yield
         except (WrongState, BadClusterFile) as error:
-            raise WrongUse(str(error)) from error
+            raise InvalidUsage(str(error)) from error
         except (StartFailed, NoFreePort) as error:
             raise Failed(str(error)) from error
         except OSError as error:
             raise Failed(f"{error.filename}: {error.strerror}") from error
 
 
-def _is_resources(_ctx: click.Context, _option: click.Parameter, text: str | None) -> str | None:
+def _check_resources(_ctx: click.Context, _option: click.Parameter, text: str | None) -> str | None:
     try:
         resources_from_text(text or "")
     except ValueError as error:
@@ -86,16 +86,16 @@ def _is_resources(_ctx: click.Context, _option: click.Parameter, text: str | Non
 @click.option(
     "--agent-resources",
     "resources",
-    callback=_is_resources,
-    help='Resources of each agent, as in "cpus:4;mem:2048".  [default: its part of the machine]',
+    callback=_check_resources,
+    help='Resources of each agent, such as "cpus:4;mem:2048".  [default: a share of the machine]',
 )
 @click.option(
     "--allow-users",
     type=TextList(),
     metavar="NAME,...",
-    help="Other users of this machine who may use the cluster.  [default: none]",
+    help="Other Unix users who may use the cluster.  [default: none]",
 )
-@click.option("--browse", is_flag=True, help="Open the cluster's web page in your browser.")
+@click.option("--browse", is_flag=True, help="Open the web UI in your browser.")
 @folder_option
 @timeout_option
 @json_option
@@ -111,11 +111,10 @@ def up(
 ) -> None:
     """Start a local cluster, or restart a stopped one with its data.
 
-    A stopped one can be restarted with another number of agents, but not of masters.
-
-    Returns when there is a leader and all agents are registered.
+    A restart may change the number of agents, but not the number of masters. The command returns
+    when there is a leader and all agents are registered.
     """
-    with cluster_failures():
+    with local_cluster_errors():
         cluster = run_async(
             lambda: bring_up(
                 folder,
@@ -145,10 +144,10 @@ def up(
     metavar="SECONDS",
     help="Time from SIGTERM to SIGKILL.",
 )
-@click.option("--delete", is_flag=True, help="Delete its data and logs, too.")
+@click.option("--delete", is_flag=True, help="Also delete its data and logs.")
 def down(folder: Path, grace_s: float, delete: bool) -> None:
     """Stop a local cluster and its tasks. Its data is kept for the next `up`."""
-    with cluster_failures():
+    with local_cluster_errors():
         ended = bring_down(folder, grace_s=grace_s, delete=delete)
     data = f"data and logs {'deleted from' if delete else 'are in'} {folder}"
     click.echo(f"{ended} processes stopped; {data}", err=True)
@@ -168,7 +167,7 @@ def down(folder: Path, grace_s: float, delete: bool) -> None:
 @json_option
 def kill_leader(folder: Path, timeout_s: float, as_json: bool) -> None:
     """Kill the leading master of a local cluster (kill -9) and print its id."""
-    with cluster_failures():
+    with local_cluster_errors():
         cluster = cluster_in(folder)
         leader = run_async(lambda: leader_of(cluster, timeout_s))
         killed = kill_member(cluster, leader.id)
@@ -184,7 +183,7 @@ def kill_leader(folder: Path, timeout_s: float, as_json: bool) -> None:
 @click.argument("master_id")
 def start_master(folder: Path, master_id: str) -> None:
     """Restart a stopped master of a local cluster, such as m1. Does not wait until it is ready."""
-    with cluster_failures():
+    with local_cluster_errors():
         cluster = cluster_in(folder)
         if not isinstance(cluster.member(master_id), Master | None):
             raise WrongState(f"{master_id} is not a master; to restart all: trimast revive")
@@ -199,7 +198,7 @@ def start_master(folder: Path, master_id: str) -> None:
 @timeout_option
 def revive_dead(folder: Path, timeout_s: float) -> None:
     """Restart all stopped processes of a local cluster, and wait until it is ready."""
-    with cluster_failures():
+    with local_cluster_errors():
         started = run_async(lambda: revive(folder, timeout_s=timeout_s))
     names = ", ".join(member.id for member in started)
     click.echo(f"restarted: {names}" if started else "all processes are already running", err=True)

@@ -1,4 +1,4 @@
-"""`trimast masters`: lists masters with role, term and log position, asking each one."""
+"""`trimast masters`: queries each master for its role, term and log position."""
 
 import asyncio
 from pathlib import Path
@@ -9,7 +9,7 @@ import click
 import grpc.aio
 
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
-from trimast.cli.connecting import Masters, chosen_masters, masters_options
+from trimast.cli.connecting import Masters, masters_options, resolve_masters
 from trimast.cli.failing import LeaderMissing, run_async
 from trimast.cli.listing import Row, json_option, print_rows
 from trimast.edge.leader_finder import LeaderFinder
@@ -26,7 +26,7 @@ COLUMNS = (
     "grpc",
     "http",
 )
-ANSWER_TIMEOUT_S: Final = 1.0
+RESPONSE_TIMEOUT_S: Final = 1.0
 
 
 @click.command()
@@ -34,22 +34,22 @@ ANSWER_TIMEOUT_S: Final = 1.0
 @json_option
 def masters(master: str | None, folder: Path | None, timeout_s: float, as_json: bool) -> None:
     """List all masters, including unreachable ones."""
-    chosen = chosen_masters(master, folder, timeout_s)
+    chosen = resolve_masters(master, folder, timeout_s)
     rows = run_async(lambda: master_rows(chosen))
-    print_rows(rows, COLUMNS, as_json=as_json, none="no masters")
+    print_rows(rows, COLUMNS, as_json=as_json, empty_message="no masters")
     if all(row["state"] == "unreachable" for row in rows):
-        raise LeaderMissing(f"no master answers at {', '.join(chosen.addresses)}")
+        raise LeaderMissing(f"no master is reachable at {', '.join(chosen.addresses)}")
 
 
 async def master_rows(masters: Masters) -> list[Row]:
-    """Sorted by id, unreachable masters last. The address replaces an unknown id."""
+    """Return rows sorted by id, unreachable masters last. An unknown id shows as the address."""
     finder = LeaderFinder(masters.addresses, random=Random())
-    timeout_s = min(ANSWER_TIMEOUT_S, masters.timeout_s) or ANSWER_TIMEOUT_S
+    timeout_s = min(RESPONSE_TIMEOUT_S, masters.timeout_s) or RESPONSE_TIMEOUT_S
     try:
-        replies = await _ask(finder, list(masters.addresses), timeout_s)
+        replies = await _query_all(finder, list(masters.addresses), timeout_s)
         named = {m.grpc: m for reply in replies.values() if reply for m in reply.masters if m.grpc}
         further = [address for address in named if address not in replies]
-        replies |= await _ask(finder, further, timeout_s)
+        replies |= await _query_all(finder, further, timeout_s)
     finally:
         await finder.close()
     rows = [_row(address, reply, named) for address, reply in replies.items()]
@@ -58,14 +58,14 @@ async def master_rows(masters: Masters) -> list[Row]:
     return sorted(unique.values(), key=lambda row: (row["state"] == "unreachable", row["id"]))
 
 
-async def _ask(
+async def _query_all(
     finder: LeaderFinder, addresses: list[str], timeout_s: float
 ) -> dict[str, cluster_pb2.WhoLeadsReply | None]:
-    replies = await asyncio.gather(*(_ask_one(finder, each, timeout_s) for each in addresses))
+    replies = await asyncio.gather(*(_query(finder, each, timeout_s) for each in addresses))
     return dict(zip(addresses, replies, strict=True))
 
 
-async def _ask_one(
+async def _query(
     finder: LeaderFinder, address: str, timeout_s: float
 ) -> cluster_pb2.WhoLeadsReply | None:
     stub = cluster_pb2_grpc.ClusterStub(finder.channel(address))

@@ -7,9 +7,9 @@ from typing import Final
 import click
 
 from protos.trimast.v1 import cluster_pb2
-from trimast.cli.asking_leader import the_leader
-from trimast.cli.changing_masters import changed_masters
-from trimast.cli.connecting import Masters, chosen_masters, masters_options
+from trimast.cli.asking_leader import connect_to_leader
+from trimast.cli.changing_masters import change_membership
+from trimast.cli.connecting import Masters, masters_options, resolve_masters
 from trimast.cli.failing import run_async
 from trimast.cli.listing import Row, json_option, print_rows
 from trimast.cli.machines.more_masters import admit_waiting
@@ -17,7 +17,7 @@ from trimast.cli.masters import master_rows
 from trimast.cli.transfer_leader import transfer_leader
 
 COLUMNS: Final = ("id", "state", "votes", "lacks", "raft", "grpc", "http", "disk_id")
-SHAPE: Final = "ID=RAFT/GRPC/HTTP"
+MEMBER_FORMAT: Final = "ID=RAFT/GRPC/HTTP"
 
 patience_option = click.option(
     "--patience",
@@ -43,13 +43,13 @@ members.add_command(transfer_leader, "transfer")
 @json_option
 def list_members(master: str | None, folder: Path | None, timeout_s: float, as_json: bool) -> None:
     """List the masters, including those that are still catching up."""
-    chosen = chosen_masters(master, folder, timeout_s)
+    chosen = resolve_masters(master, folder, timeout_s)
     rows = run_async(lambda: _rows(chosen))
-    print_rows(rows, COLUMNS, as_json=as_json, none="no masters")
+    print_rows(rows, COLUMNS, as_json=as_json, empty_message="no masters")
 
 
 @members.command()
-@click.argument("new", nargs=-1, required=True, metavar=f"{SHAPE}...")
+@click.argument("new", nargs=-1, required=True, metavar=f"{MEMBER_FORMAT}...")
 @masters_options
 @patience_option
 @json_option
@@ -61,13 +61,13 @@ def add(
     patience_s: float,
     as_json: bool,
 ) -> None:
-    """Add masters, host:port each, as in m4=10.0.0.4:5053/10.0.0.4:5052/10.0.0.4:5050.
+    """Add masters, such as m4=10.0.0.4:5053/10.0.0.4:5052/10.0.0.4:5050.
 
-    Start each first, with an empty data directory: `trimast master --id m4 --peers ...` with the
-    new and the existing masters. It gets a vote when it has caught up.
+    First start each new master with an empty data directory: `trimast master --id m4 --peers ...`,
+    listing the new and the existing masters. It becomes a voter when it has caught up.
     """
-    request = cluster_pb2.ChangeMembersRequest(add=[_member(text) for text in new])
-    _change(request, chosen_masters(master, folder, timeout_s), patience_s, as_json=as_json)
+    request = cluster_pb2.ChangeMembersRequest(add=[_parse_member(text) for text in new])
+    _change(request, resolve_masters(master, folder, timeout_s), patience_s, as_json=as_json)
 
 
 @members.command()
@@ -83,19 +83,19 @@ def remove(
     patience_s: float,
     as_json: bool,
 ) -> None:
-    """Remove masters, running or not, also the leader. Afterwards they can be switched off.
+    """Remove masters, including stopped ones or the leader. They can then be shut down.
 
-    Masters that have joined, and wait until their number is odd, get their votes now.
+    Masters that have joined and are waiting for an odd number of voters are promoted now.
     """
     request = cluster_pb2.ChangeMembersRequest(remove=gone)
-    masters = chosen_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, folder, timeout_s)
     _change(request, masters, patience_s, as_json=as_json)
     run_async(lambda: admit_waiting(masters))
 
 
 @members.command()
 @click.argument("gone", metavar="ID")
-@click.argument("new", metavar=SHAPE)
+@click.argument("new", metavar=MEMBER_FORMAT)
 @masters_options
 @patience_option
 @json_option
@@ -108,21 +108,23 @@ def replace(
     patience_s: float,
     as_json: bool,
 ) -> None:
-    """Replace a master by a new one in one step. The old one may be running or not.
+    """Replace a running or stopped master with a new one in a single step.
 
-    With the same id, the master moves to another address, with an empty data directory.
+    Use the same id to move a master to another address, with an empty data directory.
     """
-    member = _member(new)
+    member = _parse_member(new)
     removed = [] if member.id == gone else [gone]
     request = cluster_pb2.ChangeMembersRequest(add=[member], remove=removed)
-    _change(request, chosen_masters(master, folder, timeout_s), patience_s, as_json=as_json)
+    _change(request, resolve_masters(master, folder, timeout_s), patience_s, as_json=as_json)
 
 
-def _member(text: str) -> cluster_pb2.Member:
+def _parse_member(text: str) -> cluster_pb2.Member:
     master_id, equals, addresses = text.partition("=")
     parts = addresses.split("/")
     if not (master_id and equals) or len(parts) != 3:
-        raise click.UsageError(f"{text!r} should be {SHAPE} with host:port each")
+        raise click.UsageError(
+            f"{text!r} should be {MEMBER_FORMAT}, where each address is host:port"
+        )
     raft, grpc_address, http = parts
     return cluster_pb2.Member(id=master_id, raft=raft, grpc=grpc_address, http=http)
 
@@ -134,7 +136,7 @@ def _change(
     *,
     as_json: bool,
 ) -> None:
-    done = run_async(lambda: changed_masters(request, masters, patience_s))
+    done = run_async(lambda: change_membership(request, masters, patience_s))
     ids = [member.id for member in done.members]
     if as_json:
         print(json.dumps({"configuration": done.configuration, "members": ids}))
@@ -142,12 +144,12 @@ def _change(
         print(f"the masters are {', '.join(ids)} (configuration {done.configuration})")
     gone = [name for name in request.remove if name not in ids]
     if gone:
-        click.echo(f"{', '.join(gone)} can be switched off", err=True)
+        click.echo(f"{', '.join(gone)} can be shut down", err=True)
 
 
 async def _rows(masters: Masters) -> list[Row]:
     states = {row["id"]: row["state"] for row in await master_rows(masters)}
-    async with the_leader(masters) as leader:
+    async with connect_to_leader(masters) as leader:
         reply = await leader.ListMembers(
             cluster_pb2.ListMembersRequest(), timeout=masters.timeout_s
         )

@@ -1,4 +1,4 @@
-"""Reads streamed listings with a timeout for each portion instead of the whole."""
+"""Reads streamed listings with a timeout for each batch instead of the whole stream."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -11,30 +11,28 @@ ReplyT = TypeVar("ReplyT")
 
 
 async def portions(
-    call: grpc.aio.UnaryStreamCall[Any, ReplyT], *, silence_max_s: float
+    call: grpc.aio.UnaryStreamCall[Any, ReplyT], *, idle_timeout_s: float
 ) -> AsyncIterator[ReplyT]:
-    """
-    Args:
-        call: without a timeout of its own.
+    """Yield the replies of a streaming call that has no timeout of its own.
 
     Raises:
-        AioRpcError: the master's error; DEADLINE_EXCEEDED if the next portion took too long.
+        AioRpcError: the master's error, or DEADLINE_EXCEEDED if a batch took too long.
     """
     try:
-        while (reply := await _next(call, silence_max_s)) is not grpc.aio.EOF:
+        while (reply := await _next(call, idle_timeout_s)) is not grpc.aio.EOF:
             yield reply
     finally:
         call.cancel()  # Has no effect if the call has ended.
 
 
-async def _next(call: grpc.aio.UnaryStreamCall[Any, ReplyT], silence_max_s: float) -> Any:
+async def _next(call: grpc.aio.UnaryStreamCall[Any, ReplyT], idle_timeout_s: float) -> Any:
     try:
-        async with asyncio.timeout(silence_max_s):
+        async with asyncio.timeout(idle_timeout_s):
             return await call.read()
     except TimeoutError:
         raise grpc.aio.AioRpcError(
             grpc.StatusCode.DEADLINE_EXCEEDED,
             initial_metadata=grpc.aio.Metadata(),
             trailing_metadata=grpc.aio.Metadata(),
-            details=f"no answer for {silence_max_s:g} s",
+            details=f"no response for {idle_timeout_s:g} s",
         ) from None

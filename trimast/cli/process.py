@@ -1,6 +1,6 @@
-"""`trimast master`, `agent`, `inspect`, `restore`, `recover`: replace this process by `python -m`.
+"""`trimast master`, `agent`, `inspect`, `restore`, `recover`: these exec `python -m MODULE`.
 
-`trimast master add` and the like send requests to running masters: `members.py`.
+Subcommands such as `trimast master add` send requests to running masters; see `members.py`.
 """
 
 import os
@@ -12,76 +12,76 @@ import click
 from trimast.cli.arguments import check_arguments
 from trimast.edge.own_modules import child_environment, module_command
 
-ORDERS = frozenset({"add", "remove", "replace", "list", "transfer"})
-AGENT_ORDERS = frozenset({"drain", "activate", "remove", "trust"})
-PASSED_ON = {"ignore_unknown_options": True, "help_option_names": []}
+MASTER_SUBCOMMANDS = frozenset({"add", "remove", "replace", "list", "transfer"})
+AGENT_SUBCOMMANDS = frozenset({"drain", "activate", "remove", "trust"})
+PASS_THROUGH = {"ignore_unknown_options": True, "help_option_names": []}
 
 
 def _complete_master(ctx: click.Context, _parameter: click.Parameter, typed: str) -> list[str]:
-    words = () if ctx.params.get("arguments") else ORDERS
+    words = () if ctx.params.get("arguments") else MASTER_SUBCOMMANDS
     return sorted(word for word in words if word.startswith(typed))
 
 
 def _complete_agent(ctx: click.Context, parameter: click.Parameter, typed: str) -> list[str]:
     given = ctx.params.get("arguments") or ()
     if not given:
-        return sorted(word for word in AGENT_ORDERS if word.startswith(typed))
-    if given[0] not in AGENT_ORDERS or len(given) > 1:
+        return sorted(word for word in AGENT_SUBCOMMANDS if word.startswith(typed))
+    if given[0] not in AGENT_SUBCOMMANDS or len(given) > 1:
         return []
     from trimast.cli.completion import complete_agent
 
     return complete_agent(ctx, parameter, typed)
 
 
-@click.command(context_settings=PASSED_ON, add_help_option=False)
+@click.command(context_settings=PASS_THROUGH, add_help_option=False)
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED, shell_complete=_complete_master)
 def master(arguments: tuple[str, ...]) -> None:
     """Run a master."""
-    if arguments and arguments[0] in ORDERS:
+    if arguments and arguments[0] in MASTER_SUBCOMMANDS:
         from trimast.cli.members import members
 
         check_arguments(members)
         members.main(args=list(arguments), prog_name="trimast master", standalone_mode=False)
         return
-    become("master", arguments)
+    exec_module("master", arguments)
 
 
-@click.command(context_settings=PASSED_ON, add_help_option=False)
+@click.command(context_settings=PASS_THROUGH, add_help_option=False)
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED, shell_complete=_complete_agent)
 def agent(arguments: tuple[str, ...]) -> None:
     """Run an agent."""
-    if arguments and arguments[0] in AGENT_ORDERS:
-        from trimast.cli.draining import agent_orders
+    if arguments and arguments[0] in AGENT_SUBCOMMANDS:
+        from trimast.cli.draining import agent_commands
 
-        check_arguments(agent_orders)
-        agent_orders.main(args=list(arguments), prog_name="trimast agent", standalone_mode=False)
+        check_arguments(agent_commands)
+        agent_commands.main(args=list(arguments), prog_name="trimast agent", standalone_mode=False)
         return
-    become("agent", arguments)
+    exec_module("agent", arguments)
 
 
-@click.command(context_settings=PASSED_ON, add_help_option=False)
+@click.command(context_settings=PASS_THROUGH, add_help_option=False)
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def inspect(arguments: tuple[str, ...]) -> None:
     """Show the contents of a data directory or a backup."""
-    become("master.disaster", ("inspect", *arguments))
+    exec_module("master.disaster", ("inspect", *arguments))
 
 
-@click.command(context_settings=PASSED_ON, add_help_option=False)
+@click.command(context_settings=PASS_THROUGH, add_help_option=False)
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def restore(arguments: tuple[str, ...]) -> None:
     """Create a master's data directory from a backup."""
-    become("master.disaster", ("restore", *arguments))
+    exec_module("master.disaster", ("restore", *arguments))
 
 
-@click.command(context_settings=PASSED_ON, add_help_option=False)
+@click.command(context_settings=PASS_THROUGH, add_help_option=False)
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def recover(arguments: tuple[str, ...]) -> None:
-    """Continue with one master after a majority was lost."""
-    become("master.disaster", ("recover", *arguments))
+    """Recover from one master after losing quorum."""
+    exec_module("master.disaster", ("recover", *arguments))
 
 
-def become(module: str, arguments: tuple[str, ...]) -> NoReturn:
-    # Set for commands only: servers log the messages of gRPC.
+def exec_module(module: str, arguments: tuple[str, ...]) -> NoReturn:
+    # Only the CLI suppresses gRPC's log messages; servers keep them.
     kept = {name: text for name, text in os.environ.items() if name != "GRPC_VERBOSITY"}
     command = [*module_command(module), *arguments]
     os.execve(sys.executable, command, child_environment(kept))

@@ -1,4 +1,4 @@
-"""`trimast prometheus`: prints the configuration of a Prometheus that watches a cluster."""
+"""`trimast prometheus`: prints a Prometheus configuration that scrapes a cluster."""
 
 import json
 from pathlib import Path
@@ -7,14 +7,14 @@ from typing import Any, Final
 import click
 
 from trimast.cli.agents import agent_rows
-from trimast.cli.connecting import Masters, chosen_masters, masters_options
+from trimast.cli.connecting import Masters, masters_options, resolve_masters
 from trimast.cli.failing import run_async
 from trimast.cli.masters import master_rows
 from trimast.edge.tls.files import CA_FILE, CERTIFICATE_FILE, KEY_FILE
 from trimast.model.identity import IdentityKind, host_name_of
 
 RULES: Final = Path(__file__).with_name("alerts.yml").resolve()
-"""The file of `deploy/prometheus/`, which is a part of every installation."""
+"""The alerting rules of `deploy/prometheus/`, which every installation includes."""
 _JOB: Final = "trimast"
 """The label `job` that the alerts select."""
 
@@ -22,17 +22,17 @@ _JOB: Final = "trimast"
 @click.command()
 @masters_options
 def prometheus(master: str | None, folder: Path | None, timeout_s: float) -> None:
-    """Print the configuration with which Prometheus watches all masters and agents.
+    """Print a Prometheus configuration that scrapes all masters and agents.
 
-    Run it on the machine of Prometheus, logged in as a client of its own with the level viewer. Run
-    it again when machines have joined.
+    Run this on the Prometheus host, logged in as a dedicated user with the viewer level. Run it
+    again after machines have joined.
     """
-    masters = chosen_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, folder, timeout_s)
     print(json.dumps(run_async(lambda: _configuration(masters)), indent=2))
 
 
 async def _configuration(masters: Masters) -> dict[str, Any]:
-    """JSON is valid YAML. The intervals are short, as alerts and dashboards expect."""
+    """Build the configuration, with the short intervals that alerts and dashboards expect."""
     found = {
         IdentityKind.MASTER: [row["http"] for row in await master_rows(masters)],
         IdentityKind.AGENT: [row["http"] for row in await agent_rows(masters)],

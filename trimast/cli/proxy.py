@@ -12,13 +12,13 @@ import aiohttp
 import click
 from aiohttp import web
 
-from trimast.cli.connecting import Masters, chosen_masters, masters_options
+from trimast.cli.connecting import Masters, masters_options, resolve_masters
 from trimast.cli.failing import Failed, LeaderMissing, run_async
 from trimast.cli.libmesos.detection import serve_detectors
 from trimast.cli.libmesos.driver_api import DriverApi
 from trimast.cli.libmesos.v1_api import V1Api
 from trimast.cli.masters import master_rows
-from trimast.cli.silent_master import MasterSilent, unless_silent
+from trimast.cli.silent_master import MasterUnresponsive, await_while_responsive
 from trimast.edge.both_ways import until_one_ends
 from trimast.edge.cross_site import CrossSiteGuard
 from trimast.edge.host_names import HostNames
@@ -34,29 +34,29 @@ from trimast.edge.zookeeper.server import ZooKeeperServer
 from trimast.model.addresses import address_in, is_loopback
 
 LOOPBACK: Final = "127.0.0.1"
-EVERYWHERE: Final = ("0.0.0.0", "::")
+WILDCARD_HOSTS: Final = ("0.0.0.0", "::")
 PORT_DEFAULT: Final = 5080
 CONNECT_TIMEOUT_S: Final = 2.0
-KEEP_UP_S: Final = 60.0
+REFRESH_INTERVAL_S: Final = 60.0
 IDLE_MAX_S: Final = 366 * 86_400.0
-"""Drivers of libmesos must never lose their connection."""
+"""The idle timeout, which is long because libmesos drivers must never lose their connection."""
 POLICY: Final = "Content-Security-Policy"
 _KEEP_ALIVE: Final = {socket.TCP_KEEPIDLE: 5, socket.TCP_KEEPINTVL: 2, socket.TCP_KEEPCNT: 3}
-"""A machine is lost if it has not answered for so many seconds, and then so many times."""
-_OF_CONNECTION: Final = frozenset(
+"""TCP keepalive settings that detect a failed machine."""
+_HOP_BY_HOP_HEADERS: Final = frozenset(
     {"connection", "content-length", "host", "keep-alive", "transfer-encoding", "upgrade"}
 )
-_OF_BROWSERS: Final = ("origin", "referer", "sec-")
-"""They name this port. It checks them itself, and the masters would refuse them."""
+_BROWSER_HEADERS: Final = ("origin", "referer", "sec-")
+"""Browser headers that name this port. The proxy checks them, and masters would reject them."""
 _NOT_CONNECTED: Final = (aiohttp.ClientConnectorError, aiohttp.ServerTimeoutError)
-_READING: Final = frozenset({"GET", "HEAD", "OPTIONS"})
+_SAFE_METHODS: Final = frozenset({"GET", "HEAD", "OPTIONS"})
 
 port_option = click.option(
     "--port",
     type=click.IntRange(0, 65_000),
     default=PORT_DEFAULT,
     show_default=True,
-    help="For whichever master answers; the next ports are for one master each.",
+    help="Port for any available master. The following ports map to one master each.",
 )
 
 
@@ -66,12 +66,12 @@ port_option = click.option(
     "--host",
     default=LOOPBACK,
     show_default=True,
-    help="Beyond loopback, everybody who reaches this address has your permissions.",
+    help="Listen address. Unless it is loopback, anyone who can reach it has your permissions.",
 )
 @click.option(
     "--zookeeper-port",
     type=click.IntRange(0, 65_535),
-    help="For frameworks that look for a master in ZooKeeper: they find this proxy.",
+    help="Serve the ZooKeeper protocol here, so that frameworks discover this proxy.",
 )
 @masters_options
 def proxy(
@@ -82,14 +82,14 @@ def proxy(
     folder: Path | None,
     timeout_s: float,
 ) -> None:
-    """Serve the masters' HTTP port on 127.0.0.1, with your certificate, until you stop it.
+    """Proxy the masters' HTTP API on 127.0.0.1 with your certificate, until interrupted.
 
-    For Mesos frameworks and tools that know one address, have no certificates, or use the driver
-    of libmesos. Only programs of this user, and of root, can use it.
+    This is for Mesos frameworks and tools that accept only one address, have no certificates, or
+    use the libmesos driver. Only processes of this Unix user and of root can use it.
     """
-    if zookeeper_port is not None and (host in EVERYWHERE or not _is_ipv4(host)):
-        raise click.UsageError("--zookeeper-port needs an IPv4 address in --host, to tell clients")
-    masters = chosen_masters(master, folder, timeout_s)
+    if zookeeper_port is not None and (host in WILDCARD_HOSTS or not _is_ipv4(host)):
+        raise click.UsageError("--zookeeper-port needs an IPv4 address in --host to advertise")
+    masters = resolve_masters(master, folder, timeout_s)
     run_async(lambda: _serve(masters, host, port, zookeeper_port))
 
 
@@ -97,8 +97,8 @@ def proxy(
 @port_option
 @masters_options
 def open_web(port: int, master: str | None, folder: Path | None, timeout_s: float) -> None:
-    """Open the web page of a cluster with certificates: `trimast proxy`, and a browser."""
-    masters = chosen_masters(master, folder, timeout_s)
+    """Open the web UI of a cluster with certificates, through `trimast proxy`."""
+    masters = resolve_masters(master, folder, timeout_s)
     run_async(lambda: _serve(masters, LOOPBACK, port, opens=True))
 
 
@@ -110,49 +110,49 @@ async def _serve(
     *,
     opens: bool = False,
 ) -> None:
-    """One port reaches whichever master answers. The web page also uses one for each master."""
+    """Serve one port for any available master, and one port per master for the web UI."""
     known = await _addresses(masters)
-    local_of: dict[str, str] = {}
-    forwardings = [Forwarding(masters, known, local_of)]
-    forwardings += [Forwarding(masters, [address], local_of) for address in known]
+    local_addresses: dict[str, str] = {}
+    forwarders = [Forwarder(masters, known, local_addresses)]
+    forwarders += [Forwarder(masters, [address], local_addresses) for address in known]
     servers = [
-        _server(forwarding, host, port + number if port else 0, local_of)
-        for number, forwarding in enumerate(forwardings)
+        _server(forwarder, host, port + number if port else 0, local_addresses)
+        for number, forwarder in enumerate(forwarders)
     ]
     set_up_logs("info", as_json=False)
     detection: ZooKeeperServer | None = None
     try:
         for server in servers:
             await server.start()
-        seen_at = LOOPBACK if host in EVERYWHERE else host
+        seen_at = LOOPBACK if host in WILDCARD_HOSTS else host
         served = [f"{seen_at}:{server.port}" for server in servers]
-        local_of |= zip(["", *known], served, strict=True)
+        local_addresses |= zip(["", *known], served, strict=True)
         url = f"http://{served[0]}"
         click.echo(f"serving {', '.join(known)} at {url}; stop with Ctrl-C", err=True)
         if zookeeper_port is not None:
             detection = await serve_detectors(host, servers[0].port, zookeeper_port)
         if opens:
             click.launch(url)
-        await keep_up(masters, known)
+        await refresh_addresses(masters, known)
     except CannotListen as error:
         raise Failed(f"{error}; choose another --port") from error
     finally:
         if detection is not None:
             detection.stop()
-        for forwarding, server in zip(forwardings, servers, strict=True):
-            await forwarding.close()
+        for forwarder, server in zip(forwarders, servers, strict=True):
+            await forwarder.close()
             await server.stop()
 
 
 async def _addresses(masters: Masters) -> list[str]:
-    """HTTP addresses. Raises Failed."""
+    """Return the HTTP addresses of the masters. Raises Failed if there are none."""
     identity = masters.own_identity()
     if identity is not None:
         known = [master["http"] for master in masters_in(identity.folder).values()]
     else:
         known = [row["http"] for row in await master_rows(masters) if row["http"]]
     if not known:
-        raise LeaderMissing(f"no master answers at {', '.join(masters.addresses)}")
+        raise LeaderMissing(f"no master is reachable at {', '.join(masters.addresses)}")
     return known
 
 
@@ -160,14 +160,13 @@ def _is_ipv4(host: str) -> bool:
     return address_in(host) is not None and ":" not in host
 
 
-async def keep_up(masters: Masters, known: list[str]) -> NoReturn:
-    """Masters may be replaced one after the other while frameworks use this process, for months.
+async def refresh_addresses(masters: Masters, known: list[str]) -> NoReturn:
+    """Keep the HTTP addresses in `known` up to date, in place.
 
-    Args:
-        known: HTTP addresses, which this replaces.
+    Frameworks may use this process for months, during which all masters may be replaced.
     """
     while True:
-        await asyncio.sleep(KEEP_UP_S)
+        await asyncio.sleep(REFRESH_INTERVAL_S)
         members = [row for row in await master_rows(masters) if row["http"]]
         if any(row["state"] != "unreachable" for row in members):
             known[:] = [row["http"] for row in members]
@@ -175,43 +174,43 @@ async def keep_up(masters: Masters, known: list[str]) -> NoReturn:
 
 
 def _server(
-    forwarding: "Forwarding", host: str, port: int, local_of: Mapping[str, str]
+    forwarder: "Forwarder", host: str, port: int, local_addresses: Mapping[str, str]
 ) -> HttpServer:
     app = new_application()
     if is_loopback(host):
         serve_only(app, LocalUsers())
 
     def is_from_own_page(request: web.Request) -> bool:
-        return request.headers.get("Origin", "").removeprefix("http://") in local_of.values()
+        return request.headers.get("Origin", "").removeprefix("http://") in local_addresses.values()
 
     CrossSiteGuard(HostNames(host), is_trusted=is_from_own_page).mount(app)
-    DriverApi(forwarding.masters).mount(app)
-    V1Api(forwarding.masters, forwarding.handle).mount(app)
-    app.router.add_route("*", "/{path:.*}", forwarding.handle)
+    DriverApi(forwarder.masters).mount(app)
+    V1Api(forwarder.masters, forwarder.handle).mount(app)
+    app.router.add_route("*", "/{path:.*}", forwarder.handle)
     return HttpServer(app, host=host, port=port, idle_max_s=IDLE_MAX_S)
 
 
-class AnswerLost(Exception):
-    """The connection ended after a request was sent. Another master may still carry it out."""
+class ResponseLost(Exception):
+    """The connection closed after a request was sent. Another master may still apply it."""
 
 
-class Forwarding:
-    """Sends requests to a master that answers, and follows its redirections to the leader.
+class Forwarder:
+    """Forwards requests to a reachable master, and follows redirects to the leader.
 
     Args:
-        addresses: of masters.
-        local_of: the addresses at which this process serves each master. The web page is told these
-            instead of their own, which it could not use.
+        addresses: the HTTP addresses of the masters.
+        local_addresses: the local address for each master. The web UI gets these addresses instead of the
+            real ones, which it could not use.
     """
 
     def __init__(
-        self, masters: Masters, addresses: Sequence[str], local_of: Mapping[str, str]
+        self, masters: Masters, addresses: Sequence[str], local_addresses: Mapping[str, str]
     ) -> None:
         self._masters = masters
         self._addresses = addresses
-        self._local_of = local_of
+        self._local_of = local_addresses
         self._last = ""
-        self._silent = ""
+        self._unresponsive = ""
         timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_S)
         tracing = aiohttp.TraceConfig()
         tracing.on_request_headers_sent.append(_note_sent)
@@ -224,10 +223,10 @@ class Forwarding:
         )
 
     def masters(self) -> Iterator[HttpPeer]:
-        """The one that answered last comes first, and the one that fell silent comes last."""
+        """Yield the master that responded last first, and an unresponsive master last."""
 
         def rank(address: str) -> tuple[bool, bool]:
-            return address == self._silent, address != self._last
+            return address == self._unresponsive, address != self._last
 
         for address in sorted(self._addresses, key=rank):
             yield self._masters.master_at(address)
@@ -243,16 +242,16 @@ class Forwarding:
                 if web.WebSocketResponse().can_prepare(request):
                     return await self._connect(request, master)
                 return await self._forward(request, master, body)
-            except AnswerLost as lost:
-                # It may have been the reason why the master ended: see `order_leader`.
-                if request.method not in _READING:
+            except ResponseLost as lost:
+                # The request may have crashed the master; see `order_leader`.
+                if request.method not in _SAFE_METHODS:
                     return json_error(502, str(lost))
                 failures.append(str(lost))
-            except (*_NOT_CONNECTED, MasterSilent) as error:
+            except (*_NOT_CONNECTED, MasterUnresponsive) as error:
                 failures.append(f"{master}: {error}")
         return json_error(502, f"no master can be reached: {'; '.join(failures)}")
 
-    def _translated(self, text: str) -> str:
+    def _rewrite_addresses(self, text: str) -> str:
         for address, local in self._local_of.items():
             if address:
                 text = text.replace(f"wss://{address}", f"ws://{local}").replace(address, local)
@@ -261,33 +260,33 @@ class Forwarding:
     async def _forward(
         self, request: web.Request, master: HttpPeer, body: bytes
     ) -> web.StreamResponse:
-        """Raises one of _NOT_CONNECTED, AnswerLost."""
-        answer = await self._send(request, master, body)
-        location = answer.headers.get("Location", "")
-        if answer.status == 307 and "//" in location:
-            answer.release()
+        """Forward one request. Raises one of _NOT_CONNECTED, or ResponseLost."""
+        upstream = await self._send(request, master, body)
+        location = upstream.headers.get("Location", "")
+        if upstream.status == 307 and "//" in location:
+            upstream.release()
             master = self._masters.master_at(location.partition("//")[2].partition("/")[0])
-            answer = await self._send(request, master, body)
+            upstream = await self._send(request, master, body)
         self._last = master.address
-        if self._silent == master.address:
-            self._silent = ""
-        headers = _without(answer.headers, _OF_CONNECTION)
+        if self._unresponsive == master.address:
+            self._unresponsive = ""
+        headers = _without(upstream.headers, _HOP_BY_HOP_HEADERS)
         if POLICY in headers:
-            headers[POLICY] = self._translated(headers[POLICY])
-        if answer.content_length == 0:
-            return web.Response(status=answer.status, headers=headers)
-        response = web.StreamResponse(status=answer.status, headers=headers)
-        response.content_length = answer.content_length
-        async with answer:
-            _notice_lost_machine(answer)
+            headers[POLICY] = self._rewrite_addresses(headers[POLICY])
+        if upstream.content_length == 0:
+            return web.Response(status=upstream.status, headers=headers)
+        response = web.StreamResponse(status=upstream.status, headers=headers)
+        response.content_length = upstream.content_length
+        async with upstream:
+            _enable_keepalive(upstream)
             try:
                 await response.prepare(request)
-                has_length = answer.content_length is not None
-                pieces = answer.content.iter_any() if has_length else whole_chunks(answer)
+                has_length = upstream.content_length is not None
+                pieces = upstream.content.iter_any() if has_length else whole_chunks(upstream)
                 async for piece in pieces:
                     await response.write(piece)
             except aiohttp.ClientError:
-                # Without the end of the answer, so that the client notices.
+                # Abort without completing the response, so that the client notices.
                 if request.transport is not None:
                     request.transport.close()
             except ConnectionError:
@@ -297,10 +296,10 @@ class Forwarding:
     async def _send(
         self, request: web.Request, master: HttpPeer, body: bytes
     ) -> aiohttp.ClientResponse:
-        headers = _without(request.headers, _OF_CONNECTION)
+        headers = _without(request.headers, _HOP_BY_HOP_HEADERS)
         sent: list[str] = []
         try:
-            asking = self._session.request(
+            pending = self._session.request(
                 request.method,
                 master.url(request.path_qs),
                 data=body or None,
@@ -309,51 +308,55 @@ class Forwarding:
                 trace_request_ctx=sent,
                 **master.options,
             )
-            return await unless_silent(self._session, master, asking)
-        except MasterSilent as error:
-            self._silent = master.address
-            raise AnswerLost(f"{error}, so it is unknown whether this was carried out") from error
+            return await await_while_responsive(self._session, master, pending)
+        except MasterUnresponsive as error:
+            self._unresponsive = master.address
+            raise ResponseLost(
+                f"{error}, so it is unknown whether the request was applied"
+            ) from error
         except aiohttp.ClientError as error:
             if not sent:
                 raise
-            raise AnswerLost(
-                f"{master} ended the connection during this request, so it is unknown whether it"
-                " was carried out"
+            raise ResponseLost(
+                f"{master} closed the connection, so it is unknown whether the request was applied"
             ) from error
 
     async def _connect(self, request: web.Request, master: HttpPeer) -> web.StreamResponse:
-        """Raises one of _NOT_CONNECTED, MasterSilent."""
+        """Proxy a WebSocket. Raises one of _NOT_CONNECTED, or MasterUnresponsive."""
         url = master.url(request.path_qs)
         connecting = self._session.ws_connect(url, max_msg_size=0, **master.options)
-        async with await unless_silent(self._session, master, connecting) as there:
+        async with await await_while_responsive(self._session, master, connecting) as upstream:
             self._last = master.address
-            here = web.WebSocketResponse(max_msg_size=0)
-            await here.prepare(request)
+            downstream = web.WebSocketResponse(max_msg_size=0)
+            await downstream.prepare(request)
             try:
-                await until_one_ends(_pump(here, there, str), _pump(there, here, self._translated))
+                await until_one_ends(
+                    _pump(downstream, upstream, str),
+                    _pump(upstream, downstream, self._rewrite_addresses),
+                )
             finally:
-                await here.close()
-        return here
+                await downstream.close()
+        return downstream
 
 
 async def _note_sent(_session: object, context: SimpleNamespace, params: Any) -> None:
-    """aiohttp repeats some requests itself, so its error does not tell whether one was sent."""
-    if context.trace_request_ctx is not None:  # Of a WebSocket.
+    """Record that a request was sent. aiohttp's errors do not say so, as it retries itself."""
+    if context.trace_request_ctx is not None:  # It is None for a WebSocket.
         context.trace_request_ctx.append(params.method)
 
 
-async def _pump(source: Any, target: Any, translated: Callable[[str], str]) -> None:
-    """Both are WebSockets, of a client or of a server."""
+async def _pump(source: Any, target: Any, rewrite: Callable[[str], str]) -> None:
+    """Copy messages from one WebSocket to another."""
     async for message in source:
         if message.type is aiohttp.WSMsgType.TEXT:
-            await target.send_str(translated(message.data))
+            await target.send_str(rewrite(message.data))
         elif message.type is aiohttp.WSMsgType.BINARY:
             await target.send_bytes(message.data)
 
 
-def _notice_lost_machine(answer: aiohttp.ClientResponse) -> None:
-    """A stream is silent for long, and a machine that is lost does not say so."""
-    connection = answer.connection
+def _enable_keepalive(upstream: aiohttp.ClientResponse) -> None:
+    """Enable TCP keepalive, because an idle stream cannot otherwise detect a failed machine."""
+    connection = upstream.connection
     if connection is not None and connection.transport is not None:
         open_socket = connection.transport.get_extra_info("socket")
         open_socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
@@ -365,5 +368,5 @@ def _without(headers: Any, names: frozenset[str]) -> dict[str, str]:
     return {
         name: text
         for name, text in headers.items()
-        if name.lower() not in names and not name.lower().startswith(_OF_BROWSERS)
+        if name.lower() not in names and not name.lower().startswith(_BROWSER_HEADERS)
     }

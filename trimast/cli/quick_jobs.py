@@ -1,7 +1,7 @@
-"""Requests of short commands about jobs, over HTTP: gRPC takes ten times as long to import.
+"""An HTTP client for short job commands, because gRPC takes ten times as long to import.
 
-Only a plain answer of the leader counts. In all other cases `JobClient` repeats the request, since
-it searches for the leader, and knows what each failure means.
+Only a successful response from the leader is used. In all other cases `JobClient` repeats the
+request, since it searches for the leader and can interpret each failure.
 """
 
 import json
@@ -12,7 +12,7 @@ from urllib.parse import quote
 
 from trimast.cli.connecting import Masters
 from trimast.cli.failing import Failed
-from trimast.cli.listing import plain
+from trimast.cli.listing import message_to_dict
 from trimast.edge.short_http import ShortConnection
 from trimast.edge.tls.identity_folder import are_fresh, masters_in
 from trimast.jobs.at_home import for_masters
@@ -23,24 +23,27 @@ if TYPE_CHECKING:
 
     from trimast.jobs.client import JobClient
 
-CONNECT_S: Final = 0.3
-ANSWER_S: Final = 1.0
-"""A frozen leader does not answer. Meanwhile, another one is elected."""
+CONNECT_TIMEOUT_S: Final = 0.3
+RESPONSE_TIMEOUT_S: Final = 1.0
+"""The response timeout. A frozen leader does not respond, and another is elected meanwhile."""
 REDIRECTS_MAX: Final = 2
 
 Fields = Mapping[str, Any]
 _Result = TypeVar("_Result")
 
 
-class QuickJobs:
-    """All methods block, and raise what `told` expects. Rows have the fields of the HTTP API."""
+class HttpJobClient:
+    """A blocking job client whose results have the fields of the HTTP API.
+
+    Its methods raise the errors that `cli_errors` handles.
+    """
 
     def __init__(self, masters: Masters) -> None:
         self._masters = masters
-        self._http = _Leader(masters)
+        self._http = _LeaderConnection(masters)
         self._runner: asyncio.Runner | None = None
         self._client: JobClient | None = None
-        """Once it was needed, it is used for all further requests."""
+        """The fallback client. Once created, it handles all further requests."""
 
     def __enter__(self) -> Self:
         return self
@@ -53,72 +56,74 @@ class QuickJobs:
             self._runner.close()
 
     def submit(self, fields: Fields) -> Fields:
-        """Returns `name`, `has_ended` and `warnings`. The same guarantees as `JobClient.submit`."""
+        """Submit a job like `JobClient.submit`; return `name`, `has_ended` and `warnings`."""
         check_description(fields)
         lost: Sequence[str] = ()
         if not fields.get("files"):
             description = json.dumps(for_masters(fields, is_local=self._masters.is_local))
             try:
-                submitted: Fields = self._http.ask("POST", "/jobs", description.encode())
-                return {"has_ended": False, **submitted}  # Earlier masters do not say it.
-            except _Unclear as unclear:
-                lost = unclear.lost
-        return plain(self._in_full(lambda client: client.submission(fields, lost)))
+                submitted: Fields = self._http.request("POST", "/jobs", description.encode())
+                return {"has_ended": False, **submitted}  # Older masters omit this field.
+            except _Inconclusive as error:
+                lost = error.lost
+        return message_to_dict(self._fall_back(lambda client: client.submission(fields, lost)))
 
-    def listed(self, *, completed: bool) -> Sequence[Fields]:
+    def list_jobs(self, *, completed: bool) -> Sequence[Fields]:
         reply = self._read(f"/jobs?completed={completed:d}")
         if reply is None:
-            rows = self._in_full(lambda client: client.jobs(completed=completed))
-            return [plain(row) for row in rows]
+            rows = self._fall_back(lambda client: client.jobs(completed=completed))
+            return [message_to_dict(row) for row in rows]
         jobs: Sequence[Fields] = reply["jobs"]
         return jobs
 
     def show(self, name: str, wait_s: float = 0) -> Fields:
-        """`job`, and its `instances`, `failures` and `successes`.
+        """Return `job` with its `instances`, `failures` and `successes`.
 
         Args:
             wait_s: see `JobClient.show`.
         """
         path = f"/jobs/{quote(name, safe='')}?wait_ms={wait_s * 1000:.0f}"
-        reply = self._read(path, ANSWER_S + wait_s)
-        return reply or plain(self._in_full(lambda client: client.show(name, wait_s=wait_s)))
+        reply = self._read(path, RESPONSE_TIMEOUT_S + wait_s)
+        return reply or message_to_dict(
+            self._fall_back(lambda client: client.show(name, wait_s=wait_s))
+        )
 
     def explain(self, name: str) -> Sequence[str]:
         reply = self._read(f"/jobs/{quote(name, safe='')}/explain")
-        return reply["lines"] if reply else self._in_full(lambda client: client.explain(name))
+        return reply["lines"] if reply else self._fall_back(lambda client: client.explain(name))
 
     def cancel(self, name: str, why: str) -> None:
-        self._in_full(lambda client: client.order(name, "cancel", why))
+        self._fall_back(lambda client: client.order(name, "cancel", why))
 
-    def _read(self, path: str, timeout_s: float = ANSWER_S) -> Any:
-        """None if `JobClient` has to ask."""
+    def _read(self, path: str, timeout_s: float = RESPONSE_TIMEOUT_S) -> Any:
+        """GET a path, or return None if the request must fall back to `JobClient`."""
         if self._client is None:
-            with suppress(_Unclear):
-                return self._http.ask("GET", path, timeout_s=timeout_s)
+            with suppress(_Inconclusive):
+                return self._http.request("GET", path, timeout_s=timeout_s)
         return None
 
-    def _in_full(self, request: "Callable[[JobClient], Awaitable[_Result]]") -> _Result:
+    def _fall_back(self, request: "Callable[[JobClient], Awaitable[_Result]]") -> _Result:
         import asyncio
 
         self._runner = self._runner or asyncio.Runner()
-        return self._runner.run(self._ask(request))
+        return self._runner.run(self._call_client(request))
 
-    async def _ask(self, request: "Callable[[JobClient], Awaitable[_Result]]") -> _Result:
-        from trimast.cli.asking_leader import explained, open_job_client
+    async def _call_client(self, request: "Callable[[JobClient], Awaitable[_Result]]") -> _Result:
+        from trimast.cli.asking_leader import diagnose_no_leader, open_job_client
         from trimast.edge.leader_finder import NoLeader
 
         self._client = self._client or open_job_client(self._masters)
         try:
             return await request(self._client)
         except NoLeader as error:
-            raise await explained(error, self._masters.addresses) from None
+            raise await diagnose_no_leader(error, self._masters.addresses) from None
 
 
-class _Unclear(Exception):
-    """No master has answered plainly.
+class _Inconclusive(Exception):
+    """No master gave a definite response.
 
     Args:
-        lost: ids of the masters that may have carried out the request nevertheless.
+        lost: ids of the masters that may have applied the request nevertheless.
     """
 
     def __init__(self, *lost: str) -> None:
@@ -126,7 +131,7 @@ class _Unclear(Exception):
         self.lost = lost
 
 
-class _Leader:
+class _LeaderConnection:
     """Follows redirects to the leader, and stays connected to it."""
 
     def __init__(self, masters: Masters) -> None:
@@ -144,38 +149,40 @@ class _Leader:
             self._connection.close()
             self._connection = None
 
-    def ask(self, method: str, path: str, body: bytes = b"", *, timeout_s: float = ANSWER_S) -> Any:
-        """Raises _Unclear, or `Failed` if the request must not be repeated."""
+    def request(
+        self, method: str, path: str, body: bytes = b"", *, timeout_s: float = RESPONSE_TIMEOUT_S
+    ) -> Any:
+        """Send a request. Raises _Inconclusive, or `Failed` if it must not be retried."""
         if self._connection is None:
             self._connect(self._known.values())
         for _ in range(1 + REDIRECTS_MAX):
             assert self._connection is not None
             try:
-                answer = self._connection.ask(method, path, body, timeout_s=timeout_s)
+                response = self._connection.ask(method, path, body, timeout_s=timeout_s)
             except (OSError, ValueError):
-                raise _Unclear(self._name()) from None
-            match answer.status:
+                raise _Inconclusive(self._name()) from None
+            match response.status:
                 case 200:
-                    return json.loads(answer.body)
+                    return json.loads(response.body)
                 case 307:
                     self.close()
-                    self._connect([answer.headers["location"].split("/")[2]])
+                    self._connect([response.headers["location"].split("/")[2]])
                 case 500:
-                    raise Failed(json.loads(answer.body)["error"])
-                case 503 if "retry-after" not in answer.headers:
-                    raise _Unclear(self._name())
+                    raise Failed(json.loads(response.body)["error"])
+                case 503 if "retry-after" not in response.headers:
+                    raise _Inconclusive(self._name())
                 case _:
-                    raise _Unclear
-        raise _Unclear
+                    raise _Inconclusive
+        raise _Inconclusive
 
     def _connect(self, addresses: Iterable[str]) -> None:
-        """To the first that can be reached."""
+        """Connect to the first reachable address."""
         for address in addresses:
             with suppress(OSError):
-                self._connection = self._masters.master_at(address).connect(CONNECT_S)
+                self._connection = self._masters.master_at(address).connect(CONNECT_TIMEOUT_S)
                 self._at = address
                 return
-        raise _Unclear
+        raise _Inconclusive
 
     def _name(self) -> str:
         return next((name for name, http in self._known.items() if http == self._at), self._at)

@@ -8,7 +8,7 @@ import click
 
 from trimast.cli.asking_leader import job_client
 from trimast.cli.completion import complete_role
-from trimast.cli.connecting import Masters, chosen_masters, masters_options
+from trimast.cli.connecting import Masters, masters_options, resolve_masters
 from trimast.cli.failing import run_async
 from trimast.cli.listing import Row, json_option, print_rows
 from trimast.model.framework import ROLE_SETTINGS
@@ -25,10 +25,10 @@ _AMOUNTS: Final = "cpus:8;mem:16GB"
 
 @click.group()
 def role() -> None:
-    """Share the cluster between teams.
+    """Manage the weights and quotas of roles, which divide the cluster between teams.
 
-    Frameworks and jobs name the role that they work for. eng/ml is a part of eng: what is set for
-    eng also concerns the roles below it.
+    Every framework and job belongs to a role. Roles are hierarchical: the settings of eng also
+    apply to eng/ml.
     """
 
 
@@ -36,25 +36,31 @@ def role() -> None:
 @masters_options
 @json_option
 def list_roles(master: str | None, folder: Path | None, timeout_s: float, as_json: bool) -> None:
-    """List roles with their settings, and what they use now.
+    """List roles with their settings and current usage.
 
-    The numbers of a role include those of the roles below it.
+    The numbers of a role include those of its descendants.
     """
-    masters = chosen_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, folder, timeout_s)
     rows = run_async(lambda: _role_rows(masters))
     columns: Sequence[str] = COLUMNS
     if not as_json:
-        rows = [_in_tree(row) for row in rows]
+        rows = [_format_tree_row(row) for row in rows]
         columns = [name for name in COLUMNS if any(row[name] for row in rows)]
-    print_rows(rows, columns, as_json=as_json, none="no role is set up or in use")
+    print_rows(rows, columns, as_json=as_json, empty_message="no role is set up or in use")
 
 
 @role.command("set")
 @click.argument("name", shell_complete=complete_role)
-@click.option("--weight", help="With 2, it gets twice the share of a role with 1.")
-@click.option("--limit", metavar=_AMOUNTS, help="It never uses more. `none` removes the limit.")
-@click.option("--guarantee", metavar=_AMOUNTS, help="Kept free for it. `none` removes it.")
-@click.option("--force", is_flag=True, help="Even if it uses more now, or there is less.")
+@click.option("--weight", help="Relative share: weight 2 gets twice as much as weight 1.")
+@click.option("--limit", metavar=_AMOUNTS, help="Quota limit: maximum usage. `none` removes it.")
+@click.option(
+    "--guarantee", metavar=_AMOUNTS, help="Quota guarantee: reserved capacity. `none` removes it."
+)
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Apply even if usage exceeds the limit, or guarantees exceed capacity.",
+)
 @masters_options
 def set_role(
     name: str,
@@ -66,8 +72,8 @@ def set_role(
     folder: Path | None,
     timeout_s: float,
 ) -> None:
-    """Change the share of a role. Settings that are not named stay as they are."""
-    masters = chosen_masters(master, folder, timeout_s)
+    """Set the weight or quota of a role. Omitted settings are unchanged."""
+    masters = resolve_masters(master, folder, timeout_s)
     _change(masters, name, {"weight": weight, "limit": limit, "guarantee": guarantee}, force)
 
 
@@ -75,13 +81,13 @@ def set_role(
 @click.argument("name", shell_complete=complete_role)
 @masters_options
 def remove(name: str, master: str | None, folder: Path | None, timeout_s: float) -> None:
-    """Remove all settings of a role. Its frameworks and jobs go on."""
-    _change(chosen_masters(master, folder, timeout_s), name, ROLE_SETTINGS, force=False)
+    """Remove all settings of a role. Its frameworks and jobs keep running."""
+    _change(resolve_masters(master, folder, timeout_s), name, ROLE_SETTINGS, force=False)
     click.echo(f"{name} has no settings", err=True)
 
 
-def _in_tree(row: Row) -> Row:
-    """For people: without words for nothing, so that empty columns can be left out."""
+def _format_tree_row(row: Row) -> Row:
+    """Indent a row by depth, and blank out empty values so that columns can be omitted."""
     shown = {name: "" if value in _EMPTY else value for name, value in row.items()}
     indent = "  " * row["name"].count("/")
     return {**shown, "name": indent + row["name"], "weight": f"{row['weight']:g}"}

@@ -7,11 +7,11 @@ from typing import Any
 
 import click
 
-from trimast.cli.connecting import chosen_masters, masters_options
-from trimast.cli.failing import Failed, ended_by_signals, told
+from trimast.cli.connecting import masters_options, resolve_masters
+from trimast.cli.failing import Failed, cli_errors, interrupt_on_signals
 from trimast.cli.job_progress import JobWatch
-from trimast.cli.quick_jobs import QuickJobs
-from trimast.cli.submit import add_job_options, described
+from trimast.cli.quick_jobs import HttpJobClient
+from trimast.cli.submit import add_job_options, build_job_fields
 from trimast.jobs.description import new_name
 
 
@@ -30,19 +30,19 @@ def run(
 ) -> None:
     """Run a command on the cluster, print its output, and return its exit code.
 
-    With `--count`, it shows the progress of all instances, and returns the first exit code other
-    than 0. An instance that ended by a signal counts as 128 + signal. Ctrl-C cancels the job, and
-    so does the end of this terminal, or of the program that reads the output.
+    With `--count`, show the progress of all instances and return the first nonzero exit code. An
+    instance killed by a signal counts as 128 + signal. The job is cancelled on Ctrl-C, or when the
+    terminal or the output pipe closes.
     """
-    fields = described(command, options)
-    masters = chosen_masters(master, folder, timeout_s)
-    if options["name"]:  # Each run is a job of its own, also under the same name.
+    fields = build_job_fields(command, options)
+    masters = resolve_masters(master, folder, timeout_s)
+    if options["name"]:  # Each run is a separate job, even under the same name.
         fields["name"] = new_name([options["name"]])
-    with told(), ended_by_signals(), QuickJobs(masters) as client:
+    with cli_errors(), interrupt_on_signals(), HttpJobClient(masters) as client:
         try:
             name = client.submit(fields)["name"]
         except KeyboardInterrupt:
-            with suppress(Failed), told():  # The masters may not know it yet.
+            with suppress(Failed), cli_errors():  # The masters may not have the job yet.
                 client.cancel(fields["name"], "interrupted")
             raise
         watch = JobWatch(masters, client, name, cancels=True, is_quiet=as_json)

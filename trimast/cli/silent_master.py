@@ -1,7 +1,7 @@
-"""Tells a master that is frozen, or cut off, from one that takes long to answer.
+"""Distinguishes a frozen or partitioned master from a slow one.
 
-Both keep their connections open. A limit for the answer would also end requests that wait on
-purpose, so the master is asked meanwhile whether it answers at all.
+Both keep their connections open. A response timeout would also abort long polls, so the master's
+health endpoint is probed while a request is pending.
 """
 
 import asyncio
@@ -12,44 +12,44 @@ import aiohttp
 
 from trimast.edge.http_peer import HttpPeer
 
-ASK_AFTER_S: Final = 1.0
-SILENCE_MAX_S: Final = 2.0
-"""A leader that is silent for so long has a successor."""
+PROBE_INTERVAL_S: Final = 1.0
+PROBE_TIMEOUT_S: Final = 2.0
+"""A leader that is unresponsive for this long has been replaced."""
 
-_Answer = TypeVar("_Answer")
-
-
-class MasterSilent(TimeoutError):
-    """It is unknown whether it has received the request."""
+_Response = TypeVar("_Answer")
 
 
-async def unless_silent(
-    session: aiohttp.ClientSession, master: HttpPeer, request: Awaitable[_Answer]
-) -> _Answer:
-    """The result of a request to this master. Raises MasterSilent, and what the request does."""
-    asking = asyncio.ensure_future(request)
-    watching = asyncio.create_task(_until_silent(session, master))
+class MasterUnresponsive(TimeoutError):
+    """The master does not respond. It may or may not have received the request."""
+
+
+async def await_while_responsive(
+    session: aiohttp.ClientSession, master: HttpPeer, request: Awaitable[_Response]
+) -> _Response:
+    """Await a request, raising MasterUnresponsive if the master stops responding."""
+    pending = asyncio.ensure_future(request)
+    probe = asyncio.create_task(_wait_until_unresponsive(session, master))
     try:
-        await asyncio.wait([asking, watching], return_when=asyncio.FIRST_COMPLETED)
-        if not asking.done():
-            watching.result()
-            raise MasterSilent(f"{master} does not answer")
-        return asking.result()
+        await asyncio.wait([pending, probe], return_when=asyncio.FIRST_COMPLETED)
+        if not pending.done():
+            probe.result()
+            raise MasterUnresponsive(f"{master} is not responding")
+        return pending.result()
     finally:
-        asking.cancel()
-        watching.cancel()
+        pending.cancel()
+        probe.cancel()
 
 
-async def _until_silent(session: aiohttp.ClientSession, master: HttpPeer) -> None:
+async def _wait_until_unresponsive(session: aiohttp.ClientSession, master: HttpPeer) -> None:
     while True:
-        await asyncio.sleep(ASK_AFTER_S)
+        await asyncio.sleep(PROBE_INTERVAL_S)
         try:
             async with (
-                asyncio.timeout(SILENCE_MAX_S),
-                session.get(master.url("/health"), **master.options) as answer,
+                asyncio.timeout(PROBE_TIMEOUT_S),
+                session.get(master.url("/health"), **master.options) as response,
             ):
-                await answer.read()
+                await response.read()
         except TimeoutError:
             return
         except aiohttp.ClientError:
-            continue  # If it has ended, the request fails by itself.
+            continue  # If the master has exited, the request fails by itself.

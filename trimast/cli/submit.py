@@ -7,10 +7,10 @@ from typing import Any, BinaryIO, Final
 
 import click
 
-from trimast.cli.connecting import chosen_masters, masters_options
-from trimast.cli.failing import WrongUse, told
+from trimast.cli.connecting import masters_options, resolve_masters
+from trimast.cli.failing import InvalidUsage, cli_errors
 from trimast.cli.job_option_table import JOB_OPTIONS
-from trimast.cli.quick_jobs import QuickJobs
+from trimast.cli.quick_jobs import HttpJobClient
 from trimast.jobs.description import FOR_FILES, fault_of_text, new_name
 from trimast.model.job_names import fault_of_job_name
 from trimast.model.printable import printable
@@ -23,7 +23,7 @@ _MAPPINGS: Final = {
 
 
 def add_job_options(*, finite_only: bool = False) -> Callable[[click.Command], click.Command]:
-    """Return a decorator that adds the options for the fields of a job; see `described`."""
+    """Return a decorator that adds the options for the fields of a job; see `build_job_fields`."""
 
     def decorate(command: click.Command) -> click.Command:
         command.params[:0] = [
@@ -36,7 +36,7 @@ def add_job_options(*, finite_only: bool = False) -> Callable[[click.Command], c
     return decorate
 
 
-def described(command: Sequence[str], options: Mapping[str, Any]) -> dict[str, Any]:
+def build_job_fields(command: Sequence[str], options: Mapping[str, Any]) -> dict[str, Any]:
     """Return the fields of a job from its command and options."""
     fields: dict[str, Any] = {}
     for option in JOB_OPTIONS:
@@ -44,8 +44,8 @@ def described(command: Sequence[str], options: Mapping[str, Any]) -> dict[str, A
         if value not in (None, (), ""):
             target = fields.setdefault(option.parent, {}) if option.parent else fields
             target[option.field] = option.to_field_value(value)
-    if fault := fault_of_job_name(fields.get("name", "job")):
-        raise click.BadParameter(fault, param_hint="--name")
+    if error := fault_of_job_name(fields.get("name", "job")):
+        raise click.BadParameter(error, param_hint="--name")
     return {"name": new_name(command), "command": list(command), **fields}
 
 
@@ -55,9 +55,9 @@ def described(command: Sequence[str], options: Mapping[str, Any]) -> dict[str, A
     "--each-line",
     type=click.File("rb"),
     metavar="FILE",
-    help="One instance for each line, with the line in place of {}.",
+    help="Run one instance per line of FILE, substituting the line for {}.",
 )
-@click.option("--wait", "waits", is_flag=True, help="Wait for the end, and return the exit code.")
+@click.option("--wait", "waits", is_flag=True, help="Wait for the job and return its exit code.")
 @masters_options
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED, metavar="-- CMD ...")
 def submit(
@@ -69,22 +69,22 @@ def submit(
     command: tuple[str, ...],
     **options: Any,
 ) -> None:
-    """Submit a job, print its name, and return at once.
+    """Submit a job and print its name, without waiting for it.
 
-    The masters start it when there is room, and keep it running without this command. In place of a
-    command, a file such as job.toml can describe the job; see docs/jobs.md.
+    The masters start the job when resources are available, and keep it running after this command
+    exits. Instead of a command, you can pass a job file such as job.toml; see docs/jobs.md.
     """
     if len(command) == 1 and command[0].endswith(".toml"):
-        with told():
+        with cli_errors():
             fields = _from_file(Path(command[0]), options)
     else:
-        fields = described(command, options)
+        fields = build_job_fields(command, options)
     if each_line is not None:
-        fields["items"] = _lines(each_line)
+        fields["items"] = _read_lines(each_line)
     if waits and "cron" in fields:
-        raise WrongUse("a cron job never finishes: submit it without --wait")
-    masters = chosen_masters(master, folder, timeout_s)
-    with told(), QuickJobs(masters) as client:
+        raise InvalidUsage("a cron job never finishes: submit it without --wait")
+    masters = resolve_masters(master, folder, timeout_s)
+    with cli_errors(), HttpJobClient(masters) as client:
         name = _submit(client, fields)
         if not waits:
             print(name)
@@ -94,29 +94,29 @@ def submit(
         sys.exit(JobWatch(masters, client, name).wait())
 
 
-def _lines(file: BinaryIO) -> list[str]:
-    """In UTF-8, whatever the encoding of this terminal is: the tasks get the same bytes.
+def _read_lines(file: BinaryIO) -> list[str]:
+    """Read lines as UTF-8 regardless of the locale, so that tasks get the same bytes.
 
-    Lines end at LF, or CR LF, and nowhere else.
+    Only LF and CR LF terminate a line.
     """
     data = file.read()
     if not data:
-        raise WrongUse(f"{file.name} has no lines, so there is nothing to do")
+        raise InvalidUsage(f"{file.name} has no lines, so there is nothing to do")
     ended = (line.removesuffix(b"\r") for line in data.removesuffix(b"\n").split(b"\n"))
     lines = [line.decode(errors="surrogateescape") for line in ended]
     for number, line in enumerate(lines, 1):
-        if fault := fault_of_text(line):
-            raise WrongUse(f"line {number} of {file.name}: {fault}; {FOR_FILES}")
+        if error := fault_of_text(line):
+            raise InvalidUsage(f"line {number} of {file.name}: {error}; {FOR_FILES}")
     return lines
 
 
-def _submit(client: QuickJobs, fields: Mapping[str, Any]) -> str:
+def _submit(client: HttpJobClient, fields: Mapping[str, Any]) -> str:
     submission = client.submit(fields)
     name: str = submission["name"]
     if submission["has_ended"]:
         click.echo(
-            f"trimast: {name} was submitted before, and has ended. To run it again,"
-            f" choose another --name, or first: trimast job forget {name}",
+            f"trimast: {name} was already submitted and has finished. To run it again, "
+            f"choose another --name, or first run: trimast job forget {name}",
             err=True,
         )
     elif submission["warnings"]:
@@ -126,23 +126,23 @@ def _submit(client: QuickJobs, fields: Mapping[str, Any]) -> str:
 
 
 def _from_file(path: Path, options: Mapping[str, Any]) -> dict[str, Any]:
-    """Options on the command line override those of the file, and in tables only the same names."""
+    """Load a job file. Command line options override it, key by key within tables."""
     import tomllib
 
     try:
         fields = tomllib.loads(path.read_text(encoding="utf-8"))
     except (OSError, ValueError) as error:
-        raise WrongUse(f"{path} cannot be read: {error}") from None
+        raise InvalidUsage(f"{path} cannot be read: {error}") from None
     command = fields.get("command") or [path.stem]
-    over = described([path.stem], options)
-    over.pop("command")
+    overrides = build_job_fields([path.stem], options)
+    overrides.pop("command")
     if not options.get("name"):
-        over["name"] = fields.get("name") or new_name(command)
+        overrides["name"] = fields.get("name") or new_name(command)
     if isinstance(fields.get("cron"), str):
         fields["cron"] = {"schedule": fields["cron"]}
-    if "health" in over and isinstance(fields.get("health"), dict):
+    if "health" in overrides and isinstance(fields.get("health"), dict):
         fields["health"].pop("command", None)  # A check is either a command or a request.
     for table in _MAPPINGS:
-        if isinstance(fields.get(table), dict) and table in over:
-            over[table] = {**fields[table], **over[table]}
-    return {**fields, **over}
+        if isinstance(fields.get(table), dict) and table in overrides:
+            overrides[table] = {**fields[table], **overrides[table]}
+    return {**fields, **overrides}

@@ -9,10 +9,10 @@ import click
 import grpc.aio
 
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
-from trimast.cli.asking_leader import ordered
+from trimast.cli.asking_leader import send_to_leader
 from trimast.cli.completion import complete_task
-from trimast.cli.connecting import Masters, chosen_masters, masters_options
-from trimast.cli.failing import Failed, WrongUse, run_async
+from trimast.cli.connecting import Masters, masters_options, resolve_masters
+from trimast.cli.failing import Failed, InvalidUsage, run_async
 from trimast.cli.listing import Row
 from trimast.cli.sandbox.agent_http import AgentUnreachable
 from trimast.cli.sandbox.attaching import attach
@@ -51,13 +51,13 @@ task.add_command(attach)
 @masters_options
 @framework_option
 @click.option("--stderr", "is_stderr", is_flag=True, help="Print stderr instead of stdout.")
-@click.option("-f", "--follow", is_flag=True, help="Keep printing new output until the task ends.")
+@click.option("-f", "--follow", is_flag=True, help="Keep printing new output until the task exits.")
 @click.option(
     "--tail",
     "lines",
     type=click.IntRange(min=0),
     metavar="LINES",
-    help="Start with the last lines of the existing output.",
+    help="Start with the last LINES lines of the existing output.",
 )
 def logs(
     task_id: str,
@@ -71,15 +71,15 @@ def logs(
 ) -> None:
     """Print the output of a task.
 
-    With --follow, an instance of a job may still wait for its start.
+    With --follow, wait for a job instance that has not started yet.
     """
-    masters = chosen_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, folder, timeout_s)
     name = "stderr" if is_stderr else "stdout"
     try:
-        row, output = _begun_output(masters, task_id, framework_id, name, waits=follow)
+        row, output = _open_output(masters, task_id, framework_id, name, waits=follow)
         if lines is not None:
             output.skip_to_last(lines)
-        # The end is fixed first: a task may write faster than this can print.
+        # Determine the end first, because a task may write faster than this can print.
         _copy(output, until=output.written_bytes())
         is_over, looked_s = not follow, time.monotonic()
         while not is_over:
@@ -87,7 +87,7 @@ def logs(
             if time.monotonic() - looked_s >= STATE_POLL_S:
                 is_over = has_ended(masters, row["id"], row["framework_id"])
                 looked_s = time.monotonic()
-            # Read after checking the state, so that the last output of an ended task is included.
+            # Read after checking the state, so that a finished task's last output is included.
             _copy(output)
     except KeyboardInterrupt:
         sys.exit(130)
@@ -112,9 +112,9 @@ def kill(
     framework_id: str,
     grace_s: float | None,
 ) -> None:
-    """Kill a task. Returns at once, before the task has ended."""
-    masters = chosen_masters(master, folder, timeout_s)
-    row = _alive(masters, task_id, framework_id)
+    """Kill a task, without waiting for it to exit."""
+    masters = resolve_masters(master, folder, timeout_s)
+    row = _find_active_task(masters, task_id, framework_id)
     run_async(lambda: _kill(masters, row, grace_s))
     click.echo(f"asked {task_id} to stop", err=True)
 
@@ -126,7 +126,9 @@ async def _kill(masters: Masters, row: Row, grace_s: float | None) -> None:
     if grace_s is not None:
         request.grace_ms = round(grace_s * 1000)
 
-    async def became(channel: grpc.aio.Channel) -> cluster_pb2.OperatorKillTaskReply | Outcome:
+    async def find_outcome(
+        channel: grpc.aio.Channel,
+    ) -> cluster_pb2.OperatorKillTaskReply | Outcome:
         listing = cluster_pb2_grpc.ClusterStub(channel).ListTasks(
             cluster_pb2.ListTasksRequest(framework_id=request.framework_id, task_id=request.task_id)
         )
@@ -134,8 +136,10 @@ async def _kill(masters: Masters, row: Row, grace_s: float | None) -> None:
         has_ended = request.task_id not in alive
         return cluster_pb2.OperatorKillTaskReply() if has_ended else Outcome.UNKNOWN
 
-    await ordered(
-        masters, lambda channel: cluster_pb2_grpc.ClusterStub(channel).KillTask(request), became
+    await send_to_leader(
+        masters,
+        lambda channel: cluster_pb2_grpc.ClusterStub(channel).KillTask(request),
+        find_outcome,
     )
 
 
@@ -147,7 +151,7 @@ def pause(
     task_id: str, master: str | None, folder: Path | None, timeout_s: float, framework_id: str
 ) -> None:
     """Pause a running task. It keeps its resources until it is resumed or killed."""
-    _pause(chosen_masters(master, folder, timeout_s), task_id, framework_id, paused=True)
+    _pause(resolve_masters(master, folder, timeout_s), task_id, framework_id, paused=True)
 
 
 @task.command("resume")
@@ -158,24 +162,24 @@ def resume(
     task_id: str, master: str | None, folder: Path | None, timeout_s: float, framework_id: str
 ) -> None:
     """Resume a paused task."""
-    _pause(chosen_masters(master, folder, timeout_s), task_id, framework_id, paused=False)
+    _pause(resolve_masters(master, folder, timeout_s), task_id, framework_id, paused=False)
 
 
 def _pause(masters: Masters, task_id: str, framework_id: str, *, paused: bool) -> None:
-    row = _alive(masters, task_id, framework_id)
+    row = _find_active_task(masters, task_id, framework_id)
     request = cluster_pb2.OperatorPauseTaskRequest(
         framework_id=row["framework_id"], task_id=row["id"], paused=paused
     )
     run_async(
-        lambda: ordered(
+        lambda: send_to_leader(
             masters, lambda channel: cluster_pb2_grpc.ClusterStub(channel).PauseTask(request)
         )
     )
     click.echo(f"asked {task_id} to {'pause' if paused else 'resume'}", err=True)
 
 
-def _alive(masters: Masters, task_id: str, framework_id: str) -> Row:
-    """The running launch of the task, or of an instance of a job, such as `sweep.3`."""
+def _find_active_task(masters: Masters, task_id: str, framework_id: str) -> Row:
+    """Return the active launch of a task, or of a job instance such as `sweep.3`."""
     try:
         launches = found_tasks(masters, task_id, framework_id)
     except Failed:
@@ -183,21 +187,22 @@ def _alive(masters: Masters, task_id: str, framework_id: str) -> Row:
         launches = found_tasks(masters, newest["id"], newest["framework_id"])
     alive = [row for row in launches if row["state"] not in TERMINAL_STATES]
     if not alive:
-        raise Failed(f"{task_id} has ended already: {launches[0]['state']}")
+        raise Failed(f"{task_id} has already terminated: {launches[0]['state']}")
     if len(alive) > 1:
-        raise WrongUse(
+        raise InvalidUsage(
             f"several frameworks have a task {task_id}; choose one with --framework {whose(alive)}"
         )
     return alive[0]
 
 
-def _begun_output(
+def _open_output(
     masters: Masters, task_id: str, framework_id: str, name: str, *, waits: bool
 ) -> tuple[Row, TaskOutput]:
-    """
+    """Return the task and a reader of its output.
+
     Args:
         name: stdout or stderr.
-        waits: for the start of a task that will run.
+        waits: wait for a pending task to start.
 
     Raises:
         Failed: there is no output.
@@ -216,7 +221,7 @@ def _begun_output(
             return row, output
         except AgentUnreachable:
             raise
-        except Failed:  # Its agent may still prepare its sandbox.
+        except Failed:  # The agent may still be preparing the sandbox.
             if not waits or has_ended(masters, row["id"], row["framework_id"]):
                 raise
         time.sleep(FOLLOW_POLL_S)

@@ -5,10 +5,10 @@ from pathlib import Path
 import click
 
 from protos.trimast.v1 import cluster_pb2
-from trimast.cli.asking_leader import the_leader_or_a_follower
-from trimast.cli.connecting import Masters, chosen_masters, masters_options
+from trimast.cli.asking_leader import connect_to_leader_or_follower
+from trimast.cli.connecting import Masters, masters_options, resolve_masters
 from trimast.cli.failing import run_async
-from trimast.cli.listing import Row, completed_option, json_option, none_now, print_rows
+from trimast.cli.listing import Row, completed_option, format_empty_listing, json_option, print_rows
 from trimast.cli.portions import portions
 
 COLUMNS = (
@@ -26,7 +26,7 @@ COLUMNS = (
     "paused",
     "gpus",
 )
-FOR_PEOPLE = (*COLUMNS[:6], "gpus", *COLUMNS[6:8])
+TABLE_COLUMNS = (*COLUMNS[:6], "gpus", *COLUMNS[6:8])
 
 
 @click.command()
@@ -45,30 +45,31 @@ def tasks(
     as_json: bool,
 ) -> None:
     """List tasks."""
-    masters = chosen_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, folder, timeout_s)
     rows = run_async(lambda: task_rows(masters, framework_id, completed))
-    columns = COLUMNS if as_json else FOR_PEOPLE
+    columns = COLUMNS if as_json else TABLE_COLUMNS
     if not as_json:
-        rows = [_for_people(row) for row in rows]
-    none = f"{none_now('tasks', completed=completed)}; run one: trimast run -- echo hi"
-    print_rows(rows, columns, as_json=as_json, none=none, rare=("gpus",))
+        rows = [_format_row(row) for row in rows]
+    empty_message = (
+        f"{format_empty_listing('tasks', completed=completed)}; run one: trimast run -- echo hi"
+    )
+    print_rows(
+        rows, columns, as_json=as_json, empty_message=empty_message, optional_columns=("gpus",)
+    )
 
 
 async def task_rows(
     masters: Masters, framework_id: str, completed: bool, task_id: str = ""
 ) -> list[Row]:
-    """
-    Args:
-        task_id: only launches of tasks with this id.
-    """
+    """Return a row for each task launch, or only for those of `task_id` if it is given."""
     request = cluster_pb2.ListTasksRequest(
         framework_id=framework_id, completed=completed, ask_leader=True, task_id=task_id
     )
-    async with the_leader_or_a_follower(masters) as leader:
+    async with connect_to_leader_or_follower(masters) as leader:
         call = leader.ListTasks(request)
         return [
             _row(row)
-            async for portion in portions(call, silence_max_s=masters.timeout_s)
+            async for portion in portions(call, idle_timeout_s=masters.timeout_s)
             for row in portion.tasks
             if task_id in ("", row.id)
         ]
@@ -79,5 +80,5 @@ def _row(task: cluster_pb2.TaskRow) -> Row:
     return {**row, "exit_code": task.exit_code if task.HasField("exit_code") else None}
 
 
-def _for_people(row: Row) -> Row:
+def _format_row(row: Row) -> Row:
     return {**row, "state": f"{row['state']} (paused)"} if row["paused"] else row

@@ -7,8 +7,8 @@ from cryptography import x509
 
 from protos.trimast.v1 import access_pb2 as pb
 from trimast.cli.access.requests import change_access, show_access
-from trimast.cli.connecting import chosen_masters, masters_options
-from trimast.cli.failing import Failed, WrongUse, run_async
+from trimast.cli.connecting import masters_options, resolve_masters
+from trimast.cli.failing import Failed, InvalidUsage, run_async
 from trimast.cli.machines.folders import addresses_at
 from trimast.edge.tls.provisioning import provision_cluster
 from trimast.model.identity import is_name
@@ -29,14 +29,14 @@ def tls() -> None:
     "--masters",
     required=True,
     metavar="m1=HOST,m2=HOST,..",
-    help="Ids of the masters, and the names or addresses at which others reach them.",
+    help="Ids of the masters, with their advertised hostnames or addresses.",
 )
 @click.option(
     "--days",
     type=click.IntRange(1, DAYS_MAX),
     default=DAYS_DEFAULT,
     show_default=True,
-    help="How long the files of agents and clients are valid. Masters renew their own.",
+    help="Validity of the agent and user credentials. Masters renew their own.",
 )
 def provision(target: Path, cluster: str, masters: str, days: int) -> None:
     """Create all identities of a new cluster at once, for containers and provisioning tools.
@@ -46,19 +46,21 @@ def provision(target: Path, cluster: str, masters: str, days: int) -> None:
     an administrator and of a viewer (TRIMAST_IDENTITY).
     """
     if target.exists() and any(target.iterdir()):
-        raise WrongUse(f"{target} is not empty; choose another directory")
+        raise InvalidUsage(f"{target} is not empty; choose another directory")
     hosts = dict(part.strip().partition("=")[::2] for part in masters.split(",") if part.strip())
     for name in (cluster, *hosts):
         if not is_name(name):
-            raise WrongUse(f"{name!r} is not a valid name: use letters, digits, '.', '_' and '-'")
+            raise InvalidUsage(
+                f"{name!r} is not a valid name: use letters, digits, '.', '_' and '-'"
+            )
     if not hosts or not all(hosts.values()):
-        raise WrongUse("--masters should look like m1=10.0.0.1,m2=10.0.0.2")
+        raise InvalidUsage("--masters should look like m1=10.0.0.1,m2=10.0.0.2")
     addresses = {name: addresses_at(host) for name, host in hosts.items()}
     try:
         provision_cluster(target, cluster, addresses, days)
     except OSError as error:
         raise Failed(f"{error.filename}: {error.strerror}") from error
-    print(f"{target} has the identities of {', '.join(hosts)}, agents and two clients")
+    print(f"{target} has the identities of {', '.join(hosts)}, agents and two users")
 
 
 @tls.command("rotate")
@@ -66,21 +68,21 @@ def provision(target: Path, cluster: str, masters: str, days: int) -> None:
 def rotate(master: str | None, folder: Path | None, timeout_s: float) -> None:
     """Replace the certificate authority of a running cluster, in three steps.
 
-    Each call takes the next step. Wait at least two minutes in between: running masters and agents
-    renew their certificates. People do so with their next command; who uses none between the first
-    and the last step has to log in again.
+    Each invocation performs the next step. Wait at least two minutes between steps, so that running
+    masters and agents can renew their certificates. Users renew theirs with their next command; a
+    user who runs no command between the first and the last step must log in again.
     """
-    masters = chosen_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, folder, timeout_s)
     certificates = run_async(lambda: show_access(masters)).authorities_pem
     since = [x509.load_pem_x509_certificate(each).not_valid_before_utc for each in certificates]
     if len(since) == 1:
         command = pb.AccessCommand(rotate=pb.RotateAuthority())
-        done = "1 of 3: the new authority is trusted, too"
+        done = "1 of 3: both authorities are trusted"
     elif since == sorted(since):
         command = pb.AccessCommand(switch_authority=pb.SwitchAuthority())
-        done = "2 of 3: the new authority signs"
+        done = "2 of 3: the new authority signs certificates"
     else:
         command = pb.AccessCommand(end_rotation=pb.EndRotation())
-        done = "3 of 3: certificates of the old authority do not count any more"
+        done = "3 of 3: certificates of the old authority are no longer accepted"
     run_async(lambda: change_access(masters, command))
     print(f"step {done}")

@@ -5,8 +5,8 @@ from pathlib import Path
 import click
 
 from protos.trimast.v1 import cluster_pb2
-from trimast.cli.asking_leader import the_leader
-from trimast.cli.connecting import Masters, chosen_masters, masters_options
+from trimast.cli.asking_leader import connect_to_leader
+from trimast.cli.connecting import Masters, masters_options, resolve_masters
 from trimast.cli.failing import run_async
 
 
@@ -19,14 +19,14 @@ from trimast.cli.failing import run_async
     help="Id of the next leader.  [default: the most up-to-date master]",
 )
 def transfer_leader(master: str | None, folder: Path | None, timeout_s: float, to: str) -> None:
-    """Move leadership to another master, and wait for it. No request is lost."""
-    masters = chosen_masters(master, folder, timeout_s)
+    """Transfer leadership to another master and wait for it. No request is lost."""
+    masters = resolve_masters(master, folder, timeout_s)
     leader_id = run_async(lambda: _transfer(masters, to))
     click.echo(f"{leader_id} leads", err=True)
 
 
 async def _transfer(masters: Masters, to: str) -> str:
     request = cluster_pb2.TransferLeadershipRequest(to=to)
-    async with the_leader(masters) as leader:
+    async with connect_to_leader(masters) as leader:
         reply = await leader.TransferLeadership(request, timeout=masters.timeout_s)
     return reply.leader_id

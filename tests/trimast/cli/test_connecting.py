@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.trimast.cli.command import ROOT
-from trimast.cli.connecting import chosen_masters
-from trimast.cli.failing import WrongUse
+from trimast.cli.connecting import resolve_masters
+from trimast.cli.failing import InvalidUsage
 from trimast.cli.local_cluster.cluster_file import planned, save
 from trimast.cli.local_cluster.processes import mark_of
 
@@ -33,23 +33,23 @@ def test_flags_take_precedence_over_the_environment_and_a_local_cluster(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     a_cluster(tmp_path / "trimast", runs=True)
-    assert chosen_masters(None, None, 1).addresses == ("127.0.0.1:2",)
+    assert resolve_masters(None, None, 1).addresses == ("127.0.0.1:2",)
     monkeypatch.setenv("TRIMAST_MASTERS", "b:1, c:2")
-    assert chosen_masters(None, None, 1).addresses == ("b:1", "c:2")
-    assert chosen_masters("a:1", None, 1).addresses == ("a:1",)
-    assert chosen_masters(None, tmp_path / "trimast", 1).addresses == ("127.0.0.1:2",)
+    assert resolve_masters(None, None, 1).addresses == ("b:1", "c:2")
+    assert resolve_masters("a:1", None, 1).addresses == ("a:1",)
+    assert resolve_masters(None, tmp_path / "trimast", 1).addresses == ("127.0.0.1:2",)
 
 
 def test_without_a_local_cluster_the_default_port_is_used(tmp_path: Path) -> None:
-    assert chosen_masters(None, None, 1).addresses == ("127.0.0.1:5052",)
+    assert resolve_masters(None, None, 1).addresses == ("127.0.0.1:5052",)
     a_cluster(tmp_path / "trimast", runs=False)
-    assert chosen_masters(None, None, 1).addresses == ("127.0.0.1:5052",)
+    assert resolve_masters(None, None, 1).addresses == ("127.0.0.1:5052",)
 
 
 def test_an_unreadable_cluster_file_is_named(tmp_path: Path) -> None:
     (tmp_path / "cluster.json").write_text("{", encoding="utf-8")
-    with pytest.raises(WrongUse, match=r"cluster\.json cannot be read"):
-        chosen_masters(None, tmp_path, 1)
+    with pytest.raises(InvalidUsage, match=r"cluster\.json cannot be read"):
+        resolve_masters(None, tmp_path, 1)
 
 
 def test_commands_start_without_the_code_for_certificates() -> None:

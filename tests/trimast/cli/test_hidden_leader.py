@@ -9,7 +9,7 @@ from tests.trimast.cli.command import trimast
 from tests.trimast.framework.fake_master import FakeMaster, run
 from trimast.cli import asking_leader
 from trimast.cli.connecting import Masters
-from trimast.cli.hidden_leader import hidden_leader
+from trimast.cli.hidden_leader import find_hidden_leader
 from trimast.edge.leader_finder import LeaderFinder
 
 NOWHERE = "127.0.0.1:1"
@@ -40,7 +40,7 @@ def test_listings_are_forwarded_by_a_follower() -> None:
 
 def test_followers_that_are_late_at_first_still_forward(monkeypatch: pytest.MonkeyPatch) -> None:
     async def too_late(_finder: LeaderFinder) -> None:
-        monkeypatch.setattr(asking_leader, "hidden_leader", hidden_leader)
+        monkeypatch.setattr(asking_leader, "hidden_leader", find_hidden_leader)
 
     monkeypatch.setattr(asking_leader, "hidden_leader", too_late)
     monkeypatch.setattr(asking_leader, "PATIENCE_S", 0.01)
@@ -48,7 +48,9 @@ def test_followers_that_are_late_at_first_still_forward(monkeypatch: pytest.Monk
     async def story() -> None:
         async with FakeMaster("m2", leads=False) as two:
             two.peers = [out_of_reach()]
-            async with asking_leader.the_leader_or_a_follower(Masters((two.address,), 10)) as stub:
+            async with asking_leader.connect_to_leader_or_follower(
+                Masters((two.address,), 10)
+            ) as stub:
                 assert (await stub.WhoLeads(cluster_pb2.WhoLeadsRequest())).master_id == "m2"
 
     run(story())

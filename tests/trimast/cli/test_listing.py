@@ -6,12 +6,14 @@ import pytest
 
 from protos.trimast.v1 import jobs_pb2
 from trimast.cli.failing import Failed
-from trimast.cli.listing import plain, print_rows, time_text
+from trimast.cli.listing import format_duration, message_to_dict, print_rows
 
 
 def test_a_message_becomes_plain_numbers_with_all_fields() -> None:
     job = jobs_pb2.JobRow(name="a", submitted_at_ms=2**40)
-    shown = plain(jobs_pb2.ShowJobReply(job=job, instances=[jobs_pb2.InstanceRow(ports=[1, 2])]))
+    shown = message_to_dict(
+        jobs_pb2.ShowJobReply(job=job, instances=[jobs_pb2.InstanceRow(ports=[1, 2])])
+    )
     assert shown["job"]["submitted_at_ms"] == 2**40
     assert (shown["job"]["running"], shown["job"]["ended_at_ms"]) == (0, None)
     [instance] = shown["instances"]
@@ -22,7 +24,7 @@ def test_a_message_becomes_plain_numbers_with_all_fields() -> None:
     ("seconds", "text"), [(0, "0s"), (119, "119s"), (120, "2m"), (7_200, "2h"), (172_800, "2d")]
 )
 def test_times_have_the_largest_useful_unit(seconds: int, text: str) -> None:
-    assert time_text(seconds * 1000) == text
+    assert format_duration(seconds * 1000) == text
 
 
 def test_control_characters_in_names_do_not_reach_the_terminal(

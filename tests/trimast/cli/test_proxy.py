@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from trimast.cli import proxy as subject
 from trimast.cli import silent_master
 from trimast.cli.connecting import Masters
-from trimast.cli.proxy import Forwarding
+from trimast.cli.proxy import Forwarder
 from trimast.edge.http_server import HttpServer, new_application
 
 
@@ -29,7 +29,7 @@ def test_a_request_without_an_answer_is_repeated_only_if_it_reads(method: str, l
             master = await asyncio.start_server(end, "127.0.0.1", 0)
             masters[master.sockets[0].getsockname()[1]] = master
         addresses = [f"127.0.0.1:{port}" for port in masters]
-        forwarding = Forwarding(Masters(("127.0.0.1:1",), 1.0), ["127.0.0.1:1", *addresses], {})
+        forwarding = Forwarder(Masters(("127.0.0.1:1",), 1.0), ["127.0.0.1:1", *addresses], {})
         app = new_application()
         app.router.add_route("*", "/{path:.*}", forwarding.handle)
         server = HttpServer(app, host="127.0.0.1", port=0)
@@ -74,7 +74,7 @@ def test_a_frozen_master_is_passed_over_and_a_slow_one_is_not(
         await master.start()
         with socket.create_server(("127.0.0.1", 0)) as frozen:
             addresses = [f"127.0.0.1:{frozen.getsockname()[1]}", master.address]
-            forwarding = Forwarding(Masters(("127.0.0.1:1",), 1.0), addresses, {})
+            forwarding = Forwarder(Masters(("127.0.0.1:1",), 1.0), addresses, {})
             front.router.add_route("*", "/{path:.*}", forwarding.handle)
             server = HttpServer(front, host="127.0.0.1", port=0)
             await server.start()
@@ -105,7 +105,7 @@ def test_a_client_notices_that_its_stream_broke() -> None:
         app.router.add_get("/events", stream)
         master = HttpServer(app, host="127.0.0.1", port=0)
         await master.start()
-        forwarding = Forwarding(Masters(("127.0.0.1:1",), 1.0), [master.address], {})
+        forwarding = Forwarder(Masters(("127.0.0.1:1",), 1.0), [master.address], {})
         app = new_application()
         app.router.add_route("*", "/{path:.*}", forwarding.handle)
         server = HttpServer(app, host="127.0.0.1", port=0)
@@ -143,7 +143,7 @@ def test_masters_that_were_replaced_are_known(monkeypatch: pytest.MonkeyPatch) -
     monkeypatch.setattr(subject, "master_rows", master_rows)
     known = ["a:2"]
     with pytest.raises(asyncio.CancelledError):
-        asyncio.run(subject.keep_up(Masters(("a:1",), 1.0), known))
+        asyncio.run(subject.refresh_addresses(Masters(("a:1",), 1.0), known))
     assert known == ["b:2"]
     assert asked == [("a:1",), ("b:1",), ("b:1",)]
 

@@ -12,7 +12,7 @@ from tests.trimast.framework.fake_master import FakeMaster, run
 from tests.trimast.jobs.test_client import Jobs, leader
 from trimast.cli.connecting import Masters
 from trimast.cli.failing import Failed
-from trimast.cli.quick_jobs import QuickJobs
+from trimast.cli.quick_jobs import HttpJobClient
 from trimast.jobs.description import new_name
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
@@ -20,7 +20,7 @@ NAME = new_name("web")
 WEB = {"name": NAME, "command": ["web"]}
 
 
-def asked(ask: Callable[[QuickJobs], Any], handler: Handler, jobs: Jobs) -> Any:
+def asked(ask: Callable[[HttpJobClient], Any], handler: Handler, jobs: Jobs) -> Any:
     """The result of `ask`, if the masters answer with `handler` over HTTP and `jobs` over gRPC."""
     results = []
 
@@ -32,7 +32,7 @@ def asked(ask: Callable[[QuickJobs], Any], handler: Handler, jobs: Jobs) -> Any:
             masters = Masters((master.address,), 10, http={"m1": f"127.0.0.1:{server.port}"})
 
             def block() -> None:
-                with QuickJobs(masters) as client:
+                with HttpJobClient(masters) as client:
                     results.append(ask(client))
 
             await asyncio.to_thread(block)

@@ -12,7 +12,7 @@ from tests.trimast.cli.command import trimast
 from tests.trimast.framework.fake_master import FakeMaster, run
 from tests.trimast.jobs.test_client import leader
 from trimast.cli.__main__ import cli
-from trimast.cli.submit import _from_file, _lines, add_job_options, described
+from trimast.cli.submit import _from_file, _lines, add_job_options, build_job_fields
 
 
 def fields_of(*arguments: str) -> dict[str, Any]:
@@ -22,7 +22,7 @@ def fields_of(*arguments: str) -> dict[str, Any]:
     @add_job_options()
     @click.command()
     def submit(**options: Any) -> None:
-        found.update(described(["true"], options))
+        found.update(build_job_fields(["true"], options))
 
     result = CliRunner().invoke(submit, arguments, catch_exceptions=False)
     assert result.exit_code == 0, result.output

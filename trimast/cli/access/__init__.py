@@ -1,1 +1,1 @@
-"""Commands about who may use a cluster: tokens, permissions, and the audit log."""
+"""Access control commands: tokens, permissions and the audit log."""

@@ -1,4 +1,4 @@
-"""Asks every agent for its access log, since each has its own."""
+"""Queries the access log of every agent."""
 
 import asyncio
 import json
@@ -14,54 +14,53 @@ from trimast.cli.failing import Failed
 from trimast.cli.sandbox.agent_http import asked
 
 THREADS: Final = 32
-"""Requests at a time. Agents that are down cost each a timeout."""
+"""The number of concurrent requests. Each agent that is down costs a timeout."""
 ReplyT = TypeVar("ReplyT")
 
 
 @dataclass(frozen=True, slots=True)
 class AgentReplies(Generic[ReplyT]):
-    """
+    """The results of querying all agents.
+
     Attributes:
-        replies: by the id of the agent.
-        silent: why the others have not answered.
+        replies: the replies, by agent id.
+        errors: why each remaining agent did not reply, by agent id.
     """
 
     replies: Mapping[str, ReplyT]
-    silent: Mapping[str, str]
+    errors: Mapping[str, str]
 
 
-async def agents_access_log(masters: Masters, by: str, last: int) -> AgentReplies[list[bytes]]:
-    """Entries of all agents.
-
-    Args:
-        by, last: see `ChainedFile.lines`.
-    """
-    return await _ask_each(
+async def fetch_agent_access_logs(
+    masters: Masters, by: str, last: int
+) -> AgentReplies[list[bytes]]:
+    """Return the entries of all agents. See `ChainedFile.lines` for `by` and `last`."""
+    return await _query_agents(
         masters, "/audit", lambda reply: reply.read().splitlines(), by=by, last=last
     )
 
 
 async def check_agents(masters: Masters) -> AgentReplies[tuple[int, tuple[str, ...]]]:
-    """The number of entries of each agent, and signs of changes."""
+    """Return each agent's number of entries and any evidence of tampering."""
 
     def read(reply: Any) -> tuple[int, tuple[str, ...]]:
         document = json.load(reply)
         return int(document["entries"]), tuple(map(str, document["faults"]))
 
-    return await _ask_each(masters, "/audit/check", read)
+    return await _query_agents(masters, "/audit/check", read)
 
 
-async def _ask_each(
+async def _query_agents(
     masters: Masters, path: str, read: Callable[[Any], ReplyT], **query: str | int
 ) -> AgentReplies[ReplyT]:
-    replies, silent = dict[str, ReplyT](), dict[str, str]()
+    replies, errors = dict[str, ReplyT](), dict[str, str]()
 
     def ask(agent_id: str, http: str) -> None:
         try:
             with asked(masters.agent_at(http), path, **query) as reply:
                 replies[agent_id] = read(reply)
         except (Failed, OSError, HTTPException, ValueError, KeyError) as error:
-            silent[agent_id] = str(error)
+            errors[agent_id] = str(error)
 
     rows = await agent_rows(masters)
     loop = asyncio.get_running_loop()
@@ -69,4 +68,4 @@ async def _ask_each(
         await asyncio.gather(
             *(loop.run_in_executor(pool, ask, row["id"], row["http"]) for row in rows)
         )
-    return AgentReplies(replies, dict(sorted(silent.items())))
+    return AgentReplies(replies, dict(sorted(errors.items())))

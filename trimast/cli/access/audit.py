@@ -1,4 +1,4 @@
-"""`trimast audit`: prints who has done what."""
+"""`trimast audit`: prints or verifies the audit log."""
 
 import json
 import sys
@@ -8,31 +8,35 @@ from pathlib import Path
 import click
 
 from protos.trimast.v1 import access_pb2, access_pb2_grpc
-from trimast.cli.access.asking_agents import agents_access_log
-from trimast.cli.access.asking_masters import ask_each, members_of
+from trimast.cli.access.asking_agents import fetch_agent_access_logs
+from trimast.cli.access.asking_masters import fetch_members, query_masters
 from trimast.cli.access.checking_audit import check_audit
 from trimast.cli.asking_leader import leader_channel
-from trimast.cli.connecting import Masters, chosen_masters, masters_options
-from trimast.cli.failing import Failed, WrongUse, run_async
+from trimast.cli.connecting import Masters, masters_options, resolve_masters
+from trimast.cli.failing import Failed, InvalidUsage, run_async
 from trimast.cli.listing import json_option
 from trimast.model.printable import printable
 
 
 @click.command()
 @masters_options
-@click.option("--by", default="", metavar="NAME", help="Only of this client.")
+@click.option("--by", default="", metavar="NAME", help="Show only entries of this user.")
 @click.option(
-    "--last", type=click.IntRange(0), default=100, show_default=True, help="How many; 0 for all."
+    "--last",
+    type=click.IntRange(0),
+    default=100,
+    show_default=True,
+    help="Number of entries; 0 for all.",
 )
 @click.option(
-    "--verify", is_flag=True, help="Check instead that no entry was changed or removed, anywhere."
+    "--verify", is_flag=True, help="Verify that no entry was changed or removed on any machine."
 )
 @click.option(
     "--attempts",
     is_flag=True,
-    help="What was refused, who has read the output of others, and commands in tasks.",
+    help="Show denied requests, reads of other users' output, and commands run in tasks.",
 )
-@click.option("--launches", is_flag=True, help="What frameworks have launched and reserved.")
+@click.option("--launches", is_flag=True, help="Show launches and reservations by frameworks.")
 @json_option
 def audit(
     master: str | None,
@@ -45,16 +49,16 @@ def audit(
     launches: bool,
     as_json: bool,
 ) -> None:
-    """Print what people and programs have done, newest last.
+    """Print the audit log, newest entry last.
 
-    Every master has the same log: audit.jsonl in its data directory. Each entry contains the digest
-    of the one before. --verify checks these digests on all masters and agents, and compares the
-    entries of the masters; its exit code is 1 if something was changed, or if one of them does not
-    answer. For --attempts, all masters and agents are asked, too.
+    Every master keeps the same log, audit.jsonl, in its data directory. Each entry contains the
+    digest of the previous one. --verify checks these digests on all masters and agents, and
+    compares the entries of the masters; it exits with 1 if anything was changed or a machine does
+    not respond. --attempts also queries all masters and agents.
     """
     if attempts and launches:
-        raise WrongUse("choose either --attempts or --launches")
-    masters = chosen_masters(master, folder, timeout_s)
+        raise InvalidUsage("choose either --attempts or --launches")
+    masters = resolve_masters(master, folder, timeout_s)
     if verify:
         verdict = run_async(lambda: check_audit(masters))
         for line in verdict.good:
@@ -76,22 +80,22 @@ async def _print(masters: Masters, request: access_pb2.AuditRequest, as_json: bo
 async def _print_attempts(
     masters: Masters, request: access_pb2.AuditRequest, as_json: bool
 ) -> None:
-    """Each master and each agent knows only its own clients."""
+    """Merge the access logs, because each master and agent records only its own requests."""
 
     async def ask(stub: access_pb2_grpc.AccessStub) -> list[bytes]:
         return [line async for reply in stub.Audit(request) for line in reply.lines.splitlines()]
 
-    replies = await ask_each(await members_of(masters), ask)
-    of_agents = await agents_access_log(masters, request.by, request.last)
+    replies = await query_masters(await fetch_members(masters), ask)
+    of_agents = await fetch_agent_access_logs(masters, request.by, request.last)
     # Each line begins with its time.
     found = sorted(
         line for lines in (*replies.values(), *of_agents.replies.values()) for line in lines or ()
     )
     _write(found[-request.last :], as_json)
-    silent = [f"{name}: no answer" for name, lines in replies.items() if lines is None]
-    silent += (f"agent {agent_id}: {why}" for agent_id, why in of_agents.silent.items())
-    if silent:
-        raise Failed("\n".join(silent))
+    errors = [f"{name}: no response" for name, lines in replies.items() if lines is None]
+    errors += (f"agent {agent_id}: {why}" for agent_id, why in of_agents.errors.items())
+    if errors:
+        raise Failed("\n".join(errors))
 
 
 def _write(lines: Iterable[bytes], as_json: bool) -> None:

@@ -1,5 +1,4 @@
-"""Checks that the audit logs of all masters are unchanged and have the same entries, and that the
-access logs of all agents are unchanged."""
+"""Verifies the audit logs of all masters and the access logs of all agents."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -7,7 +6,7 @@ from typing import Final
 
 from protos.trimast.v1 import access_pb2
 from trimast.cli.access.asking_agents import AgentReplies, check_agents
-from trimast.cli.access.asking_masters import ask_each, members_of
+from trimast.cli.access.asking_masters import fetch_members, query_masters
 from trimast.cli.connecting import Masters
 
 TIMEOUT_S: Final = 30.0
@@ -17,10 +16,11 @@ Replies = Mapping[str, access_pb2.CheckAuditReply | None]
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """
+    """The result of a verification, as lines to print.
+
     Attributes:
-        good: what is as it should be, a line each.
-        bad: masters and agents that do not answer, and signs of changes.
+        good: checks that passed.
+        bad: unresponsive masters and agents, and evidence of tampering.
     """
 
     good: tuple[str, ...]
@@ -28,11 +28,13 @@ class Verdict:
 
 
 async def check_audit(masters: Masters) -> Verdict:
-    members = await members_of(masters)
+    members = await fetch_members(masters)
 
     async def ask(first_index: int, last_index: int) -> Replies:
         request = access_pb2.CheckAuditRequest(first_index=first_index, last_index=last_index)
-        return await ask_each(members, lambda stub: stub.CheckAudit(request, timeout=TIMEOUT_S))
+        return await query_masters(
+            members, lambda stub: stub.CheckAudit(request, timeout=TIMEOUT_S)
+        )
 
     replies = await ask(0, 0)
     common = common_range(replies)
@@ -42,9 +44,9 @@ async def check_audit(masters: Masters) -> Verdict:
 
 
 def common_range(replies: Replies) -> tuple[int, int] | None:
-    """Log indexes that all logs reach; None if there are none, or only one log has entries.
+    """Return the index range that all nonempty logs cover, or None if there is nothing to compare.
 
-    A new master begins with a snapshot of the others, and one may lag behind.
+    Ranges differ because a new master starts from a snapshot, and a master may lag.
     """
     found = [reply for reply in replies.values() if reply is not None and reply.lines]
     first = max((reply.first_index for reply in found), default=0)
@@ -53,14 +55,11 @@ def common_range(replies: Replies) -> tuple[int, int] | None:
 
 
 def verdict(replies: Replies, common: tuple[int, int] | None, compared: Replies) -> Verdict:
-    """
-    Args:
-        compared: the replies for the common range.
-    """
+    """Evaluate the masters' replies. `compared` holds their replies for the common range."""
     good, bad = list[str](), list[str]()
     for name, reply in replies.items():
         if reply is None:
-            bad.append(f"{name}: NOT CHECKED, since it does not answer")
+            bad.append(f"{name}: NOT CHECKED: no response")
         elif reply.faults:
             bad += (f"{name}: CHANGED: {fault}" for fault in reply.faults)
         elif reply.lines:
@@ -82,14 +81,14 @@ def verdict(replies: Replies, common: tuple[int, int] | None, compared: Replies)
     return Verdict(tuple(good), tuple(bad))
 
 
-def verdict_of_agents(answers: AgentReplies[tuple[int, tuple[str, ...]]]) -> Verdict:
-    """Names only the agents with a fault: there may be thousands."""
+def verdict_of_agents(results: AgentReplies[tuple[int, tuple[str, ...]]]) -> Verdict:
+    """Evaluate the agents' replies, naming only agents with errors, as there may be thousands."""
     bad = [
         f"agent {agent_id}: CHANGED: {fault}"
-        for agent_id, (_, faults) in sorted(answers.replies.items())
+        for agent_id, (_, faults) in sorted(results.replies.items())
         for fault in faults
     ]
-    bad += (f"agent {agent_id}: NOT CHECKED: {why}" for agent_id, why in answers.silent.items())
-    unchanged = [entries for entries, faults in answers.replies.values() if not faults]
+    bad += (f"agent {agent_id}: NOT CHECKED: {why}" for agent_id, why in results.errors.items())
+    unchanged = [entries for entries, faults in results.replies.values() if not faults]
     good = f"agents: {len(unchanged)} complete and unchanged, {sum(unchanged)} entries"
     return Verdict((good,) if unchanged else (), tuple(bad))

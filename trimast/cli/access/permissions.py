@@ -7,7 +7,7 @@ import click
 from protos.trimast.v1 import access_pb2 as pb
 from trimast.cli.access.requests import change_access, show_access
 from trimast.cli.access.tokens import left_text
-from trimast.cli.connecting import chosen_masters, masters_options
+from trimast.cli.connecting import masters_options, resolve_masters
 from trimast.cli.failing import run_async
 from trimast.cli.listing import Row, json_option, print_rows
 from trimast.edge.wire.access_codec import client_grant_to_proto, grant_from_proto
@@ -25,8 +25,8 @@ NOTHING = "nothing"
 @masters_options
 @json_option
 def access(master: str | None, folder: Path | None, timeout_s: float, as_json: bool) -> None:
-    """List machines, people and tokens, with their permissions."""
-    masters = chosen_masters(master, folder, timeout_s)
+    """List machines, users and tokens, with their permissions."""
+    masters = resolve_masters(master, folder, timeout_s)
     reply = run_async(lambda: show_access(masters))
     grants = {each.client: each.grant for each in reply.grants}
     rows = [_identity_row(each, grants) for each in reply.identities]
@@ -38,14 +38,18 @@ def access(master: str | None, folder: Path | None, timeout_s: float, as_json: b
         for each in reply.tokens
         if each.uses
     ]
-    print_rows(rows, COLUMNS, as_json=as_json, none="the cluster has no authority of its own")
+    print_rows(
+        rows, COLUMNS, as_json=as_json, empty_message="the cluster has no authority of its own"
+    )
 
 
 @click.command()
 @click.argument("client")
 @click.argument("level", type=click.Choice([*(level.value for level in Level), NOTHING]))
-@click.option("--roles", default="", metavar="team/*,..", help="Roles of its work.  [default: all]")
-@click.option("--users", default="", metavar="web,..", help="Users of its tasks.  [default: all]")
+@click.option("--roles", default="", metavar="team/*,..", help="Roles it may use.  [default: all]")
+@click.option(
+    "--users", default="", metavar="web,..", help="Unix users its tasks may run as.  [default: all]"
+)
 @click.option(
     "--priority-max",
     default=0,
@@ -64,16 +68,17 @@ def grant(
     folder: Path | None,
     timeout_s: float,
 ) -> None:
-    """Give a person or a framework permissions.
+    """Grant permissions to a user or a framework.
 
-    viewer sees lists and metrics. developer also runs work, and controls its own. operator controls
-    all work and the masters. admin also manages access and backups. `nothing` takes all away.
+    A viewer sees lists and metrics. A developer also runs jobs and controls their own. An operator
+    controls all jobs and the masters. An admin also manages access and backups. `nothing` removes
+    all permissions.
     """
     wanted = None
     if level != NOTHING:
-        wanted = Grant(Level(level), _parts(roles), _parts(users), priority_max)
+        wanted = Grant(Level(level), _split_list(roles), _split_list(users), priority_max)
     command = pb.AccessCommand(grant=client_grant_to_proto(client, wanted))
-    masters = chosen_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, folder, timeout_s)
     run_async(lambda: change_access(masters, command))
 
 
@@ -101,5 +106,5 @@ def _row(kind: str, name: str) -> dict[str, object]:
     return dict.fromkeys(COLUMNS) | {"kind": kind, "id": name}
 
 
-def _parts(text: str) -> tuple[str, ...]:
+def _split_list(text: str) -> tuple[str, ...]:
     return tuple(filter(None, (part.strip() for part in text.split(","))))

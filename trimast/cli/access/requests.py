@@ -1,4 +1,4 @@
-"""Sends changes of access to the leader, and creates tokens."""
+"""Sends access control changes to the leader, and creates tokens."""
 
 import secrets
 import sys
@@ -10,9 +10,9 @@ from cryptography import x509
 
 from protos.trimast.v1 import access_pb2, access_pb2_grpc
 from protos.trimast.v1 import access_pb2 as pb
-from trimast.cli.asking_leader import leader_channel, ordered
+from trimast.cli.asking_leader import leader_channel, send_to_leader
 from trimast.cli.connecting import Masters
-from trimast.cli.failing import Failed, WrongUse
+from trimast.cli.failing import Failed, InvalidUsage
 from trimast.edge.tls.identity_folder import masters_in
 from trimast.edge.tls.known_clusters import identity_for
 from trimast.edge.tls.own_identity import OwnIdentity
@@ -24,10 +24,12 @@ DAY_MS = 24 * 60 * 60 * 1000
 
 
 async def change_access(masters: Masters, command: pb.AccessCommand) -> None:
-    """Does nothing if it is so already."""
+    """Apply an access control change. A change that is already in effect succeeds."""
     request = access_pb2.ChangeAccessRequest(command=command)
     try:
-        await ordered(masters, lambda channel: access_pb2_grpc.AccessStub(channel).Change(request))
+        await send_to_leader(
+            masters, lambda channel: access_pb2_grpc.AccessStub(channel).Change(request)
+        )
     except grpc.aio.AioRpcError as error:
         if error.code() != grpc.StatusCode.ALREADY_EXISTS:
             raise
@@ -50,13 +52,14 @@ async def new_token(
     trusted: pb.AgentTraits | None = None,
     is_same_person: bool = False,
 ) -> JoinToken:
-    """The masters learn only a digest of the secret.
+    """Create a join token. The masters store only a digest of its secret.
 
     Args:
-        name: of the client that it is for.
-        secret: None to create one.
-        trusted: what agents are believed about themselves; None: what they first register with.
-        is_same_person: the client was revoked, and returns.
+        name: the user that the token is for.
+        secret: None to generate one.
+        trusted: the resources and attributes that agents may claim; None to accept those of their
+            first registration.
+        is_same_person: the name was revoked, and the same person is returning.
     """
     identity = identity_of(masters)
     token = JoinToken(
@@ -79,7 +82,7 @@ async def new_token(
 
 
 def identity_of(masters: Masters) -> OwnIdentity:
-    """Raises Failed: this user has not logged in to the cluster."""
+    """Return this user's identity. Raises Failed if the user has not logged in."""
     found = next(filter(None, map(identity_for, masters.addresses)), None)
     if found is None:
         raise Failed(
@@ -89,23 +92,23 @@ def identity_of(masters: Masters) -> OwnIdentity:
     return found
 
 
-def secret_in(path: Path) -> bytes:
-    """A secret from another program: 32 hexadecimal digits. Raises WrongUse.
+def read_secret(path: Path) -> bytes:
+    """Read a secret of 32 hexadecimal digits from a file, or from standard input for `-`.
 
-    Args:
-        path: `-` for standard input.
+    Raises:
+        InvalidUsage: the secret is unreadable or malformed.
     """
     try:
         text = sys.stdin.readline() if str(path) == "-" else path.read_text(encoding="ascii")
         secret = bytes.fromhex(text.strip())
     except (OSError, ValueError) as error:
-        raise WrongUse(f"{path} has no secret: {error}") from error
+        raise InvalidUsage(f"cannot read a secret from {path}: {error}") from error
     if len(secret) != SECRET_BYTES:
-        raise WrongUse(f"{path} must have {2 * SECRET_BYTES} digits: openssl rand -hex 16")
+        raise InvalidUsage(f"{path} must have {2 * SECRET_BYTES} digits: openssl rand -hex 16")
     return secret
 
 
 def _digest_of_authority(identity: OwnIdentity) -> bytes:
-    """Of the one that signs, which is the first."""
+    """Return the digest of the signing authority, which is the first in the bundle."""
     authority = x509.load_pem_x509_certificate(identity.authorities_pem)
     return key_digest(authority.public_key())[:DIGEST_BYTES]

@@ -1,4 +1,4 @@
-"""Finds the reservations and volumes that a client leaves behind, and ends them."""
+"""Finds and releases the reservations and volumes of a revoked user."""
 
 import asyncio
 import time
@@ -28,17 +28,17 @@ from trimast.model.resources import Resources
 
 RETRY_S: Final = 0.5
 PORTION: Final = 100
-"""Resources in a call. A client can have very many, since each label makes another one."""
+"""Resources per call. A user can have very many, since each label creates a distinct resource."""
 _REFUSED: Final = {400, 409}
-"""Tasks still use the resources, or their agent is not connected."""
+"""Status codes meaning that tasks still use the resources, or that their agent is disconnected."""
 _TIMEOUT: Final = aiohttp.ClientTimeout(total=None, sock_connect=10, sock_read=30)
 _PROTOBUF: Final = "application/x-protobuf"
 _Call = master_pb2.Call
 
 
 @dataclass(frozen=True, slots=True)
-class Reserved:
-    """The reservations of a client on one agent.
+class AgentReservations:
+    """The reservations of a user on one agent.
 
     Attributes:
         unused: the part that no task uses.
@@ -64,48 +64,50 @@ class Reserved:
 
 
 async def leading_master(masters: Masters) -> HttpPeer:
-    """Raises LeaderMissing."""
+    """Return the leader's HTTP address. Raises LeaderMissing if there is no leader."""
     for row in await master_rows(masters):
         if row["leading"] and row["http"]:
             return masters.master_at(row["http"])
-    raise LeaderMissing("no master leads, so reservations are unknown: try again")
+    raise LeaderMissing("cannot list reservations because there is no leader; try again")
 
 
-async def reservations_of(leader: HttpPeer, client: str) -> list[Reserved]:
-    """Raises Failed."""
+async def reservations_of(leader: HttpPeer, client: str) -> list[AgentReservations]:
+    """Return the reservations of a user. Raises Failed if the request fails."""
     async with aiohttp.ClientSession(timeout=_TIMEOUT) as session:
-        return await _listed(session, leader, client)
+        return await _list_reservations(session, leader, client)
 
 
-async def end_reservations(
+async def release_reservations(
     leader: HttpPeer, client: str, *, destroys: bool, patience_s: float
-) -> list[Reserved]:
-    """End what no task uses. Returns what is left. Raises Failed.
+) -> list[AgentReservations]:
+    """Release the reservations that no task uses, and return the rest. Raises Failed.
 
     Args:
-        destroys: also the volumes, with their data.
+        destroys: also destroy volumes and their data.
         patience_s: how long to wait for tasks that are being killed.
     """
     end_s = time.monotonic() + patience_s
     async with aiohttp.ClientSession(timeout=_TIMEOUT) as session:
         while True:
-            for each in await _listed(session, leader, client):
-                await _end(session, leader, each, destroys=destroys)
-            left = await _listed(session, leader, client)
+            for each in await _list_reservations(session, leader, client):
+                await _release(session, leader, each, destroys=destroys)
+            left = await _list_reservations(session, leader, client)
             due = [r for r in left if destroys or not without_volumes(r.resources).is_empty]
             if not due or time.monotonic() >= end_s:
                 return left
             await asyncio.sleep(RETRY_S)
 
 
-async def _listed(session: aiohttp.ClientSession, leader: HttpPeer, client: str) -> list[Reserved]:
-    body = await _ask(session, leader, _Call(type=_Call.GET_AGENTS))
-    found: list[Reserved] = []
+async def _list_reservations(
+    session: aiohttp.ClientSession, leader: HttpPeer, client: str
+) -> list[AgentReservations]:
+    body = await _post(session, leader, _Call(type=_Call.GET_AGENTS))
+    found: list[AgentReservations] = []
     for agent in master_pb2.Response.FromString(body).get_agents.agents:
         total = _part_of(client, agent.total_resources)
         if not total.is_empty:
             unused = total - _part_of(client, agent.allocated_resources)
-            found.append(Reserved(agent.agent_info.id.value, total, unused))
+            found.append(AgentReservations(agent.agent_info.id.value, total, unused))
     return found
 
 
@@ -115,8 +117,8 @@ def _part_of(client: str, messages: Sequence[mesos_pb2.Resource]) -> Resources:
     )
 
 
-async def _end(
-    session: aiohttp.ClientSession, leader: HttpPeer, reserved: Reserved, *, destroys: bool
+async def _release(
+    session: aiohttp.ClientSession, leader: HttpPeer, reserved: AgentReservations, *, destroys: bool
 ) -> None:
     agent = mesos_pb2.AgentID(value=reserved.agent_id)
     volumes, rest = only_volumes(reserved.unused), without_volumes(reserved.unused)
@@ -124,12 +126,12 @@ async def _end(
         for part in _portions(volumes):
             destroy = _Call.DestroyVolumes(agent_id=agent, volumes=part)
             call = _Call(type=_Call.DESTROY_VOLUMES, destroy_volumes=destroy)
-            await _ask(session, leader, call)
+            await _post(session, leader, call)
         rest += Operation(OperationKind.DESTROY, volumes).converted
     for part in _portions(rest):
         unreserve = _Call.UnreserveResources(agent_id=agent, resources=part)
         call = _Call(type=_Call.UNRESERVE_RESOURCES, unreserve_resources=unreserve)
-        await _ask(session, leader, call)
+        await _post(session, leader, call)
 
 
 def _portions(resources: Resources) -> list[Sequence[mesos_pb2.Resource]]:
@@ -137,16 +139,16 @@ def _portions(resources: Resources) -> list[Sequence[mesos_pb2.Resource]]:
     return [messages[begin : begin + PORTION] for begin in range(0, len(messages), PORTION)]
 
 
-async def _ask(session: aiohttp.ClientSession, leader: HttpPeer, call: _Call) -> bytes:
+async def _post(session: aiohttp.ClientSession, leader: HttpPeer, call: _Call) -> bytes:
     headers = {"Content-Type": _PROTOBUF, "Accept": _PROTOBUF}
     url, body = leader.url("/api/v1"), call.SerializeToString()
     try:
-        async with session.post(url, data=body, headers=headers, **leader.options) as answer:
-            content = await answer.read()
+        async with session.post(url, data=body, headers=headers, **leader.options) as response:
+            content = await response.read()
     except (aiohttp.ClientError, TimeoutError) as error:
         raise Failed(f"the leader at {leader} cannot be reached over HTTP: {error}") from error
-    is_refused = answer.status in _REFUSED and call.type != _Call.GET_AGENTS
-    if answer.status >= 300 and not is_refused:
+    is_refused = response.status in _REFUSED and call.type != _Call.GET_AGENTS
+    if response.status >= 300 and not is_refused:
         why = content[:1_000].decode(errors="replace")
-        raise Failed(f"the leader answered {answer.status}: {why}")
+        raise Failed(f"the leader returned {response.status}: {why}")
     return content

@@ -1,5 +1,3 @@
-"""`trimast revoke`: ends an identity, and the work that a client leaves behind."""
-
 from pathlib import Path
 
 import click
@@ -8,14 +6,14 @@ from protos.trimast.v1 import access_pb2 as pb
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.cli.access.requests import change_access, show_access
 from trimast.cli.access.reservations import (
-    Reserved,
-    end_reservations,
+    AgentReservations,
     leading_master,
+    release_reservations,
     reservations_of,
 )
 from trimast.cli.asking_leader import job_client, leader_channel
-from trimast.cli.connecting import Masters, chosen_masters, masters_options
-from trimast.cli.failing import Failed, WrongUse, run_async
+from trimast.cli.connecting import Masters, masters_options, resolve_masters
+from trimast.cli.failing import Failed, InvalidUsage, run_async
 from trimast.cli.framework import tear_down
 from trimast.model.identity import IdentityKind
 
@@ -47,8 +45,8 @@ def revoke(
     jobs, schedules, frameworks and reservations are listed, and stay without --cancel.
     """
     if destroy_volumes and not cancel:
-        raise WrongUse("--destroy-volumes needs --cancel")
-    masters = chosen_masters(master, folder, timeout_s)
+        raise InvalidUsage("--destroy-volumes needs --cancel")
+    masters = resolve_masters(master, folder, timeout_s)
     run_async(
         lambda: _revoke(masters, IdentityKind(kind), name, cancels=cancel, destroys=destroy_volumes)
     )
@@ -84,7 +82,7 @@ async def _revoke(
         if destroys:
             for volume in (volume for each in reserved for volume in each.volumes):
                 click.echo(f"destroying volume {volume}", err=True)
-        left_over = await end_reservations(
+        left_over = await release_reservations(
             leader, name, destroys=destroys, patience_s=masters.timeout_s
         )
         _tell_ended(name, reserved, left_over, destroys=destroys)
@@ -101,7 +99,7 @@ def _tell(done: str, what: str, client: str, left: list[str]) -> None:
 
 
 def _tell_ended(
-    client: str, reserved: list[Reserved], left: list[Reserved], *, destroys: bool
+    client: str, reserved: list[AgentReservations], left: list[AgentReservations], *, destroys: bool
 ) -> None:
     if not left:
         _tell("ended", "reservations", client, [str(each) for each in reserved])

@@ -9,9 +9,9 @@ from typing import Any, TypeVar
 import click
 
 from protos.trimast.v1 import access_pb2 as pb
-from trimast.cli.access.requests import change_access, new_token, secret_in
-from trimast.cli.connecting import Masters, chosen_masters, masters_options
-from trimast.cli.failing import WrongUse, run_async
+from trimast.cli.access.requests import change_access, new_token, read_secret
+from trimast.cli.connecting import Masters, masters_options, resolve_masters
+from trimast.cli.failing import InvalidUsage, run_async
 from trimast.cli.machines.given_token import read_token, safe_use, token_argument
 from trimast.edge.wire.access_codec import client_grant_to_proto
 from trimast.edge.wire.resources_codec import attributes_to_proto, resources_to_proto
@@ -53,7 +53,7 @@ def _create(
     try:
         valid_ms = duration_ms(valid)
     except ValueError as error:
-        raise WrongUse(f"--for: {error}") from error
+        raise InvalidUsage(f"--for: {error}") from error
     created = run_async(lambda: new_token(masters, kind, valid_ms=valid_ms, **more))
     if grant is not None:
         client = client_grant_to_proto(more["name"], grant)
@@ -78,8 +78,8 @@ def for_masters(
     uses: int,
 ) -> None:
     """Create a token with which new masters join: see trimast join."""
-    secret = None if secret_file is None else secret_in(secret_file)
-    masters = chosen_masters(master, folder, timeout_s)
+    secret = None if secret_file is None else read_secret(secret_file)
+    masters = resolve_masters(master, folder, timeout_s)
     _create(masters, IdentityKind.MASTER, valid, uses=uses, secret=secret)
 
 
@@ -110,7 +110,7 @@ def for_agents(
     attributes: str,
 ) -> None:
     """Create a token with which new agents join: see trimast join."""
-    secret = None if secret_file is None else secret_in(secret_file)
+    secret = None if secret_file is None else read_secret(secret_file)
     trusted = None
     if resources or attributes:
         try:
@@ -119,8 +119,8 @@ def for_agents(
                 attributes=attributes_to_proto(attributes_from_text(attributes)),
             )
         except ValueError as error:
-            raise WrongUse(str(error)) from error
-    masters = chosen_masters(master, folder, timeout_s)
+            raise InvalidUsage(str(error)) from error
+    masters = resolve_masters(master, folder, timeout_s)
     _create(masters, IdentityKind.AGENT, valid, uses=uses, secret=secret, trusted=trusted)
 
 
@@ -153,9 +153,9 @@ def for_client(
 ) -> None:
     """Create a token for a person or a framework: see trimast login."""
     if not is_name(name):
-        raise WrongUse(f"{name!r} is no valid name: use letters, digits, '.', '_' and '-'")
-    masters = chosen_masters(master, folder, timeout_s)
-    secret = None if secret_file is None else secret_in(secret_file)
+        raise InvalidUsage(f"{name!r} is no valid name: use letters, digits, '.', '_' and '-'")
+    masters = resolve_masters(master, folder, timeout_s)
+    secret = None if secret_file is None else read_secret(secret_file)
     if level is None:
         click.echo(
             f"# unless {name} has permissions already: trimast grant {name} developer", err=True
@@ -178,7 +178,7 @@ def for_client(
 def end(given: str, master: str | None, folder: Path | None, timeout_s: float) -> None:
     """End a token before its time. It is read from standard input or a file."""
     digest = read_token(given).digest
-    masters = chosen_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, folder, timeout_s)
     run_async(lambda: change_access(masters, pb.AccessCommand(end_token=digest)))
 
 

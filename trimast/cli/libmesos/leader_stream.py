@@ -8,7 +8,7 @@ import aiohttp
 from google.protobuf.message import DecodeError
 
 from protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
-from trimast.cli.silent_master import unless_silent
+from trimast.cli.silent_master import await_while_responsive
 from trimast.edge.http_peer import HttpPeer
 from trimast.edge.mesos.recordio import BadRecord, RecordReader
 
@@ -59,10 +59,10 @@ class LeaderStream:
     async def events(self) -> AsyncIterator[Event]:
         """Ends only with an exception: StreamLost."""
         reader = RecordReader()
-        silence_max_s = ANSWER_MAX_S
+        idle_timeout_s = ANSWER_MAX_S
         try:
             while True:
-                async with asyncio.timeout(silence_max_s):
+                async with asyncio.timeout(idle_timeout_s):
                     data = await self._answer.content.readany()
                 if not data:
                     raise StreamLost("the stream has ended")
@@ -70,7 +70,7 @@ class LeaderStream:
                     event = Event.FromString(record)
                     if event.type == Event.SUBSCRIBED:
                         interval_s = event.subscribed.heartbeat_interval_seconds
-                        silence_max_s = max(silence_max_s, HEARTBEATS_MISSED_MAX * interval_s)
+                        idle_timeout_s = max(idle_timeout_s, HEARTBEATS_MISSED_MAX * interval_s)
                     yield event
         except aiohttp.ClientError as error:
             raise StreamLost("the connection has ended") from error
@@ -126,7 +126,7 @@ async def _post(
                 allow_redirects=False,
                 **master.options,
             )
-            answer = await unless_silent(session, master, request)
+            answer = await await_while_responsive(session, master, request)
             if STREAM_ID in answer.headers:
                 return answer
             text = await answer.text()

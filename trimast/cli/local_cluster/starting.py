@@ -163,7 +163,7 @@ async def _missing_agent(
     stub = cluster_pb2_grpc.ClusterStub(finder.channel(address))
     try:
         call = stub.ListAgents(cluster_pb2.ListAgentsRequest())
-        replies = [reply async for reply in portions(call, silence_max_s=1)]
+        replies = [reply async for reply in portions(call, idle_timeout_s=1)]
     except grpc.aio.AioRpcError:
         return "the leader to answer"
     rows = (row for reply in replies for row in reply.agents)

@@ -11,7 +11,7 @@ from typing import Final
 import click
 import psutil
 
-from trimast.cli.failing import WrongUse
+from trimast.cli.failing import InvalidUsage
 from trimast.edge.tls.identity_folder import Addresses, write_private
 
 HTTP_PORT: Final = 5050
@@ -122,4 +122,6 @@ def own_address(towards: str | None = None) -> str:
         for each in addresses:
             if each.family is socket.AF_INET and not each.address.startswith("127."):
                 return each.address
-    raise WrongUse("this machine has no address that others could reach; name one with --address")
+    raise InvalidUsage(
+        "this machine has no address that others could reach; name one with --address"
+    )

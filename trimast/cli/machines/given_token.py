@@ -5,7 +5,7 @@ from pathlib import Path
 
 import click
 
-from trimast.cli.failing import WrongUse
+from trimast.cli.failing import InvalidUsage
 from trimast.model.join_token import BadToken, JoinToken, token_from_text
 
 STANDARD_INPUT = "-"
@@ -20,7 +20,7 @@ def read_token(given: str) -> JoinToken:
         given: as in `token_argument`. Without it, a terminal asks for the token.
 
     Raises:
-        WrongUse
+        InvalidUsage
     """
     if "@" in given:
         text = given
@@ -28,7 +28,7 @@ def read_token(given: str) -> JoinToken:
         try:
             text = Path(given).read_text(encoding="utf-8")
         except (OSError, ValueError) as error:
-            raise WrongUse(f"{given} has no token: {error}") from error
+            raise InvalidUsage(f"{given} has no token: {error}") from error
     elif sys.stdin.isatty():
         text = click.prompt("Token", hide_input=True, err=True)
     else:
@@ -36,7 +36,7 @@ def read_token(given: str) -> JoinToken:
     try:
         return token_from_text(text)
     except BadToken as error:
-        raise WrongUse(str(error)) from error
+        raise InvalidUsage(str(error)) from error
 
 
 def safe_use(token: object, command: str) -> str:

@@ -10,7 +10,7 @@ import click
 
 from trimast.cli.access.requests import new_token, show_access
 from trimast.cli.connecting import TIMEOUT_DEFAULT_S, Masters
-from trimast.cli.failing import WrongUse, run_async
+from trimast.cli.failing import InvalidUsage, run_async
 from trimast.cli.machines.folders import (
     address_option,
     addresses_at,
@@ -40,10 +40,10 @@ def init(cluster: str, address: str | None, folder: Path | None) -> None:
     It prints the commands with which other machines join.
     """
     if not is_name(cluster):
-        raise WrongUse(f"{cluster!r} is no valid name: use letters, digits, '.', '_' and '-'")
+        raise InvalidUsage(f"{cluster!r} is no valid name: use letters, digits, '.', '_' and '-'")
     here = machine(folder, "master")
     if (here.identity / CERTIFICATE_FILE).exists():
-        raise WrongUse(f"this machine has a master already; start it: {how_to_start(here)}")
+        raise InvalidUsage(f"this machine has a master already; start it: {how_to_start(here)}")
     host = address or own_address()
     where = addresses_at(host)
     # Fails before this user gets an identity of a cluster that does not exist.

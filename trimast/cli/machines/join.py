@@ -5,7 +5,7 @@ from typing import Final
 
 import click
 
-from trimast.cli.failing import Failed, WrongUse, run_async
+from trimast.cli.failing import Failed, InvalidUsage, run_async
 from trimast.cli.machines.folders import (
     AGENT_PORT,
     Machine,
@@ -50,9 +50,9 @@ def join(given: str, address: str | None, folder: Path | None, starts: bool, rep
     """
     token = read_token(given)
     if token.kind is IdentityKind.CLIENT:
-        raise WrongUse("this token is for a person: use trimast login")
+        raise InvalidUsage("this token is for a person: use trimast login")
     if replaced and (token.kind is not IdentityKind.MASTER or not starts):
-        raise WrongUse("--replace needs a token for masters, and starts the new one")
+        raise InvalidUsage("--replace needs a token for masters, and starts the new one")
     here = machine(folder, token.kind)
     host = address or own_address(token.addresses[0].rpartition(":")[0].strip("[]"))
     if not (here.identity / CERTIFICATE_FILE).exists():

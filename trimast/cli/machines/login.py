@@ -2,7 +2,7 @@
 
 import click
 
-from trimast.cli.failing import Failed, WrongUse, run_async
+from trimast.cli.failing import Failed, InvalidUsage, run_async
 from trimast.cli.machines.given_token import read_token, token_argument
 from trimast.edge.tls.authority import key_to_pem, new_key
 from trimast.edge.tls.enrolling import CannotEnroll
@@ -23,7 +23,7 @@ def login(given: str) -> None:
     """
     token = read_token(given)
     if token.kind is not IdentityKind.CLIENT:
-        raise WrongUse("this token is for a machine: use trimast join")
+        raise InvalidUsage("this token is for a machine: use trimast join")
     key = new_key()
     try:
         enrolled = run_async(lambda: enroll(token, key))

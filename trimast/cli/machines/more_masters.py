@@ -10,9 +10,9 @@ import grpc.aio
 from protos.trimast.v1 import access_pb2, access_pb2_grpc, cluster_pb2, cluster_pb2_grpc
 from trimast.cli.access.requests import change_access
 from trimast.cli.asking_leader import leader_channel
-from trimast.cli.changing_masters import changed_masters
+from trimast.cli.changing_masters import change_membership
 from trimast.cli.connecting import TIMEOUT_DEFAULT_S, Masters
-from trimast.cli.failing import WrongUse
+from trimast.cli.failing import InvalidUsage
 from trimast.edge.leader_finder import LeaderFinder
 from trimast.edge.tls.identity_folder import masters_in
 from trimast.edge.tls.own_identity import OwnIdentity
@@ -33,7 +33,7 @@ async def admit_masters(own: OwnIdentity, replaced: str = "") -> None:
     voting, waiting = await _voting_and_waiting(masters)
     name = own.identity.name
     if replaced and replaced not in voting:
-        raise WrongUse(f"{replaced} is not one of the masters {', '.join(sorted(voting))}")
+        raise InvalidUsage(f"{replaced} is not one of the masters {', '.join(sorted(voting))}")
     if name in voting:
         click.echo(f"{name} is a master already")
     elif replaced:
@@ -93,7 +93,7 @@ async def _waits(finder: LeaderFinder, member: cluster_pb2.Member) -> bool:
 
 
 async def _change(masters: Masters, request: cluster_pb2.ChangeMembersRequest) -> None:
-    done = await changed_masters(request, masters, PATIENCE_S)
+    done = await change_membership(request, masters, PATIENCE_S)
     names = ", ".join(member.id for member in done.members)
     may_fail = (len(done.members) - 1) // 2
     click.echo(f"the masters are {names}: {may_fail} of them may fail")

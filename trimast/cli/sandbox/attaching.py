@@ -6,7 +6,7 @@ from urllib.parse import quote
 import click
 
 from trimast.cli.completion import complete_task
-from trimast.cli.connecting import chosen_masters, masters_options
+from trimast.cli.connecting import masters_options, resolve_masters
 from trimast.cli.failing import run_async
 from trimast.cli.sandbox.finding import framework_option, place_of_task
 from trimast.cli.sandbox.terminal import use_terminal
@@ -24,7 +24,7 @@ def attach(
     Only for tasks that were started with a terminal (`tty_info`). For others, see `trimast task
     logs`, or run a shell beside them with `trimast task exec --tty`.
     """
-    masters = chosen_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, folder, timeout_s)
     row, agent = place_of_task(masters, task_id, framework_id)
     path = f"/attach/{quote(row['framework_id'], safe='')}/{quote(row['id'], safe='')}"
     run_async(lambda: use_terminal(agent, path))

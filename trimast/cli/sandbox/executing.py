@@ -12,8 +12,8 @@ from urllib.parse import quote
 import aiohttp
 import click
 
-from trimast.cli.connecting import chosen_masters, masters_options
-from trimast.cli.failing import Failed, run_async, told
+from trimast.cli.connecting import masters_options, resolve_masters
+from trimast.cli.failing import Failed, cli_errors, run_async
 from trimast.cli.sandbox.finding import framework_option, place_of_task
 from trimast.cli.sandbox.terminal import use_terminal
 from trimast.edge.http_peer import HttpPeer
@@ -48,9 +48,9 @@ def execute(
 
         trimast task exec --tty TASK -- bash
     """
-    with told():
+    with cli_errors():
         check_description({"command": command})
-    masters = chosen_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, folder, timeout_s)
     row, agent = place_of_task(masters, task_id, framework_id)
     path = f"/exec/{quote(row['framework_id'], safe='')}/{quote(row['id'], safe='')}"
     try:

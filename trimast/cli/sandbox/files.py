@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import click
 
-from trimast.cli.connecting import chosen_masters, masters_options
+from trimast.cli.connecting import masters_options, resolve_masters
 from trimast.cli.failing import Failed
 from trimast.cli.listing import Row, json_option, print_rows
 from trimast.cli.sandbox.agent_http import asked
@@ -46,7 +46,7 @@ def files(
 
     PATH is relative to the sandbox; default: the sandbox itself.
     """
-    masters = chosen_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, folder, timeout_s)
     row, agent = place_of_task(masters, task_id, framework_id)
     sandbox = f"/frameworks/{row['framework_id']}/executors/{row['id']}/latest"
     whole = f"{sandbox}/{path}" if path else sandbox
@@ -58,7 +58,7 @@ def files(
         entries: list[dict[str, Any]] = json.load(response)
         left_off = response.headers.get(LEFT_OFF_HEADER)
     rows = [_row(entry, as_json) for entry in entries]
-    print_rows(rows, COLUMNS, as_json=as_json, none="empty directory")
+    print_rows(rows, COLUMNS, as_json=as_json, empty_message="empty directory")
     if left_off is not None:
         click.echo(f"trimast: {left_off} more are not listed", err=True)
 

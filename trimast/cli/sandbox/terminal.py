@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import aiohttp
 
-from trimast.cli.failing import Failed, WrongUse
+from trimast.cli.failing import Failed, InvalidUsage
 from trimast.edge.http_peer import HttpPeer
 
 CONNECT_TIMEOUT_S: Final = 10.0
@@ -33,7 +33,7 @@ async def use_terminal(
     Raises Failed.
     """
     if not (sys.stdin.isatty() and sys.stdout.isatty()):
-        raise WrongUse("stdin and stdout must be a terminal")
+        raise InvalidUsage("stdin and stdout must be a terminal")
     timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_S)
     try:
         async with (

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from trimast.cli.failing import WrongUse
+from trimast.cli.failing import InvalidUsage
 from trimast.cli.machines.given_token import read_token, safe_use
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import DIGEST_BYTES, SECRET_BYTES, JoinToken
@@ -24,7 +24,7 @@ def test_a_token_is_read_from_standard_input_a_file_or_the_argument(
 
 
 def test_a_file_without_a_token_is_named(tmp_path: Path) -> None:
-    with pytest.raises(WrongUse, match="missing has no token"):
+    with pytest.raises(InvalidUsage, match="missing has no token"):
         read_token(str(tmp_path / "missing"))
 
 
