@@ -211,17 +211,17 @@ class ReplicationConfig:
             "election_timeout_max_ms",
             self.election_timeout_max_ms,
         )
-        _check(self.change_timeout_ms >= 1000, "change_patience_ms", self.change_timeout_ms)
+        _check(self.change_timeout_ms >= 1000, "change_timeout_ms", self.change_timeout_ms)
         _check(self.proposal_deadline_ms >= 100, "proposal_deadline_ms", self.proposal_deadline_ms)
         _check(self.pending_proposals_max >= 1, "pending_proposals_max", self.pending_proposals_max)
         _check(1 <= self.command_bytes_max <= MIB, "command_bytes_max", self.command_bytes_max)
-        _check(self.inflight_entries_max >= 1, "entries_under_way_max", self.inflight_entries_max)
+        _check(self.inflight_entries_max >= 1, "inflight_entries_max", self.inflight_entries_max)
         _check(
             self.pending_bytes_max >= self.command_bytes_max,
             "pending_bytes_max",
             self.pending_bytes_max,
         )
-        for setting in ("entry_weight_max", "apply_commands_per_turn_max"):
+        for setting in ("entry_weight_max", "apply_batch_commands_max"):
             _check(getattr(self, setting) >= 1, setting, getattr(self, setting))
         _check(self.segment_bytes_max >= 65_536, "segment_bytes_max", self.segment_bytes_max)
         for setting in (

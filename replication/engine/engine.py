@@ -294,7 +294,7 @@ class Engine:
         if self._has_stopped:
             return
         with self._fail_stop:
-            self._jobs.ended(job, error)
+            self._jobs.finish(job, error)
             self._wake()
 
     def stop(self) -> None:
@@ -384,7 +384,7 @@ class Engine:
             restoration.install()
             if self._wal.term_at(index) != term:
                 # The log conflicts with what was committed, or ends before the snapshot.
-                self._wal.restart_behind(index, term)
+                self._wal.restart_after(index, term)
             self._wal.setRaftCommitIndex(index)
             self._instance.core.skip_to(index)
             self._applier.applied_index = index

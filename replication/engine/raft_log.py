@@ -20,7 +20,7 @@ from replication.engine.fail_stop import FailStop, Fatal
 from replication.engine.flushing import Flusher
 from replication.engine.job_thread import JobThread
 from replication.engine.link.messages import ReplicaInfo
-from replication.engine.link.net import Net
+from replication.engine.link.net import Network
 from replication.engine.link.send_queue import SendQueue
 from replication.engine.members.membership_store import MembershipStore
 from replication.engine.members.repairing import open_log
@@ -94,7 +94,7 @@ class RaftLog:
         self._timer: asyncio.TimerHandle | None = None
         self._clock = ListeningClock(self._loop.time, look_every_s=config.heartbeat_ms / 1000)
         random = Random()
-        self._net = Net(config, self, random=random, observer=observer, tls=tls)
+        self._net = Network(config, self, random=random, observer=observer, tls=tls)
         self._send_queue = SendQueue(self._net)
         self._space = DiskSpaceMonitor(
             directory.path,
@@ -250,8 +250,8 @@ class RaftLog:
         )
 
     def close_revoked_sessions(self) -> None:
-        """Close the sessions of peers whose certificates were revoked. See `TlsFiles.is_revoked`."""
-        self._net.end_revoked()
+        """Close the sessions of peers with revoked certificates. See `TlsFiles.is_revoked`."""
+        self._net.close_revoked()
 
     def certificate_expires_in_s(self) -> float | None:
         """Return the seconds until the certificate on disk expires, or None without TLS."""

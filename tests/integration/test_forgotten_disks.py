@@ -66,7 +66,7 @@ def _put_back(folder: Path, victim: str) -> None:
 @pytest.mark.parametrize(
     ("forget", "says"),
     [
-        (_emptied, "configuration_begun"),
+        (_emptied, "configuration_started"),
         (_flipped, "damage_set_aside"),
         (_copy_of_an_earlier_life, "own_disk_is_an_old_copy"),
         (_copy_of_the_same_life, "own_disk_is_an_old_copy"),

@@ -33,7 +33,7 @@ def test_settings_have_valid_defaults() -> None:
         ("pending_bytes_max", 1),
         ("command_bytes_max", 2**20 + 1),
         ("entry_weight_max", 0),
-        ("apply_commands_per_turn_max", 0),
+        ("apply_batch_commands_max", 0),
         ("segment_bytes_max", 1),
         ("snapshot_after_bytes", 0),
         ("snapshot_after_entries", 0),

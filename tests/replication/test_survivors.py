@@ -118,13 +118,13 @@ def test_two_lives_of_a_cluster_are_refused() -> None:
 
 def test_two_copies_of_one_disk_are_refused() -> None:
     one = survivor("m1", (1, 50), 1)
-    with pytest.raises(RecoveryRefused, match="/m1 and /copy are both of m1"):
+    with pytest.raises(RecoveryRefused, match="/m1 and /copy both belong to m1"):
         assess_survivors([one, replace(one, place="/copy")])
 
 
 def test_blank_directories_are_nothing_to_recover() -> None:
     blank = Configuration(0, {})
-    with pytest.raises(RecoveryRefused, match="was ever a member"):
+    with pytest.raises(RecoveryRefused, match="ever belonged to a cluster"):
         assess_survivors([survivor("m1", (0, 1), 1, blank)])
     with pytest.raises(RecoveryRefused, match="none of the named data directories"):
         assess_survivors([])

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from replication.engine.disk.configuration_codec import CONFIGURATION_FILE
-from replication.engine.disk.files import OsDirectory, Reserve
+from replication.engine.disk.files import OsDirectory, SpaceReserve
 from replication.engine.disk.identity import (
     IDENTITY_FILE,
     LOCK_FILE,
@@ -52,7 +52,7 @@ class DataDirectory:
 
     def __init__(self, path: Path, lock_descriptor: int) -> None:
         # The lock file is the only one that every reader of the directory ignores.
-        self.files: Final = OsDirectory(path, Reserve(path / LOCK_FILE))
+        self.files: Final = OsDirectory(path, SpaceReserve(path / LOCK_FILE))
         self.path: Final = path
         self._lock_descriptor = lock_descriptor
 

@@ -1,4 +1,4 @@
-"""Checks the free disk space every second, so that the log stops growing before the disk is full."""
+"""Monitors the free disk space, so that the log stops growing before the disk is full."""
 
 import asyncio
 import shutil

@@ -1,4 +1,4 @@
-"""File operations of the engine, which the simulator replaces, and their real implementation."""
+"""The engine's file system interface, which the simulator replaces, and its real implementation."""
 
 import errno
 import os
@@ -8,77 +8,77 @@ from typing import Final, Protocol
 
 _ZEROS: Final = bytes(256 * 1024)
 _SMALL_BYTES: Final = 16 * 1024
-_NO_ROOM: Final = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
+_NO_SPACE_ERRNOS: Final = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
 RESERVE_BYTES: Final = 64 * 1024
 
 
-class AppendedFile(Protocol):
-    """A file that only grows."""
+class AppendOnlyFile(Protocol):
+    """An append-only file."""
 
     def append(self, data: bytes) -> None: ...
 
     def sync(self) -> None:
-        """Returns once everything appended is on stable storage."""
+        """Return once all appended data is on stable storage."""
 
     def finish(self) -> None:
-        """Cut the zeros off the end, sync and close the file."""
+        """Truncate the preallocated zeros, then sync and close the file."""
 
     def close(self) -> None: ...
 
 
-class ReadInParts(Protocol):
-    """Files that are read in parts, by name."""
+class ChunkReader(Protocol):
+    """A source of files that are read in chunks, by name."""
 
     def read_part(self, name: str, start: int, size_bytes: int) -> bytes:
-        """Less than `size_bytes` only at the end of the file."""
+        """Read `size_bytes` at `start`. The result is shorter only at the end of the file."""
 
 
 class Directory(Protocol):
-    """Every method may raise `OSError`. After a failed write or sync nothing may be retried."""
+    """A directory of files. Every method may raise `OSError`; never retry a failed write or sync."""
 
     def names(self) -> list[str]: ...
 
     def read(self, name: str) -> bytes: ...
 
-    def create(self, name: str, *, grows_ahead: bool = False) -> AppendedFile:
-        """A new, empty file. Its name is durable only after `sync`.
+    def create(self, name: str, *, preallocate: bool = False) -> AppendOnlyFile:
+        """Create an empty file. Its name is durable only after `sync`.
 
         Args:
-            grows_ahead: write zeros ahead of the end, because the file will be synced after every
-                few bytes. Its reader must take them for the end.
+            preallocate: Whether to preallocate the file with zeros, which makes frequent small
+                syncs faster. Readers must treat the zeros as the end of the file.
         """
 
-    def open(self, name: str, size_bytes: int, *, grows_ahead: bool = False) -> AppendedFile:
-        """Open an existing file and cut it to this size. Durable on return."""
+    def open(self, name: str, size_bytes: int, *, preallocate: bool = False) -> AppendOnlyFile:
+        """Open an existing file and truncate it to `size_bytes`. The result is durable on return."""
 
     def read_part(self, name: str, start: int, size_bytes: int) -> bytes:
-        """Less than `size_bytes` only at the end of the file."""
+        """Read `size_bytes` at `start`. The result is shorter only at the end of the file."""
 
     def rename(self, old_name: str, new_name: str) -> None:
-        """Atomic, but durable only after `sync`."""
+        """Rename a file atomically. The new name is durable only after `sync`."""
 
     def remove(self, name: str) -> None:
-        """Durable only after `sync`."""
+        """Remove a file. The removal is durable only after `sync`."""
 
     def overwrite(self, name: str, data: bytes) -> None:
-        """Write `data` at the beginning of a new or existing file. Durable on return."""
+        """Write `data` at the start of a new or existing file, and sync it."""
 
     def sync(self) -> None:
         """Make created, renamed and removed names durable."""
 
 
 class OsFile:
-    """A file that can write zeros ahead of its end, and later overwrite them with data.
+    """An append-only file that can preallocate space by writing zeros past its end.
 
-    A sync of a file that has grown must also commit the file system's journal, which all files
-    share. With zeros ahead, most syncs write data alone. They are written and not just allocated
-    (`fallocate`), because the first write to an allocated block changes metadata again.
+    Syncing a file that has grown also commits the file system's journal, which all files share.
+    With preallocation, most syncs write only data. The zeros are written instead of allocated with
+    `fallocate`, because the first write to an allocated block changes metadata again.
     """
 
-    def __init__(self, descriptor: int, size_bytes: int, *, grows_ahead: bool) -> None:
+    def __init__(self, descriptor: int, size_bytes: int, *, preallocate: bool) -> None:
         self._descriptor = descriptor
         self._end = self._synced_end = self._zeros_end = size_bytes
-        self._grows_ahead = grows_ahead
+        self._grows_ahead = preallocate
 
     def append(self, data: bytes) -> None:
         view = memoryview(data)
@@ -108,50 +108,50 @@ class OsFile:
         try:
             self._zeros_end = start + os.pwrite(self._descriptor, _ZEROS, start)
         except OSError as error:
-            if error.errno not in _NO_ROOM:
+            if error.errno not in _NO_SPACE_ERRNOS:
                 raise
-            # The data itself was written. Go on without zeros.
+            # The data itself was written. Continue without preallocation.
             self._grows_ahead = False
 
 
-class Reserve:
-    """Disk space for a few small files, which is given up when other programs have filled the disk.
+class SpaceReserve:
+    """Disk space for a few small files, which is released when other programs fill the disk.
 
-    A replica must remember each start of its peers before it talks to them. Without this, the
-    restart of one replica would end all others whose disks are full.
+    A replica must record each start of a peer before it talks to that peer. Without the reserve,
+    restarting one replica would crash all others whose disks are full.
 
     Args:
-        path: an existing file without contents of its own.
+        path: An existing file whose contents do not matter.
     """
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._is_there = False
+        self._is_reserved = False
         self.refill()
 
     def refill(self) -> None:
-        """Reserve the space again, as far as there is some."""
-        if self._is_there:
+        """Reserve the space again, if it is available."""
+        if self._is_reserved:
             return
         with suppress(OSError):
             self._path.write_bytes(bytes(RESERVE_BYTES))
-            self._is_there = True
+            self._is_reserved = True
 
-    def give_up(self) -> bool:
-        """Returns whether this has made room."""
-        was_there, self._is_there = self._path.stat().st_size > 0, False
+    def release(self) -> bool:
+        """Release the space, and return whether any was freed."""
+        was_reserved, self._is_reserved = self._path.stat().st_size > 0, False
         os.truncate(self._path, 0)
-        return was_there
+        return was_reserved
 
 
 class OsDirectory:
-    """An existing directory of this machine.
+    """An existing directory in the local file system.
 
     Args:
-        reserve: for `overwrite`.
+        reserve: The space that `overwrite` uses when the disk is full.
     """
 
-    def __init__(self, path: Path, reserve: Reserve | None = None) -> None:
+    def __init__(self, path: Path, reserve: SpaceReserve | None = None) -> None:
         self._path = path
         self._reserve = reserve
 
@@ -161,16 +161,16 @@ class OsDirectory:
     def read(self, name: str) -> bytes:
         return (self._path / name).read_bytes()
 
-    def create(self, name: str, *, grows_ahead: bool = False) -> OsFile:
+    def create(self, name: str, *, preallocate: bool = False) -> OsFile:
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
-        return OsFile(os.open(self._path / name, flags, 0o600), 0, grows_ahead=grows_ahead)
+        return OsFile(os.open(self._path / name, flags, 0o600), 0, preallocate=preallocate)
 
-    def open(self, name: str, size_bytes: int, *, grows_ahead: bool = False) -> OsFile:
+    def open(self, name: str, size_bytes: int, *, preallocate: bool = False) -> OsFile:
         descriptor = os.open(self._path / name, os.O_WRONLY | os.O_CLOEXEC)
         os.ftruncate(descriptor, size_bytes)
         # Data of a killed process may be only in the page cache, but now it will count as durable.
         os.fsync(descriptor)
-        return OsFile(descriptor, size_bytes, grows_ahead=grows_ahead)
+        return OsFile(descriptor, size_bytes, preallocate=preallocate)
 
     def read_part(self, name: str, start: int, size_bytes: int) -> bytes:
         descriptor = os.open(self._path / name, os.O_RDONLY | os.O_CLOEXEC)
@@ -194,10 +194,10 @@ class OsDirectory:
             try:
                 written = os.pwrite(descriptor, data, 0)
             except OSError as error:
-                if error.errno not in _NO_ROOM or self._reserve is None:
+                if error.errno not in _NO_SPACE_ERRNOS or self._reserve is None:
                     raise
-                # Nothing was written, so this repeats no failed write or sync.
-                if not self._reserve.give_up():
+                # Nothing was written, so this is not a retry of a failed write or sync.
+                if not self._reserve.release():
                     raise
                 written = os.pwrite(descriptor, data, 0)
             if written != len(data):

@@ -1,4 +1,4 @@
-"""Queues long work on files, which a thread does one job at a time."""
+"""Queues long file operations, which a thread runs one at a time."""
 
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -7,12 +7,12 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Job:
-    """Work on the disk that would take too long for the event loop.
+    """A file operation that would block the event loop for too long.
 
     Attributes:
-        steps: does the work, perhaps in another thread, which pauses after each step.
-        done: called on the event loop afterwards.
-        failed: called on the event loop if a step raised. May raise, to stop the replica.
+        steps: Performs the work when iterated, possibly in a thread that pauses after each step.
+        done: Called on the event loop after the last step.
+        failed: Called on the event loop if a step raised. It may raise to stop the replica.
     """
 
     name: str
@@ -30,13 +30,13 @@ class JobQueue:
         self._waiting.append(job)
 
     def take(self) -> Job | None:
-        """The next job; None if there is none, or if one is running."""
+        """Return the next job, or None if the queue is empty or a job is running."""
         if self._is_busy or not self._waiting:
             return None
         self._is_busy = True
         return self._waiting.popleft()
 
-    def ended(self, job: Job, error: Exception | None) -> None:
+    def finish(self, job: Job, error: Exception | None) -> None:
         self._is_busy = False
         if error is None:
             job.done()

@@ -1,9 +1,9 @@
 """The format of a snapshot file, on disk and in transit to another replica.
 
-Little endian: a header `magic, crc, format, index, term`; then chunks, each `length, crc, bytes`;
-then an end, `0, crc, number of chunks, bytes in them`, after which nothing follows. Each checksum
-continues the one before. So a chunk that is missing, changed, moved or from another file is
-detected, and the last checksum identifies the whole file.
+All numbers are little-endian. The header `magic, crc, format, index, term` is followed by chunks of
+`length, crc, bytes`, and by the trailer `0, crc, number of chunks, total chunk bytes`. Each
+checksum continues the previous one. That detects a chunk that is missing, changed, moved or from
+another file, and the last checksum identifies the whole file.
 """
 
 import struct
@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from replication.engine.disk.files import AppendedFile, ReadInParts
+from replication.engine.disk.files import AppendOnlyFile, ChunkReader
 
 _HEADER: Final = struct.Struct("<4sIIQQ")
 _MAGIC: Final = b"TmS1"
@@ -26,7 +26,7 @@ CHUNK_BYTES_MAX: Final = 512 * 1024 * 1024
 
 
 class SnapshotDamaged(Exception):
-    """The file is not as it was written. No part of it may be used."""
+    """The snapshot file is corrupt. No part of it may be used."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,8 +34,8 @@ class SnapshotInfo:
     """One intact snapshot file.
 
     Attributes:
-        index, term: of the last entry that it includes.
-        size_bytes, checksum: of the file.
+        index, term: The position of the last entry that the snapshot includes.
+        size_bytes, checksum: The size and checksum of the file.
     """
 
     index: int
@@ -45,7 +45,7 @@ class SnapshotInfo:
 
 
 class SnapshotWriter:
-    def __init__(self, file: AppendedFile, index: int, term: int) -> None:
+    def __init__(self, file: AppendOnlyFile, index: int, term: int) -> None:
         checked = _HEADER.pack(_MAGIC, 0, _FORMAT, index, term)[_CHECKED_FROM:]
         self._file = file
         self._index = index
@@ -66,12 +66,12 @@ class SnapshotWriter:
         if self._waiting_bytes >= _READ_BYTES:
             self._write()
         if self._size_bytes - self._synced_bytes >= _SYNC_EVERY_BYTES:
-            # If the kernel gathered more, writing it at once would delay syncs of the log.
+            # If more dirty pages accumulated, writing them back would delay syncs of the log.
             self._file.sync()
             self._synced_bytes = self._size_bytes
 
     def finish(self) -> SnapshotInfo:
-        """The file is durable on return."""
+        """Write the trailer and sync the file."""
         end = _END.pack(self._chunks, self._chunk_bytes)
         self._crc = zlib.crc32(end, self._crc)
         self._put(_CHUNK.pack(0, self._crc) + end)
@@ -91,13 +91,13 @@ class SnapshotWriter:
 
 
 class SnapshotReader:
-    """Returns each chunk after checking it.
+    """Reads a snapshot file and verifies each chunk.
 
     Attributes:
-        info: None until the whole file was read and is intact.
+        info: None until the whole file has been read and verified.
     """
 
-    def __init__(self, directory: ReadInParts, name: str) -> None:
+    def __init__(self, directory: ChunkReader, name: str) -> None:
         self._directory = directory
         self._name = name
         self._position = 0
@@ -106,10 +106,10 @@ class SnapshotReader:
         self.info: SnapshotInfo | None = None
 
     def chunks(self) -> Iterator[bytes]:
-        """May raise `SnapshotDamaged` after many chunks: read all before using any."""
+        """Yield the chunks. `SnapshotDamaged` may come late, so read all before using any."""
         magic, crc, file_format, index, term = _HEADER.unpack(header := self._take(_HEADER.size))
         if magic != _MAGIC or zlib.crc32(header[_CHECKED_FROM:]) != crc:
-            raise self._damaged("its header is not a snapshot's")
+            raise self._damaged("its header is invalid")
         if file_format != _FORMAT:
             raise self._damaged(f"it has format {file_format}, not {_FORMAT}")
         chunks = chunk_bytes = 0
@@ -127,7 +127,7 @@ class SnapshotReader:
             chunk_bytes += length
             yield body
         if _END.unpack(body) != (chunks, chunk_bytes) or self._has_more():
-            raise self._damaged("it does not end where it says")
+            raise self._damaged("its trailer does not match its contents")
         self.info = SnapshotInfo(index, term, self._position, crc)
 
     def _is_intact(self, checksum: int, expected: int) -> bool:
@@ -139,7 +139,7 @@ class SnapshotReader:
                 self._name, self._position + len(self._buffer) - self._at, _READ_BYTES
             )
             if not more:
-                raise self._damaged("it ends too early")
+                raise self._damaged("it is truncated")
             self._buffer = self._buffer[self._at :] + more
             self._at = 0
         taken = self._buffer[self._at : self._at + size_bytes]

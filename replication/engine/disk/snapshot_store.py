@@ -1,14 +1,15 @@
-"""Stores snapshots in a data directory, and checks the newest at the start.
+"""Stores snapshots in a data directory, and verifies the newest one at startup.
 
-A snapshot is renamed to its final name only once all of it is durable, so no crash leaves a half
-one there. If that file is damaged all the same, the disk is bad and the start is refused: without
-it the state would silently be empty (S4c). All methods may be called from the job thread.
+A snapshot gets its final name only when it is complete and durable, so a crash never leaves a
+partial snapshot under that name. If that file is corrupt anyway, the disk is faulty and the replica
+refuses to start, since its state would otherwise be empty without notice (S4c). All methods may be
+called from the job thread.
 """
 
 from collections.abc import Iterator
 from typing import Final
 
-from replication.engine.disk.files import AppendedFile, Directory
+from replication.engine.disk.files import AppendOnlyFile, Directory
 from replication.engine.disk.snapshot_file import (
     SnapshotDamaged,
     SnapshotInfo,
@@ -23,20 +24,20 @@ _INCOMING: Final = "snapshot.incoming"
 
 
 class SnapshotStore:
-    """The snapshots in a replica's directory.
+    """The snapshots in a replica's data directory.
 
     Attributes:
-        newest: the snapshot that a restart would load; set by the event loop alone.
+        newest: The snapshot that a restart would load. Only the event loop sets it.
     """
 
     def __init__(self, directory: Directory) -> None:
-        """Find the newest snapshot and check all of it.
+        """Find the newest snapshot and verify it completely.
 
         Raises:
-            SnapshotDamaged: the text names the file.
+            SnapshotDamaged: The snapshot is corrupt. The message names the file.
         """
         self._directory = directory
-        self._incoming_file: AppendedFile | None = None
+        self._incoming_file: AppendOnlyFile | None = None
         present = directory.names()
         for name in (_UNFINISHED, _INCOMING):
             if name in present:
@@ -51,8 +52,10 @@ class SnapshotStore:
         return self._directory.read_part(_name(info), start, size_bytes)
 
     def write(self, capture: Capture, index: int, term: int) -> Iterator[SnapshotInfo | None]:
-        """Write a snapshot in short steps. The last returns it, durable. An `OSError` leaves no
-        file."""
+        """Write a snapshot in short steps, the last of which yields the durable snapshot.
+
+        An `OSError` leaves no file behind.
+        """
         file = self._create(_UNFINISHED)
         try:
             writer = SnapshotWriter(file, index, term)
@@ -68,18 +71,18 @@ class SnapshotStore:
         self._keep(_UNFINISHED, info)
         yield info
 
-    def begin_incoming(self) -> AppendedFile:
-        """A file for a snapshot from the leader. An unfinished one is abandoned."""
+    def begin_incoming(self) -> AppendOnlyFile:
+        """Create the file for a snapshot from the leader, and abandon an unfinished one."""
         if self._incoming_file is not None:
             self._incoming_file.close()
         self._incoming_file = self._create(_INCOMING)
         return self._incoming_file
 
     def check_incoming(self, expected: SnapshotInfo) -> Iterator[bytes]:
-        """Sync the received file, and read all of it.
+        """Sync the received file, and verify it while yielding its chunks.
 
         Raises:
-            SnapshotDamaged: it is not what was sent.
+            SnapshotDamaged: The file differs from what the leader sent.
         """
         assert self._incoming_file is not None
         self._incoming_file.sync()
@@ -94,7 +97,7 @@ class SnapshotStore:
         return SnapshotReader(self._directory, _INCOMING).chunks()
 
     def keep_incoming(self, info: SnapshotInfo) -> None:
-        """Rename the received file, which is synced already. Durable on return."""
+        """Give the received file, which is already synced, its final and durable name."""
         self._keep(_INCOMING, info)
 
     def remove_all_but(self, kept: set[SnapshotInfo]) -> None:
@@ -104,7 +107,7 @@ class SnapshotStore:
                 self._directory.remove(name)
         self._directory.sync()
 
-    def _create(self, name: str) -> AppendedFile:
+    def _create(self, name: str) -> AppendOnlyFile:
         if name in self._directory.names():
             self._directory.remove(name)
         return self._directory.create(name)

@@ -1,9 +1,10 @@
 """Decides whether the log is synced in a thread or on the event loop.
 
-With a fast disk, two changes of thread take longer than the sync itself. But a sync on the event
-loop blocks heartbeats and elections, and any disk may hang. So only one follower may do it, and
-only while all replicas are connected: if it hangs, the leader still has a majority without it. One
-is enough for a low latency, because with the leader it is a majority of three.
+With a fast disk, two thread switches take longer than the sync itself. But a sync on the event loop
+blocks heartbeats and elections, and any disk may hang. So only one follower may sync on its event
+loop, and only while all replicas are connected: if it hangs, the leader still has a quorum. One
+follower is enough for low latency, because together with the leader it forms a quorum of three
+replicas.
 """
 
 from collections import deque
@@ -12,39 +13,39 @@ from statistics import median_low
 from typing import Final
 
 _FAST_S: Final = 0.001
-_HICCUP_S: Final = 0.005
+_STALL_S: Final = 0.005
 _RECENT: Final = 15
-_GOOD_AFTER_HICCUP: Final = 1_000
+_FAST_SYNCS_AFTER_STALL: Final = 1_000
 
 
 class SyncPlacement:
     def __init__(self, replica_id: str) -> None:
         self._replica_id = replica_id
         self._recent: deque[float] = deque(maxlen=_RECENT)
-        self._good_in_a_row = _GOOD_AFTER_HICCUP
+        self._syncs_since_stall = _FAST_SYNCS_AFTER_STALL
 
     @property
     def is_fast(self) -> bool:
-        """Most of the last 15 syncs took less than 1 ms, and none of the last 1000 more than 5
-        ms."""
+        """Whether the median of 15 recent syncs is below 1 ms, and none of 1000 exceeded 5 ms."""
         return (
-            self._good_in_a_row >= _GOOD_AFTER_HICCUP
+            self._syncs_since_stall >= _FAST_SYNCS_AFTER_STALL
             and len(self._recent) == _RECENT
             and median_low(self._recent) < _FAST_S
         )
 
     def synced(self, duration_s: float) -> None:
         self._recent.append(duration_s)
-        self._good_in_a_row = 0 if duration_s > _HICCUP_S else self._good_in_a_row + 1
+        self._syncs_since_stall = 0 if duration_s > _STALL_S else self._syncs_since_stall + 1
 
     def is_on_loop(
         self, leader_id: str | None, members: Collection[str], open_sessions: Collection[str]
     ) -> bool:
-        """
+        """Return whether this replica should sync on its event loop.
+
         Args:
-            leader_id: the leader that this replica follows.
-            members: ids of all voters.
-            open_sessions: the peers that are connected now.
+            leader_id: The leader that this replica follows.
+            members: The ids of all voters.
+            open_sessions: The peers that are connected.
         """
         if leader_id in (None, self._replica_id) or not self.is_fast:
             return False

@@ -1,10 +1,10 @@
-"""Stores the current term and the vote in it, in two copies.
+"""Stores the current term and vote in two copies.
 
 A replica that forgets its vote may vote twice in a term, and a term with two leaders loses
 committed entries (Ongaro, "Consensus: Bridging Theory and Practice", 2014, section 3.8). So the
 vote is synced before it is sent (`link/outbox.py`), and the copies are written and synced one after
-the other. After a crash in the middle of a write, or if a bit flips later, one copy is intact, and
-it holds the newest vote that was sent.
+the other. After a torn write or a later bit flip, one copy is intact and holds the newest vote that
+was sent.
 """
 
 import struct
@@ -59,7 +59,7 @@ class TermFile:
         return opened
 
     def store(self, ballot: Ballot) -> None:
-        """Durable on return."""
+        """Write and sync both copies."""
         self._sequence += 1
         data = _encode(self._sequence, ballot)
         for name in COPIES:

@@ -1,7 +1,7 @@
-"""The write-ahead log. Implements pysyncobj's journal: entries in memory, and a copy on disk.
+"""The write-ahead log. It implements pysyncobj's journal with entries in memory and on disk.
 
-The event loop only encodes records. `Flush.perform` writes and syncs them, perhaps in another
-thread. One flush runs at a time; records that are added meanwhile go with the next.
+The event loop only encodes records. `Flush.perform` writes and syncs them, possibly in another
+thread. One flush runs at a time, and records that are added meanwhile go into the next one.
 """
 
 from typing import Any, Final
@@ -10,36 +10,36 @@ from replication.engine import pinned
 from replication.engine.disk.files import Directory
 from replication.engine.disk.snapshot_file import SnapshotInfo
 from replication.engine.disk.term_file import Ballot, TermFile
-from replication.engine.disk.wal_damage import WalDamaged, check_was_never_synced
+from replication.engine.disk.wal_damage import WalDamaged, check_torn_write
 from replication.engine.disk.wal_file import WalFile
 from replication.engine.disk.wal_flush import Flush, chunks_of
 from replication.engine.disk.wal_records import (
     Record,
     RecordKind,
     decode,
-    decode_behind,
+    decode_predecessor,
     encode,
-    encode_behind,
+    encode_predecessor,
 )
 from replication.engine.disk.wal_segments import SUFFIX, Segments
 
 _FORMAT_VERSION: Final = 3
-_TRIMMED_AT_ONCE: Final = 5_000
-_ENTRIES_AT_ONCE: Final = 500
+_TRIM_BATCH_ENTRIES: Final = 5_000
+_SLICE_ENTRIES_MAX: Final = 500
 _TYPE_BYTE: Final = bytes((pinned.NO_OP,))
 
 
 class Wal(pinned.Journal):  # type: ignore[misc]
-    """The log and the newest snapshot are recovered together (S4, N2): see `_join`.
+    """The log of one replica, recovered together with its newest snapshot (S4, N2; see `_join`).
 
-    The first entry in memory may be a placeholder with the right index and term, in place of a
-    compacted one. It is never sent: pysyncobj sends only entries after the first.
+    The first entry in memory may be a placeholder with the index and term of a compacted entry. It
+    is never sent, because pysyncobj sends only the entries after the first.
 
     Args:
-        snapshot: the newest on the same disk.
+        snapshot: The newest snapshot in the same directory.
 
     Raises:
-        WalDamaged: the disk has lost or changed records that were synced.
+        WalDamaged: The disk has lost or changed records that were synced.
     """
 
     def __init__(
@@ -57,7 +57,7 @@ class Wal(pinned.Journal):  # type: ignore[misc]
         self._synced_position = 0
         self._pending: list[bytes] = []
         self._pending_new_segments: dict[int, str] = {}
-        self._flush_under_way = False
+        self._is_flushing = False
         self._is_marked = True
         self._commit_index = self._commit_index_recorded = 1
         self._durable_index = self._flushing_index = self._flushing_position = 0
@@ -79,15 +79,16 @@ class Wal(pinned.Journal):  # type: ignore[misc]
 
     @property
     def durable_index(self) -> int:
-        """All entries up to this one, as they are now, would survive a power failure.
+        """The highest index up to which the current entries would survive a power failure.
 
-        Only these may be acknowledged, by a follower to its leader and by a leader to itself.
+        Only these entries may be acknowledged, by a follower to its leader or by a leader to
+        itself.
         """
         return self._durable_index
 
     @property
     def first_index(self) -> int:
-        """Index of the oldest entry whose term is known; 1 in a log that was never compacted."""
+        """The index of the oldest entry whose term is known; 1 if the log was never compacted."""
         return self._entries[0][1] if self._entries else 1
 
     def entry_at(self, index: int) -> tuple[bytes, int, int] | None:
@@ -98,8 +99,8 @@ class Wal(pinned.Journal):  # type: ignore[misc]
         entry = self.entry_at(index)
         return None if entry is None else entry[2]
 
-    def restart_behind(self, index: int, term: int) -> None:
-        """Drop all entries, and continue after a snapshot, which must be durable already."""
+    def restart_after(self, index: int, term: int) -> None:
+        """Drop all entries and continue after a snapshot, which must already be durable."""
         self._entries = [(_TYPE_BYTE, index, term)]
         assert self._commit_index < index, "a committed entry would be dropped"
         self._commit_index = index
@@ -108,29 +109,31 @@ class Wal(pinned.Journal):  # type: ignore[misc]
         self._begin_segment()
 
     def void_after(self, index: int) -> None:
-        """Drop the entries after `index`, where a configuration was sealed.
+        """Drop the entries after the seal at `index`.
 
-        Even entries that were committed in that configuration are void behind its seal: no replica
-        applies them, and their proposers were never answered `Committed`.
+        Even entries that the sealed configuration committed after its seal are void. No replica
+        applies them, and their proposers never received `Committed`.
         """
         if self.last_index <= index:
             return
-        assert self.first_index <= index, "nothing behind a seal is ever in a snapshot before it"
+        assert self.first_index <= index, (
+            "a snapshot from before a seal never contains entries after it"
+        )
         self._drop_from(RecordKind.VOID, index + 1)
         self._commit_index = min(self._commit_index, index)
         self._commit_index_recorded = min(self._commit_index_recorded, index)
 
     @property
     def is_flushed(self) -> bool:
-        """Nothing is being written or waits for it."""
-        return not self._pending and not self._flush_under_way
+        """Whether no records are pending or being written."""
+        return not self._pending and not self._is_flushing
 
     def compact(self, keep_from: int) -> list[str]:
-        """Drop the entries before this one, a few at a time. A durable snapshot must include them.
+        """Gradually drop the entries before `keep_from`, which a durable snapshot must include.
 
         Returns:
-            Files that can be removed, oldest first. The caller removes them in this order and syncs
-            the directory after each, so that a crash leaves a log without gaps.
+            The files that can be removed, oldest first. The caller removes them in this order and
+                syncs the directory after each, so that a crash leaves a log without gaps.
         """
         self._keep_from = max(self._keep_from, keep_from)
         return self._segments.take_unneeded(keep_from, self._synced_position)
@@ -140,18 +143,18 @@ class Wal(pinned.Journal):  # type: ignore[misc]
         return self._ballot.term
 
     def make_term_durable(self) -> None:
-        """Must be called before a message shows the term or the vote to others."""
+        """Sync the term and vote. Call this before a message reveals them to a peer."""
         if self._term_file.ballot != self._ballot:
             self._term_file.store(self._ballot)
 
     def take_flush(self) -> Flush | None:
-        """The records that wait; None if there are none, or if a flush is under way."""
+        """Return the pending records, or None if there are none or a flush is in progress."""
         self._trim()
-        if self._flush_under_way or not self._pending:
+        if self._is_flushing or not self._pending:
             return None
         if self._commit_index > self._commit_index_recorded:
             self._record_synced()
-        self._flush_under_way = True
+        self._is_flushing = True
         self._flushing_index = self.last_index
         self._flushing_position = self._position
         chunks = chunks_of(self._pending, self._pending_new_segments)
@@ -160,27 +163,29 @@ class Wal(pinned.Journal):  # type: ignore[misc]
         return Flush(self._file, chunks)
 
     def flushed(self) -> None:
-        """The current flush is durable."""
-        assert self._flush_under_way
-        self._flush_under_way = False
+        """Record that the current flush is durable."""
+        assert self._is_flushing
+        self._is_flushing = False
         self._synced_position = self._flushing_position
         self._durable_index = self._flushing_index
         self._is_marked = False
 
     def take_marker(self) -> Flush | None:
-        """A record that marks the last flush as synced, so that a later start can tell damage from
-        a torn write. None if more records wait, which carry the same mark. No flush may begin
-        before `marker_written`."""
+        """Return a record that marks the last flush as synced, or None if none is needed.
+
+        The marker lets recovery tell corruption from a torn write. Pending records carry the same
+        information. No flush may start before `marker_written`.
+        """
         if self._is_marked or not self.is_flushed:
             return None
         self._record_synced()
         chunks = chunks_of(self._pending, {})
         self._pending.clear()
-        self._flush_under_way = self._is_marked = True
+        self._is_flushing = self._is_marked = True
         return Flush(self._file, chunks, is_marker=True)
 
     def marker_written(self) -> None:
-        self._flush_under_way = False
+        self._is_flushing = False
 
     def close(self) -> None:
         self._file.close()
@@ -199,7 +204,7 @@ class Wal(pinned.Journal):  # type: ignore[misc]
             return
         index = self._entries[entryFrom][1]
         # Committed entries are never truncated (Ongaro, 2014, section 3.6). `following.py` ensures
-        # it (S2), and this stops the replica if that fails.
+        # this (S2), and the assertion stops the replica if that fails.
         assert index > self._commit_index, "a committed entry would be dropped"
         self._drop_from(RecordKind.TRUNCATE, index)
 
@@ -212,7 +217,7 @@ class Wal(pinned.Journal):  # type: ignore[misc]
     def __getitem__(self, item: Any) -> Any:
         if isinstance(item, slice) and item.start is not None and item.stop is None:
             # N11: pysyncobj asks for all later entries, and then sends only as many as fit.
-            item = slice(item.start, item.start + _ENTRIES_AT_ONCE)
+            item = slice(item.start, item.start + _SLICE_ENTRIES_MAX)
         return self._entries[item]
 
     def __len__(self) -> int:
@@ -223,8 +228,8 @@ class Wal(pinned.Journal):  # type: ignore[misc]
 
     def getRaftCommitIndex(self) -> int:  # noqa: N802
         # S12: if a stored commit index survived a crash and the end of the log did not, entries
-        # that are written there later would count as committed. So it is a record of the log
-        # itself, behind the entries that it covers.
+        # written there later would count as committed. So the commit index is a record in the log,
+        # after the entries that it covers.
         return self._commit_index
 
     def setCurrentTerm(self, term: int, vote: str | None) -> None:  # noqa: N802
@@ -252,16 +257,16 @@ class Wal(pinned.Journal):  # type: ignore[misc]
     ) -> None:
         is_full = self._position - self._segments.newest_start >= self._segment_bytes_max
         if kind is not RecordKind.SYNCED and (is_full or self._position == 0):
-            # The entry that is being recorded is in memory already, but in no file yet.
-            behind = index - 1 if kind is RecordKind.ENTRY else self.last_index
-            self._begin_segment(behind)
+            # The entry that is being recorded is already in memory, but not yet in a file.
+            previous_index = index - 1 if kind is RecordKind.ENTRY else self.last_index
+            self._begin_segment(previous_index)
         self._put(kind, index, term, payload)
 
-    def _begin_segment(self, behind: int | None = None) -> None:
-        index = self.last_index if behind is None else behind
+    def _begin_segment(self, previous_index: int | None = None) -> None:
+        index = self.last_index if previous_index is None else previous_index
         name = self._segments.begin(self._position)
         self._pending_new_segments[len(self._pending)] = name
-        payload = encode_behind(index, self.term_at(index) or 0)
+        payload = encode_predecessor(index, self.term_at(index) or 0)
         self._put(RecordKind.SEGMENT, _FORMAT_VERSION, 0, payload)
 
     def _record_synced(self) -> None:
@@ -281,7 +286,7 @@ class Wal(pinned.Journal):  # type: ignore[misc]
         self._position += len(record)
 
     def _trim(self) -> None:
-        unneeded = min(self._keep_from - self.first_index, _TRIMMED_AT_ONCE)
+        unneeded = min(self._keep_from - self.first_index, _TRIM_BATCH_ENTRIES)
         if unneeded > 0:
             del self._entries[:unneeded]
 
@@ -301,58 +306,61 @@ class Wal(pinned.Journal):  # type: ignore[misc]
             end = self._replay(data, start)
             self._position = start + end
             if end < len(data):
-                # A segment is synced as a whole before the next is created, so damage in it is a
-                # loss. Behind the records of the last one there may be zeros, or a torn write.
+                # A segment is synced completely before the next one is created, so damage in it
+                # means data loss. Only the last segment may end with zeros or a torn write.
                 is_last = number == len(names) - 1
-                check_was_never_synced(data, end, start, was_synced=not is_last)
+                check_torn_write(data, end, start, was_synced=not is_last)
         if names and end == 0:
-            # Created just before a crash: not even its first record is complete.
+            # The segment was created just before a crash, and its first record is incomplete.
             self._directory.remove(names.pop())
             self._directory.sync()
             self._segments.drop_newest()
             end = self._position - self._segments.newest_start if names else 0
         if names:
-            self._file.go_on(names[-1], end)
+            self._file.reopen(names[-1], end)
         self._directory.sync()
         self._synced_position = self._position
 
     def _join(self, snapshot: SnapshotInfo | None) -> None:
-        """Use the entries after the snapshot, if the log contains the snapshot's last entry.
+        """Keep the entries after the snapshot, if the log contains the snapshot's last entry.
 
-        If it has another entry there, the replica stopped while it installed a leader's snapshot:
-        the log conflicts with what was committed, and begins again after the snapshot.
+        If the log has a different entry at that index, the replica stopped while it was installing
+        a leader's snapshot. The log then conflicts with what was committed, and restarts after the
+        snapshot.
         """
         if snapshot is None:
             is_lost = self._segments.is_empty and self._position > 0
             if is_lost or self._segments.oldest_start > 0 or self.first_index > 1:
                 raise WalDamaged(
-                    f"the log begins behind entry {self.first_index}, and there is no snapshot of "
-                    "what was before"
+                    f"the log starts after entry {self.first_index}, and there is no "
+                    "snapshot of the earlier entries"
                 )
             return
         index, term = snapshot.index, snapshot.term
         if not self._entries or self.first_index > index:
             raise WalDamaged(
-                f"the log begins behind entry {self.first_index}, but the snapshot ends with "
-                f"entry {index}"
+                f"the log starts after entry {self.first_index}, but the snapshot ends "
+                f"with entry {index}"
             )
         if self.term_at(index) != term:
             if self._commit_index >= index:
-                raise WalDamaged(f"entry {index} was committed, but is not the snapshot's")
-            # Stopped after the snapshot was durable, and before `restart_behind` was.
-            self.restart_behind(index, term)
+                raise WalDamaged(
+                    f"entry {index} was committed, but differs from the snapshot's last entry"
+                )
+            # The replica stopped after the snapshot was durable, but before `restart_after` was.
+            self.restart_after(index, term)
         self._commit_index = max(self._commit_index, index)
 
     def _replay(self, data: bytes, start_position: int) -> int:
-        """Apply the intact records of a segment. Returns where they end."""
+        """Apply the intact records of a segment, and return the offset at which they end."""
         at = 0
         while (found := decode(data, at, start_position + at)) is not None:
             record, end, _ = found
-            self._take(record, at)
+            self._replay_record(record, at)
             at = end
         return at
 
-    def _take(self, record: Record, offset: int) -> None:
+    def _replay_record(self, record: Record, offset: int) -> None:
         match record.kind:
             case RecordKind.ENTRY:
                 if record.index != self.last_index + 1:
@@ -362,11 +370,11 @@ class Wal(pinned.Journal):  # type: ignore[misc]
             case RecordKind.TRUNCATE:
                 if record.index <= self._commit_index:
                     raise WalDamaged(f"entry {record.index} was committed, but then dropped")
-                self._cut(record.index, record.term)
+                self._truncate(record.index, record.term)
             case RecordKind.VOID:
                 self._commit_index = min(self._commit_index, record.index - 1)
                 self._commit_index_recorded = self._commit_index
-                self._cut(record.index, record.term)
+                self._truncate(record.index, record.term)
             case RecordKind.SYNCED:
                 if record.index > max(1, self.last_index):
                     raise WalDamaged(f"entry {record.index} was committed, but is not in the log")
@@ -376,18 +384,20 @@ class Wal(pinned.Journal):  # type: ignore[misc]
                 if offset != 0 or not 1 <= record.index <= _FORMAT_VERSION:
                     raise WalDamaged(f"the log has format {record.index}, not {_FORMAT_VERSION}")
                 if record.payload:
-                    self._go_on_behind(*decode_behind(record.payload))
+                    self._continue_after(*decode_predecessor(record.payload))
             case _:
-                raise WalDamaged(f"the log has records of kind {record.kind}: a newer program's")
+                raise WalDamaged(
+                    f"the log has records of kind {record.kind}, which a newer release wrote"
+                )
 
-    def _cut(self, index: int, term_before: int) -> None:
+    def _truncate(self, index: int, term_before: int) -> None:
         if index <= self.first_index:
-            # Of a log whose beginning is gone: only its end is known.
+            # The start of the log was removed, so only its last position is known.
             self._entries = [(_TYPE_BYTE, index - 1, term_before)]
         else:
             del self._entries[index - self.first_index :]
 
-    def _go_on_behind(self, index: int, term: int) -> None:
+    def _continue_after(self, index: int, term: int) -> None:
         if (index, term) == (self.last_index, self.last_term):
             return
         # Earlier files were removed, or hold entries that a leader's snapshot has replaced.

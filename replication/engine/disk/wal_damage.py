@@ -1,4 +1,4 @@
-"""Tells a torn write at the end of the log, which is cut off, from damage, which is refused."""
+"""Distinguishes a torn write at the end of the log, which is truncated, from corruption."""
 
 from replication.engine.disk.wal_records import synced_positions_after
 
@@ -7,17 +7,18 @@ class WalDamaged(Exception):
     """The disk has lost or changed records that were synced."""
 
 
-def check_was_never_synced(data: bytes, end: int, start: int, *, was_synced: bool) -> None:
-    """
+def check_torn_write(data: bytes, end: int, start: int, *, was_synced: bool) -> None:
+    """Check that the damaged end of a segment is only a torn write.
+
     Args:
-        data: the whole segment.
-        end: where its intact part ends.
-        start: position of its first byte in the log.
-        was_synced: another segment follows, so all of this one was synced.
+        data: The whole segment.
+        end: The offset at which its intact part ends.
+        start: The log position of its first byte.
+        was_synced: Whether another segment follows, which means that this one was synced.
 
     Raises:
-        WalDamaged: what follows the intact part was synced. It may have been acknowledged, so
-            without it this replica must not vote.
+        WalDamaged: The data after the intact part was synced. It may have been acknowledged, so
+            this replica must not vote without it.
     """
     damaged_position = start + end
     synced = max(synced_positions_after(data, end, start), default=0)

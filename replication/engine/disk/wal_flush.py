@@ -12,10 +12,10 @@ class Appender(Protocol):
 
 
 class Flush:
-    """`perform` does all of it. The simulator runs `write` and `sync` apart.
+    """One write and sync of the log. The simulator calls `write` and `sync` separately.
 
     Attributes:
-        is_marker: holds a marker for a later start only, which needs no sync.
+        is_marker: Whether the flush holds only a sync marker, which needs no sync itself.
     """
 
     def __init__(self, file: Appender, chunks: "list[Chunk]", *, is_marker: bool = False) -> None:
@@ -48,21 +48,22 @@ class Flushable(Protocol):
 
 
 def flush_now(log: Flushable) -> None:
-    """Write and sync everything that waits."""
+    """Write and sync all pending records."""
     flush = log.take_flush()
     if flush is not None:
         flush.perform()
         log.flushed()
-    note = log.take_marker()
-    if note is not None:
-        note.perform()
+    marker = log.take_marker()
+    if marker is not None:
+        marker.perform()
         log.marker_written()
 
 
 def chunks_of(records: Sequence[bytes], new_segments: Mapping[int, str]) -> "list[Chunk]":
-    """
+    """Group records into one chunk per segment.
+
     Args:
-        new_segments: names of new files, by the position of their first record in `records`.
+        new_segments: The names of new files, by the index of their first record in `records`.
     """
     chunks: list[Chunk] = []
     first = 0
@@ -80,11 +81,11 @@ def chunks_of(records: Sequence[bytes], new_segments: Mapping[int, str]) -> "lis
 
 @dataclass(slots=True)
 class Chunk:
-    """Bytes for one segment.
+    """The bytes for one segment.
 
     Attributes:
-        new_segment: name of a new file that begins with these bytes; None: go on in the current
-            one.
+        new_segment: The name of a new file that starts with these bytes, or None to append to the
+            current file.
     """
 
     new_segment: str | None

@@ -1,17 +1,17 @@
-"""The format of the write-ahead log on disk.
+"""The on-disk format of the write-ahead log.
 
-A record is `magic, crc, payload length, kind, index, term, synced position, payload`, little
-endian. A position counts the bytes of the whole log, over all its segment files. The checksum
-includes the record's own position, so that a copy elsewhere is never taken for a record.
+A record is `magic, crc, payload length, kind, index, term, synced position, payload`, in
+little-endian order. A position is a byte offset in the whole log, across all segment files. The
+checksum includes the record's own position, so a copy elsewhere is never mistaken for a record.
 
-Every record also holds the position up to which the log was synced when it was written. So a reader
-can tell two kinds of damage apart:
+Every record also holds the position up to which the log was synced when the record was written. So
+a reader can distinguish two kinds of damage:
 
-* No intact record shows that the damaged place was synced: a crash interrupted a write, and nothing
-  there was acknowledged. The end is cut off.
-* A later record shows that it was synced: the disk has lost data. The log is refused.
+* No intact record shows that the damaged position was synced. A crash interrupted a write, nothing
+  there was acknowledged, and the tail is truncated.
+* A later record shows that the position was synced. The disk has lost data, and the log is refused.
 
-The newest file may end with zeros, which were written ahead.
+The newest file may end with preallocated zeros.
 """
 
 import struct
@@ -25,37 +25,40 @@ _HEADER: Final = struct.Struct("<4sIIBQQQ")
 _CHECKED_FROM: Final = 8
 _MAGIC: Final = b"\xd7TmR"
 _POSITION: Final = struct.Struct("<Q")
-_BEHIND: Final = struct.Struct("<QQ")
+_PREDECESSOR: Final = struct.Struct("<QQ")
 HEADER_BYTES: Final = _HEADER.size
 PAYLOAD_BYTES_MAX: Final = 64 * 1024 * 1024
 
 
 class RecordKind(IntEnum):
     SEGMENT = 1
-    """The first record of each file. `index` is the version of the format; the payload names the
-    entry before the file's first one. If the log did not end there, it continues a snapshot."""
+    """The first record of each file.
+
+    `index` is the format version, and the payload names the entry before the file's first entry. If
+    the earlier files do not end with that entry, the log continues from a snapshot.
+    """
     ENTRY = 2
     TRUNCATE = 3
-    """The entry at `index` and all after it are void; `term` is of the one before."""
+    """Drops the entry at `index` and all later ones. `term` is the term of the preceding entry."""
     SYNCED = 4
-    """Only for its synced position, and for the commit index, which is in `index`."""
+    """Carries only the synced position, and the commit index in `index`."""
     VOID = 5
-    """Like TRUNCATE, but even of committed entries, because they followed a seal."""
+    """Like TRUNCATE, but also drops committed entries, because they followed a seal."""
 
 
-def encode_behind(index: int, term: int) -> bytes:
-    """The payload of a SEGMENT: the entry before its first one."""
-    return _BEHIND.pack(index, term)
+def encode_predecessor(index: int, term: int) -> bytes:
+    """Return the payload of a SEGMENT record: the position of the entry before the segment."""
+    return _PREDECESSOR.pack(index, term)
 
 
-def decode_behind(payload: bytes) -> tuple[int, int]:
-    index, term = _BEHIND.unpack(payload)
+def decode_predecessor(payload: bytes) -> tuple[int, int]:
+    index, term = _PREDECESSOR.unpack(payload)
     return index, term
 
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """`kind` is a `RecordKind`, or a number that only a newer release knows."""
+    """One record. `kind` is a `RecordKind`, or a number that only a newer release knows."""
 
     kind: int
     index: int
@@ -72,7 +75,7 @@ def encode(
 
 
 def decode(data: bytes, start: int, position: int) -> tuple[Record, int, int] | None:
-    """The intact record at `data[start:]`, its end in `data` and its synced position; or None."""
+    """Return the record at `start`, its end offset and its synced position; None if damaged."""
     if start + HEADER_BYTES > len(data):
         return None
     magic, crc, payload_bytes, kind, index, term, synced = _HEADER.unpack_from(data, start)
@@ -89,17 +92,17 @@ def decode(data: bytes, start: int, position: int) -> tuple[Record, int, int] | 
 
 
 def is_blank(data: bytes, start: int) -> bool:
-    """Whether only zeros follow, or nothing."""
+    """Return whether the data from `start` on is empty or all zeros."""
     return data.count(0, start) == len(data) - start
 
 
 def synced_positions_after(data: bytes, start: int, position: int) -> Iterator[int]:
-    """The synced positions in all intact records after a damaged place.
+    """Yield the synced position of each intact record after a damaged range.
 
     Args:
-        data: a segment.
-        start: where the damage begins in it.
-        position: of the segment's first byte.
+        data: A segment.
+        start: The offset at which the damage starts.
+        position: The log position of the segment's first byte.
     """
     at = data.find(_MAGIC, start)
     while at != -1:

@@ -9,11 +9,12 @@ from replication.engine.disk.wal_segments import SUFFIX
 
 @dataclass(frozen=True, slots=True)
 class Damage:
-    """
+    """A damaged range of a log file.
+
     Attributes:
-        offset: in the file, of the first byte that may be damaged; None: the file as a whole.
-        was_synced: the damaged data was synced, so it is lost. If not, a write was interrupted: the
-            next start cuts it off, and nothing is lost.
+        offset: The offset of the first byte that may be damaged, or None for the whole file.
+        was_synced: Whether the damaged data was synced and is therefore lost. Otherwise it is a
+            torn write, which the next start truncates without loss.
     """
 
     file: str
@@ -23,12 +24,13 @@ class Damage:
 
 
 @dataclass(frozen=True, slots=True)
-class SegmentFound:
-    """
+class SegmentSummary:
+    """A summary of one segment file.
+
     Attributes:
-        size_bytes: without the zeros that are written ahead.
-        intact_bytes: length of the intact part, from the beginning.
-        first_index, last_index: of the entries in the intact part; 0 if there are none.
+        size_bytes: The size without preallocated zeros.
+        intact_bytes: The length of the intact prefix.
+        first_index, last_index: The range of entries in the intact prefix, or 0 if it has none.
     """
 
     file: str
@@ -38,16 +40,16 @@ class SegmentFound:
     last_index: int
 
 
-def scan(directory: Directory) -> tuple[list[SegmentFound], list[Damage]]:
-    """Every segment, oldest first, also those behind a damaged one. Raises `OSError` alone."""
+def scan(directory: Directory) -> tuple[list[SegmentSummary], list[Damage]]:
+    """Return every segment, oldest first, and all damage found. Raises only `OSError`."""
     names = [name for name in directory.names() if name.endswith(SUFFIX)]
-    found: list[SegmentFound] = []
+    found: list[SegmentSummary] = []
     damages: list[Damage] = []
     expected: int | None = None
     for number, name in enumerate(names):
         start = _start_of(name)
         if start is None:
-            damages.append(Damage(name, None, "its name is not one that a log file has"))
+            damages.append(Damage(name, None, "its name is not a valid log file name"))
             continue
         if expected is not None and start != expected:
             what = f"begins at position {start}, but the file before it ends at {expected}"
@@ -69,7 +71,7 @@ def _start_of(name: str) -> int | None:
         return None
 
 
-def _read(name: str, data: bytes, start: int, *, is_last: bool) -> SegmentFound:
+def _read(name: str, data: bytes, start: int, *, is_last: bool) -> SegmentSummary:
     at = first_index = last_index = 0
     while (found := decode(data, at, start + at)) is not None:
         record, at, _ = found
@@ -80,7 +82,7 @@ def _read(name: str, data: bytes, start: int, *, is_last: bool) -> SegmentFound:
             # Other kinds drop all entries from this one on.
             last_index = record.index - 1
     size_bytes = at if is_last and is_blank(data, at) else len(data)
-    return SegmentFound(name, size_bytes, at, first_index, last_index)
+    return SegmentSummary(name, size_bytes, at, first_index, last_index)
 
 
 def _damage(name: str, data: bytes, offset: int, start: int, *, is_last: bool) -> Damage:

@@ -11,8 +11,8 @@ class _Segment:
     """One file of the log.
 
     Attributes:
-        start: position of its first byte.
-        last_index: the highest index of any entry in it; 0 if none of them counts any more.
+        start: The log position of its first byte.
+        last_index: The highest index of any entry in it, or 0 if all of its entries are void.
     """
 
     start: int
@@ -24,7 +24,7 @@ class _Segment:
 
 
 class Segments:
-    """Oldest first."""
+    """The segments of the log, oldest first."""
 
     def __init__(self) -> None:
         self._all: list[_Segment] = []
@@ -42,7 +42,7 @@ class Segments:
         return self._all[0].start if self._all else 0
 
     def begin(self, start: int) -> str:
-        """Returns the name of the new file."""
+        """Add a segment, and return the name of its file."""
         self._all.append(_Segment(start))
         return self._all[-1].name
 
@@ -57,8 +57,10 @@ class Segments:
             segment.last_index = 0
 
     def take_unneeded(self, keep_from: int, synced_position: int) -> list[str]:
-        """Names of the oldest files that hold only entries before `keep_from`. The file after each
-        is on disk already."""
+        """Remove and return the names of the oldest files with only entries before `keep_from`.
+
+        A file is returned only after its successor is on disk.
+        """
         unneeded: list[str] = []
         while (
             len(self._all) > 1

@@ -1,4 +1,4 @@
-"""Connects to the peers with higher ids, again and again, until it is stopped."""
+"""Keeps connecting to the peers with higher ids, with exponential backoff."""
 
 import asyncio
 import itertools
@@ -16,30 +16,30 @@ log = structlog.get_logger(__name__)
 _CONNECT_TIMEOUT_S: Final = 1.0
 
 
-class SessionMaker(Protocol):
-    def new_session(self, dialled: str | None = None) -> Session: ...
+class SessionFactory(Protocol):
+    def new_session(self, dialed: str | None = None) -> Session: ...
 
     def forget_session(self, session: Session) -> None:
-        """It never connected."""
+        """Discard a session that never connected."""
 
 
-class Dialling:
-    def __init__(self, config: ReplicationConfig, sessions: SessionMaker, random: Random) -> None:
+class Dialer:
+    def __init__(self, config: ReplicationConfig, sessions: SessionFactory, random: Random) -> None:
         self._config = config
         self._sessions = sessions
         self._random = random
         self._tasks: dict[str, asyncio.Task[None]] = {}
 
-    def follow(self, contacts: Mapping[str, PeerAddress]) -> None:
-        """Connect to those that are new."""
+    def update(self, contacts: Mapping[str, PeerAddress]) -> None:
+        """Start dialing the peers that are new in `contacts`."""
         loop = asyncio.get_running_loop()
         for peer, address in sorted(contacts.items()):
             if self._config.replica_id < peer and peer not in self._tasks:
-                dialling = self._keep_dialling(peer, address)
-                self._tasks[peer] = loop.create_task(dialling, name=f"dial {peer}")
+                dial_loop = self._keep_dialing(peer, address)
+                self._tasks[peer] = loop.create_task(dial_loop, name=f"dial {peer}")
 
     def drop(self, peer: str) -> None:
-        """It is gone, or has another address."""
+        """Stop dialing a peer that was removed or has a new address."""
         task = self._tasks.pop(peer, None)
         if task is not None:
             task.cancel()
@@ -51,12 +51,12 @@ class Dialling:
     async def wait_stopped(self) -> None:
         await asyncio.gather(*self._tasks.values(), return_exceptions=True)
 
-    async def _keep_dialling(self, peer: str, address: PeerAddress) -> None:
+    async def _keep_dialing(self, peer: str, address: PeerAddress) -> None:
         delay_min_s = self._config.reconnect_delay_min_ms / 1000
         delay_max_s = self._config.reconnect_delay_max_ms / 1000
         delay_s = delay_min_s
-        # A configuration has old addresses if members moved while there was no leader. So the
-        # address in the settings is tried too; the handshake tells which replica it is.
+        # A configuration has stale addresses if members moved while there was no leader. So the
+        # address in the settings is tried too, and the handshake identifies the replica.
         named = self._config.peers.get(peer, address)
         for where in itertools.cycle(dict.fromkeys((address, named))):
             if await self._dial(peer, where):
@@ -65,7 +65,7 @@ class Dialling:
             delay_s = min(2 * delay_s, delay_max_s)
 
     async def _dial(self, peer: str, address: PeerAddress) -> bool:
-        """Connect, and return when the session has ended: whether there was one."""
+        """Connect, wait until the session closes, and return whether its handshake succeeded."""
         session = self._sessions.new_session(peer)
         try:
             async with asyncio.timeout(_CONNECT_TIMEOUT_S):

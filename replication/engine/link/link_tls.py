@@ -1,4 +1,4 @@
-"""Loads this replica's certificates for the Raft link, again for new sessions when they change."""
+"""Loads this replica's certificates for the Raft link, and reloads them when they change."""
 
 import os
 import ssl
@@ -20,32 +20,29 @@ _Stamp = tuple[tuple[int, int, int, int], ...]
 
 class LinkTls:
     def __init__(self, files: TlsFiles, *, cluster_id: str, replica_id: str) -> None:
-        """
-        Raises:
-            TlsFilesRefused: these files cannot be used.
-        """
+        """Load the certificates. Raises `TlsFilesRefused` if the files cannot be used."""
         self._files = files
         self._own = Identity(cluster_id, IdentityKind.MASTER, replica_id)
-        self._kept_old_because = ""
+        self._reload_error = ""
         self._stamp = self._stamp_now()
         self._load()
 
-    def channel(self, *, is_dialling: bool) -> TlsChannel:
-        """A TLS channel for a new session, with the current certificates."""
+    def channel(self, *, is_client: bool) -> TlsChannel:
+        """Return a TLS channel for a new session, with the current certificates."""
         self._load_if_changed()
-        context = self._dialling if is_dialling else self._accepting
-        return TlsChannel(context, is_dialling=is_dialling)
+        context = self._client_context if is_client else self._server_context
+        return TlsChannel(context, is_client=is_client)
 
     def expires_in_s(self) -> float:
-        """Seconds until the certificate expires; negative afterwards."""
+        """Return the seconds until the certificate expires, which are negative afterwards."""
         self._load_if_changed()
         return (self._facts.not_after - datetime.now(UTC)).total_seconds()
 
-    def fault_of(self, channel: TlsChannel, *, dialled: str | None) -> str | None:
-        """Why the other side may not speak Raft here; None if it may.
+    def validate_peer(self, channel: TlsChannel, *, dialed: str | None) -> str | None:
+        """Return why the peer's certificate is not acceptable, or None if it is.
 
         Args:
-            dialled: id of the replica that this side connected to; None if the peer connected.
+            dialed: The id of the replica that this side dialed, or None if the peer dialed.
         """
         peer = channel.peer
         if peer is None:
@@ -54,9 +51,9 @@ class LinkTls:
             return f"its certificate is for {peer}, but this is cluster {self._own.cluster!r}"
         if peer.kind is not IdentityKind.MASTER:
             # An agent's certificate must not give access to the registry (Nomad CVE-2021-37218).
-            return f"its certificate is for {peer}, and only masters speak Raft"
-        if dialled is not None and peer.name != dialled:
-            return f"its certificate is for {peer}, not for {dialled!r}"
+            return f"its certificate is for {peer}, and only masters may use the Raft link"
+        if dialed is not None and peer.name != dialed:
+            return f"its certificate is for {peer}, not for {dialed!r}"
         if self._files.is_revoked(channel.certificate):
             return f"its certificate for {peer} was revoked"
         return None
@@ -68,13 +65,14 @@ class LinkTls:
                 return
             self._load()
         except TlsFilesRefused as error:
-            # Most likely only some of the files are replaced so far. The next session tries again.
-            if self._kept_old_because != str(error):
-                self._kept_old_because = str(error)
+            # Most likely only some of the files have been replaced so far. The next session
+            # retries.
+            if self._reload_error != str(error):
+                self._reload_error = str(error)
                 log.error("raft_certificate_kept_old", detail=str(error))
             return
         self._stamp = stamp
-        self._kept_old_because = ""
+        self._reload_error = ""
 
     def _load(self) -> None:
         files = self._files
@@ -85,12 +83,12 @@ class LinkTls:
             own=self._own,
             now=datetime.now(UTC),
         )
-        dialling = _context(ssl.PROTOCOL_TLS_CLIENT, files)
-        accepting = _context(ssl.PROTOCOL_TLS_SERVER, files)
+        client_context = _context(ssl.PROTOCOL_TLS_CLIENT, files)
+        server_context = _context(ssl.PROTOCOL_TLS_SERVER, files)
         # No session resumption: each session checks the certificates.
-        accepting.num_tickets = 0
+        server_context.num_tickets = 0
         self._facts: CertificateFacts = facts
-        self._dialling, self._accepting = dialling, accepting
+        self._client_context, self._server_context = client_context, server_context
         log.info(
             "raft_certificate_loaded",
             identity=str(self._own),
@@ -106,7 +104,7 @@ def _context(protocol: "ssl._SSLMethod", files: TlsFiles) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     # Both ends are this program, so older versions are not needed.
     context.minimum_version = ssl.TLSVersion.TLSv1_3
-    # Certificates are for members, not for hosts: `fault_of` checks them.
+    # Certificates name members instead of hosts, and `validate_peer` checks those names.
     context.check_hostname = False
     context.verify_mode = ssl.CERT_REQUIRED
     try:

@@ -18,10 +18,11 @@ _PAUSE_S: Final = 0.1
 
 
 class Listener:
-    """
+    """A TCP listener.
+
     Args:
-        new_protocol: called for each connection.
-        backlog: how many connections may wait to be accepted.
+        new_protocol: Called for each accepted connection.
+        backlog: The maximum number of connections that wait to be accepted.
     """
 
     def __init__(self, new_protocol: Callable[[], asyncio.Protocol], *, backlog: int) -> None:
@@ -31,7 +32,7 @@ class Listener:
         self._accepting: set[asyncio.Task[object]] = set()
 
     def start(self, host: str, port: int) -> None:
-        """Raises CannotListen."""
+        """Start listening. Raises `CannotListen` on failure."""
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         try:
             listener = socket.create_server((host, port), family=family, backlog=self._backlog)
@@ -39,7 +40,7 @@ class Listener:
             raise CannotListen("other masters", host, port, reason_of(error)) from error
         self._listener = listener
         self._listener.setblocking(False)
-        self._go_on()
+        self._resume()
 
     def stop(self) -> None:
         if self._listener is not None:
@@ -48,7 +49,7 @@ class Listener:
             self._listener = None
 
     async def wait_stopped(self) -> None:
-        """Returns when no connection is being accepted any more."""
+        """Wait until no connection is being accepted."""
         await asyncio.gather(*self._accepting, return_exceptions=True)
 
     def _accept(self) -> None:
@@ -59,10 +60,10 @@ class Listener:
         except (BlockingIOError, InterruptedError, ConnectionAbortedError):
             return
         except OSError as error:
-            # Most likely out of descriptors. Connections stay in the backlog meanwhile.
+            # The process is most likely out of file descriptors. Connections wait in the backlog.
             log.error("raft_accept_failed", error=str(error))
             loop.remove_reader(self._listener)
-            loop.call_later(_PAUSE_S, self._go_on)
+            loop.call_later(_PAUSE_S, self._resume)
             return
         connection.setblocking(False)
         task: asyncio.Task[object] = loop.create_task(
@@ -71,6 +72,6 @@ class Listener:
         self._accepting.add(task)
         task.add_done_callback(self._accepting.discard)
 
-    def _go_on(self) -> None:
+    def _resume(self) -> None:
         if self._listener is not None:
             asyncio.get_running_loop().add_reader(self._listener, self._accept)

@@ -8,16 +8,16 @@ from replication.membership import Configuration
 
 @dataclass(frozen=True, slots=True)
 class ReplicaInfo:
-    """A replica as it describes itself when a session begins.
+    """A replica's description of itself, sent when a session opens.
 
     Attributes:
-        configuration: number of the newest configuration that it knows; 0: none.
-        disk_id: of its data directory.
-        starts: how many times it was started from that directory.
-        incarnation: random, of this start.
-        term, voted_for: its term and its vote in that term; "" if it has not voted.
-        last_index: of the last entry on its disk.
-        command_version: see `ReplicationConfig`.
+        configuration: The number of the newest configuration that it knows, or 0 for none.
+        disk_id: The id of its data directory.
+        starts: How many times it was started from that directory.
+        incarnation: A random number that identifies this start.
+        term, voted_for: Its term, and its vote in that term or "".
+        last_index: The index of the last entry on its disk.
+        command_version: See `ReplicationConfig`.
     """
 
     configuration: int
@@ -39,7 +39,7 @@ class NewerConfiguration:
 
 @dataclass(frozen=True, slots=True)
 class StaleDisk:
-    """Sent to a replica that runs from an old copy of its disk: a later start was seen."""
+    """Sent to a replica that runs from a stale copy of its disk: the sender saw a later start."""
 
     disk_id: str
     starts: int
@@ -47,12 +47,12 @@ class StaleDisk:
 
 @dataclass(frozen=True, slots=True)
 class Append:
-    """From the leader.
+    """Raft's AppendEntries request.
 
     Attributes:
-        sequence: microseconds of the sender's clock when it was sent, always growing. An answer
-            echoes it, which proves that the follower had contact at that time or later.
-        entries: commands with their type byte, index, term; from prev_index + 1 on.
+        sequence: The send time in microseconds of the leader's clock, strictly increasing. The
+            response echoes it, which proves that the follower had contact at that time or later.
+        entries: The entries from `prev_index + 1` on, as (payload with type byte, index, term).
     """
 
     sequence: int
@@ -71,8 +71,7 @@ class Matched:
 
 @dataclass(frozen=True, slots=True)
 class Retry:
-    """Refuses an append, because its previous entry is missing. Asks for entries from this
-    index."""
+    """Rejects an append whose previous entry is missing, and requests entries from `retry_from`."""
 
     retry_from: int
 
@@ -83,16 +82,16 @@ class Heartbeat:
 
 
 @dataclass(frozen=True, slots=True)
-class HeartbeatAnswer:
+class HeartbeatResponse:
     pass
 
 
 @dataclass(frozen=True, slots=True)
 class VoteRequest:
-    """Asks for the vote of a term: Raft's RequestVote.
+    """Raft's RequestVote request.
 
     Attributes:
-        is_transfer: the leader of the previous term has asked for this election.
+        is_transfer: Whether the leader of the previous term requested this election.
     """
 
     last_index: int
@@ -126,11 +125,11 @@ class Stale:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotPart:
-    """A part of the leader's snapshot file, or the offer of one if `data` is empty.
+    """A chunk of the leader's snapshot file, or an offer of the snapshot if `data` is empty.
 
     Attributes:
-        snapshot: the file must match it once it is complete.
-        start: of `data` in the file.
+        snapshot: The description that the complete file must match.
+        start: The offset of `data` in the file.
     """
 
     sequence: int
@@ -141,12 +140,12 @@ class SnapshotPart:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotProgress:
-    """How much of a snapshot was received, from its beginning.
+    """Reports how many leading bytes of a snapshot were received.
 
     Attributes:
-        checksum: of the snapshot.
-        go_on_here: asks for the part that begins at `received_bytes`: the answer to an offer, and
-            to a part that does not follow the previous one.
+        checksum: Identifies the snapshot.
+        resume: Requests the chunk that starts at `received_bytes`. It is set in the response to an
+            offer, and to a chunk that is out of order.
     """
 
     checksum: int
@@ -156,15 +155,15 @@ class SnapshotProgress:
 
 @dataclass(frozen=True, slots=True)
 class TimeoutNow:
-    """Asks a follower that has the leader's whole log to start an election at once."""
+    """Asks a follower that has the leader's whole log to start an election immediately."""
 
 
 @dataclass(frozen=True, slots=True)
 class StateDigest:
-    """The hash of the sender's state after this entry.
+    """The digest of the sender's state after entry `index`.
 
     Attributes:
-        state_format: only digests of the same format are compared.
+        state_format: Only digests of the same format are compared.
     """
 
     index: int
@@ -177,7 +176,7 @@ Body = (
     | Matched
     | Retry
     | Heartbeat
-    | HeartbeatAnswer
+    | HeartbeatResponse
     | VoteRequest
     | Vote
     | PreVoteRequest
@@ -192,12 +191,12 @@ Body = (
 
 @dataclass(frozen=True, slots=True)
 class Envelope:
-    """A message, with what accompanies every one.
+    """A message with the header that every message carries.
 
     Attributes:
-        term: the sender's, when it was sent (S1).
-        echo: sequence of the message that this one answers; 0 if none.
-        is_short_of_space: the sender's disk is nearly full.
+        term: The sender's term when it sent the message (S1).
+        echo: The sequence of the request to which this message responds, or 0.
+        is_short_of_space: Whether the sender's disk is nearly full.
     """
 
     term: int

@@ -10,7 +10,7 @@ import structlog
 
 from protos.trimast.v1 import raft_link_pb2 as pb
 from replication.config import PeerAddress, ReplicationConfig
-from replication.engine.link.dialling import Dialling
+from replication.engine.link.dialling import Dialer
 from replication.engine.link.listener import Listener
 from replication.engine.link.messages import ReplicaInfo
 from replication.engine.link.session import Session
@@ -27,17 +27,17 @@ log = structlog.get_logger(__name__)
 PROTOCOL_VERSION: Final = 2
 HANDSHAKES_MAX: Final = 64
 OTHER_USER: Final = "other_user"
-_OF_THIS_CLUSTER: Final = frozenset(
+_MEMBER_REFUSALS: Final = frozenset(
     {pb.RaftRefusal.NOT_ME, pb.RaftRefusal.UNKNOWN_REPLICA, pb.RaftRefusal.OLD_SESSION}
 )
-"""Reasons to refuse a replica that has named this cluster."""
+"""The reasons for refusing a replica that claims to belong to this cluster."""
 _CLOSE_TIMEOUT_S: Final = 2.0
 
 
-class LinkUser(Protocol):
+class LinkListener(Protocol):
     @property
     def info(self) -> ReplicaInfo:
-        """Sent to a peer when a session begins."""
+        """The description of this replica that is sent to a peer when a session opens."""
 
     def session_opened(self, peer: str, info: ReplicaInfo) -> None: ...
 
@@ -46,16 +46,16 @@ class LinkUser(Protocol):
     def received(self, peer: str, frame: bytes) -> None: ...
 
     def all_received(self) -> None:
-        """All frames that arrived together were delivered."""
+        """Handle the end of a batch of frames that arrived together."""
 
 
-class Net:
-    """Implements `outbox.Links`, and `session.SessionOwner`."""
+class Network:
+    """The network of one replica. Implements `Links` and `SessionOwner`."""
 
     def __init__(
         self,
         config: ReplicationConfig,
-        user: LinkUser,
+        link_listener: LinkListener,
         *,
         random: Random,
         observer: LogObserver,
@@ -64,25 +64,25 @@ class Net:
         self._config = config
         self._contacts: dict[str, PeerAddress] = dict(config.peers)
         self._tls = tls
-        self._user = user
+        self._link_listener = link_listener
         self._observer = observer
-        self._sessions_dialled = 0
+        self._sessions_dialed = 0
         self._open: dict[str, Session] = {}
         self._handshakes: dict[Session, asyncio.TimerHandle] = {}
         self._sessions: set[Session] = set()
         self._newest_hello: dict[str, tuple[int, int]] = {}
         self._refusals: dict[str, str] = {}
-        self._refused_lately: deque[str] = deque(maxlen=HANDSHAKES_MAX)
+        self._recent_refusals: deque[str] = deque(maxlen=HANDSHAKES_MAX)
         self._users = LocalUsers(config.allow_users)
         self._listener = Listener(self.new_session, backlog=HANDSHAKES_MAX)
         self._is_started = False
-        self._dialling = Dialling(config, self, random)
+        self._dialer = Dialer(config, self, random)
         self._is_closed = False
 
     def start(self) -> None:
-        """Raises `OSError` if it cannot listen."""
+        """Start listening and dialing. Raises `OSError` if the address cannot be bound."""
         if not (self._contacts or self._tls or self._config.insecure or self._config.is_local):
-            # A single replica that no other could connect to: adding one takes certificates.
+            # No peer could connect to this single replica, since adding one requires certificates.
             return
         self._listener.start(self._config.listen_host, self._config.listen_port)
         self._is_started = True
@@ -94,17 +94,17 @@ class Net:
         )
         if self._config.insecure and self._tls is None:
             log.warning("raft_link_insecure", detail="any client of the port can act as a replica")
-        self._dialling.follow(self._contacts)
+        self._dialer.update(self._contacts)
 
     def set_contacts(self, contacts: Mapping[str, PeerAddress]) -> None:
         moved = {p for p, address in self._contacts.items() if contacts.get(p) != address}
         self._contacts = dict(contacts)
         for peer in moved:
-            self._dialling.drop(peer)
+            self._dialer.drop(peer)
             if peer in self._open:
                 self._open[peer].close()
         if self._is_started:
-            self._dialling.follow(self._contacts)
+            self._dialer.update(self._contacts)
 
     @property
     def contacts(self) -> Mapping[str, PeerAddress]:
@@ -116,9 +116,9 @@ class Net:
         if session is not None:
             session.close()
 
-    def end_revoked(self) -> None:
+    def close_revoked(self) -> None:
         for session in list(self._open.values()):
-            if self._fault_of_certificate(session) is not None:
+            if self._validate_certificate(session) is not None:
                 session.abort()
 
     def send(self, peer: str, frame: bytes) -> None:
@@ -127,16 +127,16 @@ class Net:
             session.send(frame)
 
     def abort(self) -> None:
-        """Close all connections at once."""
+        """Close all connections immediately."""
         self._is_closed = True
         self._listener.stop()
-        self._dialling.stop()
+        self._dialer.stop()
         for session in list(self._sessions):
             session.abort()
 
     async def close(self) -> None:
         self.abort()
-        await self._dialling.wait_stopped()
+        await self._dialer.wait_stopped()
         await self._listener.wait_stopped()
         async with asyncio.timeout(_CLOSE_TIMEOUT_S):
             while self._sessions:
@@ -148,7 +148,7 @@ class Net:
         if len(self._handshakes) >= HANDSHAKES_MAX or self._is_closed:
             session.abort()
             return
-        if session.dialled is None and self._is_of_other_user(session):
+        if session.dialed is None and self._reject_other_user(session):
             return
         loop = asyncio.get_running_loop()
         self._handshakes[session] = loop.call_later(
@@ -156,20 +156,20 @@ class Net:
         )
 
     def ready(self, session: Session) -> None:
-        fault = self._fault_of_certificate(session)
-        if fault is not None:
-            refusal = pb.RaftRefusal(cause=pb.RaftRefusal.UNKNOWN_REPLICA, detail=fault)
+        problem = self._validate_certificate(session)
+        if problem is not None:
+            refusal = pb.RaftRefusal(cause=pb.RaftRefusal.UNKNOWN_REPLICA, detail=problem)
             self._refuse(session, refusal, TlsFailure.WRONG_IDENTITY)
-        elif session.dialled is not None:
-            self._sessions_dialled += 1
-            info = self._user.info
+        elif session.dialed is not None:
+            self._sessions_dialed += 1
+            info = self._link_listener.info
             hello = pb.RaftHello(
                 protocol_version=PROTOCOL_VERSION,
                 cluster_id=self._config.cluster_id,
                 replica_id=self._config.replica_id,
-                to_replica_id=session.dialled,
+                to_replica_id=session.dialed,
                 incarnation=info.incarnation,
-                session=self._sessions_dialled,
+                session=self._sessions_dialed,
                 standing=put_info(info),
             )
             session.send(pb.RaftFrame(hello=hello).SerializeToString())
@@ -177,15 +177,15 @@ class Net:
     def frame_received(self, session: Session, frame: bytes) -> None:
         try:
             if session.peer is not None:
-                self._user.received(session.peer, frame)
+                self._link_listener.received(session.peer, frame)
             else:
-                self._shake_hands(session, parse_frame(frame))
+                self._handle_handshake(session, parse_frame(frame))
         except MalformedFrame as error:
             self._reject(session, "malformed_frame", detail=str(error))
 
     def frames_ended(self, session: Session) -> None:
         if session.peer is not None:
-            self._user.all_received()
+            self._link_listener.all_received()
 
     def frame_too_large(self, session: Session, size_bytes: int) -> None:
         self._reject(session, "frame_too_large", detail=f"{size_bytes} bytes")
@@ -201,64 +201,64 @@ class Net:
         if handle is not None:
             handle.cancel()
         peer = session.peer
-        if peer is None and session.dialled is not None and session.closed_by_peer:
+        if peer is None and session.dialed is not None and session.closed_by_peer:
             what = "before the TLS handshake" if self._tls is not None else "before the handshake"
             self._reject(session, "cut_short", f"closed by the other side {what}")
         if peer is None or self._open.get(peer) is not session:
             return
         del self._open[peer]
         log.info("raft_session_closed", peer=peer, by_peer=session.closed_by_peer)
-        self._user.session_closed(peer, by_peer=session.closed_by_peer)
+        self._link_listener.session_closed(peer, by_peer=session.closed_by_peer)
 
     # The handshake.
 
-    def _shake_hands(self, session: Session, frame: pb.RaftFrame) -> None:
+    def _handle_handshake(self, session: Session, frame: pb.RaftFrame) -> None:
         match frame.WhichOneof("content"):
-            case "hello" if session.dialled is None:
-                self._answer_hello(session, frame.hello)
-            case "welcome" if session.dialled is not None:
-                if frame.welcome.replica_id != session.dialled:
-                    raise MalformedFrame(f"{frame.welcome.replica_id!r} is not {session.dialled!r}")
+            case "hello" if session.dialed is None:
+                self._handle_hello(session, frame.hello)
+            case "welcome" if session.dialed is not None:
+                if frame.welcome.replica_id != session.dialed:
+                    raise MalformedFrame(f"{frame.welcome.replica_id!r} is not {session.dialed!r}")
                 # Another user may have taken the port of a dead replica. The kernel knows the owner
-                # of a connection only once the other side has accepted it: so check now.
-                if self._is_of_other_user(session):
+                # of a connection only after the other side has accepted it, so check now.
+                if self._reject_other_user(session):
                     return
-                self._opened(session, session.dialled, get_info(frame.welcome.standing))
-            case "refusal" if session.dialled is not None:
+                self._opened(session, session.dialed, get_info(frame.welcome.standing))
+            case "refusal" if session.dialed is not None:
                 cause = pb.RaftRefusal.Cause.Name(frame.refusal.cause)
-                self._note_refusal(session.dialled, f"{cause}: {frame.refusal.detail}")
+                self._log_refusal(session.dialed, f"{cause}: {frame.refusal.detail}")
                 session.abort()
-            case "refusal" if session.certificate_of is not None:
+            case "refusal" if session.peer_identity is not None:
                 self._reject(session, "refused_by_peer", detail=repr(frame.refusal.detail))
             case other:
                 raise MalformedFrame(f"{other} instead of a handshake")
 
-    def _answer_hello(self, session: Session, hello: pb.RaftHello) -> None:
-        certified = session.certificate_of
+    def _handle_hello(self, session: Session, hello: pb.RaftHello) -> None:
+        certified = session.peer_identity
         if certified is not None and certified.name != hello.replica_id:
             detail = f"its certificate is for {certified}, but its id is {hello.replica_id!r}"
             refusal = pb.RaftRefusal(cause=pb.RaftRefusal.UNKNOWN_REPLICA, detail=detail)
             self._refuse(session, refusal, TlsFailure.WRONG_IDENTITY)
             return
-        refused = self._refusal(hello)
+        refused = self._validate_hello(hello)
         if refused is not None:
-            is_ours = refused.cause in _OF_THIS_CLUSTER
+            is_ours = refused.cause in _MEMBER_REFUSALS
             self._refuse(session, refused, "not_a_member" if is_ours else "peer_refused")
             return
         info = get_info(hello.standing)
         self._newest_hello[hello.replica_id] = (hello.incarnation, hello.session)
         welcome = pb.RaftWelcome(
-            replica_id=self._config.replica_id, standing=put_info(self._user.info)
+            replica_id=self._config.replica_id, standing=put_info(self._link_listener.info)
         )
         session.send(pb.RaftFrame(welcome=welcome).SerializeToString())
         self._opened(session, hello.replica_id, info)
 
-    def _is_of_other_user(self, session: Session) -> bool:
-        """Closes a session over loopback if its other end belongs to a user who is not allowed."""
+    def _reject_other_user(self, session: Session) -> bool:
+        """Close a loopback session whose peer is a disallowed local user; return True if so."""
         why = self._users.refusal_on("raft", session.transport)
         if why is None:
             return False
-        if self._tls is None and session.dialled is None:
+        if self._tls is None and session.dialed is None:
             refusal = pb.RaftRefusal(cause=pb.RaftRefusal.UNKNOWN_REPLICA, detail=why)
             self._refuse(session, refusal, OTHER_USER)
         else:
@@ -266,19 +266,19 @@ class Net:
             session.abort()
         return True
 
-    def _fault_of_certificate(self, session: Session) -> str | None:
+    def _validate_certificate(self, session: Session) -> str | None:
         if self._tls is None:
             return None
         assert session.tls is not None
-        return self._tls.fault_of(session.tls, dialled=session.dialled)
+        return self._tls.validate_peer(session.tls, dialed=session.dialed)
 
     def _refuse(self, session: Session, refusal: pb.RaftRefusal, label: str) -> None:
-        if refusal.detail not in self._refused_lately:
+        if refusal.detail not in self._recent_refusals:
             # A refused peer keeps trying: log each reason once.
-            self._refused_lately.append(refusal.detail)
+            self._recent_refusals.append(refusal.detail)
             log.error(
                 "raft_peer_refused",
-                peer=session.dialled,
+                peer=session.dialed,
                 address=session.address,
                 cause=pb.RaftRefusal.Cause.Name(refusal.cause),
                 detail=refusal.detail,
@@ -287,7 +287,7 @@ class Net:
         session.send(pb.RaftFrame(refusal=refusal).SerializeToString())
         session.close()
 
-    def _refusal(self, hello: pb.RaftHello) -> pb.RaftRefusal | None:
+    def _validate_hello(self, hello: pb.RaftHello) -> pb.RaftRefusal | None:
         refused = pb.RaftRefusal
         ours = self._config
         if hello.protocol_version != PROTOCOL_VERSION:
@@ -315,21 +315,21 @@ class Net:
         if older is not None:
             # N9: one session with each peer, so that its messages stay in order.
             older.abort()
-            self._user.session_closed(peer, by_peer=False)
+            self._link_listener.session_closed(peer, by_peer=False)
         session.peer = peer
         self._open[peer] = session
         self._refusals.pop(peer, None)
-        self._refused_lately.clear()  # If the same happens again, it is news.
+        self._recent_refusals.clear()  # Log the next occurrence of each problem again.
         log.info("raft_session_opened", peer=peer, address=session.address)
-        self._user.session_opened(peer, info)
+        self._link_listener.session_opened(peer, info)
 
     def _reject(
         self, session: Session, cause: str, detail: str = "", *, abort: bool = True
     ) -> None:
-        if self._is_news_about(session, f"{cause}: {detail}"):
+        if self._is_new_session_problem(session, f"{cause}: {detail}"):
             log.warning(
                 "raft_session_rejected",
-                peer=session.peer or session.dialled,
+                peer=session.peer or session.dialed,
                 address=session.address,
                 cause=cause,
                 detail=detail,
@@ -338,35 +338,35 @@ class Net:
         if abort:
             session.abort()
 
-    def _note_refusal(self, peer: str, text: str) -> None:
-        if self._is_news(peer, text):
+    def _log_refusal(self, peer: str, text: str) -> None:
+        if self._is_new_peer_problem(peer, text):
             log.error("raft_refused_by_peer", peer=peer, detail=text)
 
-    def _is_news_about(self, session: Session, text: str) -> bool:
-        if session.dialled is not None:
-            return self._is_news(session.dialled, text)
-        # Who connects is not known, and tries again from another port.
+    def _is_new_session_problem(self, session: Session, text: str) -> bool:
+        if session.dialed is not None:
+            return self._is_new_peer_problem(session.dialed, text)
+        # The peer is unknown, and retries from a different port each time.
         host = (session.address or "").rpartition(":")[0]
-        if (reason := f"{host} {text}") in self._refused_lately:
+        if (reason := f"{host} {text}") in self._recent_refusals:
             return False
-        self._refused_lately.append(reason)
+        self._recent_refusals.append(reason)
         return True
 
-    def _is_news(self, peer: str, text: str) -> bool:
-        """Whether this differs from the last problem with the peer, which is retried for ever."""
+    def _is_new_peer_problem(self, peer: str, text: str) -> bool:
+        """Return whether this differs from the last logged problem with the peer."""
         if self._refusals.get(peer) == text:
             return False
         self._refusals[peer] = text
         return True
 
-    # For `Dialling`.
+    # Called by `Dialer`.
 
-    def new_session(self, dialled: str | None = None) -> Session:
+    def new_session(self, dialed: str | None = None) -> Session:
         tls = None
         if self._tls is not None:
-            tls = self._tls.channel(is_dialling=dialled is not None)
+            tls = self._tls.channel(is_client=dialed is not None)
         session = Session(self, outbound_bytes_max=self._config.outbound_bytes_max, tls=tls)
-        session.dialled = dialled
+        session.dialed = dialed
         self._sessions.add(session)
         return session
 

@@ -1,4 +1,4 @@
-"""Sends messages, after the term and the vote that they show are on disk.
+"""Sends messages only after the term and vote that they reveal are on disk.
 
 A replica that forgot its vote in a power failure could vote again in the same term, and that term
 could have two leaders (Ongaro, "Consensus: Bridging Theory and Practice", 2014, section 3.8; R6).
@@ -17,11 +17,13 @@ class Links(Protocol):
     """Sessions with the other replicas. Each delivers frames in order, or closes."""
 
     def send(self, peer: str, frame: bytes) -> None:
-        """Must not call back into the engine, not even if the session breaks."""
+        """Send a frame. This must not call back into the engine, even if the session breaks."""
 
     def close_session(self, peer: str) -> None:
-        """Close the session without calling `session_closed`, and connect again if the peer is
-        still a contact. Messages that were sent before may be lost."""
+        """Close the session without calling `session_closed`, and reconnect to a current contact.
+
+        Messages that were sent earlier may be lost.
+        """
 
     def set_contacts(self, contacts: Mapping[str, PeerAddress]) -> None:
         """Keep sessions with these replicas only."""
@@ -38,7 +40,7 @@ class Outbox:
         self.open_sessions: Final[set[str]] = set()
 
     def space_changed(self, *, is_short: bool) -> None:
-        """Every envelope reports it, so that peers know it from the first message on."""
+        """Set the disk space flag that every envelope carries, starting with the next message."""
         self._is_short_of_space = is_short
         self._last = (0, 0, Stale(), b"")
 

@@ -1,11 +1,11 @@
-"""Collects the engine's messages until the end of its turn, to send them while the disk syncs."""
+"""Collects the messages of one engine step, to send them while the disk syncs."""
 
 from collections.abc import Mapping
 from operator import itemgetter
 from typing import Final
 
 from replication.config import PeerAddress
-from replication.engine.link.net import Net
+from replication.engine.link.net import Network
 
 _PEER: Final = itemgetter(0)
 
@@ -13,7 +13,7 @@ _PEER: Final = itemgetter(0)
 class SendQueue:
     """Implements `outbox.Links`."""
 
-    def __init__(self, net: Net) -> None:
+    def __init__(self, net: Network) -> None:
         self._net = net
         self._waiting: list[tuple[str, bytes]] = []
 
@@ -26,7 +26,7 @@ class SendQueue:
         self._waiting.clear()
 
     def forget(self, peer: str) -> None:
-        """Drop messages of a session that has ended: they must not arrive in the next one."""
+        """Drop the messages of a closed session, which must not arrive in the next one."""
         self._waiting = [(to, frame) for to, frame in self._waiting if to != peer]
 
     def close_session(self, peer: str) -> None:

@@ -1,4 +1,4 @@
-"""A connection between two replicas: frames in order, each with its length before it."""
+"""A connection between two replicas that carries length-prefixed frames in order."""
 
 import asyncio
 import errno
@@ -11,8 +11,8 @@ from trimast.model.identity import Identity
 
 _LENGTH_BYTES: Final = 4
 HANDSHAKE_FRAME_BYTES_MAX: Final = 1024
-"""The largest frame before the handshake is done: unknown clients must not use much memory."""
-_UNANSWERED_MAX_MS: Final = 3_000
+"""The maximum frame size during the handshake, which limits the memory of unknown clients."""
+_TCP_USER_TIMEOUT_MS: Final = 3_000
 _KEEPALIVE_IDLE_S: Final = 2
 _GONE: Final = {errno.ECONNRESET, errno.EPIPE, errno.ECONNABORTED}
 
@@ -21,15 +21,14 @@ class SessionOwner(Protocol):
     def connection_made(self, session: "Session") -> None: ...
 
     def ready(self, session: "Session") -> None:
-        """Frames can be sent and received. With TLS: the certificates were exchanged and are
-        valid."""
+        """Start the handshake. With TLS, the certificates have been exchanged and verified."""
 
     def tls_failed(self, session: "Session", failure: TlsFailure, detail: str) -> None: ...
 
     def frame_received(self, session: "Session", frame: bytes) -> None: ...
 
     def frames_ended(self, session: "Session") -> None:
-        """All frames that arrived together were delivered."""
+        """Handle the end of a batch of frames that arrived together."""
 
     def frame_too_large(self, session: "Session", size_bytes: int) -> None: ...
 
@@ -37,12 +36,12 @@ class SessionOwner(Protocol):
 
 
 class Session(asyncio.Protocol):
-    """A connection to one peer, from the handshake to its end.
+    """A connection to one peer.
 
     Attributes:
-        peer: set by the owner once the handshake is done.
-        closed_by_peer: the other side, or its system, closed the connection.
-        ended: set when the connection is gone.
+        peer: The peer's id, which the owner sets after the handshake.
+        closed_by_peer: Whether the peer or its kernel closed the connection.
+        ended: Set when the connection is closed.
     """
 
     def __init__(
@@ -56,7 +55,7 @@ class Session(asyncio.Protocol):
         self._received = bytearray()
         self._is_aborted = False
         self.peer: str | None = None
-        self.dialled: str | None = None
+        self.dialed: str | None = None
         self.closed_by_peer = False
         self.ended = asyncio.Event()
 
@@ -78,18 +77,18 @@ class Session(asyncio.Protocol):
         return self._tls
 
     @property
-    def certificate_of(self) -> Identity | None:
+    def peer_identity(self) -> Identity | None:
         return None if self._tls is None else self._tls.peer
 
     def send(self, frame: bytes) -> None:
-        """Aborts the session if too much data waits for a slow reader."""
+        """Send a frame, or abort the session if too much data is waiting for a slow reader."""
         if self._transport is None or self._is_aborted:
             return
         data = len(frame).to_bytes(_LENGTH_BYTES, "big") + frame
         if self._tls is None:
             self._transport.write(data)
         else:
-            self._tls.seal(data)
+            self._tls.encrypt(data)
             self._transport.write(self._tls.to_send())
         if self._transport.get_write_buffer_size() > self._outbound_bytes_max:
             self.abort()
@@ -101,7 +100,7 @@ class Session(asyncio.Protocol):
             self._transport.close()
 
     def abort(self) -> None:
-        """Close at once. Nothing more is sent or received; `ended` is set in a later turn."""
+        """Close immediately, dropping unsent data. `ended` is set in a later loop iteration."""
         self._is_aborted = True
         if self._transport is not None:
             self._transport.abort()
@@ -112,16 +111,16 @@ class Session(asyncio.Protocol):
             self._transport.abort()
             return
         connection = self._transport.get_extra_info("socket")
-        # asyncio sets it for outgoing connections only. Without it a second small message waits up
-        # to 40 ms for the acknowledgement of the first.
+        # asyncio sets this only for outgoing connections. Without it, a second small message waits
+        # up to 40 ms for the acknowledgement of the first.
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        _watch_for_silence(connection)
+        _enable_keepalive(connection)
         self._owner.connection_made(self)
         if self._transport.is_closing():
             return
         if self._tls is None:
             self._owner.ready(self)
-        elif self.dialled is not None:
+        elif self.dialed is not None:
             self._tls.begin()
             self._transport.write(self._tls.to_send())
 
@@ -129,18 +128,18 @@ class Session(asyncio.Protocol):
         if self._is_aborted:
             return
         if self._tls is not None:
-            self._decipher(self._tls, data)
+            self._decrypt(self._tls, data)
         elif self.peer is None and not self._received and looks_like_tls(data):
-            self._owner.tls_failed(self, TlsFailure.UNEXPECTED, "plaintext is spoken here")
+            self._owner.tls_failed(self, TlsFailure.UNEXPECTED, "this replica does not use TLS")
         else:
-            self._take(data)
+            self._parse_frames(data)
 
-    def _decipher(self, tls: TlsChannel, data: bytes) -> None:
+    def _decrypt(self, tls: TlsChannel, data: bytes) -> None:
         assert self._transport is not None
         try:
             data = tls.receive(data)
         except TlsFailed as error:
-            # Tells the other side the reason.
+            # Send the TLS alert that tells the peer the reason.
             self._transport.write(tls.to_send())
             self._owner.tls_failed(self, error.failure, str(error))
             return
@@ -148,12 +147,12 @@ class Session(asyncio.Protocol):
         if tls.is_open and not self._is_ready:
             self._is_ready = True
             self._owner.ready(self)
-        self._take(data)
+        self._parse_frames(data)
         if tls.is_ended and not self._is_aborted:
             self.eof_received()
             self._transport.close()
 
-    def _take(self, data: bytes) -> None:
+    def _parse_frames(self, data: bytes) -> None:
         received = self._received
         received += data
         start = 0
@@ -183,10 +182,10 @@ class Session(asyncio.Protocol):
         self.ended.set()
 
 
-def _watch_for_silence(connection: socket.socket) -> None:
-    """Have the kernel close a connection whose other side has disappeared."""
+def _enable_keepalive(connection: socket.socket) -> None:
+    """Make the kernel close the connection if the peer disappears."""
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, _KEEPALIVE_IDLE_S)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3)
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _UNANSWERED_MAX_MS)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _TCP_USER_TIMEOUT_MS)

@@ -10,8 +10,8 @@ _READ_BYTES: Final = 256 * 1024
 _ALERT: Final = 0x15
 _HANDSHAKE: Final = 0x16
 _MAJOR_VERSION: Final = 0x03
-_SPEAK_TLS: Final = bytes.fromhex("15030300020246")
-"""A fatal alert, protocol_version: the answer to a client that speaks plaintext."""
+_PROTOCOL_VERSION_ALERT: Final = bytes.fromhex("15030300020246")
+"""The fatal alert `protocol_version`, which is the response to a plaintext client."""
 _NOT_YET_VALID: Final = 9
 _EXPIRED: Final = 10
 _NOT_FROM_OUR_AUTHORITY: Final = {7, 18, 19, 20, 21}
@@ -19,7 +19,7 @@ _NOT_FROM_OUR_AUTHORITY: Final = {7, 18, 19, 20, 21}
 
 
 class TlsFailure(StrEnum):
-    """Why a TLS handshake or connection failed. Used as labels of a metric."""
+    """The reasons for which TLS fails. The values are metric labels."""
 
     PLAINTEXT = "tls_plaintext"
     UNEXPECTED = "tls_unexpected"
@@ -43,22 +43,22 @@ class TlsChannel:
     """Encrypts and decrypts the bytes of one session.
 
     Attributes:
-        is_open: the handshake is done on this side. The connecting side is done before the other
-            has checked its certificate.
-        is_ended: the other side has closed the connection.
+        is_open: Whether this side has completed the handshake. The client completes it before the
+            server has checked the client's certificate.
+        is_ended: Whether the peer has closed the connection.
     """
 
-    def __init__(self, context: ssl.SSLContext, *, is_dialling: bool) -> None:
+    def __init__(self, context: ssl.SSLContext, *, is_client: bool) -> None:
         self._incoming = ssl.MemoryBIO()
         self._send_queue = ssl.MemoryBIO()
-        self._tls = context.wrap_bio(self._incoming, self._send_queue, server_side=not is_dialling)
+        self._tls = context.wrap_bio(self._incoming, self._send_queue, server_side=not is_client)
         self._has_received = False
         self.is_open = False
         self.is_ended = False
 
     @property
     def peer(self) -> Identity | None:
-        """The identity in the other side's certificate; None if it has none."""
+        """The identity in the peer's certificate, or None if it has none."""
         try:
             certificate = self._tls.getpeercert() or {}
         except ValueError:
@@ -69,33 +69,33 @@ class TlsChannel:
 
     @property
     def certificate(self) -> bytes:
-        """Of the other side, in DER format."""
+        """The peer's certificate in DER format."""
         return self._tls.getpeercert(binary_form=True) or b""
 
     def begin(self) -> None:
         """Start the handshake: `to_send` returns the first message."""
-        self._shake_hands()
+        self._do_handshake()
 
     def receive(self, data: bytes) -> bytes:
-        """Returns the data that could be decrypted.
+        """Return the data that could be decrypted.
 
         Raises:
-            TlsFailed: the connection is broken. `to_send` returns the alert for the other side.
+            TlsFailed: The connection is broken. `to_send` returns the alert for the peer.
         """
         if not self._has_received:
             self._has_received = True
             if data[0] not in (_ALERT, _HANDSHAKE):
-                self._send_queue.write(_SPEAK_TLS)
-                raise TlsFailed(TlsFailure.PLAINTEXT, "TLS is spoken here")
+                self._send_queue.write(_PROTOCOL_VERSION_ALERT)
+                raise TlsFailed(TlsFailure.PLAINTEXT, "this replica requires TLS")
         self._incoming.write(data)
         try:
             if not self.is_open:
-                self._shake_hands()
+                self._do_handshake()
             return self._read() if self.is_open else b""
         except ssl.SSLError as error:
-            raise _named(error) from error
+            raise _classify_error(error) from error
 
-    def seal(self, data: bytes) -> None:
+    def encrypt(self, data: bytes) -> None:
         """Encrypt data for `to_send`."""
         left = memoryview(data)
         while left:
@@ -105,7 +105,7 @@ class TlsChannel:
     def to_send(self) -> bytes:
         return self._send_queue.read()
 
-    def _shake_hands(self) -> None:
+    def _do_handshake(self) -> None:
         try:
             self._tls.do_handshake()
         except ssl.SSLWantReadError:
@@ -124,19 +124,19 @@ class TlsChannel:
 
 
 def looks_like_tls(data: bytes) -> bool:
-    """Whether these first bytes of a connection are of a TLS handshake or alert.
+    """Return whether the first bytes of a connection are a TLS handshake or alert.
 
-    No plaintext session begins with them: as the length of a frame they would be far too large.
+    No plaintext session starts with these bytes, since they would be a far too large frame length.
     """
     return len(data) >= 2 and data[0] in (_ALERT, _HANDSHAKE) and data[1] == _MAJOR_VERSION
 
 
-def _named(error: ssl.SSLError) -> TlsFailed:
+def _classify_error(error: ssl.SSLError) -> TlsFailed:
     reason = error.reason or type(error).__name__
     if isinstance(error, ssl.SSLCertVerificationError):
         return TlsFailed(_failed_verification(error.verify_code), error.verify_message)
     if reason == "PEER_DID_NOT_RETURN_A_CERTIFICATE":
-        return TlsFailed(TlsFailure.CERTIFICATE_MISSING, "it showed no certificate")
+        return TlsFailed(TlsFailure.CERTIFICATE_MISSING, "the peer presented no certificate")
     if "ALERT" in reason:
         return TlsFailed(TlsFailure.REFUSED_BY_PEER, reason)
     return TlsFailed(TlsFailure.BROKEN, reason)

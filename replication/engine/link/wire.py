@@ -115,7 +115,7 @@ def _put_body(wire: pb.RaftEnvelope, body: msg.Body) -> None:
             wire.append_answer.retry_from = body.retry_from
         case msg.Heartbeat():
             wire.heartbeat.sequence = body.sequence
-        case msg.HeartbeatAnswer():
+        case msg.HeartbeatResponse():
             wire.heartbeat_answer.SetInParent()
         case msg.VoteRequest():
             wire.vote_request.last_index = body.last_index
@@ -163,7 +163,7 @@ def _get_body(wire: pb.RaftEnvelope) -> msg.Body:
         case "heartbeat":
             return msg.Heartbeat(_check_number(wire.heartbeat.sequence, 1))
         case "heartbeat_answer":
-            return msg.HeartbeatAnswer()
+            return msg.HeartbeatResponse()
         case "vote_request":
             request = wire.vote_request
             return msg.VoteRequest(

@@ -35,12 +35,12 @@ MESSAGE_BYTES: Final = 2 * MIB
 _FROM_LEARNERS: Final = (
     msg.Matched,
     msg.Retry,
-    msg.HeartbeatAnswer,
+    msg.HeartbeatResponse,
     msg.SnapshotProgress,
     msg.Stale,
 )
 """Messages accepted from a replica without a vote."""
-_ROUTINE_ANSWERS: Final = (msg.Matched, msg.HeartbeatAnswer)
+_ROUTINE_ANSWERS: Final = (msg.Matched, msg.HeartbeatResponse)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -292,7 +292,7 @@ class RaftInstance:
                 self._following.on_heartbeat(peer, term, body)
             case msg.SnapshotPart():
                 self._receiving.on_part(peer, term, body)
-            case msg.Matched() | msg.Retry() | msg.HeartbeatAnswer() | msg.SnapshotProgress():
+            case msg.Matched() | msg.Retry() | msg.HeartbeatResponse() | msg.SnapshotProgress():
                 self._received_answer(peer, envelope)
             case msg.PreVoteRequest():
                 self.elections.on_pre_vote_request(peer, body)

@@ -49,7 +49,7 @@ class Reconfiguring:
             return False
         self._membership.adopt(self._next)
         log.info(
-            "configuration_begun",
+            "configuration_started",
             number=self._next.number,
             members=sorted(self._next.members),
             base_index=self._next.base_index,

@@ -79,7 +79,7 @@ class Following:
             return
         self.leader_commit_index = max(self.leader_commit_index, append.commit_index)
         if self.is_short_of_space and not self._has_space_for(term, append):
-            self._outbox.send(peer, msg.HeartbeatAnswer(), echo=append.sequence)
+            self._outbox.send(peer, msg.HeartbeatResponse(), echo=append.sequence)
             return
         self._echo = append.sequence
         self._matched_index = None
@@ -130,7 +130,7 @@ class Following:
             return
         if term > self._core.term:
             self._core.adopt_term(term)
-        self._outbox.send(peer, msg.HeartbeatAnswer(), echo=heartbeat.sequence)
+        self._outbox.send(peer, msg.HeartbeatResponse(), echo=heartbeat.sequence)
 
     def send_matched(self, peer: str, next_index: int) -> None:
         matched_index = next_index - 1 if self._matched_index is None else self._matched_index

@@ -12,7 +12,7 @@ from typing import Final
 import structlog
 
 from replication.config import MIB
-from replication.engine.disk.files import AppendedFile
+from replication.engine.disk.files import AppendOnlyFile
 from replication.engine.disk.job_queue import Job, JobQueue
 from replication.engine.disk.snapshot_file import SnapshotDamaged, SnapshotInfo
 from replication.engine.disk.snapshot_store import SnapshotStore
@@ -48,7 +48,7 @@ class _Incoming:
     written_bytes: int = 0
     unwritten: list[bytes] = field(default_factory=list)
     is_being_written: bool = False
-    file: AppendedFile | None = None
+    file: AppendOnlyFile | None = None
 
 
 class ReceivingSnapshots:

@@ -24,7 +24,7 @@ from replication.engine.disk.snapshot_store import SNAPSHOT_SUFFIX, SnapshotStor
 from replication.engine.disk.term_file import COPIES, Ballot, TermFile, TermFileDamaged
 from replication.engine.disk.wal import Wal
 from replication.engine.disk.wal_damage import WalDamaged
-from replication.engine.disk.wal_scan import Damage, SegmentFound, scan
+from replication.engine.disk.wal_scan import Damage, SegmentSummary, scan
 from replication.engine.disk.wal_segments import SUFFIX
 from replication.engine.rescue.read_only_directory import ReadOnlyDirectory
 from replication.membership import BLANK, Configuration
@@ -91,7 +91,7 @@ class Findings:
     identity: Identity | None = None
     configuration: Configuration = BLANK
     ballot: Ballot | None = None
-    segments: list[SegmentFound] = field(default_factory=list)
+    segments: list[SegmentSummary] = field(default_factory=list)
     snapshots: list[SnapshotFound] = field(default_factory=list)
     log: LogFound | None = None
     damages: list[Damage] = field(default_factory=list)

@@ -88,6 +88,6 @@ def _joined(directory: Directory, store: SnapshotStore) -> Wal:
     if not any(name.endswith(SUFFIX) for name in directory.names()):
         # A new directory: its log begins after the snapshot.
         wal = Wal(directory, segment_bytes_max=_SEGMENT_BYTES_MAX)
-        wal.restart_behind(newest.index, newest.term)
+        wal.restart_after(newest.index, newest.term)
         return wal
     return Wal(directory, segment_bytes_max=_SEGMENT_BYTES_MAX, snapshot=newest)

@@ -13,7 +13,7 @@ from tests.bench.replication.replicas import Replicas
 WHOLE_LOG: Final = {"snapshot_after_bytes": 1 << 40, "snapshot_after_entries": 1 << 40}
 """Settings with which missed commands are sent as entries, not as a snapshot."""
 
-MANY_ENTRIES: Final = {**WHOLE_LOG, "entries_under_way_max": 1_000}
+MANY_ENTRIES: Final = {**WHOLE_LOG, "inflight_entries_max": 1_000}
 
 _SIZE_BYTES: Final = 32
 _WINDOW_S: Final = 0.5

@@ -109,7 +109,7 @@ def test_an_answer_without_effect_requests_no_step() -> None:
         assert wants_step(a), "it is committed now"
         a.run(0.005)
         a.receive("c", 1, msg.Matched(4), echo=sequence)
-        a.receive("b", 1, msg.HeartbeatAnswer(), echo=sequence)
+        a.receive("b", 1, msg.HeartbeatResponse(), echo=sequence)
         assert not wants_step(a)
 
 
@@ -121,7 +121,7 @@ def test_an_answer_for_a_pending_read_requests_a_step() -> None:
         a.run(0.005)
         assert not wants_step(a)
         asked = max(b.sequence for b in a.sent_to("c") if isinstance(b, msg.Heartbeat))
-        a.receive("c", 1, msg.HeartbeatAnswer(), echo=asked)
+        a.receive("c", 1, msg.HeartbeatResponse(), echo=asked)
         assert wants_step(a)
         a.run(0.005)
         assert outcomes == [ReadReady(2)]

@@ -26,7 +26,7 @@ def while_applying() -> StateMachineRaised:
 def test_out_of_memory_is_reported_with_a_remedy(error: Exception) -> None:
     fatal = end_of(error)
     assert fatal.cause is FatalCause.OUT_OF_MEMORY
-    assert "no more memory" in str(fatal)
+    assert "ran out of memory" in str(fatal)
     assert "limit of its unit" in str(fatal)
 
 

@@ -83,17 +83,17 @@ class SimDisk:
     def read(self, name: str) -> bytes:
         return bytes(self._files[name].data)
 
-    def create(self, name: str, *, grows_ahead: bool = False) -> SimFile:
+    def create(self, name: str, *, preallocate: bool = False) -> SimFile:
         self.before_operation("create")
         assert name not in self._files
         self._files[name] = _Content(bytearray())
-        return self._file(self._files[name], grows_ahead=grows_ahead)
+        return self._file(self._files[name], preallocate=preallocate)
 
-    def open(self, name: str, size_bytes: int, *, grows_ahead: bool = False) -> SimFile:
+    def open(self, name: str, size_bytes: int, *, preallocate: bool = False) -> SimFile:
         content = self._files[name]
         del content.data[size_bytes:]
         content.synced_bytes = content.durable_size_bytes = len(content.data)
-        return self._file(content, grows_ahead=grows_ahead)
+        return self._file(content, preallocate=preallocate)
 
     def read_part(self, name: str, start: int, size_bytes: int) -> bytes:
         return bytes(self._files[name].data[start : start + size_bytes])
@@ -178,8 +178,8 @@ class SimDisk:
         if self.fault is not None:
             self.fault(name)
 
-    def _file(self, content: _Content, *, grows_ahead: bool) -> SimFile:
-        return SimFile(self, content, ahead_bytes=self._ahead_bytes if grows_ahead else 0)
+    def _file(self, content: _Content, *, preallocate: bool) -> SimFile:
+        return SimFile(self, content, ahead_bytes=self._ahead_bytes if preallocate else 0)
 
     def _tear(self, content: _Content) -> None:
         unsynced = len(content.data) - content.synced_bytes

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from replication.engine.disk.files import RESERVE_BYTES, OsDirectory, Reserve
+from replication.engine.disk.files import RESERVE_BYTES, OsDirectory, SpaceReserve
 
 AHEAD_BYTES = 256 * 1024
 
@@ -16,7 +16,7 @@ def size_of(path: Path) -> int:
 
 
 def test_zeros_are_written_ahead_and_removed_at_the_end(tmp_path: Path) -> None:
-    file = OsDirectory(tmp_path).create("it", grows_ahead=True)
+    file = OsDirectory(tmp_path).create("it", preallocate=True)
     file.append(b"one")
     assert size_of(tmp_path / "it") == 3
     file.sync()
@@ -28,7 +28,7 @@ def test_zeros_are_written_ahead_and_removed_at_the_end(tmp_path: Path) -> None:
 
 
 def test_only_one_sync_of_many_makes_the_file_longer(tmp_path: Path) -> None:
-    file = OsDirectory(tmp_path).create("it", grows_ahead=True)
+    file = OsDirectory(tmp_path).create("it", preallocate=True)
     sizes = []
     for _ in range(1_000):
         file.append(bytes(1_000))
@@ -40,7 +40,7 @@ def test_only_one_sync_of_many_makes_the_file_longer(tmp_path: Path) -> None:
 
 
 def test_where_much_is_written_at_once_nothing_is_written_ahead(tmp_path: Path) -> None:
-    file = OsDirectory(tmp_path).create("it", grows_ahead=True)
+    file = OsDirectory(tmp_path).create("it", preallocate=True)
     file.append(bytes(100_000))
     file.sync()
     assert size_of(tmp_path / "it") == 100_000
@@ -60,11 +60,11 @@ def test_other_files_are_as_long_as_what_is_written(tmp_path: Path) -> None:
 
 def test_a_reopened_file_is_cut_to_its_size(tmp_path: Path) -> None:
     directory = OsDirectory(tmp_path)
-    file = directory.create("it", grows_ahead=True)
+    file = directory.create("it", preallocate=True)
     file.append(b"one, and this was not to be")
     file.sync()
     file.close()
-    file = directory.open("it", 3, grows_ahead=True)
+    file = directory.open("it", 3, preallocate=True)
     assert (tmp_path / "it").read_bytes() == b"one"
     file.append(b"two")
     file.sync()
@@ -77,7 +77,7 @@ def test_without_room_for_zeros_it_goes_on_without_them(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, written_before: int | None
 ) -> None:
     """On an almost full disk, the zeros do not fit, or only some of them."""
-    file = OsDirectory(tmp_path).create("it", grows_ahead=True)
+    file = OsDirectory(tmp_path).create("it", preallocate=True)
     real = os.pwrite
 
     def almost_full(descriptor: int, data: bytes, offset: int) -> int:
@@ -98,7 +98,7 @@ def test_without_room_for_zeros_it_goes_on_without_them(
 def test_other_errors_than_a_full_disk_are_raised(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    file = OsDirectory(tmp_path).create("it", grows_ahead=True)
+    file = OsDirectory(tmp_path).create("it", preallocate=True)
     file.append(b"one")
 
     def broken(descriptor: int, data: bytes, offset: int) -> int:
@@ -125,7 +125,7 @@ def test_small_files_can_be_written_after_other_programs_have_filled_the_disk(
 ) -> None:
     lock = tmp_path / "lock"
     lock.touch()
-    directory = OsDirectory(tmp_path, Reserve(lock))
+    directory = OsDirectory(tmp_path, SpaceReserve(lock))
     assert size_of(lock) == RESERVE_BYTES
     write = os.pwrite
 

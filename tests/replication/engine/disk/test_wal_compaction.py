@@ -125,7 +125,7 @@ def test_restarting_the_log_survives_a_power_failure_at_any_moment() -> None:
             flush = wal.take_flush()
             assert flush is not None
             flush.write()
-        wal.restart_behind(8, 2)
+        wal.restart_after(8, 2)
         add(wal, b"nine", term=2)
         if seed % 2:
             wal.flushed()

@@ -10,7 +10,7 @@ from random import Random
 import pytest
 
 from replication.engine.link.link_tls import LinkTls
-from replication.engine.link.net import Net
+from replication.engine.link.net import Network
 from tests.replication import certificates
 from tests.replication.certificates import (
     BLUE,
@@ -97,15 +97,15 @@ def test_a_revoked_replica_is_disconnected_at_once(tmp_path: Path) -> None:
         revoked: set[bytes] = set()
         own = replace(files(tmp_path / "b", issued(master("b"))), is_revoked=revoked.__contains__)
         tls, user = LinkTls(own, cluster_id="blue", replica_id="b"), User()
-        net = Net(config("b", ports), user, random=Random(), observer=user, tls=tls)
+        net = Network(config("b", ports), user, random=Random(), observer=user, tls=tls)
         net.start()
         async with link("a", ports, good_tls(tmp_path, "a")):
             await until(lambda: user.events == [("opened", "a")])
-            net.end_revoked()
+            net.close_revoked()
             assert user.events == [("opened", "a")], "nobody was revoked"
             certificate = (tmp_path / "a" / "cert.pem").read_text("ascii")
             revoked.add(ssl.PEM_cert_to_DER_cert(certificate))
-            net.end_revoked()
+            net.close_revoked()
             await until(lambda: "tls_wrong_identity" in user.rejected)
             assert [event[0] for event in user.events] == ["opened", "closed"]
         await net.close()

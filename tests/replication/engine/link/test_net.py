@@ -15,7 +15,7 @@ from protos.trimast.v1 import raft_link_pb2 as pb
 from replication.config import PeerAddress, ReplicationConfig
 from replication.engine.link import wire
 from replication.engine.link.messages import Envelope, ReplicaInfo, Stale
-from replication.engine.link.net import HANDSHAKES_MAX, Net
+from replication.engine.link.net import HANDSHAKES_MAX, Network
 from replication.engine.link.session import HANDSHAKE_FRAME_BYTES_MAX
 from replication.observer import REJECTIONS, NullObserver
 from tests.replication.real_cluster import free_ports, until
@@ -62,9 +62,9 @@ def config(name: str, ports: dict[str, int], **settings: Any) -> ReplicationConf
 
 
 @asynccontextmanager
-async def running(configured: ReplicationConfig) -> AsyncIterator[tuple[Net, User]]:
+async def running(configured: ReplicationConfig) -> AsyncIterator[tuple[Network, User]]:
     user = User()
-    net = Net(configured, user, random=Random(1), observer=user)
+    net = Network(configured, user, random=Random(1), observer=user)
     net.start()
     try:
         yield net, user
@@ -118,7 +118,7 @@ class Client:
 
 
 Dial = Callable[[], Awaitable[Client]]
-Story = Callable[[Net, User, Dial], Awaitable[None]]
+Story = Callable[[Network, User, Dial], Awaitable[None]]
 
 
 def run(story: Story, **settings: Any) -> None:
@@ -141,7 +141,7 @@ def run(story: Story, **settings: Any) -> None:
 
 
 def test_a_hello_opens_a_session_and_frames_keep_their_order() -> None:
-    async def story(net: Net, user: User, dial: Dial) -> None:
+    async def story(net: Network, user: User, dial: Dial) -> None:
         client = await dial()
         client.say_hello()
         assert (await client.read()).welcome.replica_id == "b"
@@ -158,7 +158,7 @@ def test_a_hello_opens_a_session_and_frames_keep_their_order() -> None:
 
 
 def test_frames_may_arrive_in_any_pieces() -> None:
-    async def story(_: Net, user: User, dial: Dial) -> None:
+    async def story(_: Network, user: User, dial: Dial) -> None:
         client = await dial()
         client.say_hello()
         await client.read()
@@ -183,7 +183,7 @@ def test_frames_may_arrive_in_any_pieces() -> None:
 def test_a_hello_of_an_unknown_replica_is_refused_with_the_reason(
     fields: dict[str, Any], cause: str, words: str
 ) -> None:
-    async def story(_: Net, user: User, dial: Dial) -> None:
+    async def story(_: Network, user: User, dial: Dial) -> None:
         client = await dial()
         client.say_hello(**fields)
         refusal = (await client.read()).refusal
@@ -209,7 +209,7 @@ def test_a_hello_of_an_unknown_replica_is_refused_with_the_reason(
     ],
 )
 def test_an_unknown_client_that_sends_garbage_is_disconnected(data: bytes) -> None:
-    async def story(_: Net, user: User, dial: Dial) -> None:
+    async def story(_: Network, user: User, dial: Dial) -> None:
         client = await dial()
         client.send_raw(data)
         assert await client.is_closed()
@@ -231,7 +231,7 @@ def test_an_unknown_client_that_sends_garbage_is_disconnected(data: bytes) -> No
     ],
 )
 def test_a_bad_frame_ends_the_session_and_nothing_else(data: bytes, cause: str) -> None:
-    async def story(_: Net, user: User, dial: Dial) -> None:
+    async def story(_: Network, user: User, dial: Dial) -> None:
         client = await dial()
         client.say_hello()
         await client.read()
@@ -246,7 +246,7 @@ def test_a_bad_frame_ends_the_session_and_nothing_else(data: bytes, cause: str) 
 
 
 def test_a_silent_connection_is_closed() -> None:
-    async def story(_: Net, user: User, dial: Dial) -> None:
+    async def story(_: Network, user: User, dial: Dial) -> None:
         client = await dial()
         assert await client.is_closed()
         assert user.rejected == ["handshake_timeout"]
@@ -255,7 +255,7 @@ def test_a_silent_connection_is_closed() -> None:
 
 
 def test_connections_without_a_handshake_are_limited() -> None:
-    async def story(_: Net, user: User, dial: Dial) -> None:
+    async def story(_: Network, user: User, dial: Dial) -> None:
         for _number in range(HANDSHAKES_MAX):
             await dial()
         await asyncio.sleep(0.05)
@@ -267,7 +267,7 @@ def test_connections_without_a_handshake_are_limited() -> None:
 def test_a_newer_session_replaces_the_older() -> None:
     """N9."""
 
-    async def story(_: Net, user: User, dial: Dial) -> None:
+    async def story(_: Network, user: User, dial: Dial) -> None:
         older = await dial()
         older.say_hello(session=1)
         await older.read()
@@ -283,7 +283,7 @@ def test_a_newer_session_replaces_the_older() -> None:
 def test_a_delayed_older_session_is_refused() -> None:
     """N9."""
 
-    async def story(_: Net, user: User, dial: Dial) -> None:
+    async def story(_: Network, user: User, dial: Dial) -> None:
         newer = await dial()
         newer.say_hello(session=2)
         await newer.read()
@@ -297,7 +297,7 @@ def test_a_delayed_older_session_is_refused() -> None:
 
 @pytest.mark.parametrize("end", [Client.close, Client.reset], ids=["closed", "reset"])
 def test_a_session_that_the_peer_closes_is_reported_so(end: Callable[[Client], None]) -> None:
-    async def story(_: Net, user: User, dial: Dial) -> None:
+    async def story(_: Network, user: User, dial: Dial) -> None:
         client = await dial()
         client.say_hello()
         await client.read()
@@ -309,7 +309,7 @@ def test_a_session_that_the_peer_closes_is_reported_so(end: Callable[[Client], N
 
 
 def test_a_peer_that_does_not_read_loses_its_session() -> None:
-    async def story(net: Net, user: User, dial: Dial) -> None:
+    async def story(net: Network, user: User, dial: Dial) -> None:
         client = await dial()
         client.say_hello()
         await client.read()
@@ -335,7 +335,7 @@ def test_two_replicas_connect_and_reconnect() -> None:
 
 
 def test_no_small_message_waits_for_the_acknowledgement_of_another() -> None:
-    def waits_for_none(net: Net) -> bool:
+    def waits_for_none(net: Network) -> bool:
         transports = [session._transport for session in net._open.values()]
         sockets = [t.get_extra_info("socket") for t in transports if t is not None]
         options = [s.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY) for s in sockets]

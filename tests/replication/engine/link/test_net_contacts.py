@@ -3,13 +3,13 @@
 import asyncio
 
 from replication.config import PeerAddress
-from replication.engine.link.net import Net
+from replication.engine.link.net import Network
 from tests.replication.engine.link.test_net import GOOD, Dial, User, config, run, running
 from tests.replication.real_cluster import free_ports, until
 
 
 def test_the_session_of_a_removed_contact_is_closed() -> None:
-    async def story(net: Net, user: User, dial: Dial) -> None:
+    async def story(net: Network, user: User, dial: Dial) -> None:
         client = await dial()
         client.say_hello()
         await client.read()
@@ -24,7 +24,7 @@ def test_the_session_of_a_removed_contact_is_closed() -> None:
 
 
 def test_a_new_contact_may_connect() -> None:
-    async def story(net: Net, user: User, dial: Dial) -> None:
+    async def story(net: Network, user: User, dial: Dial) -> None:
         stranger = await dial()
         stranger.say_hello(replica_id="aa")
         assert "'aa' is not a peer" in (await stranger.read()).refusal.detail
@@ -38,7 +38,7 @@ def test_a_new_contact_may_connect() -> None:
 
 
 def test_unchanged_contacts_keep_their_sessions() -> None:
-    async def story(net: Net, user: User, dial: Dial) -> None:
+    async def story(net: Network, user: User, dial: Dial) -> None:
         client = await dial()
         client.say_hello()
         await client.read()

@@ -17,7 +17,7 @@ from replication.config import TlsFiles
 from replication.engine.link import wire
 from replication.engine.link.link_tls import LinkTls
 from replication.engine.link.messages import Envelope, Stale
-from replication.engine.link.net import Net
+from replication.engine.link.net import Network
 from replication.replicated_log import Committed
 from tests.replication import certificates
 from tests.replication.certificates import (
@@ -42,7 +42,7 @@ GOOD = wire.encode(Envelope(1, 0, Stale()))
 @asynccontextmanager
 async def link(name: str, ports: dict[str, int], tls: LinkTls | None) -> AsyncIterator[User]:
     user = User()
-    net = Net(config(name, ports), user, random=Random(), observer=user, tls=tls)
+    net = Network(config(name, ports), user, random=Random(), observer=user, tls=tls)
     net.start()
     try:
         yield user
@@ -53,11 +53,11 @@ async def link(name: str, ports: dict[str, int], tls: LinkTls | None) -> AsyncIt
 def words_of(logs: list[Any], side: str) -> str:
     """The log of one side. The connecting side knows the peer's id, the other only its address."""
     refusals = [each for each in logs if each["log_level"] in ("warning", "error")]
-    is_dialling = side == "dialling"
+    is_client = side == "dialling"
     return "\n".join(
         f"{each.get('cause', '')} {each.get('detail', '')}"
         for each in refusals
-        if (each.get("peer") is not None) == is_dialling
+        if (each.get("peer") is not None) == is_client
     )
 
 
@@ -246,7 +246,7 @@ def test_garbage_instead_of_a_handshake_ends_only_that_connection(
         user = User()
         configured = config("b", ports, handshake_timeout_ms=200)
         tls = good_tls(tmp_path, "b")
-        net = Net(configured, user, random=Random(1), observer=user, tls=tls)
+        net = Network(configured, user, random=Random(1), observer=user, tls=tls)
         net.start()
         async with link("a", ports, good_tls(tmp_path, "a")):
             await until(lambda: user.events == [("opened", "a")])
@@ -273,7 +273,7 @@ def test_frames_keep_their_order_over_tls(tmp_path: Path) -> None:
     async def main() -> None:
         ports = dict(zip("ab", free_ports(2), strict=True))
         user = User()
-        net = Net(
+        net = Network(
             config("b", ports), user, random=Random(1), observer=user, tls=good_tls(tmp_path, "b")
         )
         net.start()
@@ -305,7 +305,7 @@ def test_a_peer_that_does_not_read_loses_its_tls_session(tmp_path: Path) -> None
         user = User()
         configured = config("b", ports, outbound_bytes_max=16 * 1024 * 1024)
         tls = good_tls(tmp_path, "b")
-        net = Net(configured, user, random=Random(1), observer=user, tls=tls)
+        net = Network(configured, user, random=Random(1), observer=user, tls=tls)
         net.start()
         client = await dial_with(tmp_path / "a", issued(master("a")), ports["b"])
         client.say_hello()

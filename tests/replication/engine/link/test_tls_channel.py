@@ -9,8 +9,8 @@ from tests.replication.certificates import good_tls, master
 
 
 def two_ends(folder: Path) -> tuple[TlsChannel, TlsChannel]:
-    dialling = good_tls(folder, "a").channel(is_dialling=True)
-    return dialling, good_tls(folder, "b").channel(is_dialling=False)
+    dialling = good_tls(folder, "a").channel(is_client=True)
+    return dialling, good_tls(folder, "b").channel(is_client=False)
 
 
 def open_ends(folder: Path) -> tuple[TlsChannel, TlsChannel]:
@@ -27,8 +27,8 @@ def test_both_ends_authenticate_and_exchange_data(tmp_path: Path) -> None:
     dialling, accepting = open_ends(tmp_path)
     assert (dialling.peer, accepting.peer) == (master("b"), master("a"))
     text = bytes(range(256)) * 10_000
-    dialling.seal(text)
-    accepting.seal(b"short")
+    dialling.encrypt(text)
+    accepting.encrypt(b"short")
     assert accepting.receive(dialling.to_send()) == text
     assert dialling.receive(accepting.to_send()) == b"short"
 
@@ -38,7 +38,7 @@ def test_data_sent_with_the_end_of_the_handshake_arrives(tmp_path: Path) -> None
     dialling.begin()
     accepting.receive(dialling.to_send())
     dialling.receive(accepting.to_send())
-    dialling.seal(b"hello")
+    dialling.encrypt(b"hello")
     assert accepting.receive(dialling.to_send()) == b"hello"
 
 
@@ -49,14 +49,14 @@ def test_bytes_may_come_one_by_one(tmp_path: Path) -> None:
         accepting.receive(bytes([byte]))
     for byte in accepting.to_send():
         dialling.receive(bytes([byte]))
-    dialling.seal(b"hello")
+    dialling.encrypt(b"hello")
     heard = b"".join(accepting.receive(bytes([byte])) for byte in dialling.to_send())
     assert heard == b"hello"
 
 
 def test_a_changed_bit_ends_the_connection(tmp_path: Path) -> None:
     dialling, accepting = open_ends(tmp_path)
-    dialling.seal(b"hello")
+    dialling.encrypt(b"hello")
     changed = bytearray(dialling.to_send())
     changed[-1] ^= 1
     with pytest.raises(TlsFailed) as failed:
@@ -66,7 +66,7 @@ def test_a_changed_bit_ends_the_connection(tmp_path: Path) -> None:
 
 def test_a_replayed_tls_record_ends_the_connection(tmp_path: Path) -> None:
     dialling, accepting = open_ends(tmp_path)
-    dialling.seal(b"hello")
+    dialling.encrypt(b"hello")
     record = dialling.to_send()
     assert accepting.receive(record) == b"hello"
     with pytest.raises(TlsFailed) as failed:

@@ -23,7 +23,7 @@ bodies: st.SearchStrategy[msg.Body] = st.one_of(
     st.builds(msg.Matched, numbers),
     st.builds(msg.Retry, numbers),
     st.builds(msg.Heartbeat, numbers),
-    st.just(msg.HeartbeatAnswer()),
+    st.just(msg.HeartbeatResponse()),
     st.builds(msg.VoteRequest, numbers, numbers, st.booleans()),
     st.just(msg.Vote()),
     st.builds(msg.PreVoteRequest, numbers, numbers, numbers),

@@ -133,4 +133,4 @@ def test_a_heartbeat_is_answered_with_its_sequence() -> None:
         b.receive("a", 3, msg.Heartbeat(77))
         receiver, envelope = b.sent[-1]
         assert (receiver, envelope.term, envelope.echo) == ("a", 3, 77)
-        assert envelope.body == msg.HeartbeatAnswer()
+        assert envelope.body == msg.HeartbeatResponse()

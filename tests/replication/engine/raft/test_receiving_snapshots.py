@@ -178,7 +178,9 @@ def test_appends_that_begin_before_the_snapshot_are_accepted() -> None:
         b.receive_append("a", 1, (3, 1), entries(1, after=3), commit=10)
         b.run(0.1)
         assert b.replica.engine.status().last_index == 11
-        assert not any(isinstance(body, msg.Retry | msg.HeartbeatAnswer) for body in b.sent_to("a"))
+        assert not any(
+            isinstance(body, msg.Retry | msg.HeartbeatResponse) for body in b.sent_to("a")
+        )
 
 
 @pytest.mark.parametrize("operation", ["create", "rename"])
