@@ -58,6 +58,7 @@ from protos.trimast.v1 import (
     jobs_pb2_grpc,
     scheduler_link_pb2_grpc,
 )
+from replication.engine.disk.data_directory import check_data_format
 from replication.engine.fail_stop import Fatal
 from replication.engine.raft_log import RaftLog
 from trimast.edge.clock import wall_ms
@@ -100,6 +101,7 @@ async def run_master(config: MasterConfig) -> None:
             reason.
     """
     make_failed_asserts_fatal(asyncio.get_running_loop())
+    check_data_format(config.data_dir)  # The audit log is opened before the replicated log.
     open_files = allow_many_open_files()
     check_open_files(
         open_files,

@@ -6,8 +6,9 @@ from pathlib import Path
 from typing import Final
 
 from master.disaster.edge.failing import Failed
-from replication.engine.disk.data_directory import MAY_BE_THERE, is_in_use
+from replication.engine.disk.data_directory import MAY_BE_THERE, check_data_format, is_in_use
 from replication.engine.disk.files import OsDirectory
+from replication.engine.disk.identity import DataFormatUnsupported
 from replication.engine.rescue.inspecting import Findings, inspect
 
 _TRIES: Final = 5
@@ -29,7 +30,7 @@ class Found:
 def look_at(path: Path) -> Found:
     """
     Raises:
-        Failed: there is no such directory, or it cannot be read.
+        Failed: there is no such directory, it cannot be read, or it has another format.
     """
     try:
         is_directory = path.is_dir()
@@ -41,6 +42,10 @@ def look_at(path: Path) -> Found:
         raise Failed(f"{path} {what}; name a master's data directory")
     if not any(name not in MAY_BE_THERE for name in names):
         raise Failed(f"{path} is empty; name a master's data directory")
+    try:
+        check_data_format(path)
+    except DataFormatUnsupported as error:
+        raise Failed(str(error)) from error
     in_use = is_in_use(path)
     findings = inspect(OsDirectory(path))
     for _ in range(_TRIES - 1):

@@ -17,7 +17,11 @@ from master.disaster.edge.registry_reading import captured_for_restore, counts_o
 from master.edge.registry_codec import command_from_bytes
 from master.registry.counting import counts_as_text
 from replication.engine.disk.checked_file import CheckedFileDamaged, read_checked, write_checked
-from replication.engine.disk.configuration_codec import ConfigurationUnreadable, as_fields, decode
+from replication.engine.disk.configuration_codec import (
+    ConfigurationUnreadable,
+    as_fields,
+    from_fields,
+)
 from replication.engine.disk.data_directory import SMALL_FILES, locked
 from replication.engine.disk.files import OsDirectory
 from replication.engine.disk.identity import DataDirectoryRefused
@@ -91,6 +95,7 @@ def apply_command(data_dir: Path, plan_file: Path, yes: bool) -> None:
     Keeps a copy of the small files in `before-recovery-…` beside the log. If it is interrupted, run
     it again.
     """
+    look_at(data_dir)  # A directory of another format is refused, whatever the plan says.
     fields = _read_plan(plan_file)
     target = _target(fields)
     click.echo("\n".join(_plan_lines(fields)))
@@ -287,7 +292,7 @@ def _read_plan(path: Path) -> dict[str, Any]:
 
 def _target(fields: dict[str, Any]) -> _Target:
     try:
-        configuration = decode(json.dumps(fields["configuration"]).encode())
+        configuration = from_fields(fields["configuration"])
         return _Target(fields["cluster_id"], fields["chosen"]["replica_id"], configuration)
     except (LookupError, TypeError, ConfigurationUnreadable) as error:
         raise Failed(f"the plan is invalid: {error!r}; make a new one") from error

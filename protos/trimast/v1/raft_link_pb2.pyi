@@ -30,7 +30,7 @@ class RaftFrame(_message.Message):
     REFUSAL_FIELD_NUMBER: _builtins.int
     ENVELOPE_FIELD_NUMBER: _builtins.int
     CONFIGURATION_NEWS_FIELD_NUMBER: _builtins.int
-    DISK_NEWS_FIELD_NUMBER: _builtins.int
+    STALE_DISK_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def hello(self) -> Global___RaftHello: ...
     @_builtins.property
@@ -42,7 +42,7 @@ class RaftFrame(_message.Message):
     @_builtins.property
     def configuration_news(self) -> Global___RaftConfigurationNews: ...
     @_builtins.property
-    def disk_news(self) -> Global___RaftDiskNews: ...
+    def stale_disk(self) -> Global___RaftStaleDisk: ...
     def __init__(
         self,
         *,
@@ -51,13 +51,13 @@ class RaftFrame(_message.Message):
         refusal: Global___RaftRefusal | None = ...,
         envelope: Global___RaftEnvelope | None = ...,
         configuration_news: Global___RaftConfigurationNews | None = ...,
-        disk_news: Global___RaftDiskNews | None = ...,
+        stale_disk: Global___RaftStaleDisk | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["configuration_news", b"configuration_news", "content", b"content", "disk_news", b"disk_news", "envelope", b"envelope", "hello", b"hello", "refusal", b"refusal", "welcome", b"welcome"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["configuration_news", b"configuration_news", "content", b"content", "envelope", b"envelope", "hello", b"hello", "refusal", b"refusal", "stale_disk", b"stale_disk", "welcome", b"welcome"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["configuration_news", b"configuration_news", "content", b"content", "disk_news", b"disk_news", "envelope", b"envelope", "hello", b"hello", "refusal", b"refusal", "welcome", b"welcome"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["configuration_news", b"configuration_news", "content", b"content", "envelope", b"envelope", "hello", b"hello", "refusal", b"refusal", "stale_disk", b"stale_disk", "welcome", b"welcome"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["hello", "welcome", "refusal", "envelope", "configuration_news", "disk_news"]  # noqa: Y015
+    _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["hello", "welcome", "refusal", "envelope", "configuration_news", "stale_disk"]  # noqa: Y015
     _WhichOneofArgType_content: _TypeAlias = _typing.Literal["content", b"content"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_content) -> _WhichOneofReturnType_content | None: ...
 
@@ -71,7 +71,7 @@ class RaftStanding(_message.Message):
 
     CONFIGURATION_FIELD_NUMBER: _builtins.int
     DISK_ID_FIELD_NUMBER: _builtins.int
-    LIFE_FIELD_NUMBER: _builtins.int
+    STARTS_FIELD_NUMBER: _builtins.int
     INCARNATION_FIELD_NUMBER: _builtins.int
     TERM_FIELD_NUMBER: _builtins.int
     VOTED_FOR_FIELD_NUMBER: _builtins.int
@@ -81,7 +81,7 @@ class RaftStanding(_message.Message):
     """Number of its newest configuration; 0 for none."""
     disk_id: _builtins.str
     """Of its data directory."""
-    life: _builtins.int
+    starts: _builtins.int
     """Number of starts from this directory."""
     incarnation: _builtins.int
     """Random, chosen at each start."""
@@ -96,7 +96,7 @@ class RaftStanding(_message.Message):
         *,
         configuration: _builtins.int = ...,
         disk_id: _builtins.str = ...,
-        life: _builtins.int = ...,
+        starts: _builtins.int = ...,
         incarnation: _builtins.int = ...,
         term: _builtins.int = ...,
         voted_for: _builtins.str = ...,
@@ -105,7 +105,7 @@ class RaftStanding(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["command_version", b"command_version", "configuration", b"configuration", "disk_id", b"disk_id", "incarnation", b"incarnation", "last_index", b"last_index", "life", b"life", "term", b"term", "voted_for", b"voted_for"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["command_version", b"command_version", "configuration", b"configuration", "disk_id", b"disk_id", "incarnation", b"incarnation", "last_index", b"last_index", "starts", b"starts", "term", b"term", "voted_for", b"voted_for"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -134,28 +134,28 @@ class RaftConfigurationNews(_message.Message):
 Global___RaftConfigurationNews: _TypeAlias = RaftConfigurationNews  # noqa: Y015
 
 @_typing.final
-class RaftDiskNews(_message.Message):
+class RaftStaleDisk(_message.Message):
     """Sent to a replica that runs from an old copy of its disk."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     DISK_ID_FIELD_NUMBER: _builtins.int
-    LIFE_FIELD_NUMBER: _builtins.int
+    STARTS_FIELD_NUMBER: _builtins.int
     disk_id: _builtins.str
-    life: _builtins.int
+    starts: _builtins.int
     def __init__(
         self,
         *,
         disk_id: _builtins.str = ...,
-        life: _builtins.int = ...,
+        starts: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["disk_id", b"disk_id", "life", b"life"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["disk_id", b"disk_id", "starts", b"starts"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___RaftDiskNews: _TypeAlias = RaftDiskNews  # noqa: Y015
+Global___RaftStaleDisk: _TypeAlias = RaftStaleDisk  # noqa: Y015
 
 @_typing.final
 class RaftHello(_message.Message):
@@ -287,7 +287,7 @@ class RaftEnvelope(_message.Message):
     STALE_FIELD_NUMBER: _builtins.int
     SNAPSHOT_PART_FIELD_NUMBER: _builtins.int
     SNAPSHOT_PROGRESS_FIELD_NUMBER: _builtins.int
-    STAND_NOW_FIELD_NUMBER: _builtins.int
+    TIMEOUT_NOW_FIELD_NUMBER: _builtins.int
     STATE_DIGEST_FIELD_NUMBER: _builtins.int
     SHORT_OF_SPACE_FIELD_NUMBER: _builtins.int
     term: _builtins.int
@@ -319,7 +319,7 @@ class RaftEnvelope(_message.Message):
     @_builtins.property
     def snapshot_progress(self) -> Global___RaftSnapshotProgress: ...
     @_builtins.property
-    def stand_now(self) -> Global___RaftStandNow: ...
+    def timeout_now(self) -> Global___RaftTimeoutNow: ...
     @_builtins.property
     def state_digest(self) -> Global___RaftStateDigest: ...
     def __init__(
@@ -338,15 +338,15 @@ class RaftEnvelope(_message.Message):
         stale: Global___RaftStale | None = ...,
         snapshot_part: Global___RaftSnapshotPart | None = ...,
         snapshot_progress: Global___RaftSnapshotProgress | None = ...,
-        stand_now: Global___RaftStandNow | None = ...,
+        timeout_now: Global___RaftTimeoutNow | None = ...,
         state_digest: Global___RaftStateDigest | None = ...,
         short_of_space: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["append", b"append", "append_answer", b"append_answer", "body", b"body", "heartbeat", b"heartbeat", "heartbeat_answer", b"heartbeat_answer", "pre_vote", b"pre_vote", "pre_vote_request", b"pre_vote_request", "snapshot_part", b"snapshot_part", "snapshot_progress", b"snapshot_progress", "stale", b"stale", "stand_now", b"stand_now", "state_digest", b"state_digest", "vote", b"vote", "vote_request", b"vote_request"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["append", b"append", "append_answer", b"append_answer", "body", b"body", "heartbeat", b"heartbeat", "heartbeat_answer", b"heartbeat_answer", "pre_vote", b"pre_vote", "pre_vote_request", b"pre_vote_request", "snapshot_part", b"snapshot_part", "snapshot_progress", b"snapshot_progress", "stale", b"stale", "state_digest", b"state_digest", "timeout_now", b"timeout_now", "vote", b"vote", "vote_request", b"vote_request"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["append", b"append", "append_answer", b"append_answer", "body", b"body", "echo", b"echo", "heartbeat", b"heartbeat", "heartbeat_answer", b"heartbeat_answer", "pre_vote", b"pre_vote", "pre_vote_request", b"pre_vote_request", "short_of_space", b"short_of_space", "snapshot_part", b"snapshot_part", "snapshot_progress", b"snapshot_progress", "stale", b"stale", "stand_now", b"stand_now", "state_digest", b"state_digest", "term", b"term", "vote", b"vote", "vote_request", b"vote_request"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["append", b"append", "append_answer", b"append_answer", "body", b"body", "echo", b"echo", "heartbeat", b"heartbeat", "heartbeat_answer", b"heartbeat_answer", "pre_vote", b"pre_vote", "pre_vote_request", b"pre_vote_request", "short_of_space", b"short_of_space", "snapshot_part", b"snapshot_part", "snapshot_progress", b"snapshot_progress", "stale", b"stale", "state_digest", b"state_digest", "term", b"term", "timeout_now", b"timeout_now", "vote", b"vote", "vote_request", b"vote_request"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_body: _TypeAlias = _typing.Literal["append", "append_answer", "heartbeat", "heartbeat_answer", "vote_request", "vote", "pre_vote_request", "pre_vote", "stale", "snapshot_part", "snapshot_progress", "stand_now", "state_digest"]  # noqa: Y015
+    _WhichOneofReturnType_body: _TypeAlias = _typing.Literal["append", "append_answer", "heartbeat", "heartbeat_answer", "vote_request", "vote", "pre_vote_request", "pre_vote", "stale", "snapshot_part", "snapshot_progress", "timeout_now", "state_digest"]  # noqa: Y015
     _WhichOneofArgType_body: _TypeAlias = _typing.Literal["body", b"body"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_body) -> _WhichOneofReturnType_body | None: ...
 
@@ -646,7 +646,7 @@ class RaftSnapshotProgress(_message.Message):
 Global___RaftSnapshotProgress: _TypeAlias = RaftSnapshotProgress  # noqa: Y015
 
 @_typing.final
-class RaftStandNow(_message.Message):
+class RaftTimeoutNow(_message.Message):
     """From the leader, to transfer leadership: the receiver has all entries, and must start an election
     at once.
     """
@@ -662,7 +662,7 @@ class RaftStandNow(_message.Message):
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___RaftStandNow: _TypeAlias = RaftStandNow  # noqa: Y015
+Global___RaftTimeoutNow: _TypeAlias = RaftTimeoutNow  # noqa: Y015
 
 @_typing.final
 class RaftStateDigest(_message.Message):

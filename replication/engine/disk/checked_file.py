@@ -1,9 +1,10 @@
 """Reads and writes small files of JSON with a checksum."""
 
-import json
 import zlib
 from collections.abc import Mapping
 from typing import Any, Final
+
+from msgspec import json
 
 from replication.engine.disk.files import Directory
 
@@ -16,8 +17,7 @@ class CheckedFileDamaged(Exception):
 
 def write_checked(directory: Directory, name: str, fields: Mapping[str, Any]) -> None:
     """Replace the file atomically. Durable on return."""
-    text = json.dumps(fields, indent=1, sort_keys=True) + "\n"
-    data = text.encode()
+    data = json.format(json.encode(fields, order="deterministic"), indent=1) + b"\n"
     new_name = name + _NEW_SUFFIX
     if new_name in directory.names():
         directory.remove(new_name)
@@ -37,9 +37,6 @@ def read_checked(directory: Directory, name: str) -> dict[str, Any]:
     if checksum != f"{zlib.crc32(body):08x}\n".encode():
         raise CheckedFileDamaged(f"{name} is damaged")
     try:
-        fields = json.loads(body)
+        return json.decode(body, type=dict[str, Any])
     except ValueError as error:
         raise CheckedFileDamaged(f"{name} is damaged: {error}") from error
-    if not isinstance(fields, dict):
-        raise CheckedFileDamaged(f"{name} is damaged: no fields")
-    return fields

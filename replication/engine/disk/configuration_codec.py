@@ -1,8 +1,9 @@
 """Encodes configurations as JSON, for their file, the log and messages."""
 
-import json
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct, convert, json, to_builtins
 
 from replication.config import ID_PATTERN, PeerAddress
 from replication.engine.disk.checked_file import read_checked, write_checked
@@ -12,22 +13,45 @@ from replication.membership import BLANK, Configuration, Member
 CONFIGURATION_FILE: Final = "configuration"
 MEMBERS_MAX: Final = 9
 NOTE_CHARACTERS_MAX: Final = 512
-_FORMAT: Final = 1
+
+_Number = Annotated[int, Meta(ge=0, lt=2**62)]
+_String = Annotated[str, Meta(max_length=NOTE_CHARACTERS_MAX)]
+_ReplicaId = Annotated[str, Meta(pattern=rf"\A(?:{ID_PATTERN.pattern})\Z")]
+
+
+class _StoredMember(Struct, frozen=True):
+    disk_id: _String
+    host: _String
+    port: Annotated[int, Meta(ge=0, le=65_535)]
+    note: _String
+
+
+_Members = Annotated[dict[_ReplicaId, _StoredMember], Meta(max_length=MEMBERS_MAX)]
+
+
+class _StoredConfiguration(Struct, frozen=True):
+    """A configuration with the limits that are checked when it is read from a disk or a peer."""
+
+    number: _Number
+    members: _Members
+    departed: _Members
+    base_index: _Number
+    base_term: _Number
 
 
 class ConfigurationUnreadable(Exception):
-    """Not a configuration, or one of a newer release."""
+    """The data is not a valid configuration."""
 
 
 def load_configuration(directory: Directory) -> Configuration:
-    """`BLANK` if there is none.
+    """Return the stored configuration, or `BLANK` if there is none.
 
     Raises:
         CheckedFileDamaged, ConfigurationUnreadable
     """
     if CONFIGURATION_FILE not in directory.names():
         return BLANK
-    return _from_fields(read_checked(directory, CONFIGURATION_FILE))
+    return from_fields(read_checked(directory, CONFIGURATION_FILE))
 
 
 def store_configuration(directory: Directory, configuration: Configuration) -> None:
@@ -35,73 +59,48 @@ def store_configuration(directory: Directory, configuration: Configuration) -> N
 
 
 def encode(configuration: Configuration) -> bytes:
-    return json.dumps(as_fields(configuration), sort_keys=True, separators=(",", ":")).encode()
+    """Return JSON that is the same for equal configurations."""
+    return json.encode(as_fields(configuration), order="deterministic")
 
 
 def decode(data: bytes) -> Configuration:
-    """
-    Raises:
-        ConfigurationUnreadable
-    """
+    """Return the configuration that `data` encodes, or raise `ConfigurationUnreadable`."""
     try:
-        fields = json.loads(data)
+        return from_fields(json.decode(data))
     except (ValueError, RecursionError) as error:
-        raise ConfigurationUnreadable(str(error)) from error
-    return _from_fields(fields)
+        raise ConfigurationUnreadable(f"not a configuration: {error}") from error
 
 
 def as_fields(configuration: Configuration) -> dict[str, Any]:
+    stored = _StoredConfiguration(
+        configuration.number,
+        _to_stored(configuration.members),
+        _to_stored(configuration.departed),
+        configuration.base_index,
+        configuration.base_term,
+    )
+    return dict(to_builtins(stored))
+
+
+def from_fields(fields: object) -> Configuration:
+    """Return the configuration from `as_fields`, or raise `ConfigurationUnreadable`."""
+    try:
+        stored = convert(fields, _StoredConfiguration)
+    except ValueError as error:
+        raise ConfigurationUnreadable(f"not a configuration: {error}") from error
+    members, departed = _from_stored(stored.members), _from_stored(stored.departed)
+    return Configuration(stored.number, members, departed, stored.base_index, stored.base_term)
+
+
+def _to_stored(members: Mapping[str, Member]) -> dict[str, _StoredMember]:
     return {
-        "format": _FORMAT,
-        "number": configuration.number,
-        "members": {name: _member_fields(m) for name, m in configuration.members.items()},
-        "departed": {name: _member_fields(m) for name, m in configuration.departed.items()},
-        "base_index": configuration.base_index,
-        "base_term": configuration.base_term,
+        name: _StoredMember(each.disk_id, *each.address, each.note)
+        for name, each in members.items()
     }
 
 
-def _member_fields(member: Member) -> dict[str, Any]:
-    host, port = member.address
-    return {"disk_id": member.disk_id, "host": host, "port": port, "note": member.note}
-
-
-def _from_fields(fields: Any) -> Configuration:
-    try:
-        if fields["format"] != _FORMAT:
-            raise ConfigurationUnreadable(
-                f"configuration of format {fields['format']}, not {_FORMAT}"
-            )
-        numbers = [fields[name] for name in ("number", "base_index", "base_term")]
-        if not all(type(number) is int and 0 <= number < 2**62 for number in numbers):
-            raise ConfigurationUnreadable(f"configuration with the numbers {numbers}")
-        number, base_index, base_term = numbers
-        return Configuration(
-            number,
-            _members(fields["members"]),
-            _members(fields["departed"]),
-            base_index,
-            base_term,
-        )
-    except (KeyError, TypeError, AttributeError, ValueError) as error:
-        raise ConfigurationUnreadable(f"not a configuration: {error!r}") from error
-
-
-def _members(fields: Mapping[str, Any]) -> dict[str, Member]:
-    if len(fields) > MEMBERS_MAX:
-        raise ConfigurationUnreadable(f"{len(fields)} members")
-    return {name: _member(name, fields[name]) for name in sorted(fields)}
-
-
-def _member(name: str, fields: Mapping[str, Any]) -> Member:
-    disk_id, host, port, note = (fields[key] for key in ("disk_id", "host", "port", "note"))
-    texts = (disk_id, host, note)
-    is_well_formed = (
-        ID_PATTERN.fullmatch(name)
-        and all(type(text) is str and len(text) <= NOTE_CHARACTERS_MAX for text in texts)
-        and type(port) is int
-        and 0 <= port < 65_536
-    )
-    if not is_well_formed:
-        raise ConfigurationUnreadable(f"not a member: {name!r} {fields!r}")
-    return Member(disk_id, PeerAddress(host, port), note)
+def _from_stored(members: Mapping[str, _StoredMember]) -> dict[str, Member]:
+    return {
+        name: Member(each.disk_id, PeerAddress(each.host, each.port), each.note)
+        for name, each in sorted(members.items())
+    }

@@ -14,7 +14,9 @@ from replication.engine.disk.identity import (
     LOCK_FILE,
     STARTS_FILE,
     DataDirectoryRefused,
+    DataFormatUnsupported,
     IdentityFile,
+    check_format,
 )
 from replication.engine.disk.term_file import COPIES
 
@@ -28,6 +30,18 @@ class DataDirectoryInUse(DataDirectoryRefused):
     """Another process holds its lock."""
 
 
+def check_data_format(path: Path) -> None:
+    """Call this before anything is written to the directory, which need not exist.
+
+    Raises:
+        DataFormatUnsupported: this build cannot read it.
+    """
+    try:
+        check_format(OsDirectory(path))
+    except DataFormatUnsupported as error:
+        raise DataFormatUnsupported(f"{path}: {error}") from None
+
+
 def take_lock(path: Path) -> int:
     """The descriptor that holds the lock until it is closed.
 
@@ -35,6 +49,7 @@ def take_lock(path: Path) -> int:
         DataDirectoryInUse: another process holds it.
         DataDirectoryRefused: the directory cannot be used.
     """
+    check_data_format(path)
     try:
         descriptor = os.open(path / LOCK_FILE, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     except OSError as error:

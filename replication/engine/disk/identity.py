@@ -6,25 +6,25 @@ Each directory therefore has a random disk id, which tells an emptied disk from 
 under the same name, and it counts its starts, which tells an old copy from the newest.
 """
 
-import json
 import uuid
 from collections.abc import Callable
-from dataclasses import asdict, dataclass, replace
+from contextlib import suppress
 from typing import Any, Final
 
-from replication.config import PeerAddress
+from msgspec import Struct, ValidationError, convert
+from msgspec.structs import asdict, replace
+
 from replication.engine.disk.checked_file import CheckedFileDamaged, read_checked, write_checked
-from replication.engine.disk.configuration_codec import CONFIGURATION_FILE, store_configuration
 from replication.engine.disk.files import Directory
 from replication.engine.disk.term_file import COPIES, TermFile
-from replication.membership import Configuration, Member
 
 IDENTITY_FILE: Final = "identity"
 LOCK_FILE: Final = "lock"
-STARTS_FILE: Final = "lives"
+STARTS_FILE: Final = "peers"
 """How often each peer's disk was started when it was last seen."""
-_FORMAT: Final = 2
-_FORMAT_OF_FIXED_VOTERS: Final = 1
+
+DATA_FORMAT: Final = 1
+"""The format of the whole data directory. The identity file records it."""
 _REMAINS: Final = frozenset({LOCK_FILE, *COPIES, IDENTITY_FILE + ".new", "lost+found"})
 """Files that a first start leaves when it is killed."""
 
@@ -33,8 +33,11 @@ class DataDirectoryRefused(Exception):
     """This process must not use this data directory. The text has the reason and the remedy."""
 
 
-@dataclass(frozen=True, slots=True)
-class Identity:
+class DataFormatUnsupported(DataDirectoryRefused):
+    """Another build wrote the data directory, in a format that this one cannot read."""
+
+
+class Identity(Struct, frozen=True):
     """The replica that a directory belongs to.
 
     Attributes:
@@ -95,9 +98,7 @@ class IdentityFile:
 
 def store_identity(directory: Directory, identity: Identity) -> None:
     """Durable on return."""
-    fields = asdict(identity)
-    fields["life"] = fields.pop("starts")
-    write_checked(directory, IDENTITY_FILE, {"format": _FORMAT, **fields})
+    write_checked(directory, IDENTITY_FILE, {"data_format": DATA_FORMAT, **asdict(identity)})
 
 
 def read_identity(directory: Directory) -> Identity:
@@ -126,44 +127,41 @@ def _read(directory: Directory) -> Identity:
     try:
         fields = read_checked(directory, IDENTITY_FILE)
     except CheckedFileDamaged as error:
-        old = _with_fixed_voters(directory.read(IDENTITY_FILE))
-        if old is not None:
-            return _upgraded(directory, old)
         raise DataDirectoryRefused(
             f"{error}. Keep this directory, and start with an empty one: if other members are "
             "running, this one rejoins by itself"
         ) from error
+    _check_format(fields)
     try:
-        if fields["format"] != _FORMAT:
-            raise DataDirectoryRefused(
-                f"the data directory has format {fields['format']}, not {_FORMAT}"
-            )
-        return Identity(
-            cluster_id=str(fields["cluster_id"]),
-            replica_id=str(fields["replica_id"]),
-            disk_id=str(fields["disk_id"]),
-            starts=int(fields["life"]),
+        return convert(fields, Identity)
+    except ValidationError as error:
+        raise DataDirectoryRefused(f"{IDENTITY_FILE} is damaged: {error}") from error
+
+
+def check_format(directory: Directory) -> None:
+    """Check that this build can read the directory, without changing it.
+
+    A missing or damaged identity is not reported here, but by the code that opens the directory.
+
+    Raises:
+        DataFormatUnsupported: it has another format.
+    """
+    with suppress(OSError, CheckedFileDamaged):
+        _check_format(read_checked(directory, IDENTITY_FILE))
+
+
+def _check_format(fields: dict[str, Any]) -> None:
+    found = fields.get("data_format")
+    if found is None:
+        raise DataFormatUnsupported(
+            "the data directory was written by a development build from before format 1, and "
+            "cannot be converted. It was not changed. Use that build, or a new data directory"
         )
-    except (KeyError, TypeError, ValueError) as error:
-        raise DataDirectoryRefused(f"{IDENTITY_FILE} is damaged: {error!r}") from error
-
-
-def _with_fixed_voters(data: bytes) -> dict[str, Any] | None:
-    """The fields of an identity in format 1, in which disks had no ids; None if it is not one."""
-    try:
-        fields = json.loads(data)
-        return fields if fields["format"] == _FORMAT_OF_FIXED_VOTERS else None
-    except (ValueError, KeyError, TypeError):
-        return None
-
-
-def _upgraded(directory: Directory, fields: dict[str, Any]) -> Identity:
-    """Converts format 1: its voters become configuration 1, without disk ids."""
-    nowhere = Member("", PeerAddress("", 0))
-    if CONFIGURATION_FILE not in directory.names():
-        members = {str(voter): nowhere for voter in fields["voters"]}
-        store_configuration(directory, Configuration(1, members))
-    return Identity(str(fields["cluster_id"]), str(fields["replica_id"]), "", 0)
+    if found != DATA_FORMAT:
+        raise DataFormatUnsupported(
+            f"the data directory has format {found}, but this release reads format {DATA_FORMAT}. "
+            "It was not changed. Use the release that wrote it, or a newer one"
+        )
 
 
 def _prepare(directory: Directory) -> None:

@@ -23,7 +23,7 @@ from replication.engine.disk.wal_records import (
 )
 from replication.engine.disk.wal_segments import SUFFIX, Segments
 
-_FORMAT_VERSION: Final = 3
+_FORMAT_VERSION: Final = 1
 _TRIM_BATCH_ENTRIES: Final = 5_000
 _SLICE_ENTRIES_MAX: Final = 500
 _TYPE_BYTE: Final = bytes((pinned.NO_OP,))
@@ -381,7 +381,7 @@ class Wal(pinned.Journal):  # type: ignore[misc]
                 self.setRaftCommitIndex(record.index)
                 self._commit_index_recorded = self._commit_index
             case RecordKind.SEGMENT:
-                if offset != 0 or not 1 <= record.index <= _FORMAT_VERSION:
+                if offset != 0 or record.index != _FORMAT_VERSION:
                     raise WalDamaged(f"the log has format {record.index}, not {_FORMAT_VERSION}")
                 if record.payload:
                     self._continue_after(*decode_predecessor(record.payload))

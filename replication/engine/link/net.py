@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 log = structlog.get_logger(__name__)
 
-PROTOCOL_VERSION: Final = 2
+PROTOCOL_VERSION: Final = 1
 HANDSHAKES_MAX: Final = 64
 OTHER_USER: Final = "other_user"
 _MEMBER_REFUSALS: Final = frozenset(

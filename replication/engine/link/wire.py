@@ -49,8 +49,10 @@ def decode(data: bytes) -> msg.Envelope | msg.NewerConfiguration | msg.StaleDisk
             except configuration_codec.ConfigurationUnreadable as error:
                 raise MalformedFrame(str(error)) from error
             return msg.NewerConfiguration(news)
-        case "disk_news":
-            return msg.StaleDisk(frame.disk_news.disk_id, _check_number(frame.disk_news.life, 1))
+        case "stale_disk":
+            return msg.StaleDisk(
+                frame.stale_disk.disk_id, _check_number(frame.stale_disk.starts, 1)
+            )
         case other:
             raise MalformedFrame(f"{other} in an open session")
 
@@ -62,8 +64,8 @@ def encode_notice(news: msg.NewerConfiguration | msg.StaleDisk) -> bytes:
         text = configuration_codec.encode(news.configuration)
         frame.configuration_news.configuration = text
     else:
-        frame.disk_news.disk_id = news.disk_id
-        frame.disk_news.life = news.starts
+        frame.stale_disk.disk_id = news.disk_id
+        frame.stale_disk.starts = news.starts
     return frame.SerializeToString()
 
 
@@ -71,7 +73,7 @@ def put_info(info: msg.ReplicaInfo) -> pb.RaftStanding:
     return pb.RaftStanding(
         configuration=info.configuration,
         disk_id=info.disk_id,
-        life=info.starts,
+        starts=info.starts,
         incarnation=info.incarnation,
         term=info.term,
         voted_for=info.voted_for,
@@ -84,7 +86,7 @@ def get_info(wire: pb.RaftStanding) -> msg.ReplicaInfo:
     return msg.ReplicaInfo(
         _check_number(wire.configuration, 0),
         wire.disk_id,
-        _check_number(wire.life, 1),
+        _check_number(wire.starts, 1),
         wire.incarnation,
         _check_number(wire.term, 0),
         wire.voted_for,
@@ -145,7 +147,7 @@ def _put_body(wire: pb.RaftEnvelope, body: msg.Body) -> None:
             wire.snapshot_progress.received_bytes = body.received_bytes
             wire.snapshot_progress.go_on_here = body.go_on_here
         case msg.TimeoutNow():
-            wire.stand_now.SetInParent()
+            wire.timeout_now.SetInParent()
         case msg.StateDigest():
             wire.state_digest.index = body.index
             wire.state_digest.digest = body.digest
@@ -193,7 +195,7 @@ def _get_body(wire: pb.RaftEnvelope) -> msg.Body:
                 _check_number(progress.received_bytes, 0),
                 progress.go_on_here,
             )
-        case "stand_now":
+        case "timeout_now":
             return msg.TimeoutNow()
         case "state_digest":
             return _get_state_digest(wire.state_digest)

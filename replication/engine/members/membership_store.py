@@ -1,6 +1,7 @@
 """Stores the newest configuration, and how often each peer's disk was started when last seen."""
 
 import structlog
+from msgspec import convert
 
 from replication.engine.disk.checked_file import CheckedFileDamaged, read_checked, write_checked
 from replication.engine.disk.configuration_codec import load_configuration, store_configuration
@@ -66,7 +67,7 @@ class MembershipStore:
         """The number of starts with which this disk was seen before, if the peer now runs from an
         older state of it, or from a copy; else None."""
         disk_id, starts, incarnation = self._starts_seen.get(peer, ("", 0, 0))
-        if info.disk_id != disk_id or not disk_id:
+        if info.disk_id != disk_id:
             return None
         is_copy = info.starts == starts and info.incarnation != incarnation
         return starts if info.starts < starts or is_copy else None
@@ -87,11 +88,8 @@ def _read_starts_seen(directory: Directory) -> dict[str, tuple[str, int, int]]:
         return {}
     try:
         seen = read_checked(directory, STARTS_FILE)["seen"]
-        return {
-            str(peer): (str(disk_id), int(starts), int(incarnation))
-            for peer, (disk_id, starts, incarnation) in seen.items()
-        }
-    except (CheckedFileDamaged, KeyError, TypeError, ValueError, AttributeError) as error:
+        return convert(seen, dict[str, tuple[str, int, int]])
+    except (CheckedFileDamaged, KeyError, ValueError) as error:
         # It only helps to detect old copies, so the replica works without it.
         log.error("starts_seen_unreadable", error=str(error))
         return {}

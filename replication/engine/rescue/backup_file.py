@@ -6,7 +6,6 @@ after it. So a backup is written from start to end, and a checksum covers every 
 """
 
 import hashlib
-import json
 import os
 import struct
 import time
@@ -16,8 +15,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from msgspec import Struct, convert, json, structs
+
 from replication.config import ID_PATTERN
-from replication.engine.disk.configuration_codec import ConfigurationUnreadable, as_fields, decode
+from replication.engine.disk.configuration_codec import (
+    ConfigurationUnreadable,
+    as_fields,
+    from_fields,
+)
 from replication.engine.disk.files import OsDirectory
 from replication.engine.disk.snapshot_file import (
     SnapshotDamaged,
@@ -28,7 +33,8 @@ from replication.engine.disk.snapshot_file import (
 from replication.membership import Configuration
 
 _PREFIX: Final = struct.Struct("<4sIII")
-_MAGIC: Final = b"TmB1"
+_MAGIC: Final = b"TMBK"
+_MAGIC_BEFORE_FORMAT_1: Final = b"TmB1"
 _FORMAT: Final = 1
 _CHECKED_FROM: Final = 8
 _HEADER_BYTES_MAX: Final = 1024 * 1024
@@ -41,8 +47,7 @@ class BackupRefused(Exception):
     """The file cannot be used as a backup. The text names it and the reason."""
 
 
-@dataclass(frozen=True, slots=True)
-class BackupHeader:
+class BackupHeader(Struct, frozen=True):
     """
     Attributes:
         configuration: the newest one when the backup was made.
@@ -127,6 +132,11 @@ class BackupFile:
     def _read_header(self) -> BackupHeader:
         with self._path.open("rb") as file:
             prefix = file.read(_PREFIX.size)
+            if prefix[:4] == _MAGIC_BEFORE_FORMAT_1:
+                raise BackupRefused(
+                    f"{self._path} was written by a development build from before format 1, and "
+                    "cannot be converted. Restore it with that build"
+                )
             if prefix[:4] != _MAGIC:
                 raise BackupRefused(f"{self._path} is not a backup: it does not begin as one")
             if len(prefix) < _PREFIX.size:
@@ -148,16 +158,9 @@ class BackupFile:
 
     def _header(self, body: bytes) -> BackupHeader:
         try:
-            fields = json.loads(body)
-            header = BackupHeader(
-                cluster_id=str(fields["cluster_id"]),
-                configuration=decode(json.dumps(fields["configuration"]).encode()),
-                index=int(fields["index"]),
-                term=int(fields["term"]),
-                made_at_ms=int(fields["made_at_ms"]),
-                made_by=str(fields["made_by"]),
-                contents=dict(fields["contents"]),
-            )
+            fields = json.decode(body, type=dict[str, Any])
+            configuration = from_fields(fields["configuration"])
+            header = convert(fields | {"configuration": configuration}, BackupHeader)
         except (ValueError, LookupError, TypeError, ConfigurationUnreadable) as error:
             raise self._damaged(f"its header makes no sense: {error!r}") from error
         if not ID_PATTERN.fullmatch(header.cluster_id):
@@ -233,15 +236,7 @@ class _Collected:
 
 
 def _encode(header: BackupHeader) -> bytes:
-    fields = {
-        "cluster_id": header.cluster_id,
-        "configuration": as_fields(header.configuration),
-        "index": header.index,
-        "term": header.term,
-        "made_at_ms": header.made_at_ms,
-        "made_by": header.made_by,
-        "contents": dict(header.contents),
-    }
-    body = json.dumps(fields, sort_keys=True).encode()
+    fields = structs.asdict(header) | {"configuration": as_fields(header.configuration)}
+    body = json.encode(fields, order="deterministic")
     checked = _PREFIX.pack(_MAGIC, 0, _FORMAT, len(body))[_CHECKED_FROM:] + body
     return _MAGIC + zlib.crc32(checked).to_bytes(4, "little") + checked

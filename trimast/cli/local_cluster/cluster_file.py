@@ -135,14 +135,20 @@ def load(folder: Path) -> ClusterFile | None:
     except (OSError, ValueError) as error:
         raise BadClusterFile(f"{path} cannot be read: {error}") from error
     try:
-        if document["format"] != FORMAT:
-            raise BadClusterFile(f"{path} is of format {document['format']}, not {FORMAT}")
+        if "format" in document:
+            raise BadClusterFile(
+                f"{folder} was written by a development build from before format 1, and cannot be "
+                "converted. It was not changed. Stop and delete it with that build (trimast down "
+                "--delete), or use another --dir"
+            )
+        if document["data_format"] != FORMAT:
+            raise BadClusterFile(f"{path} is of format {document['data_format']}, not {FORMAT}")
         return ClusterFile(
             folder=folder,
             name=document["name"],
             masters=tuple(Master(**_with_process(each)) for each in document["masters"]),
             agents=tuple(Agent(**_with_process(each)) for each in document["agents"]),
-            allow_users=tuple(document.get("allow_users", ())),
+            allow_users=tuple(document["allow_users"]),
         )
     except (KeyError, TypeError) as error:
         raise BadClusterFile(f"{path} is not a cluster file: {error!r}") from error
@@ -151,7 +157,7 @@ def load(folder: Path) -> ClusterFile | None:
 def save(cluster: ClusterFile) -> None:
     """Atomic: a crash leaves the old file or the new one."""
     document = {
-        "format": FORMAT,
+        "data_format": FORMAT,
         "name": cluster.name,
         "allow_users": cluster.allow_users,
         "masters": [asdict(master) for master in cluster.masters],

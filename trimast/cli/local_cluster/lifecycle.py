@@ -76,6 +76,7 @@ async def bring_up(
         WrongState: it is running already, or has another number of masters.
         StartFailed: it did not become ready, and was stopped again.
     """
+    load(folder)  # Refuses a directory of another format before the lock file is written.
     with _alone(_made(folder)):
         cluster = _prepared(folder, masters, agents, resources)
         if allow_users is not None:

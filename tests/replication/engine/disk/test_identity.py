@@ -1,11 +1,10 @@
 """A data directory belongs to one replica of one cluster, and to one process at a time."""
 
-import json
 from pathlib import Path
 
 import pytest
 
-from replication.engine.disk.configuration_codec import load_configuration
+from replication.engine.disk.checked_file import write_checked
 from replication.engine.disk.data_directory import DataDirectory
 from replication.engine.disk.files import OsDirectory
 from replication.engine.disk.identity import DataDirectoryRefused, Identity, read_identity
@@ -84,16 +83,11 @@ def test_any_flipped_bit_of_an_identity_is_noticed(tmp_path: Path) -> None:
             read_identity(OsDirectory(tmp_path))
 
 
-def test_a_directory_from_before_disks_had_ids_is_taken_over(tmp_path: Path) -> None:
-    old = {"format": 1, "cluster_id": "blue", "replica_id": "a", "voters": ["a", "b", "c"]}
-    (tmp_path / "identity").write_text(json.dumps(old, indent=1))
-    identity = claim(tmp_path)
-    assert (identity.disk_id, identity.starts) == ("", 1)
-    configuration = load_configuration(OsDirectory(tmp_path))
-    assert configuration.number == 1
-    assert sorted(configuration.members) == ["a", "b", "c"]
-    assert configuration.is_voter("a", "")
-    assert claim(tmp_path).starts == 2
+def test_a_directory_of_a_later_format_is_refused_before_it_is_locked(tmp_path: Path) -> None:
+    write_checked(OsDirectory(tmp_path), "identity", {"data_format": 2})
+    with pytest.raises(DataDirectoryRefused, match="has format 2, but this release reads format 1"):
+        claim(tmp_path)
+    assert [path.name for path in tmp_path.iterdir()] == ["identity"]
 
 
 def test_a_file_in_its_place_is_refused(tmp_path: Path) -> None:

@@ -87,13 +87,13 @@ class Client:
 
     def say_hello(self, **fields: Any) -> None:
         hello: dict[str, Any] = {
-            "protocol_version": 2,
+            "protocol_version": 1,
             "cluster_id": "blue",
             "replica_id": "a",
             "to_replica_id": "b",
             "incarnation": 7,
             "session": 1,
-            "standing": pb.RaftStanding(configuration=1, disk_id="disk", life=1),
+            "standing": pb.RaftStanding(configuration=1, disk_id="disk", starts=1),
             **fields,
         }
         self.send(pb.RaftFrame(hello=pb.RaftHello(**hello)).SerializeToString())
@@ -174,7 +174,7 @@ def test_frames_may_arrive_in_any_pieces() -> None:
     ("fields", "cause", "words"),
     [
         ({"cluster_id": "red"}, "OTHER_CLUSTER", "cluster 'red', not 'blue'"),
-        ({"protocol_version": 1}, "OTHER_PROTOCOL", "protocol 1"),
+        ({"protocol_version": 2}, "OTHER_PROTOCOL", "protocol 2"),
         ({"to_replica_id": "c"}, "NOT_ME", "it wants 'c'"),
         ({"replica_id": "x"}, "UNKNOWN_REPLICA", "'x'"),
         ({"replica_id": "c"}, "UNKNOWN_REPLICA", "'c'"),

@@ -170,11 +170,11 @@ def test_replica_info_survives_encoding_and_decoding(info: msg.ReplicaInfo) -> N
 
 
 @pytest.mark.parametrize(
-    "fields", [{"life": 0}, {"life": 2**62}, {"configuration": 2**62}, {"term": 2**63}]
+    "fields", [{"starts": 0}, {"starts": 2**62}, {"configuration": 2**62}, {"term": 2**63}]
 )
 def test_invalid_replica_info_is_malformed(fields: dict[str, int]) -> None:
     with pytest.raises(MalformedFrame):
-        get_info(pb.RaftStanding(**{"life": 1, **fields}))  # type: ignore[arg-type]
+        get_info(pb.RaftStanding(**{"starts": 1, **fields}))  # type: ignore[arg-type]
 
 
 @given(configurations)
@@ -192,7 +192,7 @@ def test_disk_notices_survive_encoding_and_decoding(disk_id: str, starts: int) -
 @pytest.mark.parametrize(
     "frame",
     [
-        pb.RaftFrame(disk_news=pb.RaftDiskNews(disk_id="d")),
+        pb.RaftFrame(stale_disk=pb.RaftStaleDisk(disk_id="d")),
         pb.RaftFrame(configuration_news=pb.RaftConfigurationNews()),
         pb.RaftFrame(configuration_news=pb.RaftConfigurationNews(configuration=b"{}")),
         pb.RaftFrame(configuration_news=pb.RaftConfigurationNews(configuration=b"\xff")),

@@ -98,13 +98,6 @@ def test_an_unknown_peer_is_not_rolled_back() -> None:
     assert opened(new_disk()).newest_start_seen("b", starts(1)) is None
 
 
-def test_disks_without_an_id_are_not_compared() -> None:
-    """Disks of format 1 have no ids."""
-    store = opened(new_disk())
-    store.note_start("b", starts(3, 1, ""))
-    assert store.newest_start_seen("b", starts(1, 1, "")) is None
-
-
 def test_a_replica_starts_with_a_damaged_file_of_seen_starts() -> None:
     disk = new_disk()
     opened(disk).note_start("b", starts(3))

@@ -5,6 +5,7 @@ from dataclasses import replace
 from random import Random
 
 import pytest
+from msgspec import structs
 
 from replication.engine.disk.configuration_codec import load_configuration
 from replication.engine.disk.identity import DataDirectoryRefused, read_identity
@@ -55,9 +56,9 @@ def test_a_restored_log_begins_beyond_any_lost_entry() -> None:
 def test_a_master_can_start_from_a_restored_directory() -> None:
     disk = SimDisk(Random(0))
     disk.overwrite("lock", b"")
-    make_directory(disk, replace(IDENTITY, starts=0), NEXT, CapturedCommands(COMMANDS))
+    make_directory(disk, structs.replace(IDENTITY, starts=0), NEXT, CapturedCommands(COMMANDS))
     assert is_in_new_life(disk)
-    assert read_identity(disk) == replace(IDENTITY, starts=0)
+    assert read_identity(disk) == structs.replace(IDENTITY, starts=0)
     assert load_configuration(disk) == NEXT
 
 

@@ -51,7 +51,9 @@ def test_the_json_output_lists_all_processes(tmp_path: Path) -> None:
     assert printed["agents"][0] == {"id": "S1", "http": "127.0.0.1:10", "pid": 7}
 
 
-@pytest.mark.parametrize("text", ["", "[]", "{}", '{"format": 2}', '{"format": 1, "name": "x"}'])
+@pytest.mark.parametrize(
+    "text", ["", "[]", "{}", '{"data_format": 2}', '{"data_format": 1, "name": "x"}']
+)
 def test_other_files_are_refused_by_name(tmp_path: Path, text: str) -> None:
     (tmp_path / "cluster.json").write_text(text, encoding="utf-8")
     with pytest.raises(BadClusterFile, match=r"cluster\.json"):
