@@ -104,7 +104,7 @@ class Authentication:
             raise web.HTTPTooManyRequests(reason=why)
         if given is not None and self._credentials.are_right(*given):
             self._tried.labels("right").inc()
-            return Principal(IdentityKind.CLIENT, given[0], _OPERATOR, has_password=True)
+            return Principal(IdentityKind.USER, given[0], _OPERATOR, has_password=True)
         self._tried.labels("missing" if given is None else "wrong").inc()
         if given is not None:
             self._wrong.note(request.remote)

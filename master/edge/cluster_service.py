@@ -26,9 +26,9 @@ from master.edge.registry_log import RegistryLog
 from master.leader.effects import AnswerOperator
 from master.leader.events import CommandRequested, LeaderEvent, PauseRequested
 from master.registry.command import Command
-from master.registry.epochs import ProveQuorum
+from master.registry.epochs import ConfirmQuorum
 from master.registry.frameworks import RemoveFramework
-from master.registry.tasks import OrderKill
+from master.registry.tasks import RequestKill
 from master.views.rows import agent_rows, framework_rows, offer_rows, task_rows
 from master.views.usage_rows import UsageBy, usage_rows
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
@@ -236,12 +236,12 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
             offers=[message_of(cluster_pb2.OfferRow, row) for row in rows]
         )
 
-    async def ProveQuorum(  # noqa: N802 - gRPC's name
-        self, request: cluster_pb2.ProveQuorumRequest, context: _Context
-    ) -> cluster_pb2.ProveQuorumReply:
-        answer = await self._decide(ProveQuorum(), context)
+    async def ConfirmQuorum(  # noqa: N802 - gRPC's name
+        self, request: cluster_pb2.ConfirmQuorumRequest, context: _Context
+    ) -> cluster_pb2.ConfirmQuorumReply:
+        answer = await self._decide(ConfirmQuorum(), context)
         epoch = self._registry_log.state.epoch
-        return cluster_pb2.ProveQuorumReply(index=answer.index, epoch=epoch)
+        return cluster_pb2.ConfirmQuorumReply(index=answer.index, epoch=epoch)
 
     async def TransferLeadership(  # noqa: N802 - gRPC's name
         self, request: cluster_pb2.TransferLeadershipRequest, context: _Context
@@ -286,7 +286,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
     ) -> cluster_pb2.OperatorKillTaskReply:
         grace_ms = request.grace_ms if request.HasField("grace_ms") else None
         framework_id, task_id = FrameworkId(request.framework_id), TaskId(request.task_id)
-        await self._decide(OrderKill(framework_id, task_id, grace_ms), context)
+        await self._decide(RequestKill(framework_id, task_id, grace_ms), context)
         return cluster_pb2.OperatorKillTaskReply()
 
     async def PauseTask(  # noqa: N802 - gRPC's name

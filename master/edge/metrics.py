@@ -10,10 +10,10 @@ from master.edge.framework_counts import FrameworkCounts
 from master.edge.task_start_metrics import TaskStartMetrics
 from master.leader import effects as fx
 from master.registry.command import Command
-from master.registry.jobs.reporting import ReportInstances
+from master.registry.jobs.reporting import UpdateInstanceStatuses
 from master.registry.outcome import Applied, Outcome
 from master.registry.state import RegistryState
-from master.registry.tasks import GiveUpTask, ReportTask
+from master.registry.tasks import MarkTaskGone, UpdateTaskStatus
 from replication.observer import REJECTIONS
 from replication.replicated_log import (
     OutcomeUnknown,
@@ -292,7 +292,7 @@ class MasterMetrics:
         counter.inc()
         if isinstance(outcome, Applied):
             self._task_starts.decided(command, outcome)
-            if isinstance(command, ReportTask | ReportInstances | GiveUpTask):
+            if isinstance(command, UpdateTaskStatus | UpdateInstanceStatuses | MarkTaskGone):
                 self._count_ends(outcome.reports)
 
     def _count_ends(self, reports: Iterable[StatusUpdate]) -> None:

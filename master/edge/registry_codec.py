@@ -16,7 +16,7 @@ from msgspec.structs import astuple, force_setattr, replace
 from master.registry.command import Command, Entry
 from master.registry.commands import COMMANDS
 from master.registry.jobs.records import Instance, JobRecord
-from master.registry.jobs.reporting import ReportInstances
+from master.registry.jobs.reporting import UpdateInstanceStatuses
 from master.registry.launches import LaunchGroup, LaunchTask
 from master.registry.records import (
     AgentRecord,
@@ -28,8 +28,8 @@ from master.registry.records import (
 )
 from master.registry.snapshot import RegistrySnapshot
 from master.registry.state import RegistryState
-from master.registry.tasks import ReportTask
-from master.registry.usage import Use
+from master.registry.tasks import UpdateTaskStatus
+from master.registry.usage import UsageKey
 from trimast.edge.wire.bad_message import BadMessage
 from trimast.model.access import Grant
 from trimast.model.access_records import AuthorityRecord, IdentityRecord, TokenRecord
@@ -132,7 +132,7 @@ _SECTION_TYPES: Final[dict[str, Any]] = {
     "volumes": list[tuple[AgentId, tuple[VolumeRecord, ...]]],
     "roles": list[RoleRecord],
     "machines": list[MachineRecord],
-    "usage": list[tuple[int, Use, Resources]],
+    "usage": list[tuple[int, UsageKey, Resources]],
     "identities": list[IdentityRecord],
     "tokens": list[TokenRecord],
     "grants": list[tuple[str, Grant]],
@@ -192,7 +192,7 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
         "identities": access.identities.values(),
         "tokens": access.tokens.values(),
         "grants": access.grants.items(),
-        "revoked_users": access.revoked_clients.items(),
+        "revoked_users": access.revoked_users.items(),
         "operations": snapshot.operations,
         "jobs": (_StoredJob.from_record(job) for job, _ in snapshot.jobs),
         "instances": (
@@ -283,7 +283,7 @@ class SnapshotDecoder:
             case "grants":
                 access.grants.update([record])
             case "revoked_users":
-                access.revoked_clients.update([record])
+                access.revoked_users.update([record])
             case "operations":
                 state.add_operation(record)
             case "jobs":
@@ -323,10 +323,10 @@ class SnapshotDecoder:
 
 def _deduplicate_command(command: Command) -> None:
     match command:
-        case ReportTask():
+        case UpdateTaskStatus():
             for update in command.updates:
                 _deduplicate_update(update)
-        case ReportInstances():
+        case UpdateInstanceStatuses():
             for update in command.updates:
                 force_setattr(update, "framework_id", intern(update.framework_id))
         case LaunchTask() | LaunchGroup():

@@ -6,13 +6,13 @@ from typing import Final
 from prometheus_client import CollectorRegistry, Histogram
 
 from master.registry.command import Command
-from master.registry.jobs.reporting import ReportInstances
+from master.registry.jobs.reporting import UpdateInstanceStatuses
 from master.registry.jobs.starting import StartInstances
 from master.registry.launches import LaunchTask
 from master.registry.outcome import Applied
 from master.registry.records import TaskRecord
 from master.registry.state import RegistryState
-from master.registry.tasks import ReportTask
+from master.registry.tasks import UpdateTaskStatus
 from trimast.edge.clock import wall_ms
 from trimast.model.job import instance_of
 from trimast.model.task_lifecycle import TaskState
@@ -57,7 +57,7 @@ class TaskStartMetrics:
                 for task in outcome.tasks:
                     self._observe(self._committed, task)
                     self._observe_queue(task)
-            case ReportTask() | ReportInstances():
+            case UpdateTaskStatus() | UpdateInstanceStatuses():
                 for task in self._started(outcome):
                     self._observe(self._running, task)
             case _:

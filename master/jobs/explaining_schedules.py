@@ -2,11 +2,11 @@
 
 from collections.abc import Iterator
 
-from master.registry.jobs.records import JobRecord, Schedule
+from master.registry.jobs.records import CronState, JobRecord
 from master.registry.jobs.schedules import EARLIER_RUN, time_text
 
 
-def explain_schedule(job: JobRecord, schedule: Schedule, next_run_ms: int | None) -> Iterator[str]:
+def explain_schedule(job: JobRecord, schedule: CronState, next_run_ms: int | None) -> Iterator[str]:
     """
     Args:
         next_run_ms: None if there is none; 0 if it is not known yet.

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 
-from master.registry.jobs.lining_up import LineUpInstances
+from master.registry.jobs.lining_up import PrefetchInstances
 from trimast.model.ids import JobName, TaskId
 
 
@@ -17,11 +17,11 @@ class Lines:
     extended: set[TaskId] = field(default_factory=set)
     numbers: dict[JobName, set[int]] = field(default_factory=dict)
 
-    def begin(self, command: LineUpInstances) -> None:
+    def begin(self, command: PrefetchInstances) -> None:
         self.extended.update(line.behind for line in command.lines)
         self.numbers.setdefault(command.job, set()).update(command.numbers)
 
-    def end(self, command: LineUpInstances) -> None:
+    def end(self, command: PrefetchInstances) -> None:
         self.extended.difference_update(line.behind for line in command.lines)
         self.numbers[command.job].difference_update(command.numbers)
         if not self.numbers[command.job]:

@@ -33,7 +33,7 @@ class JobScheduler:
         starting: numbers of instances in proposed `StartInstances`.
         needed: resources of one instance in each of these proposals. The job may have changed when
             the log decides.
-        lines: instances in proposed `LineUpInstances`.
+        lines: instances in proposed `PrefetchInstances`.
         paces: how fast the instances of each running job follow each other.
         stopping: instances that are to be stopped because their job was cancelled or restarted.
         cancelling: jobs of which all instances are, or were, in `stopping`.
@@ -63,7 +63,7 @@ class JobScheduler:
         kept_free: agents that are kept free for a job.
         ports: picks ports for instances.
         peers: addresses of the instances that have started together last, with their fence.
-        reports: ids of the reports in each proposed `ReportInstances`, by correlation id.
+        reports: ids of the reports in each proposed `UpdateInstanceStatuses`, by correlation id.
     """
 
     jobs: JobsState

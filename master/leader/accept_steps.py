@@ -24,7 +24,7 @@ from master.presence.agents import LinkStage
 from master.presence.frameworks import FrameworkStream
 from master.registry.operations import fault_of_operation_id
 from master.registry.records import AgentState
-from master.registry.reservations import ConvertResources, ForgetVolumes, fault_of_volumes
+from master.registry.reservations import ConvertResources, RemoveDestroyedVolumes, fault_of_volumes
 from trimast.model.agent_link import KeepVolumes, VolumesDestroyed
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.operation import Operation, OperationKind, fault_of_operation
@@ -184,7 +184,9 @@ def on_volumes_destroyed(
     link.last_message_ms = now_ms
     due = state.registry.volumes.get(link.agent_id, ())
     deleted = tuple(v for v in event.volumes if VolumeRecord(v, is_doomed=True) in due)
-    return [propose(state, ForgetVolumes(link.agent_id, deleted), now_ms)] if deleted else []
+    return (
+        [propose(state, RemoveDestroyedVolumes(link.agent_id, deleted), now_ms)] if deleted else []
+    )
 
 
 def _fault_of(state: LeaderState, accept: Accept, operation: Operation) -> str | None:

@@ -5,7 +5,7 @@ from master.leader.offering import withdraw_offers_of_agent
 from master.leader.proposing import propose
 from master.leader.state import LeaderState
 from master.presence.agents import AgentLink
-from master.registry.agents import NoteBrokenGpus
+from master.registry.agents import RecordBrokenGpus
 from trimast.model.agent_link import BrokenGpus
 
 
@@ -27,4 +27,4 @@ def note_broken_gpus(state: LeaderState, link: AgentLink, now_ms: int) -> list[L
     record = state.registry.agents.get(link.agent_id)
     if record is None or record.broken_gpus == link.broken_gpus:
         return []
-    return [propose(state, NoteBrokenGpus(link.agent_id, link.broken_gpus), now_ms)]
+    return [propose(state, RecordBrokenGpus(link.agent_id, link.broken_gpus), now_ms)]

@@ -37,18 +37,23 @@ from master.registry.agents import (
     TrustAgent,
 )
 from master.registry.frameworks import AdmitFramework, RemoveFramework, RetireTasks
-from master.registry.jobs.lining_up import LineUpInstances
-from master.registry.jobs.reporting import ReportInstances
-from master.registry.jobs.schedules import RunSchedule
+from master.registry.jobs.lining_up import PrefetchInstances
+from master.registry.jobs.reporting import UpdateInstanceStatuses
+from master.registry.jobs.schedules import RunCronJob
 from master.registry.jobs.starting import StartInstances
 from master.registry.jobs.stopping import StopInstances
-from master.registry.jobs.submitting import OrderJob, SubmitJob
-from master.registry.jobs.updating import EndUpdate
+from master.registry.jobs.submitting import ControlJob, SubmitJob
+from master.registry.jobs.updating import FinishUpdate
 from master.registry.launches import LaunchGroup, LaunchTask
 from master.registry.operations import AcknowledgeOperation
-from master.registry.reservations import ConvertResources, ForgetVolumes
+from master.registry.reservations import ConvertResources, RemoveDestroyedVolumes
 from master.registry.roles import SetRoles
-from master.registry.tasks import AcknowledgeReport, GiveUpTask, OrderKill, ReportTask
+from master.registry.tasks import (
+    AcknowledgeStatusUpdate,
+    MarkTaskGone,
+    RequestKill,
+    UpdateTaskStatus,
+)
 from trimast.model.access import FULL_ACCESS
 from trimast.model.refusal import RefusalReason, Refused
 
@@ -56,9 +61,9 @@ _REPEATED = (
     MarkAgentUnreachable,
     RemoveFramework,
     RetireTasks,
-    OrderKill,
-    GiveUpTask,
-    ForgetVolumes,
+    RequestKill,
+    MarkTaskGone,
+    RemoveDestroyedVolumes,
     StopInstances,
     RemoveAgent,
 )
@@ -107,13 +112,13 @@ def on_command_decided(
             return on_operators_conversion_decided(state, command, event, now_ms)
         case ConvertResources() as command:
             return on_conversion_decided(state, command, event, now_ms)
-        case ReportTask() as command:
+        case UpdateTaskStatus() as command:
             return on_report_decided(state, command, outcome, now_ms)
-        case GiveUpTask():
+        case MarkTaskGone():
             return on_task_given_up(state, outcome, now_ms)
-        case OrderKill() as command:
+        case RequestKill() as command:
             return _answer_operator(event) + on_kill_decided(state, command, outcome)
-        case AcknowledgeReport() as command:
+        case AcknowledgeStatusUpdate() as command:
             return on_acknowledgement_decided(state, command, outcome)
         case AcknowledgeOperation() as command:
             return on_operation_acknowledgement_decided(state, command, outcome)
@@ -130,18 +135,18 @@ def on_command_decided(
             effects = on_instances_started(state, command, event, now_ms)
             started = () if isinstance(outcome, Refused) else outcome.tasks
             return effects + line_up_behind(state, started, now_ms)
-        case LineUpInstances() as command:
+        case PrefetchInstances() as command:
             return on_instances_lined_up(state, command, event, now_ms)
-        case ReportInstances() as command:
+        case UpdateInstanceStatuses() as command:
             return on_instance_reports_decided(state, command, event, now_ms)
         case StopInstances() as command:
             return _answer_operator(event) + on_instances_stopped(state, command, event, now_ms)
-        case OrderJob() as command:
+        case ControlJob() as command:
             return _answer_operator(event) + on_job_ordered(state, command, event, now_ms)
-        case EndUpdate() as command:
+        case FinishUpdate() as command:
             update_jobs(state, (command.job,), now_ms)
             return []
-        case RunSchedule() as command:
+        case RunCronJob() as command:
             return on_schedule_run(state, command, now_ms)
         case SetRoles() as command:
             followed = [] if isinstance(outcome, Refused) else follow_roles(state, command, now_ms)

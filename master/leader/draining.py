@@ -17,7 +17,7 @@ from master.registry.agents import DrainAgent
 from master.registry.jobs.records import StopReason
 from master.registry.jobs.stopping import StopInstances
 from master.registry.records import AgentRecord
-from master.registry.tasks import OrderKill
+from master.registry.tasks import RequestKill
 from trimast.model.ids import JobName
 from trimast.model.job import JOBS, instance_of
 from trimast.model.refusal import Refused
@@ -72,7 +72,7 @@ def _drain(state: LeaderState, agent: AgentRecord, now_ms: int) -> list[LeaderEf
                 moving.setdefault(name, []).append(number)
                 most -= 1
         elif is_overdue:
-            order = OrderKill(task.framework_id, task.info.task_id, None)
+            order = RequestKill(task.framework_id, task.info.task_id, None)
             effects.append(propose(state, order, now_ms))
             most -= 1
     effects += [

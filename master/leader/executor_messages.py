@@ -6,7 +6,7 @@ from master.leader.proposing import propose
 from master.leader.state import LeaderState
 from master.presence.frameworks import StreamId
 from master.registry.records import TaskRecord
-from master.registry.tasks import OrderKill
+from master.registry.tasks import RequestKill
 from trimast.model.agent_link import ExecutorEnded, ExecutorMessage, ExecutorSaid, ShutDownExecutor
 from trimast.model.executor import ExecutorKind
 from trimast.model.ids import AgentId, FrameworkId, TaskId
@@ -30,7 +30,7 @@ def on_executor_shutdown_requested(
         return []
     tasks = _tasks_of_built_in_executor(state, stream.framework_id, event)
     if tasks:
-        kills = (OrderKill(task.framework_id, task.info.task_id, None) for task in tasks)
+        kills = (RequestKill(task.framework_id, task.info.task_id, None) for task in tasks)
         return [propose(state, kill, now_ms) for kill in kills]
     link = state.agents.active_link(event.agent_id)
     if link is None:

@@ -7,7 +7,7 @@ from master.leader.reconciling import on_reconciliation_requested
 from master.leader.requests import NOT_SUBSCRIBED, answer_request
 from master.leader.state import LeaderState
 from master.registry.outcome import Outcome
-from master.registry.tasks import OrderKill
+from master.registry.tasks import RequestKill
 from trimast.model.agent_link import KillTask
 from trimast.model.refusal import Refused
 
@@ -28,10 +28,12 @@ def on_kill_requested(state: LeaderState, event: KillRequested, now_ms: int) -> 
         known = on_reconciliation_requested(state, asked, now_ms)
         return known + answer_request(event.request)
     # If its launch is still being decided, the log decides the launch first.
-    return [propose(state, OrderKill(*key, event.grace_ms), now_ms, event.request)]
+    return [propose(state, RequestKill(*key, event.grace_ms), now_ms, event.request)]
 
 
-def on_kill_decided(state: LeaderState, command: OrderKill, outcome: Outcome) -> list[LeaderEffect]:
+def on_kill_decided(
+    state: LeaderState, command: RequestKill, outcome: Outcome
+) -> list[LeaderEffect]:
     if isinstance(outcome, Refused):
         return []  # It has ended by itself, as its report says.
     task = state.registry.tasks[command.framework_id, command.task_id]

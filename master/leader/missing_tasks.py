@@ -8,9 +8,9 @@ from master.leader.effects import Propose
 from master.leader.master_updates import state_known_to
 from master.leader.proposing import propose
 from master.leader.state import LeaderState
-from master.registry.jobs.reporting import ReportInstances
+from master.registry.jobs.reporting import UpdateInstanceStatuses
 from master.registry.records import TaskRecord
-from master.registry.tasks import GiveUpTask
+from master.registry.tasks import MarkTaskGone
 from trimast.model.job import JOBS
 from trimast.model.status_update import StatusReason, StatusSource, StatusUpdate
 from trimast.model.task_lifecycle import TaskState
@@ -57,5 +57,5 @@ def _report(
         executor_id=task.executor_id,
     )
     if task.framework_id == JOBS:
-        return propose(state, ReportInstances((replace(update, fence=task.fence),)), now_ms)
-    return propose(state, GiveUpTask(task.fence, update), now_ms)
+        return propose(state, UpdateInstanceStatuses((replace(update, fence=task.fence),)), now_ms)
+    return propose(state, MarkTaskGone(task.fence, update), now_ms)

@@ -11,7 +11,7 @@ from master.leader.jobs.reporting import on_instances_reported
 from master.leader.proposing import propose
 from master.leader.state import LeaderState
 from master.registry.outcome import Applied, Outcome
-from master.registry.tasks import AcknowledgeReport, ReportTask
+from master.registry.tasks import AcknowledgeStatusUpdate, UpdateTaskStatus
 from trimast.model.agent_link import ReportsTaken, StatusReports
 from trimast.model.ids import FrameworkId, TaskId
 from trimast.model.job import JOBS
@@ -53,17 +53,17 @@ def _is_drained(state: LeaderState, update: StatusUpdate) -> bool:
     return agent is not None and agent.drain is not None and agent.drain.deadline_ms is not None
 
 
-def _by_launch(updates: Iterable[StatusUpdate]) -> list[ReportTask]:
+def _by_launch(updates: Iterable[StatusUpdate]) -> list[UpdateTaskStatus]:
     """One command for all reports about a launch, which makes short tasks cheaper for the log."""
     launches: dict[tuple[FrameworkId, TaskId, int], list[StatusUpdate]] = {}
     for update in updates:
         launch = update.framework_id, update.task_id, update.fence
         launches.setdefault(launch, []).append(update)
-    return [ReportTask(newest, tuple(earlier)) for *earlier, newest in launches.values()]
+    return [UpdateTaskStatus(newest, tuple(earlier)) for *earlier, newest in launches.values()]
 
 
 def on_report_decided(
-    state: LeaderState, command: ReportTask, outcome: Outcome, now_ms: int
+    state: LeaderState, command: UpdateTaskStatus, outcome: Outcome, now_ms: int
 ) -> list[LeaderEffect]:
     if isinstance(outcome, Refused):
         is_done = outcome.reason in _NEWS_TO_NO_FRAMEWORK
@@ -94,14 +94,14 @@ def on_report_acknowledged(
         return []
     for earlier in task.reports[:-1]:
         state.deliveries.remove(earlier.uuid)
-    acknowledged = AcknowledgeReport(
+    acknowledged = AcknowledgeStatusUpdate(
         stream.framework_id, event.task_id, event.uuid, covers_earlier=True
     )
     return [propose(state, acknowledged, now_ms)]
 
 
 def on_acknowledgement_decided(
-    state: LeaderState, command: AcknowledgeReport, outcome: Outcome
+    state: LeaderState, command: AcknowledgeStatusUpdate, outcome: Outcome
 ) -> list[LeaderEffect]:
     """If the log was overloaded, the report is sent, and acknowledged, once more."""
     is_refused = isinstance(outcome, Refused) and outcome.reason is RefusalReason.OVERLOADED

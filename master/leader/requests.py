@@ -11,7 +11,7 @@ from master.leader import events as ev
 from master.leader.effects import AnswerOperator, LeaderEffect
 from master.registry.agents import AdmitAgent
 from master.registry.frameworks import AdmitFramework
-from master.registry.jobs.reporting import ReportInstances
+from master.registry.jobs.reporting import UpdateInstanceStatuses
 from master.registry.launches import LaunchGroup, LaunchTask
 from master.registry.outcome import APPLIED, Outcome, refused
 from master.registry.reservations import ConvertResources
@@ -21,7 +21,7 @@ _NO_REQUESTS: Final = (
     ev.AgentDisconnected | ev.FrameworkDisconnected | ev.StreamDrained | ev.DeadlinePassed
 )
 _WITH_OTHER_NUMBERS: Final = (
-    AdmitAgent | AdmitFramework | LaunchTask | LaunchGroup | ReportInstances
+    AdmitAgent | AdmitFramework | LaunchTask | LaunchGroup | UpdateInstanceStatuses
 )
 """Their correlation ids are those of links, streams and others, see `CommandDecided`."""
 _OF_ONE_TRY: Final = {"link_id", "stream_id", "request", "offer_ids", "by"}

@@ -18,7 +18,7 @@ from master.presence.frameworks import FrameworkStream, StreamId
 from master.registry.frameworks import (
     OF_ANOTHER,
     AdmitFramework,
-    NoteFrameworkAway,
+    MarkFrameworkDisconnected,
     RemoveFramework,
 )
 from trimast.model.ids import FrameworkId
@@ -136,4 +136,4 @@ def _note_away(
     if timeout_ms == 0:
         return [propose(state, RemoveFramework(framework_id, subscription), now_ms)]
     state.frameworks.removed_at_ms[framework_id] = now_ms + timeout_ms
-    return [propose(state, NoteFrameworkAway(framework_id, subscription), now_ms)]
+    return [propose(state, MarkFrameworkDisconnected(framework_id, subscription), now_ms)]

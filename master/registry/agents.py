@@ -111,7 +111,7 @@ class DrainAgent(Command):
         return f"{'activate' if self.drain is None else 'drain'} agent {self.agent_id}"
 
 
-class NoteBrokenGpus(Command):
+class RecordBrokenGpus(Command):
     """Keeps which GPUs an agent has reported as broken, so that every master can show them."""
 
     agent_id: AgentId

@@ -25,7 +25,7 @@ class BeginEpoch(Command):
         return f"{self.leader_id} leads"
 
 
-class ProveQuorum(Command):
+class ConfirmQuorum(Command):
     """Changes nothing. That it is committed proves a working quorum."""
 
     def apply(self, _state: RegistryState, _commit: Commit) -> Outcome:

@@ -7,7 +7,7 @@ from trimast.model.ids import MasterId
 from trimast.model.value import Value
 
 
-class Returned(Value):
+class Reconnection(Value):
     """An agent or a framework that has reconnected to the new leader.
 
     Attributes:
@@ -31,7 +31,7 @@ class Reconnections(Value):
     expected: int
     returned: int = 0
     last_ms: int = 0
-    first: tuple[Returned, ...] = ()
+    first: tuple[Reconnection, ...] = ()
 
     @property
     def is_complete(self) -> bool:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from master.registry.command import Command, Commit
 from master.registry.outcome import APPLIED, Outcome, refused
-from master.registry.records import FrameworkRecord, FrameworkState, KillOrder
+from master.registry.records import FrameworkRecord, FrameworkState, KillRequest
 from master.registry.state import RegistryState
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import FrameworkId, TaskId
@@ -49,7 +49,7 @@ class AdmitFramework(Command):
         return f"framework {self.framework_id} subscribes"
 
 
-class NoteFrameworkAway(Command):
+class MarkFrameworkDisconnected(Command):
     """A framework has disconnected. No effect if it has subscribed again since."""
 
     framework_id: FrameworkId
@@ -60,12 +60,12 @@ class NoteFrameworkAway(Command):
         if known is None or known.subscription != self.subscription:
             return refused(RefusalReason.NOTHING_TO_DO, f"{self.framework_id} has subscribed again")
         state.frameworks[self.framework_id] = replace(
-            known, state=FrameworkState.AWAY, changed_at_ms=commit.at_ms
+            known, state=FrameworkState.DISCONNECTED, changed_at_ms=commit.at_ms
         )
         return APPLIED
 
     def __str__(self) -> str:
-        return f"framework {self.framework_id} is away"
+        return f"framework {self.framework_id} has disconnected"
 
 
 class RemoveFramework(Command):
@@ -120,4 +120,4 @@ def _retire(state: RegistryState, framework_id: FrameworkId, task_ids: Iterable[
         if task.state.is_terminal:
             state.complete_task(replace(task, reports=()))
         else:
-            state.replace_task(replace(task, reports=(), kill=task.kill or KillOrder(None)))
+            state.replace_task(replace(task, reports=(), kill=task.kill or KillRequest(None)))

@@ -12,7 +12,7 @@ from master.registry.state import RegistryState
 from trimast.model.refusal import RefusalReason
 
 
-class PlanMaintenance(Command):
+class ScheduleMaintenance(Command):
     """Replaces the schedule.
 
     Attributes:
@@ -45,7 +45,7 @@ class PlanMaintenance(Command):
         return f"plan maintenance of {len(self.machines)} machines"
 
 
-class BringMachines(Command):
+class SetMachineMode(Command):
     """Begins or ends the maintenance of all these machines, or of none.
 
     Attributes:

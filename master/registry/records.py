@@ -92,7 +92,7 @@ class AgentRecord(Value):
 
 class FrameworkState(StrEnum):
     ACTIVE = "active"
-    AWAY = "away"
+    DISCONNECTED = "disconnected"
     REMOVED = "removed"
 
 
@@ -112,7 +112,7 @@ class FrameworkRecord(Value):
     changed_at_ms: int
 
 
-class KillOrder(Value):
+class KillRequest(Value):
     """
     Attributes:
         grace_ms: None: as the task says, else the agent's default.
@@ -148,7 +148,7 @@ class TaskRecord(Value):
     reports: tuple[StatusUpdate, ...] = ()
     latest: StatusUpdate | None = None
     sequence: int = 0
-    kill: KillOrder | None = None
+    kill: KillRequest | None = None
     may_lack_reports: bool = False
     group_size: int = 0
     role: str = DEFAULT_ROLE

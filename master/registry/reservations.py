@@ -54,7 +54,7 @@ class ConvertResources(Command):
         return f"{self.operation.kind} {self.operation.resources} on agent {self.agent_id}"
 
 
-class ForgetVolumes(Command):
+class RemoveDestroyedVolumes(Command):
     """The agent has deleted these volumes."""
 
     agent_id: AgentId

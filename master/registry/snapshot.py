@@ -13,7 +13,7 @@ from master.registry.records import (
     TaskRecord,
 )
 from master.registry.state import RegistryState
-from master.registry.usage import Use
+from master.registry.usage import UsageKey
 from trimast.model.ids import AgentId, MasterId
 from trimast.model.resources import Resources
 from trimast.model.volume import VolumeRecord
@@ -40,7 +40,7 @@ class RegistrySnapshot:
     past_jobs: list[JobRecord] = field(default_factory=list)
     access: AccessState = field(default_factory=AccessState)
     roles: list[RoleRecord] = field(default_factory=list)
-    usage: list[tuple[int, Use, Resources]] = field(default_factory=list)
+    usage: list[tuple[int, UsageKey, Resources]] = field(default_factory=list)
     machines: list[MachineRecord] = field(default_factory=list)
 
 

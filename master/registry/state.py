@@ -27,7 +27,7 @@ from master.registry.records import (
 )
 from master.registry.sizes import RECORD_BYTES, extra_size_of, size_of_operation
 from master.registry.undo import Changes, add, add_to, undoable
-from master.registry.usage import Usage, Use, count_use
+from master.registry.usage import Usage, UsageKey, count_use
 from trimast.model.ids import AgentId, FrameworkId, JobName, MasterId, OperationId, TaskId
 from trimast.model.job import JOBS, instance_of
 from trimast.model.resource_kind import plain
@@ -188,14 +188,14 @@ class RegistryState:
         # A later job may have the same name.
         return "" if job is None or task.fence < job.index else job.owner
 
-    def use_of(self, task: TaskRecord) -> Use:
+    def use_of(self, task: TaskRecord) -> UsageKey:
         """The role, client and job or framework for which the use of a task is counted."""
         if task.framework_id == JOBS:
             name = str(instance_of(task.info.task_id)[0]).partition("@")[0]  # Not of single runs.
         else:
             framework = self.frameworks.get(task.framework_id)
             name = task.framework_id if framework is None else framework.info.name
-        return Use(task.role, self.owner_of(task), name)
+        return UsageKey(task.role, self.owner_of(task), name)
 
     def bytes_taken_by(self, framework_id: FrameworkId) -> int:
         """About how much memory its tasks and operations take on each master."""

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from master.registry.command import Command, Commit
 from master.registry.ended import short_update
 from master.registry.outcome import Applied, Outcome, refused
-from master.registry.records import KillOrder, TaskRecord
+from master.registry.records import KillRequest, TaskRecord
 from master.registry.state import RegistryState
 from trimast.model.executor import ExecutorKind
 from trimast.model.ids import FrameworkId, TaskId
@@ -22,7 +22,7 @@ EARLIER_MAX: Final = 5
 _LIVE_STATES: Final = frozenset({TaskState.STARTING, TaskState.RUNNING, TaskState.KILLING})
 
 
-class ReportTask(Command):
+class UpdateTaskStatus(Command):
     """Status reports of an agent about one launch. Once committed, the masters deliver them.
 
     Attributes:
@@ -78,7 +78,7 @@ class ReportTask(Command):
         return f"task {self.update.task_id} of {self.update.framework_id} is {self.update.state}"
 
 
-class GiveUpTask(Command):
+class MarkTaskGone(Command):
     """The agent does not have this task any more, so the masters report its end themselves."""
 
     fence: int
@@ -96,7 +96,7 @@ class GiveUpTask(Command):
         return f"give up task {self.update.task_id} of {self.update.framework_id}"
 
 
-class AcknowledgeReport(Command):
+class AcknowledgeStatusUpdate(Command):
     """The framework has received a report, so the registry forgets it.
 
     Attributes:
@@ -130,7 +130,7 @@ class AcknowledgeReport(Command):
         return f"acknowledge a report of task {self.task_id} of {self.framework_id}"
 
 
-class OrderKill(Command):
+class RequestKill(Command):
     """Asks for a task to be killed. Leaders repeat the order until the agent reports the end."""
 
     framework_id: FrameworkId
@@ -141,7 +141,7 @@ class OrderKill(Command):
         task = state.tasks.get((self.framework_id, self.task_id))
         if task is None or task.state.is_terminal:
             return refused(RefusalReason.TASK_UNKNOWN, self.task_id)
-        task = replace(task, kill=KillOrder(self.grace_ms))
+        task = replace(task, kill=KillRequest(self.grace_ms))
         state.replace_task(task)
         return Applied(task)
 

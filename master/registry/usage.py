@@ -13,7 +13,7 @@ USES_MAX: Final = 5_000
 """Limit of different uses on one day. Others are counted for their role only."""
 
 
-class Use(NamedTuple):
+class UsageKey(NamedTuple):
     """
     Attributes:
         work: name of a job, or of a framework.
@@ -24,12 +24,14 @@ class Use(NamedTuple):
     work: str
 
 
-Usage = dict[int, dict[Use, Resources]]
+Usage = dict[int, dict[UsageKey, Resources]]
 """Scalars by day since 1970 (UTC), in seconds x thousandths: 3,600,000 of `cpus` are one core for
 an hour."""
 
 
-def count_use(usage: Usage, use: Use, amounts: Resources, began_ms: int, ended_ms: int) -> None:
+def count_use(
+    usage: Usage, use: UsageKey, amounts: Resources, began_ms: int, ended_ms: int
+) -> None:
     """Count what a task has used.
 
     Args:
@@ -40,7 +42,7 @@ def count_use(usage: Usage, use: Use, amounts: Resources, began_ms: int, ended_m
             for old in [each for each in usage if each <= day - DAYS_KEPT]:
                 del usage[old]
         uses = usage.setdefault(day, {})
-        key = use if use in uses or len(uses) < USES_MAX else Use(use.role, "", "")
+        key = use if use in uses or len(uses) < USES_MAX else UsageKey(use.role, "", "")
         used = ((name, milli * ms // 1000) for name, milli in amounts.scalars)
         total = uses.get(key, NOTHING) + Resources(tuple(row for row in used if row[1]))
         uses[key] = Resources(tuple((name, min(milli, USED_MAX)) for name, milli in total.scalars))

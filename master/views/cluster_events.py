@@ -4,15 +4,15 @@ from dataclasses import dataclass
 
 from master.registry.agents import AdmitAgent, MarkAgentUnreachable
 from master.registry.command import Command
-from master.registry.frameworks import AdmitFramework, NoteFrameworkAway, RemoveFramework
-from master.registry.jobs.lining_up import LineUpInstances
-from master.registry.jobs.reporting import ReportInstances
+from master.registry.frameworks import AdmitFramework, MarkFrameworkDisconnected, RemoveFramework
+from master.registry.jobs.lining_up import PrefetchInstances
+from master.registry.jobs.reporting import UpdateInstanceStatuses
 from master.registry.jobs.starting import StartInstances
 from master.registry.launches import LaunchGroup, LaunchTask
 from master.registry.outcome import Outcome
 from master.registry.records import TaskRecord
 from master.registry.state import RegistryState
-from master.registry.tasks import GiveUpTask, ReportTask
+from master.registry.tasks import MarkTaskGone, UpdateTaskStatus
 from master.views.statuses import present_status
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.job import JOBS
@@ -88,15 +88,15 @@ def cluster_events(
         case LaunchTask() | LaunchGroup():
             keys = [(command.framework_id, task.task_id) for task in command.tasks]
             return [TaskAdded(registry.tasks[key]) for key in keys if key in registry.tasks]
-        case ReportTask() | GiveUpTask():
+        case UpdateTaskStatus() | MarkTaskGone():
             return [TaskUpdated(update) for update in outcome.reports]
         case StartInstances():
             started = [TaskAdded(task) for task in outcome.tasks]
             are_first = started and registry.number_holding_of(JOBS) == len(started)
             return [FrameworkAdded(JOBS), *started] if are_first else [*started]
-        case LineUpInstances():
+        case PrefetchInstances():
             return [TaskAdded(task) for task in outcome.tasks]
-        case ReportInstances():
+        case UpdateInstanceStatuses():
             updates = [TaskUpdated(update) for update in outcome.reports]
             are_last = outcome.freed_on and not registry.number_holding_of(JOBS)
             return [*updates, FrameworkRemoved(JOBS)] if are_last else [*updates]
@@ -110,7 +110,7 @@ def cluster_events(
             framework_id = command.framework_id
             is_new = registry.frameworks[framework_id].subscription == 1
             return [FrameworkAdded(framework_id) if is_new else FrameworkUpdated(framework_id)]
-        case NoteFrameworkAway():
+        case MarkFrameworkDisconnected():
             return [FrameworkUpdated(command.framework_id)]
         case RemoveFramework():
             return [FrameworkRemoved(command.framework_id)]

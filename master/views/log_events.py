@@ -14,27 +14,27 @@ from master.registry.agents import (
     AdmitAgent,
     DrainAgent,
     MarkAgentUnreachable,
-    NoteBrokenGpus,
+    RecordBrokenGpus,
     RemoveAgent,
     TrustAgent,
 )
 from master.registry.command import Entry
 from master.registry.epochs import BeginEpoch
-from master.registry.frameworks import AdmitFramework, NoteFrameworkAway, RemoveFramework
+from master.registry.frameworks import AdmitFramework, MarkFrameworkDisconnected, RemoveFramework
 from master.registry.internal_errors import RecordInternalError
-from master.registry.jobs.lining_up import LineUpInstances
-from master.registry.jobs.reporting import ReportInstances
-from master.registry.jobs.schedules import RunSchedule, time_text
+from master.registry.jobs.lining_up import PrefetchInstances
+from master.registry.jobs.reporting import UpdateInstanceStatuses
+from master.registry.jobs.schedules import RunCronJob, time_text
 from master.registry.jobs.starting import StartInstances
 from master.registry.jobs.stopping import StopInstances
-from master.registry.jobs.submitting import OrderJob, SubmitJob
-from master.registry.jobs.updating import EndUpdate
+from master.registry.jobs.submitting import ControlJob, SubmitJob
+from master.registry.jobs.updating import FinishUpdate
 from master.registry.launches import LaunchGroup, LaunchTask
 from master.registry.outcome import Outcome
 from master.registry.records import AgentRecord, TaskRecord
 from master.registry.reservations import ConvertResources
 from master.registry.state import RegistryState
-from master.registry.tasks import GiveUpTask, OrderKill, ReportTask
+from master.registry.tasks import MarkTaskGone, RequestKill, UpdateTaskStatus
 from trimast.model.refusal import Refused
 from trimast.model.status_update import StatusUpdate
 from trimast.model.value import Value
@@ -81,14 +81,14 @@ def log_events(
         return ()
     command, at = entry.command, (index, entry.at_ms)
     match command:
-        case ReportTask() | GiveUpTask() | ReportInstances():
+        case UpdateTaskStatus() | MarkTaskGone() | UpdateInstanceStatuses():
             return [_reported(at, update) for update in outcome.reports]
         case LaunchTask() | LaunchGroup():
             keys = [(command.framework_id, task.task_id) for task in command.tasks]
             return [_launched(at, registry.tasks[key]) for key in keys]
-        case StartInstances() | LineUpInstances():
+        case StartInstances() | PrefetchInstances():
             return [_launched(at, task) for task in outcome.tasks]
-        case OrderKill():
+        case RequestKill():
             assert outcome.task is not None
             return [_killing(at, outcome.task, "kill ordered")]
         case StopInstances():
@@ -99,18 +99,18 @@ def log_events(
         case RecordInternalError():
             detail = f"its log has the details under {command.request.hex()[:8]}"
             return [LogEvent(*at, Subject.LEADER, command.master_id, "internal error", detail)]
-        case SubmitJob() | OrderJob() | EndUpdate() | RunSchedule():
+        case SubmitJob() | ControlJob() | FinishUpdate() | RunCronJob():
             return [_of_job(at, command)]
         case AdmitAgent():
             return [_admitted(at, registry.agents[command.agent_id])]
         case TrustAgent():
             trusted = str(command.trusted.resources)
             return [LogEvent(*at, Subject.AGENT, command.agent_id, "trusted", trusted[:DETAIL_MAX])]
-        case MarkAgentUnreachable() | DrainAgent() | ConvertResources() | NoteBrokenGpus():
+        case MarkAgentUnreachable() | DrainAgent() | ConvertResources() | RecordBrokenGpus():
             return [_of_agent(at, command)]
         case RemoveAgent():
             return [LogEvent(*at, Subject.AGENT, command.agent_id, "removed")]
-        case AdmitFramework() | NoteFrameworkAway() | RemoveFramework():
+        case AdmitFramework() | MarkFrameworkDisconnected() | RemoveFramework():
             return [_of_framework(at, command)]
         case _:
             return ()  # The audit log has what clients have changed about access.
@@ -141,14 +141,14 @@ def _killing(at: _At, task: TaskRecord, why: str) -> LogEvent:
     return replace(_launched(at, task), state="killing", detail=str(why))
 
 
-def _of_job(at: _At, command: SubmitJob | OrderJob | EndUpdate | RunSchedule) -> LogEvent:
-    if isinstance(command, RunSchedule):
+def _of_job(at: _At, command: SubmitJob | ControlJob | FinishUpdate | RunCronJob) -> LogEvent:
+    if isinstance(command, RunCronJob):
         return LogEvent(*at, Subject.JOB, command.job, "due", time_text(command.due_ms))
-    if isinstance(command, EndUpdate):
+    if isinstance(command, FinishUpdate):
         state = "update failed" if command.fault else "updated"
         detail = f"version {command.version}{': ' * bool(command.fault)}{command.fault}"
         return LogEvent(*at, Subject.JOB, command.job, state, detail[:DETAIL_MAX])
-    if isinstance(command, OrderJob):
+    if isinstance(command, ControlJob):
         why = command.why[:DETAIL_MAX]
         return LogEvent(*at, Subject.JOB, command.job, command.order.value, why)
     count = f"{command.info.count} instance{'s' * (command.info.count != 1)}"
@@ -162,14 +162,14 @@ def _admitted(at: _At, agent: AgentRecord) -> LogEvent:
 
 
 def _of_agent(
-    at: _At, command: MarkAgentUnreachable | DrainAgent | ConvertResources | NoteBrokenGpus
+    at: _At, command: MarkAgentUnreachable | DrainAgent | ConvertResources | RecordBrokenGpus
 ) -> LogEvent:
     match command:
         case MarkAgentUnreachable():
             state, detail = "unreachable", ""
         case DrainAgent():
             state, detail = "activated" if command.drain is None else "draining", ""
-        case NoteBrokenGpus():
+        case RecordBrokenGpus():
             state = "GPUs broken" if command.gpus else "GPUs repaired"
             detail = ",".join(each.gpu for each in command.gpus)
         case ConvertResources():
@@ -180,13 +180,13 @@ def _of_agent(
 
 
 def _of_framework(
-    at: _At, command: AdmitFramework | NoteFrameworkAway | RemoveFramework
+    at: _At, command: AdmitFramework | MarkFrameworkDisconnected | RemoveFramework
 ) -> LogEvent:
     match command:
         case AdmitFramework():
             state, detail = "subscribed", command.info.name
-        case NoteFrameworkAway():
-            state, detail = "away", ""
+        case MarkFrameworkDisconnected():
+            state, detail = "disconnected", ""
         case RemoveFramework():
             state, detail = "removed", ""
         case _:

@@ -271,7 +271,7 @@ def framework_row(
     is_away = is_missing and framework.state is FrameworkState.ACTIVE
     return FrameworkRow(
         id=framework.framework_id,
-        state=(FrameworkState.AWAY if is_away else framework.state).value,
+        state=(FrameworkState.DISCONNECTED if is_away else framework.state).value,
         name=framework.info.name,
         user=framework.info.user,
         tasks=registry.number_holding_of(framework.framework_id),

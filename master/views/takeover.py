@@ -8,14 +8,14 @@ from msgspec.structs import replace
 
 from master.leader.effects import ConfirmSubscription, LeaderEffect, SendOffers, SendOrder
 from master.registry.command import Command
-from master.registry.failovers import Reconnections, RecordFailover, Returned
+from master.registry.failovers import Reconnection, Reconnections, RecordFailover
 from master.registry.jobs.records import StopReason
-from master.registry.jobs.reporting import ReportInstances
+from master.registry.jobs.reporting import UpdateInstanceStatuses
 from master.registry.jobs.stopping import StopInstances
 from master.registry.outcome import Outcome
 from master.registry.records import AgentState, FrameworkState
 from master.registry.state import RegistryState
-from master.registry.tasks import GiveUpTask
+from master.registry.tasks import MarkTaskGone
 from trimast.model.agent_link import KillTask, Welcome
 from trimast.model.refusal import Refused
 from trimast.model.status_update import StatusSource
@@ -43,7 +43,7 @@ class ExpectedClients:
             returned=len(self.returned),
             last_ms=max(self.returned.values(), default=0),
             first=tuple(
-                Returned(client_id, name, self.returned[client_id])
+                Reconnection(client_id, name, self.returned[client_id])
                 for client_id, name in named
                 if client_id in self.returned
             ),
@@ -104,7 +104,7 @@ class Takeover:
     def decided(self, command: Command, outcome: Outcome) -> None:
         if isinstance(outcome, Refused):
             return
-        if isinstance(command, GiveUpTask | ReportInstances):
+        if isinstance(command, MarkTaskGone | UpdateInstanceStatuses):
             # Masters report the end of a task themselves if its agent does not have it.
             lost = sum(
                 update.source is StatusSource.MASTER and update.state in TERMINAL_STATES

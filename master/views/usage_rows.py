@@ -6,7 +6,7 @@ from enum import StrEnum
 from typing import Final
 
 from master.registry.state import RegistryState
-from master.registry.usage import DAY_MS, Use
+from master.registry.usage import DAY_MS, UsageKey
 from trimast.model.resources import NOTHING, Resources
 
 HOUR_S: Final = 3600
@@ -47,7 +47,7 @@ def usage_rows(
     """
     sums: dict[str, dict[str, float]] = {}
 
-    def add(use: Use, seconds: Resources, factor: float = 1) -> None:
+    def add(use: UsageKey, seconds: Resources, factor: float = 1) -> None:
         name = {UsageBy.ROLE: use.role, UsageBy.USER: use.client, UsageBy.JOB: use.work}[by]
         used = sums.setdefault(name, {})
         for resource, milli in seconds.scalars:

@@ -37,7 +37,7 @@ def crowded_registry(
         framework = FrameworkRecord(
             framework_id_of(number),
             framework_info(number),
-            FrameworkState.AWAY,
+            FrameworkState.DISCONNECTED,
             1,
             _MADE_AT_MS,
             _MADE_AT_MS,

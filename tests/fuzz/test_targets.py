@@ -13,7 +13,7 @@ from agent.checkpoints.records import EpochSeen, records_to_bytes
 from agent.codecs.journal_format import frame
 from master.edge.registry_codec import command_to_bytes
 from master.registry.command import Entry
-from master.registry.epochs import ProveQuorum
+from master.registry.epochs import ConfirmQuorum
 from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.scheduler import scheduler_pb2
 from replication.config import PeerAddress
@@ -86,7 +86,7 @@ SOUND: Final[Mapping[str, bytes]] = {
     "log_record": a_log_record(),
     "log_entry": entry.pack([b"one", b"", b"three"]),
     "configuration": configuration_codec.encode(MEMBERS),
-    "registry_command": command_to_bytes(Entry(1, 7, ProveQuorum())),
+    "registry_command": command_to_bytes(Entry(1, 7, ConfirmQuorum())),
     "agent_journal": frame(records_to_bytes([EpochSeen(3)])) * 2,
     "agent_records": records_to_bytes([EpochSeen(3)]),
     "uri": b"https://example.org/a/b.tar.gz?x=1",

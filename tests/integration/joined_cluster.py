@@ -99,7 +99,7 @@ class JoinedCluster:
         return str(token)
 
     def log_in(self, user: str, level: str) -> None:
-        self.run("login", self.token("client", user, "--level", level), user=user)
+        self.run("login", self.token("user", user, "--level", level), user=user)
 
     def pid(self, machine: Path, kind: str = "master") -> int:
         return int(json.loads((machine / kind / "ready").read_text())["pid"])

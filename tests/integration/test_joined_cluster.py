@@ -109,7 +109,7 @@ def test_a_revoked_client_is_disconnected_at_once(cluster: JoinedCluster) -> Non
     with cluster.begin("events", "--timeout", "1", user="mallory") as events:
         assert events.stdout is not None
         assert events.stdout.readline()
-        cluster.run("revoke", "client", "mallory")
+        cluster.run("revoke", "user", "mallory")
         assert "was revoked" in events.communicate(timeout=60)[1]
     assert "was revoked" in cluster.run("agents", "--timeout", "1", user="mallory", code=3)
 
@@ -155,7 +155,7 @@ def test_strangers_do_not_reach_the_audit_log_and_changes_of_it_show(
 ) -> None:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    question = {"kind": "client", "name": "root", "secret": "00", "addresses": "x" * 60_000}
+    question = {"kind": "user", "name": "root", "secret": "00", "addresses": "x" * 60_000}
     body = json.dumps(question | {"request": request_for(new_key())}).encode()
     for machine in cluster.machines[:3]:  # Other masters redirect to the leader.
         url = f"https://{cluster.address(machine)}:5050/identity/join"
@@ -232,20 +232,20 @@ def test_of_two_jobs_with_one_name_at_the_same_moment_one_is_refused(
 
 @pytest.mark.long
 def test_the_work_of_a_revoked_client_is_listed_and_can_be_ended(cluster: JoinedCluster) -> None:
-    assert "there is no client nobody" in cluster.run("revoke", "client", "nobody", code=1)
-    cluster.token("client", "new", "--level", "developer")
-    cluster.run("revoke", "client", "new")
+    assert "there is no user nobody" in cluster.run("revoke", "user", "nobody", code=1)
+    cluster.token("user", "new", "--level", "developer")
+    cluster.run("revoke", "user", "new")
     assert "new was revoked at" in cluster.run(
-        "token", "client", "new", "--level", "developer", code=1
+        "token", "user", "new", "--level", "developer", code=1
     )
     assert '"new"' not in cluster.run("access", "--json")
-    cluster.token("client", "new", "--level", "developer", "--same-person")
+    cluster.token("user", "new", "--level", "developer", "--same-person")
     assert '"new"' in cluster.run("access", "--json")
     cluster.log_in("gone", "developer")
     cluster.run("submit", "--name", "left", "--cron", "@hourly", "--", "true", user="gone")
-    cluster.run("revoke", "client", "gone")
+    cluster.run("revoke", "user", "gone")
     assert json.loads(cluster.run("job", "show", "left", "--json"))["job"]["state"] != "cancelled"
-    cluster.run("revoke", "client", "gone", "--cancel")
+    cluster.run("revoke", "user", "gone", "--cancel")
     assert json.loads(cluster.run("job", "show", "left", "--json"))["job"]["state"] == "cancelled"
 
 
@@ -282,7 +282,7 @@ def test_the_owner_of_a_master_can_create_a_new_administrator(cluster: JoinedClu
     identity = cluster.machines[0] / "master" / "identity"
     at = ("--master", f"{cluster.address(cluster.machines[0])}:5052")
     told = cluster.run(
-        "token", "client", "again", "--level", "admin", *at, user="nobody", identity=identity
+        "token", "user", "again", "--level", "admin", *at, user="nobody", identity=identity
     )
     [token] = TOKEN.findall(told)
     cluster.run("login", token, user="again")

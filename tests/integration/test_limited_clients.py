@@ -97,9 +97,9 @@ def check_reservations(cluster: JoinedCluster) -> None:
     peer = HttpPeer(f"{cluster.address(cluster.leader())}:5050", identity, IdentityKind.MASTER)
     with peer.opener().open(str(peer.url("/reserve")), form, timeout=60) as answer:
         assert answer.status == 202
-    cluster.run("revoke", "client", "hoarder")
+    cluster.run("revoke", "user", "hoarder")
     assert "disk(web,hoarder)" in cluster.run("agents", "--json")
-    cluster.run("revoke", "client", "hoarder", "--cancel")
+    cluster.run("revoke", "user", "hoarder", "--cancel")
     assert "hoarder" not in cluster.run("agents", "--json")
 
 

@@ -10,7 +10,7 @@ from master.leader import events as ev
 from master.leader.effects import LeaderEffect, SendOrder
 from master.registry.command import Command
 from master.registry.jobs.records import JobRecord, JobState
-from master.registry.jobs.submitting import JobOrder, OrderJob, SubmitJob
+from master.registry.jobs.submitting import ControlJob, JobAction, SubmitJob
 from master.registry.records import TaskRecord
 from tests.master.led_cluster import AGENT_INFO, LedCluster, a_report
 from trimast.model import agent_link
@@ -120,8 +120,8 @@ class JobCluster(LedCluster):
         self.wait(30)
         return info.name
 
-    def order(self, name: JobName, order: JobOrder) -> None:
-        self.decide(OrderJob(name, order))
+    def order(self, name: JobName, order: JobAction) -> None:
+        self.decide(ControlJob(name, order))
         self.wait(50)
 
     def decide(self, command: Command) -> list[LeaderEffect]:

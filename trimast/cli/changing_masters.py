@@ -75,7 +75,7 @@ async def _prove_quorum(masters: Masters, end_s: float) -> None:
             try:
                 leader = await finder.find(left_s)
                 stub = cluster_pb2_grpc.ClusterStub(finder.channel(leader.grpc))
-                await stub.ProveQuorum(cluster_pb2.ProveQuorumRequest(), timeout=left_s)
+                await stub.ConfirmQuorum(cluster_pb2.ConfirmQuorumRequest(), timeout=left_s)
                 return
             except (grpc.aio.AioRpcError, NoLeader) as error:
                 if time.monotonic() >= end_s:

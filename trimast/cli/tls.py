@@ -82,7 +82,7 @@ def rotate(master: str | None, folder: Path | None, timeout_s: float) -> None:
         command = pb.AccessCommand(switch_authority=pb.SwitchAuthority())
         done = "2 of 3: the new authority signs certificates"
     else:
-        command = pb.AccessCommand(end_rotation=pb.EndRotation())
+        command = pb.AccessCommand(finish_rotation=pb.FinishRotation())
         done = "3 of 3: certificates of the old authority are no longer accepted"
     run_async(lambda: change_access(masters, command))
     print(f"step {done}")

@@ -7,7 +7,7 @@ from enum import StrEnum
 from typing import Final
 
 _NAME: Final = r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}"
-_URI: Final = re.compile(rf"trimast://({_NAME})/(master|agent|client)/({_NAME})")
+_URI: Final = re.compile(rf"trimast://({_NAME})/(master|agent|user)/({_NAME})")
 
 
 class IdentityKind(StrEnum):
@@ -15,7 +15,7 @@ class IdentityKind(StrEnum):
 
     MASTER = "master"
     AGENT = "agent"
-    CLIENT = "client"
+    USER = "user"
     """A framework, or a person at a command line."""
 
 

@@ -18,7 +18,7 @@ _VERSION: Final = "trimast1"
 _LETTERS: Final = {
     IdentityKind.MASTER: "m",
     IdentityKind.AGENT: "a",
-    IdentityKind.CLIENT: "c",
+    IdentityKind.USER: "c",
 }
 _KINDS: Final = {letter: kind for kind, letter in _LETTERS.items()}
 

@@ -2,9 +2,9 @@
 
 from typing import Final
 
-from master.registry.access.authority import EndRotation, RotateAuthority, SwitchAuthority
+from master.registry.access.authority import FinishRotation, RotateAuthority, SwitchAuthority
 from master.registry.access.command import AccessCommand
-from master.registry.access.identities import CreateToken, EndToken, GrantAccess, RevokeIdentity
+from master.registry.access.identities import CreateToken, DeleteToken, GrantAccess, RevokeIdentity
 from master.registry.access.state import AccessState
 from protos.trimast.v1 import access_pb2 as pb
 from trimast.edge.wire.access_codec import client_grant_from_proto, client_grant_to_proto
@@ -41,12 +41,12 @@ def access_command_from_proto(message: pb.AccessCommand) -> AccessCommand:
             return RotateAuthority(AuthorityRecord(b"", b""))
         case "switch_authority":
             return SwitchAuthority()
-        case "end_rotation":
-            return EndRotation()
+        case "finish_rotation":
+            return FinishRotation()
         case "create_token":
             return CreateToken(_TOKEN.read(message.create_token))
-        case "end_token":
-            return EndToken(message.end_token)
+        case "delete_token":
+            return DeleteToken(message.delete_token)
         case "revoke":
             return RevokeIdentity(IdentityKind(message.revoke.kind), message.revoke.name)
         case "grant":

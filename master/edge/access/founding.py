@@ -9,7 +9,7 @@ import structlog
 from msgspec import msgpack
 
 from master.leader.events import CommandRequested, LeaderEvent
-from master.registry.access.authority import FoundAuthority
+from master.registry.access.authority import CreateAuthority
 from master.registry.access.state import AccessState
 from trimast.edge.tls.files import FOUNDING_FILE
 from trimast.model.access_records import InitialAccess
@@ -31,7 +31,7 @@ async def found_once(
     if wanted is None:
         return
     admin = wanted.admin
-    command = FoundAuthority(
+    command = CreateAuthority(
         wanted.authority, wanted.identities, admin, wanted.tokens, wanted.viewers
     )
     while not access().is_founded:

@@ -22,8 +22,8 @@ from master.edge.credentials import Credentials
 from master.edge.grpc_users import GrpcUsers
 from master.leader.events import LeaderEvent
 from master.registry.access.authority import (
-    EndRotation,
-    FoundAuthority,
+    CreateAuthority,
+    FinishRotation,
     RotateAuthority,
     SwitchAuthority,
 )
@@ -51,7 +51,7 @@ if TYPE_CHECKING:  # Masters without a certificate save 4 MiB if they do not imp
 
 log = structlog.get_logger()
 
-_CHANGES_OF_AUTHORITY: Final = (FoundAuthority, RotateAuthority, SwitchAuthority, EndRotation)
+_CHANGES_OF_AUTHORITY: Final = (CreateAuthority, RotateAuthority, SwitchAuthority, FinishRotation)
 _Context = grpc.aio.ServicerContext[Any, Any]
 
 

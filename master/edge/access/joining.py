@@ -20,7 +20,7 @@ from master.edge.leadership import ActiveLeader
 from master.edge.operator_requests import LeadershipLost, OperatorRequests
 from master.edge.refusal_status import http_status_of
 from master.leader.events import CommandRequested
-from master.registry.access.identities import Enroll
+from master.registry.access.identities import EnrollIdentity
 from master.registry.access.state import AccessState, IdentityKey
 from master.registry.outcome import Outcome
 from trimast.edge.access.failed_attempts import FailedAttempts
@@ -134,17 +134,19 @@ class JoinPages:
         key: bytes = question["key"]
         digest = JoinToken(kind, b"", secret, ()).digest
         token = self._access().tokens.get(digest)
-        if kind is IdentityKind.CLIENT and token is not None:
+        if kind is IdentityKind.USER and token is not None:
             name = name or token.name
         if name and not is_name(name):
             raise _Refusal(400, f"{name!r} is no valid name: use letters, digits, '.', '_' and '-'")
         if len(addresses) > ADDRESSES_CHARS_MAX:
             raise _Refusal(400, f"addresses are longer than {ADDRESSES_CHARS_MAX} characters")
         identity = IdentityRecord(kind, name, (key,), addresses)
-        _check(Enroll(digest, identity).why_not(self._access(), self._now_ms()))
+        _check(EnrollIdentity(digest, identity).why_not(self._access(), self._now_ms()))
         if token is None or key in self._access().names_of_keys:
             return self._access().names_of_keys[key]  # Of the first try, if its answer was lost.
-        enroll = Enroll(digest, replace(identity, name=name or self._new_name(leader, kind)))
+        enroll = EnrollIdentity(
+            digest, replace(identity, name=name or self._new_name(leader, kind))
+        )
         # Not the name that the sender wishes, which may be that of somebody else.
         by = token.name or f"a token for {kind}s"
         answer = await self._operator_requests.ask(

@@ -52,7 +52,7 @@ VERBS: Final[Mapping[str, Verb]] = {
     _JOBS + "Drain": Verb.OPERATE,
     _JOBS + "RemoveAgent": Verb.OPERATE,
     _JOBS + "TrustAgent": Verb.OPERATE,
-    _CLUSTER + "ProveQuorum": Verb.OPERATE,
+    _CLUSTER + "ConfirmQuorum": Verb.OPERATE,
     _CLUSTER + "TransferLeadership": Verb.OPERATE,
     _CLUSTER + "ChangeMembers": Verb.OPERATE,
     _ACCESS + "Audit": Verb.OPERATE,
@@ -76,7 +76,7 @@ def why_not_called(method: str, principal: Principal) -> str | None:
             return None
         return f"{principal.kind} {principal.name} is no agent"
     if method in FOR_MACHINES:
-        if principal.kind is not IdentityKind.CLIENT:
+        if principal.kind is not IdentityKind.USER:
             return None
         return f"{principal.name} is no agent or master"
     verb = VERBS.get(method)

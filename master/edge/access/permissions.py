@@ -3,24 +3,24 @@
 from typing import Final
 
 from master.leader import events as ev
-from master.registry.access.identities import Enroll
+from master.registry.access.identities import EnrollIdentity
 from master.registry.access.owners import OWNED, name_of_job, owner_of_task, why_not_changed
 from master.registry.agents import DrainAgent, RemoveAgent, TrustAgent
 from master.registry.command import Command
-from master.registry.epochs import ProveQuorum
+from master.registry.epochs import ConfirmQuorum
 from master.registry.jobs.permitting import why_not_start
 from master.registry.jobs.records import JobRecord
 from master.registry.jobs.submitting import SubmitJob
-from master.registry.maintenance import BringMachines, PlanMaintenance
+from master.registry.maintenance import ScheduleMaintenance, SetMachineMode
 from master.registry.state import RegistryState
-from master.registry.tasks import OrderKill
+from master.registry.tasks import RequestKill
 from trimast.edge.access.principal import Principal
 from trimast.model.access import Verb
 from trimast.model.job import JOBS
 
 _OF_THE_CLUSTER: Final = (
-    *(DrainAgent, RemoveAgent, TrustAgent, ProveQuorum),
-    *(PlanMaintenance, BringMachines),
+    *(DrainAgent, RemoveAgent, TrustAgent, ConfirmQuorum),
+    *(ScheduleMaintenance, SetMachineMode),
 )
 
 
@@ -36,7 +36,7 @@ def why_not_done(
             | ev.TeardownRequested()
         ):
             return None  # It came with a call of the framework itself.
-        case ev.CommandRequested(command=Enroll()):
+        case ev.CommandRequested(command=EnrollIdentity()):
             return None  # A token is the proof, and the registry checks it.
         case ev.CommandRequested() if isinstance(event.command, OWNED):
             name, grant = principal.name, principal.grant
@@ -58,6 +58,6 @@ def why_not_done(
 
 def _job_killed_in(command: Command, registry: RegistryState) -> JobRecord | None:
     """The job whose instance this kills: another one may start in its place."""
-    if not isinstance(command, OrderKill) or command.framework_id != JOBS:
+    if not isinstance(command, RequestKill) or command.framework_id != JOBS:
         return None
     return registry.jobs.records.get(name_of_job(command.task_id))

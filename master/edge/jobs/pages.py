@@ -14,7 +14,7 @@ from master.edge.leadership import ActiveLeader
 from master.edge.operator_requests import LeadershipLost
 from master.edge.refusal_status import http_status_of
 from master.edge.services.reading import read_addresses
-from master.registry.jobs.submitting import JobOrder
+from master.registry.jobs.submitting import JobAction
 from master.views.job_rows import explanation, has_ended, job_details, job_rows, warnings_about
 from trimast.edge.http_server import json_error
 from trimast.edge.mesos.calls import read_body
@@ -105,7 +105,7 @@ class JobPages:
     async def _delete(self, request: web.Request, leader: ActiveLeader) -> Any:
         """Cancels a job, or forgets one that has ended."""
         job = self._requests.find(leader, request.match_info["name"])
-        order = JobOrder.CANCEL if job.ended_at_ms is None else JobOrder.FORGET
+        order = JobAction.CANCEL if job.ended_at_ms is None else JobAction.FORGET
         await self._requests.order(leader, job.info.name, order, "")
         return {"order": order.value}
 

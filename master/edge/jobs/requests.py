@@ -15,10 +15,10 @@ from master.registry.agents import DrainAgent, RemoveAgent, TrustAgent
 from master.registry.command import Command
 from master.registry.jobs.records import JobRecord, StopReason
 from master.registry.jobs.stopping import StopInstances
-from master.registry.jobs.submitting import JobOrder, OrderJob, SubmitJob
+from master.registry.jobs.submitting import ControlJob, JobAction, SubmitJob
 from master.registry.records import Drain
 from master.registry.roles import change_from_fields
-from master.registry.tasks import OrderKill
+from master.registry.tasks import RequestKill
 from master.views.role_checks import fault_of_guarantees, fault_of_names
 from trimast.edge.access.principal import current_principal
 from trimast.edge.clock import wall_ms
@@ -65,16 +65,16 @@ class JobRequests:
         return job.name
 
     async def order(self, leader: ActiveLeader, name: str, order: str, why: str) -> None:
-        if order not in {known.value for known in JobOrder}:
-            known = ", ".join(known.value for known in JobOrder)
+        if order not in {known.value for known in JobAction}:
+            known = ", ".join(known.value for known in JobAction)
             raise JobRefused(RefusalReason.INVALID, f"there is no order {order!r}; use {known}")
         if len(why) > WHY_CHARS_MAX:
             text = f"why: has more than {WHY_CHARS_MAX} characters"
             raise JobRefused(RefusalReason.INVALID, text)
-        if order == JobOrder.RESTART and self.find(leader, name).ended_at_ms is not None:
+        if order == JobAction.RESTART and self.find(leader, name).ended_at_ms is not None:
             text = f"{name} has ended, so nothing of it can be restarted: submit it again"
             raise JobRefused(RefusalReason.NOTHING_TO_DO, text)
-        await self._commit(leader, OrderJob(JobName(name), JobOrder(order), why))
+        await self._commit(leader, ControlJob(JobName(name), JobAction(order), why))
         log.info("job_ordered", job=name, order=order, why=why)
 
     async def move(self, leader: ActiveLeader, name: str, numbers: Iterable[int]) -> None:
@@ -138,7 +138,7 @@ class JobRequests:
         await self._commit(leader, command)
 
     async def kill(self, leader: ActiveLeader, framework_id: str, task_id: str) -> None:
-        await self._commit(leader, OrderKill(FrameworkId(framework_id), TaskId(task_id), None))
+        await self._commit(leader, RequestKill(FrameworkId(framework_id), TaskId(task_id), None))
 
     async def pause(
         self, leader: ActiveLeader, framework_id: str, task_id: str, *, paused: bool

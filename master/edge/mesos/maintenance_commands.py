@@ -5,7 +5,7 @@ from typing import Final
 
 from master.leader.state import LeaderState
 from master.registry.agents import DrainAgent
-from master.registry.maintenance import BringMachines, PlanMaintenance
+from master.registry.maintenance import ScheduleMaintenance, SetMachineMode
 from master.registry.records import Drain, MachineId, MachineRecord
 from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.maintenance import maintenance_pb2
@@ -21,14 +21,14 @@ MACHINES_MAX: Final = 1_000
 HOSTNAME_CHARS_MAX: Final = 255
 
 
-def maintenance_command(call: _Call) -> PlanMaintenance | BringMachines:
+def maintenance_command(call: _Call) -> ScheduleMaintenance | SetMachineMode:
     """Raises Refusal, with the text of Mesos if it has one."""
     if call.type == _Call.UPDATE_MAINTENANCE_SCHEDULE:
         windows = call.update_maintenance_schedule.schedule.windows
         _check_number(sum(len(window.machine_ids) for window in windows))
         planned = tuple(_planned(windows))
         _check_each_once(each.machine for each in planned)
-        return PlanMaintenance(planned)
+        return ScheduleMaintenance(planned)
     is_start = call.type == _Call.START_MAINTENANCE
     named = (call.start_maintenance if is_start else call.stop_maintenance).machines
     if not named:
@@ -36,10 +36,12 @@ def maintenance_command(call: _Call) -> PlanMaintenance | BringMachines:
     _check_number(len(named))
     machines = tuple(map(_machine, named))
     _check_each_once(machines)
-    return BringMachines(machines, is_start)
+    return SetMachineMode(machines, is_start)
 
 
-def changed_agents(state: LeaderState, command: BringMachines, now_ms: int) -> Iterator[DrainAgent]:
+def changed_agents(
+    state: LeaderState, command: SetMachineMode, now_ms: int
+) -> Iterator[DrainAgent]:
     """Drains the agents on the machines, or ends that.
 
     Args:

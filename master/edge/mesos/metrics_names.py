@@ -168,7 +168,9 @@ def _agents(samples: Samples) -> Iterator[tuple[str, float]]:
 
 
 def _frameworks(samples: Samples) -> Iterator[tuple[str, float]]:
-    known = sum(samples.get("trimast_master_frameworks", state=s) for s in ("active", "away"))
+    known = sum(
+        samples.get("trimast_master_frameworks", state=s) for s in ("active", "disconnected")
+    )
     connected = min(known, samples.get("trimast_master_frameworks_connected"))
     yield "master/frameworks_connected", connected
     yield "master/frameworks_disconnected", known - connected
@@ -207,13 +209,15 @@ def _messages(samples: Samples) -> Iterator[tuple[str, float]]:
     for call, name in _MESSAGES.items():
         calls = samples.get("trimast_master_calls_total", api="scheduler", call=call)
         yield f"master/messages_{name}", calls
-    reports = samples.sum("trimast_master_commands_decided_total", command="ReportTask")
-    valid = _decided(samples, "ReportTask")
+    reports = samples.sum("trimast_master_commands_decided_total", command="UpdateTaskStatus")
+    valid = _decided(samples, "UpdateTaskStatus")
     yield "master/messages_status_update", reports
     yield "master/valid_status_updates", valid
     yield "master/invalid_status_updates", reports - valid
-    acknowledged = samples.sum("trimast_master_commands_decided_total", command="AcknowledgeReport")
-    valid = _decided(samples, "AcknowledgeReport")
+    acknowledged = samples.sum(
+        "trimast_master_commands_decided_total", command="AcknowledgeStatusUpdate"
+    )
+    valid = _decided(samples, "AcknowledgeStatusUpdate")
     yield "master/valid_status_update_acknowledgements", valid
     yield "master/invalid_status_update_acknowledgements", acknowledged - valid
     name = "AcknowledgeOperation"

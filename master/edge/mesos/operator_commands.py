@@ -20,7 +20,7 @@ from master.edge.refusal_status import mesos_status_of
 from master.leader.events import CommandRequested, ConversionRequested, LeaderEvent
 from master.registry.command import Command
 from master.registry.frameworks import RemoveFramework
-from master.registry.maintenance import BringMachines, PlanMaintenance
+from master.registry.maintenance import ScheduleMaintenance, SetMachineMode
 from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.master import master_pb2
 from trimast.edge.access.access_log import note_refused
@@ -84,12 +84,12 @@ class OperatorCommands:
         return web.Response(status=202)
 
     async def _maintain(
-        self, leader: ActiveLeader, command: PlanMaintenance | BringMachines
+        self, leader: ActiveLeader, command: ScheduleMaintenance | SetMachineMode
     ) -> web.Response:
         fault = command.fault(leader.state.registry)
         if fault is not None:
             raise Refusal(400, fault)
-        if isinstance(command, BringMachines):
+        if isinstance(command, SetMachineMode):
             # Before the machines: if the leader is lost in between, the client can repeat it all.
             for change in changed_agents(leader.state, command, wall_ms()):
                 await self._change(leader, change)

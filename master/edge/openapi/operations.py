@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from master.edge.openapi.schemas import Schema, choice, integer, reference, table, text
-from master.registry.jobs.submitting import JobOrder
+from master.registry.jobs.submitting import JobAction
 from trimast.edge.tls.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
 from trimast.model.identity import IdentityKind
 
@@ -122,14 +122,14 @@ JOBS: Final[Mapping[str, Mapping[str, Operation]]] = {
             404,
             parameters=(
                 _NAME,
-                _query("order", choice("", [order.value for order in JobOrder]), required=True),
+                _query("order", choice("", [order.value for order in JobAction]), required=True),
                 _query("why", text("Shown with the job.")),
             ),
         ),
         "delete": _of_leader(
             "deleteJob",
             "Cancel a job, or forget one that has ended.",
-            table({"order": choice("", [JobOrder.CANCEL.value, JobOrder.FORGET.value])}, "order"),
+            table({"order": choice("", [JobAction.CANCEL.value, JobAction.FORGET.value])}, "order"),
             400,
             404,
             parameters=(_NAME,),

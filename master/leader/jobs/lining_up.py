@@ -16,7 +16,7 @@ from master.leader.jobs.placing import jobs_of, update_jobs
 from master.leader.proposing import propose
 from master.leader.run_orders import run_task
 from master.leader.state import LeaderState
-from master.registry.jobs.lining_up import Line, LineUpInstances, can_line_up
+from master.registry.jobs.lining_up import PrefetchInstances, PrefetchQueue, can_line_up
 from master.registry.jobs.records import JobRecord
 from master.registry.records import TaskRecord
 from trimast.model.agent_link import KillTask
@@ -43,7 +43,7 @@ def line_up_behind(
 
 
 def on_instances_lined_up(
-    state: LeaderState, command: LineUpInstances, event: CommandDecided, now_ms: int
+    state: LeaderState, command: PrefetchInstances, event: CommandDecided, now_ms: int
 ) -> list[LeaderEffect]:
     state.jobs.lines.end(command)
     update_jobs(state, (command.job,), now_ms)
@@ -83,7 +83,7 @@ def lined_up_of(state: LeaderState, name: JobName) -> Iterator[TaskRecord]:
 
 def _next_of(
     state: LeaderState, name: JobName, running: list[TaskRecord], now_ms: int
-) -> LineUpInstances | None:
+) -> PrefetchInstances | None:
     jobs, job = state.registry.jobs, state.registry.jobs.records.get(name)
     pace = state.jobs.paces.get(name)
     if job is None or pace is None or not can_line_up(job.info):
@@ -99,8 +99,8 @@ def _next_of(
             missing[behind] -= 1
     if not lines:
         return None
-    placed = tuple(Line(behind, tuple(each)) for behind, each in lines.items())
-    command = LineUpInstances(name, placed, job.info.role)
+    placed = tuple(PrefetchQueue(behind, tuple(each)) for behind, each in lines.items())
+    command = PrefetchInstances(name, placed, job.info.role)
     state.jobs.lines.begin(command)
     return command
 

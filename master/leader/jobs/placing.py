@@ -20,7 +20,7 @@ from master.leader.run_orders import run_task
 from master.leader.state import LeaderState
 from master.leader.usable import usable_free
 from master.registry.jobs.records import JobRecord
-from master.registry.jobs.starting import StartInstances, StartsOnAgent
+from master.registry.jobs.starting import AgentAssignment, StartInstances
 from master.registry.records import Participant, TaskRecord
 from trimast.model.ids import AgentId, JobName
 from trimast.model.job import JOBS, JobInfo
@@ -186,9 +186,9 @@ def start_on(
     """Promise what these instances need until the log has decided about them."""
     name, holder = job.info.name, jobs_of(job.info.role)
     ports = {room.agent_id: tuple(room.ports) for room in rooms if room.ports}
-    starts: list[StartsOnAgent] = []
+    starts: list[AgentAssignment] = []
     for agent_id, started in placed.items():
-        on = StartsOnAgent(agent_id, tuple(started), ports.get(agent_id, ()))
+        on = AgentAssignment(agent_id, tuple(started), ports.get(agent_id, ()))
         needed = _times(job.info.template.resources, len(started), on.ports)
         state.ledger.promise(agent_id, holder, needed)
         starts.append(on)

@@ -15,7 +15,7 @@ from master.leader.jobs.rooms import rooms_for
 from master.leader.jobs.stopping import kill_tasks, stop_if_cancelled
 from master.leader.proposing import propose
 from master.leader.state import LeaderState
-from master.registry.jobs.reporting import ReportInstances
+from master.registry.jobs.reporting import UpdateInstanceStatuses
 from master.registry.outcome import Applied
 from trimast.model.agent_link import LinkId, ReportsTaken
 from trimast.model.ids import AgentId, TaskId
@@ -51,14 +51,14 @@ def on_instances_reported(
     if newest:
         # Ends come first: a prefetched task gets its resources when the task before it ends.
         ends_first = sorted(newest.values(), key=lambda update: not update.state.is_terminal)
-        report = ReportInstances(tuple(ends_first))
+        report = UpdateInstanceStatuses(tuple(ends_first))
         correlation_id = state.jobs.wait_for_decision(tuple(committed))
         effects.append(propose(state, report, now_ms, correlation_id))
     return effects
 
 
 def on_instance_reports_decided(
-    state: LeaderState, command: ReportInstances, event: CommandDecided, now_ms: int
+    state: LeaderState, command: UpdateInstanceStatuses, event: CommandDecided, now_ms: int
 ) -> list[LeaderEffect]:
     reports = state.jobs.reports.pop(event.correlation_id, ())
     if isinstance(event.outcome, Refused):

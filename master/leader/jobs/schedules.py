@@ -10,7 +10,7 @@ from master.leader.jobs.stopping import stop_if_cancelled
 from master.leader.proposing import propose
 from master.leader.state import LeaderState
 from master.registry.jobs.records import JobRecord
-from master.registry.jobs.schedules import RunSchedule, is_past
+from master.registry.jobs.schedules import RunCronJob, is_past
 from trimast.model.cron import last_due_ms, next_due_ms
 
 CHECKED_MAX: Final = 5
@@ -37,7 +37,7 @@ def run_schedules(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     return effects
 
 
-def on_schedule_run(state: LeaderState, command: RunSchedule, now_ms: int) -> list[LeaderEffect]:
+def on_schedule_run(state: LeaderState, command: RunCronJob, now_ms: int) -> list[LeaderEffect]:
     """Also if it was refused, since the log may only have been overloaded: it is checked again."""
     job = state.registry.jobs.records.get(command.job)
     runs = job.schedule.runs if job is not None and job.schedule is not None else ()
@@ -46,7 +46,7 @@ def on_schedule_run(state: LeaderState, command: RunSchedule, now_ms: int) -> li
     return []
 
 
-def _check(job: JobRecord, calendar_ms: int) -> tuple[RunSchedule | None, int | None]:
+def _check(job: JobRecord, calendar_ms: int) -> tuple[RunCronJob | None, int | None]:
     """The run that is due now, and the time of the next one."""
     cron, schedule = job.info.cron, job.schedule
     if cron is None or schedule is None or job.held or job.cancelled:
@@ -58,4 +58,4 @@ def _check(job: JobRecord, calendar_ms: int) -> tuple[RunSchedule | None, int | 
         return None, None  # This master does not know the time zone; `explain` says so.
     if due_ms is None or is_past(schedule, due_ms, calendar_ms):
         return None, next_ms
-    return RunSchedule(job.info.name, due_ms), next_ms
+    return RunCronJob(job.info.name, due_ms), next_ms

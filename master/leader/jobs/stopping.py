@@ -13,7 +13,7 @@ from master.leader.proposing import propose
 from master.leader.state import LeaderState
 from master.registry.jobs.records import Instance, JobRecord, StopReason
 from master.registry.jobs.stopping import StopInstances, is_awaited
-from master.registry.jobs.submitting import JobOrder, OrderJob
+from master.registry.jobs.submitting import ControlJob, JobAction
 from master.registry.records import TaskRecord
 from trimast.model.agent_link import KillTask
 from trimast.model.ids import AgentId, JobName
@@ -27,16 +27,16 @@ PINGS_MISSED: Final = 4
 
 
 def on_job_ordered(
-    state: LeaderState, command: OrderJob, event: CommandDecided, now_ms: int
+    state: LeaderState, command: ControlJob, event: CommandDecided, now_ms: int
 ) -> list[LeaderEffect]:
     if isinstance(event.outcome, Refused):
         return []
-    if command.order is JobOrder.RESTART:
+    if command.order is JobAction.RESTART:
         restart_instances(state, command.job, now_ms)
-    if command.order is JobOrder.CANCEL:
+    if command.order is JobAction.CANCEL:
         stop_later(state, command.job, now_ms)
     update_jobs(state, (command.job,), now_ms)
-    if command.order is JobOrder.HOLD:
+    if command.order is JobAction.HOLD:
         return call_back(state, lined_up_of(state, command.job))
     return []
 

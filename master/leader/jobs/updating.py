@@ -18,7 +18,7 @@ from master.leader.state import LeaderState
 from master.registry.jobs.records import Instance, JobRecord, StopReason
 from master.registry.jobs.stopping import StopInstances
 from master.registry.jobs.submitting import SubmitJob
-from master.registry.jobs.updating import EndUpdate
+from master.registry.jobs.updating import FinishUpdate
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.job import JOBS, task_id_of
 from trimast.model.ports import PortPicker
@@ -54,7 +54,9 @@ def replace_old_versions(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     return [propose(state, command, now_ms)] if command is not None else []
 
 
-def _next_step(state: LeaderState, job: JobRecord, now_ms: int) -> StopInstances | EndUpdate | None:
+def _next_step(
+    state: LeaderState, job: JobRecord, now_ms: int
+) -> StopInstances | FinishUpdate | None:
     name = job.info.name
     healthy_since_ms: dict[TaskId, int] = {}
     proven = state.jobs.proven[name]
@@ -63,7 +65,7 @@ def _next_step(state: LeaderState, job: JobRecord, now_ms: int) -> StopInstances
     for number, instance in state.registry.jobs.instances.get(name, {}).items():
         if job.is_updating and instance.version == job.version and instance.failures:
             fault = state.jobs.faults.get(name, "it has failed")
-            return EndUpdate(name, job.version, f"instance {number}: {fault}")
+            return FinishUpdate(name, job.version, f"instance {number}: {fault}")
         if number >= job.info.count:
             continue
         is_old = instance.version != job.version or is_to_restart(state, job, number, instance)
@@ -81,7 +83,7 @@ def _next_step(state: LeaderState, job: JobRecord, now_ms: int) -> StopInstances
     state.jobs.updating[name] = healthy_since_ms
     if not old and not down:
         if job.is_updating:
-            return EndUpdate(name, job.version)
+            return FinishUpdate(name, job.version)
         state.jobs.end_restart(name)
         return None
     most = job.info.update.max_parallel - down

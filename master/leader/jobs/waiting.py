@@ -14,7 +14,7 @@ from master.leader.proposing import propose
 from master.leader.state import LeaderState
 from master.registry.jobs.records import JobRecord, StopReason
 from master.registry.jobs.stopping import StopInstances
-from master.registry.jobs.submitting import JobOrder, OrderJob
+from master.registry.jobs.submitting import ControlJob, JobAction
 from master.registry.records import AgentState, TaskRecord
 from trimast.model.ids import AgentId, JobName
 from trimast.model.job import JOBS, instance_of
@@ -52,7 +52,7 @@ def _check_dependencies(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
             if not any(waits_for(state.registry.jobs, job)):
                 ready.append(name)
         except NeverStarts as reason:
-            effects.append(propose(state, OrderJob(name, JobOrder.CANCEL, str(reason)), now_ms))
+            effects.append(propose(state, ControlJob(name, JobAction.CANCEL, str(reason)), now_ms))
     if ready:
         update_jobs(state, ready, now_ms)
     return effects

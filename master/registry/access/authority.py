@@ -9,7 +9,7 @@ from trimast.model.access import Grant, Level
 from trimast.model.access_records import AuthorityRecord, IdentityRecord, TokenRecord
 
 
-class FoundAuthority(AccessCommand):
+class CreateAuthority(AccessCommand):
     """Gives the cluster an authority, its first identities, and its first administrator.
 
     Attributes:
@@ -68,7 +68,7 @@ class SwitchAuthority(AccessCommand):
         return "sign with the new authority"
 
 
-class EndRotation(AccessCommand):
+class FinishRotation(AccessCommand):
     """Third step: certificates of the old authority do not count any more."""
 
     def _change(self, access: AccessState, _at_ms: int) -> Outcome:

@@ -26,9 +26,9 @@ class CreateToken(AccessCommand):
         if len(access.tokens) >= TOKENS_MAX:
             return refused(RefusalReason.OVERLOADED, f"there are {TOKENS_MAX} tokens")
         name = self.token.name
-        if name in access.revoked_clients and not self.token.is_same_person:
+        if name in access.revoked_users and not self.token.is_same_person:
             return _revoked(access, name)
-        access.revoked_clients.pop(name, None)
+        access.revoked_users.pop(name, None)
         access.put_token(self.token, at_ms)
         return APPLIED
 
@@ -36,7 +36,7 @@ class CreateToken(AccessCommand):
         return f"create a token for {self.token.name or f'{self.token.kind}s'}"
 
 
-class EndToken(AccessCommand):
+class DeleteToken(AccessCommand):
     digest: bytes
 
     def _change(self, access: AccessState, _at_ms: int) -> Outcome:
@@ -48,7 +48,7 @@ class EndToken(AccessCommand):
         return "end a token"
 
 
-class Enroll(AccessCommand):
+class EnrollIdentity(AccessCommand):
     """Adds an identity, or another key to that of a client, in exchange for a token.
 
     Attributes:
@@ -90,10 +90,10 @@ class Enroll(AccessCommand):
             return invalid("the token is used up")
         if token.kind is not wanted.kind:
             return invalid(f"the token is for {token.kind}s, not for {wanted.kind}s")
-        if token.kind is IdentityKind.CLIENT and token.name != wanted.name:
+        if token.kind is IdentityKind.USER and token.name != wanted.name:
             return invalid(f"the token is for {token.name}, not for {wanted.name}")
         known = access.identities.get((wanted.kind, wanted.name))
-        if known is not None and wanted.kind is not IdentityKind.CLIENT:
+        if known is not None and wanted.kind is not IdentityKind.USER:
             return invalid(f"another machine is {wanted.kind} {wanted.name}; revoke it first")
         if known is not None and len(known.keys) >= KEYS_MAX:
             return invalid(f"{wanted.name} has {KEYS_MAX} machines already: revoke it, then log in")
@@ -114,7 +114,7 @@ class RevokeIdentity(AccessCommand):
     name: str
 
     def _change(self, access: AccessState, at_ms: int) -> Outcome:
-        key, is_user = (self.kind, self.name), self.kind is IdentityKind.CLIENT
+        key, is_user = (self.kind, self.name), self.kind is IdentityKind.USER
         tokens = access.tokens_of(self.name) if is_user else []
         has_grant = is_user and self.name in access.grants
         if key not in access.identities and not tokens and not has_grant:
@@ -127,7 +127,7 @@ class RevokeIdentity(AccessCommand):
             access.grants.pop(self.name, None)
             for digest in tokens:
                 del access.tokens[digest]
-            access.revoked_clients[self.name] = at_ms
+            access.revoked_users[self.name] = at_ms
         if key in access.identities:
             access.remove_identity(key)
         return APPLIED
@@ -150,7 +150,7 @@ class GrantAccess(AccessCommand):
         client, grant = self.client, self.grant
         if access.grants.get(client) == grant:
             return nothing(f"{client} has these permissions already")
-        if client in access.revoked_clients:
+        if client in access.revoked_users:
             return _revoked(access, client)
         if (grant is None or grant.level is not Level.ADMIN) and _is_last_admin(access, client):
             return _last_admin(client)
@@ -168,7 +168,7 @@ class GrantAccess(AccessCommand):
 
 def _is_last_admin(access: AccessState, client: str) -> bool:
     admins = [name for name, grant in access.grants.items() if grant.level is Level.ADMIN]
-    usable = [name for name in admins if (IdentityKind.CLIENT, name) in access.identities]
+    usable = [name for name in admins if (IdentityKind.USER, name) in access.identities]
     return usable == [client]
 
 
@@ -178,7 +178,7 @@ def _last_admin(client: str) -> Refused:
 
 def _revoked(access: AccessState, client: str) -> Refused:
     return invalid(
-        f"{client} was revoked at {time_text(access.revoked_clients[client])}, and whoever has this"
+        f"{client} was revoked at {time_text(access.revoked_users[client])}, and whoever has this"
         " name owns what is left, also output: use another name, or, if the same person returns,"
-        f" trimast token client {client} --same-person"
+        f" trimast token user {client} --same-person"
     )

@@ -11,16 +11,16 @@ from master.registry.command import Command
 from master.registry.frameworks import RemoveFramework
 from master.registry.jobs.permitting import why_not_start
 from master.registry.jobs.stopping import StopInstances
-from master.registry.jobs.submitting import JobOrder, OrderJob, SubmitJob
+from master.registry.jobs.submitting import ControlJob, JobAction, SubmitJob
 from master.registry.state import RegistryState
-from master.registry.tasks import OrderKill
+from master.registry.tasks import RequestKill
 from trimast.model.access import Grant, Verb, why_not, why_not_run
 from trimast.model.ids import FrameworkId, JobName, TaskId
 from trimast.model.job import JOBS
 
-OWNED: Final = (SubmitJob, OrderJob, StopInstances, OrderKill, RemoveFramework)
+OWNED: Final = (SubmitJob, ControlJob, StopInstances, RequestKill, RemoveFramework)
 """Commands of clients about work that has an owner."""
-_STARTING: Final = {JobOrder.RELEASE, JobOrder.RETRY, JobOrder.RESTART}
+_STARTING: Final = {JobAction.RELEASE, JobAction.RETRY, JobAction.RESTART}
 
 
 def why_not_changed(
@@ -39,13 +39,13 @@ def why_not_changed(
             if why is None and info.name in state.jobs.records:  # It changes that job.
                 return why_not(client, grant, Verb.CONTROL, owner_of_job(state, info.name))
             return why
-        case OrderJob() | StopInstances():
+        case ControlJob() | StopInstances():
             why = why_not(client, grant, Verb.CONTROL, owner_of_job(state, command.job))
             job = state.jobs.records.get(command.job)
             if why is None and job is not None and _starts_tasks(command):
                 return why_not_start(client, grant, job)
             return why
-        case OrderKill():
+        case RequestKill():
             owner = owner_of_task(state, command.framework_id, command.task_id)
             return why_not(client, grant, Verb.CONTROL, owner)
         case RemoveFramework():
@@ -55,7 +55,7 @@ def why_not_changed(
             return None
 
 
-def _starts_tasks(command: OrderJob | StopInstances) -> bool:
+def _starts_tasks(command: ControlJob | StopInstances) -> bool:
     """Whether instances are started again, or for the first time."""
     return isinstance(command, StopInstances) or command.order in _STARTING
 

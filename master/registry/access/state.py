@@ -30,7 +30,7 @@ class AccessState:
         version: counts changes.
         revoked_masters: keys that may not speak Raft any more, newest last. Unknown keys may: a
             master that was down for long does not know all that have joined since.
-        revoked_clients: when each was revoked, by the leader's clock. Their names still own their
+        revoked_users: when each was revoked, by the leader's clock. Their names still own their
             jobs, frameworks and output, so nobody else may get them.
     """
 
@@ -41,7 +41,7 @@ class AccessState:
     grants: dict[str, Grant] = field(default_factory=dict)
     version: int = 0
     revoked_masters: tuple[bytes, ...] = ()
-    revoked_clients: dict[str, int] = field(default_factory=dict)
+    revoked_users: dict[str, int] = field(default_factory=dict)
     _rules: AccessRules = NO_RULES
 
     @property
@@ -108,7 +108,7 @@ class AccessState:
         return [
             digest
             for digest, token in self.tokens.items()
-            if token.kind is IdentityKind.CLIENT and token.name == client
+            if token.kind is IdentityKind.USER and token.name == client
         ]
 
     def put_token(self, token: TokenRecord, at_ms: int) -> None:
@@ -128,5 +128,5 @@ class AccessState:
             dict(self.grants),
             self.version,
             self.revoked_masters,
-            dict(self.revoked_clients),
+            dict(self.revoked_users),
         )

@@ -76,7 +76,7 @@ def next_step(
     waiting = replace(
         instance,
         is_running=False,
-        is_lined_up=False,
+        is_prefetched=False,
         stopping=None,
         not_before_ms=ended.at_ms,
         losses=0,
@@ -84,7 +84,7 @@ def next_step(
     if instance.stopping is not None:
         is_moved = instance.stopping is StopReason.MOVED
         return _avoid(waiting, ended.agent_id) if is_moved else waiting
-    if ended.end is End.LOST and instance.is_lined_up:
+    if ended.end is End.LOST and instance.is_prefetched:
         return replace(waiting, losses=instance.losses)
     if ended.end is End.LOST:
         waiting = _avoid(replace(waiting, losses=instance.losses + 1), ended.agent_id)

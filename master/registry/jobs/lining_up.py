@@ -19,7 +19,7 @@ from trimast.model.refusal import RefusalReason
 from trimast.model.value import Value
 
 
-class Line(Value):
+class PrefetchQueue(Value):
     """
     Attributes:
         behind: a task of the job. The first instance starts when it has ended.
@@ -30,11 +30,11 @@ class Line(Value):
     numbers: tuple[int, ...]
 
 
-class LineUpInstances(JobCommand):
+class PrefetchInstances(JobCommand):
     """The index of this command is the fence of all tasks, as in `StartInstances`."""
 
     job: JobName
-    lines: tuple[Line, ...]
+    lines: tuple[PrefetchQueue, ...]
     role: str = DEFAULT_ROLE
 
     @property

@@ -56,7 +56,7 @@ class Instance(Value):
         avoid: agents on which it failed or was lost, newest last.
         stopping: why the masters are stopping the newest task; None if they are not.
         version: of the job, when the newest task was started.
-        is_lined_up: the newest task waits on its agent for the end of another one.
+        is_prefetched: the newest task waits on its agent for the end of another one.
     """
 
     attempt: int
@@ -68,7 +68,7 @@ class Instance(Value):
     stopping: StopReason | None = None
     version: int = 1
     forgiven: int = 0
-    is_lined_up: bool = False
+    is_prefetched: bool = False
 
     @property
     def has_done_its_work(self) -> bool:
@@ -99,7 +99,7 @@ class Success(Value):
     agent_id: AgentId
 
 
-class Schedule(Value):
+class CronState(Value):
     """The runs of a job with `cron`.
 
     Attributes:
@@ -115,7 +115,7 @@ class Schedule(Value):
     skipped_why: str = ""
 
 
-class GoodVersion(Value):
+class StableVersion(Value):
     """The version of a service before its update, to return to if the new one fails."""
 
     number: int
@@ -176,11 +176,11 @@ class JobRecord(Value):
     owner: str = ""
     version: int = 1
     newest_version: int = 1
-    good: GoodVersion | None = None
+    good: StableVersion | None = None
     is_updating: bool = False
     update_fault: str = ""
     rejected: JobInfo | None = None
-    schedule: Schedule | None = None
+    schedule: CronState | None = None
     met: tuple[JobName, ...] = ()
     is_run: bool = False
     is_enrolled: bool = False

@@ -22,7 +22,7 @@ from trimast.model.task_lifecycle import NEXT_STATES, TaskState
 ENDS_KEPT: Final = 100
 
 
-class ReportInstances(JobCommand):
+class UpdateInstanceStatuses(JobCommand):
     """New states of tasks of jobs, the newest of each. They need no acknowledgement."""
 
     updates: tuple[StatusUpdate, ...]

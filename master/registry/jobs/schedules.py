@@ -13,7 +13,7 @@ from master.registry.command import Commit
 from master.registry.jobs.budget import why_too_much
 from master.registry.jobs.command import JobCommand
 from master.registry.jobs.permitting import why_not_start
-from master.registry.jobs.records import JobRecord, Schedule
+from master.registry.jobs.records import CronState, JobRecord
 from master.registry.jobs.sizes import size_of_info
 from master.registry.jobs.state import JobsState
 from master.registry.outcome import APPLIED, Outcome, refused
@@ -33,7 +33,7 @@ WRONG_CLOCK_MS: Final = 300_000
 """A last run that lies further in the future was started by a leader whose clock was wrong."""
 
 
-class RunSchedule(JobCommand):
+class RunCronJob(JobCommand):
     """Submits the run of a schedule that was due at this time, unless there was a later one.
 
     Holds the schedule if its owner may not run it any more.
@@ -88,7 +88,7 @@ class RunSchedule(JobCommand):
         return f"run job {run_name(self.job, self.due_ms)}"
 
 
-def is_past(schedule: Schedule, due_ms: int, now_ms: int) -> bool:
+def is_past(schedule: CronState, due_ms: int, now_ms: int) -> bool:
     """Return whether the run that is due at `due_ms` has already been handled."""
     if due_ms > schedule.last_due_ms:
         return False
@@ -105,7 +105,7 @@ def time_text(at_ms: int) -> str:
     return datetime.fromtimestamp(min(at_ms // 1000, _LATEST_S), UTC).strftime("%Y-%m-%dT%H:%MZ")
 
 
-def _put(jobs: JobsState, job: JobRecord, schedule: Schedule, at_ms: int) -> None:
+def _put(jobs: JobsState, job: JobRecord, schedule: CronState, at_ms: int) -> None:
     jobs.put(replace(job, schedule=schedule), at_ms)
 
 

@@ -20,7 +20,7 @@ from trimast.model.refusal import RefusalReason
 from trimast.model.value import Value
 
 
-class StartsOnAgent(Value):
+class AgentAssignment(Value):
     """
     Attributes:
         numbers: of the instances.
@@ -42,7 +42,7 @@ class StartInstances(JobCommand):
     """
 
     job: JobName
-    starts: tuple[StartsOnAgent, ...]
+    starts: tuple[AgentAssignment, ...]
     version: int = 1
     role: str = DEFAULT_ROLE
 
@@ -108,7 +108,7 @@ def start_attempt(
         is_running=True,
         stopping=None,
         version=job.version,
-        is_lined_up=behind is not None,
+        is_prefetched=behind is not None,
     )
     state.jobs.set_instance(job.info.name, number, running)
     task = TaskRecord(
@@ -157,7 +157,7 @@ def open_instances(
 
 
 def _ports_with_room(
-    state: RegistryState, job: JobInfo, on: StartsOnAgent
+    state: RegistryState, job: JobInfo, on: AgentAssignment
 ) -> Iterator[tuple[int, ...]]:
     """The ports of one instance after the other, while the agent has resources for it."""
     agent = state.agents.get(on.agent_id)

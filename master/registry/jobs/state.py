@@ -197,7 +197,7 @@ class JobsState:
             self.waiting.setdefault(job, {})[number] = None
         else:
             drop_key(self.waiting, job, number)
-        if instance is not None and instance.is_lined_up:
+        if instance is not None and instance.is_prefetched:
             self.lined_up.setdefault(job, {})[number] = None
         else:
             drop_key(self.lined_up, job, number)
@@ -206,8 +206,8 @@ class JobsState:
         """A task that was lined up runs now."""
         name, number, attempt = instance_of(task_id)
         instance = self.instance(name, number)
-        if instance is not None and instance.is_lined_up and instance.attempt == attempt:
-            self.set_instance(name, number, replace(instance, is_lined_up=False))
+        if instance is not None and instance.is_prefetched and instance.attempt == attempt:
+            self.set_instance(name, number, replace(instance, is_prefetched=False))
 
     def count_task(self, job: JobName, agent_id: AgentId, by: int) -> None:
         """A task of the job was started on this agent (1), or has ended there (-1)."""

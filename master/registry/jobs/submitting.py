@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from master.registry.command import Commit
 from master.registry.jobs.budget import JobBudget, make_room, why_too_much
 from master.registry.jobs.command import JobCommand
-from master.registry.jobs.records import JobRecord, JobState, Schedule
+from master.registry.jobs.records import CronState, JobRecord, JobState
 from master.registry.jobs.sizes import size_of_info
 from master.registry.jobs.state import JobsState
 from master.registry.jobs.together import with_all_again
@@ -19,7 +19,7 @@ from trimast.model.job import JOBS, JobInfo, instance_of
 from trimast.model.refusal import RefusalReason
 
 
-class JobOrder(StrEnum):
+class JobAction(StrEnum):
     HOLD = "hold"
     """Start nothing more; running instances continue."""
     RELEASE = "release"
@@ -61,7 +61,7 @@ class SubmitJob(JobCommand):
                     return refused(
                         RefusalReason.INVALID, f"after: the schedule {each.job} has no end"
                     )
-            schedule = None if self.info.cron is None else Schedule(commit.at_ms)
+            schedule = None if self.info.cron is None else CronState(commit.at_ms)
             job = JobRecord(
                 self.info,
                 commit.index,
@@ -104,26 +104,26 @@ def _highest_attempt(state: RegistryState, name: JobName) -> int:
     return max((attempt for job, _, attempt in found if job == name), default=0)
 
 
-class OrderJob(JobCommand):
+class ControlJob(JobCommand):
     """
     Attributes:
         why: shown to users of the job.
     """
 
     job: JobName
-    order: JobOrder
+    order: JobAction
     why: str = ""
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         job = state.jobs.records.get(self.job)
         if job is None:
             return refused(RefusalReason.JOB_UNKNOWN, f"there is no job {self.job}")
-        if self.order is JobOrder.RETRY and job.rejected is not None and not job.cancelled:
+        if self.order is JobAction.RETRY and job.rejected is not None and not job.cancelled:
             return retry_update(state, job, commit.at_ms)
         changed = _ordered(state.jobs, job, self, commit.index)
         if (job.held or job.cancelled) and not (changed.held or changed.cancelled):
             changed = _without_missed_runs(changed, commit.at_ms)
-        if self.order is JobOrder.FORGET:
+        if self.order is JobAction.FORGET:
             if job.ended_at_ms is None:
                 detail = f"{self.job} has not ended; cancel it first"
                 return refused(RefusalReason.INVALID, detail)
@@ -146,17 +146,17 @@ def _without_missed_runs(job: JobRecord, at_ms: int) -> JobRecord:
     return replace(job, schedule=replace(job.schedule, last_due_ms=last_due_ms))
 
 
-def _ordered(jobs: JobsState, job: JobRecord, command: OrderJob, index: int) -> JobRecord:
+def _ordered(jobs: JobsState, job: JobRecord, command: ControlJob, index: int) -> JobRecord:
     match command.order:
-        case JobOrder.HOLD:
+        case JobAction.HOLD:
             return replace(job, held=command.why or "by an operator")
-        case JobOrder.RELEASE:
+        case JobAction.RELEASE:
             return replace(job, held="")
-        case JobOrder.CANCEL:
+        case JobAction.CANCEL:
             if job.ended_at_ms is not None:
                 return job
             return replace(job, cancelled=job.cancelled or command.why or "by an operator")
-        case JobOrder.RETRY:
+        case JobAction.RETRY:
             if not (job.failed or job.cancelled):
                 return job
             if job.info.is_gang:
@@ -169,7 +169,7 @@ def _ordered(jobs: JobsState, job: JobRecord, command: OrderJob, index: int) -> 
                 failures=(),
                 first_attempt=job.highest_attempt + 1,
             )
-        case JobOrder.RESTART:
+        case JobAction.RESTART:
             return replace(job, restart_before=index)
-        case JobOrder.FORGET:
+        case JobAction.FORGET:
             return job

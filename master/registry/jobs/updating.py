@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from master.registry.command import Commit
 from master.registry.jobs.command import JobCommand
-from master.registry.jobs.records import GoodVersion, JobRecord
+from master.registry.jobs.records import JobRecord, StableVersion
 from master.registry.jobs.state import JobsState
 from master.registry.outcome import APPLIED, Outcome, refused
 from master.registry.state import RegistryState
@@ -36,7 +36,7 @@ def change_job(state: RegistryState, job: JobRecord, info: JobInfo, at_ms: int) 
         return refused(RefusalReason.JOB_EXISTS, detail)
     if not info.runs_like(job.info):
         version = job.newest_version + 1
-        good = job.good if job.is_updating else GoodVersion(job.version, job.info)
+        good = job.good if job.is_updating else StableVersion(job.version, job.info)
         job = replace(job, version=version, newest_version=version, good=good, is_updating=True)
         _retry_at_once(state.jobs, job)
     state.jobs.put(replace(job, info=info, update_fault="", rejected=None), at_ms)
@@ -50,7 +50,7 @@ def retry_update(state: RegistryState, job: JobRecord, at_ms: int) -> Outcome:
     return change_job(state, replace(job, rejected=None), info, at_ms)
 
 
-class EndUpdate(JobCommand):
+class FinishUpdate(JobCommand):
     """The update of a service to this version is over.
 
     Attributes:

@@ -218,19 +218,19 @@ class AccessCommand(_message.Message):
 
     ROTATE_FIELD_NUMBER: _builtins.int
     SWITCH_AUTHORITY_FIELD_NUMBER: _builtins.int
-    END_ROTATION_FIELD_NUMBER: _builtins.int
+    FINISH_ROTATION_FIELD_NUMBER: _builtins.int
     CREATE_TOKEN_FIELD_NUMBER: _builtins.int
-    END_TOKEN_FIELD_NUMBER: _builtins.int
+    DELETE_TOKEN_FIELD_NUMBER: _builtins.int
     REVOKE_FIELD_NUMBER: _builtins.int
     GRANT_FIELD_NUMBER: _builtins.int
-    end_token: _builtins.bytes
+    delete_token: _builtins.bytes
     """The digest of the token."""
     @_builtins.property
     def rotate(self) -> Global___RotateAuthority: ...
     @_builtins.property
     def switch_authority(self) -> Global___SwitchAuthority: ...
     @_builtins.property
-    def end_rotation(self) -> Global___EndRotation: ...
+    def finish_rotation(self) -> Global___FinishRotation: ...
     @_builtins.property
     def create_token(self) -> Global___TokenRecord: ...
     @_builtins.property
@@ -242,17 +242,17 @@ class AccessCommand(_message.Message):
         *,
         rotate: Global___RotateAuthority | None = ...,
         switch_authority: Global___SwitchAuthority | None = ...,
-        end_rotation: Global___EndRotation | None = ...,
+        finish_rotation: Global___FinishRotation | None = ...,
         create_token: Global___TokenRecord | None = ...,
-        end_token: _builtins.bytes = ...,
+        delete_token: _builtins.bytes = ...,
         revoke: Global___RevokeIdentity | None = ...,
         grant: Global___ClientGrant | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["create_token", b"create_token", "end_rotation", b"end_rotation", "end_token", b"end_token", "grant", b"grant", "revoke", b"revoke", "rotate", b"rotate", "switch_authority", b"switch_authority", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["create_token", b"create_token", "delete_token", b"delete_token", "finish_rotation", b"finish_rotation", "grant", b"grant", "revoke", b"revoke", "rotate", b"rotate", "switch_authority", b"switch_authority", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["create_token", b"create_token", "end_rotation", b"end_rotation", "end_token", b"end_token", "grant", b"grant", "revoke", b"revoke", "rotate", b"rotate", "switch_authority", b"switch_authority", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["create_token", b"create_token", "delete_token", b"delete_token", "finish_rotation", b"finish_rotation", "grant", b"grant", "revoke", b"revoke", "rotate", b"rotate", "switch_authority", b"switch_authority", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["rotate", "switch_authority", "end_rotation", "create_token", "end_token", "revoke", "grant"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["rotate", "switch_authority", "finish_rotation", "create_token", "delete_token", "revoke", "grant"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -316,7 +316,7 @@ class IdentityRecord(_message.Message):
     ENROLLED_AT_MS_FIELD_NUMBER: _builtins.int
     TRUSTED_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
-    """"master", "agent" or "client"."""
+    """"master", "agent" or "user"."""
     name: _builtins.str
     addresses: _builtins.str
     """Of a master: raft/grpc/http, host:port each."""
@@ -461,7 +461,7 @@ class SwitchAuthority(_message.Message):
 Global___SwitchAuthority: _TypeAlias = SwitchAuthority  # noqa: Y015
 
 @_typing.final
-class EndRotation(_message.Message):
+class FinishRotation(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     def __init__(
@@ -473,7 +473,7 @@ class EndRotation(_message.Message):
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___EndRotation: _TypeAlias = EndRotation  # noqa: Y015
+Global___FinishRotation: _TypeAlias = FinishRotation  # noqa: Y015
 
 @_typing.final
 class RevokeIdentity(_message.Message):

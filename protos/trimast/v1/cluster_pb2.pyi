@@ -634,7 +634,7 @@ class OfferRow(_message.Message):
 Global___OfferRow: _TypeAlias = OfferRow  # noqa: Y015
 
 @_typing.final
-class ProveQuorumRequest(_message.Message):
+class ConfirmQuorumRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     def __init__(
@@ -646,10 +646,10 @@ class ProveQuorumRequest(_message.Message):
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___ProveQuorumRequest: _TypeAlias = ProveQuorumRequest  # noqa: Y015
+Global___ConfirmQuorumRequest: _TypeAlias = ConfirmQuorumRequest  # noqa: Y015
 
 @_typing.final
-class ProveQuorumReply(_message.Message):
+class ConfirmQuorumReply(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     INDEX_FIELD_NUMBER: _builtins.int
@@ -668,7 +668,7 @@ class ProveQuorumReply(_message.Message):
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___ProveQuorumReply: _TypeAlias = ProveQuorumReply  # noqa: Y015
+Global___ConfirmQuorumReply: _TypeAlias = ConfirmQuorumReply  # noqa: Y015
 
 @_typing.final
 class TransferLeadershipRequest(_message.Message):

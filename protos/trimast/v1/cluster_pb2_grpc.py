@@ -69,10 +69,10 @@ class ClusterStub(object):
                 request_serializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.ListOffersRequest.SerializeToString,
                 response_deserializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.ListOffersReply.FromString,
                 _registered_method=True)
-        self.ProveQuorum = channel.unary_unary(
-                '/trimast.v1.Cluster/ProveQuorum',
-                request_serializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.ProveQuorumRequest.SerializeToString,
-                response_deserializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.ProveQuorumReply.FromString,
+        self.ConfirmQuorum = channel.unary_unary(
+                '/trimast.v1.Cluster/ConfirmQuorum',
+                request_serializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.ConfirmQuorumRequest.SerializeToString,
+                response_deserializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.ConfirmQuorumReply.FromString,
                 _registered_method=True)
         self.TransferLeadership = channel.unary_unary(
                 '/trimast.v1.Cluster/TransferLeadership',
@@ -169,7 +169,7 @@ class ClusterServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def ProveQuorum(self, request, context):
+    def ConfirmQuorum(self, request, context):
         """Commits a command without effect, which proves that a quorum can write.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
@@ -273,10 +273,10 @@ def add_ClusterServicer_to_server(servicer, server):
                     request_deserializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.ListOffersRequest.FromString,
                     response_serializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.ListOffersReply.SerializeToString,
             ),
-            'ProveQuorum': grpc.unary_unary_rpc_method_handler(
-                    servicer.ProveQuorum,
-                    request_deserializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.ProveQuorumRequest.FromString,
-                    response_serializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.ProveQuorumReply.SerializeToString,
+            'ConfirmQuorum': grpc.unary_unary_rpc_method_handler(
+                    servicer.ConfirmQuorum,
+                    request_deserializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.ConfirmQuorumRequest.FromString,
+                    response_serializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.ConfirmQuorumReply.SerializeToString,
             ),
             'TransferLeadership': grpc.unary_unary_rpc_method_handler(
                     servicer.TransferLeadership,
@@ -519,7 +519,7 @@ class Cluster(object):
             _registered_method=True)
 
     @staticmethod
-    def ProveQuorum(request,
+    def ConfirmQuorum(request,
             target,
             options=(),
             channel_credentials=None,
@@ -532,9 +532,9 @@ class Cluster(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/trimast.v1.Cluster/ProveQuorum',
-            protos_dot_trimast_dot_v1_dot_cluster__pb2.ProveQuorumRequest.SerializeToString,
-            protos_dot_trimast_dot_v1_dot_cluster__pb2.ProveQuorumReply.FromString,
+            '/trimast.v1.Cluster/ConfirmQuorum',
+            protos_dot_trimast_dot_v1_dot_cluster__pb2.ConfirmQuorumRequest.SerializeToString,
+            protos_dot_trimast_dot_v1_dot_cluster__pb2.ConfirmQuorumReply.FromString,
             options,
             channel_credentials,
             insecure,

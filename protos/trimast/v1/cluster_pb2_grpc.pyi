@@ -33,7 +33,7 @@ class ClusterStub:
     ListUsage: _aio.UnaryStreamMultiCallable[_cluster_pb2.ListUsageRequest, _cluster_pb2.ListUsageReply]
     """Only the leader knows offers; other masters answer FAILED_PRECONDITION."""
     ListOffers: _aio.UnaryUnaryMultiCallable[_cluster_pb2.ListOffersRequest, _cluster_pb2.ListOffersReply]
-    ProveQuorum: _aio.UnaryUnaryMultiCallable[_cluster_pb2.ProveQuorumRequest, _cluster_pb2.ProveQuorumReply]
+    ConfirmQuorum: _aio.UnaryUnaryMultiCallable[_cluster_pb2.ConfirmQuorumRequest, _cluster_pb2.ConfirmQuorumReply]
     """Commits a command without effect, which proves that a quorum can write."""
     TransferLeadership: _aio.UnaryUnaryMultiCallable[_cluster_pb2.TransferLeadershipRequest, _cluster_pb2.TransferLeadershipReply]
     """Transfers leadership, and answers when the other master leads. Leader only."""
@@ -118,11 +118,11 @@ class ClusterServicer(metaclass=_abc_1.ABCMeta):
     ) -> _abc.Awaitable[_cluster_pb2.ListOffersReply]: ...
 
     @_abc_1.abstractmethod
-    def ProveQuorum(
+    def ConfirmQuorum(
         self,
-        request: _cluster_pb2.ProveQuorumRequest,
-        context: _aio.ServicerContext[_cluster_pb2.ProveQuorumRequest, _abc.Awaitable[_cluster_pb2.ProveQuorumReply]],
-    ) -> _abc.Awaitable[_cluster_pb2.ProveQuorumReply]:
+        request: _cluster_pb2.ConfirmQuorumRequest,
+        context: _aio.ServicerContext[_cluster_pb2.ConfirmQuorumRequest, _abc.Awaitable[_cluster_pb2.ConfirmQuorumReply]],
+    ) -> _abc.Awaitable[_cluster_pb2.ConfirmQuorumReply]:
         """Commits a command without effect, which proves that a quorum can write."""
 
     @_abc_1.abstractmethod

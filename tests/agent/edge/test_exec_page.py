@@ -69,7 +69,7 @@ def test_a_client_leaves_commands_for_others(tmp_path: Path) -> None:
     @web.middleware
     async def identify(request: web.Request, handler: Any) -> web.StreamResponse:
         name = request.headers["Name"]
-        with acting_for(Principal(IdentityKind.CLIENT, name, Grant(Level.DEVELOPER))):
+        with acting_for(Principal(IdentityKind.USER, name, Grant(Level.DEVELOPER))):
             answer: web.StreamResponse = await handler(request)
             return answer
 

@@ -137,12 +137,12 @@ def test_a_client_with_an_unknown_level_gets_no_access() -> None:
     rules = agent_link_pb2.AccessRules(version=3)
     for client, level in (("ann", "viewer"), ("bob", "wizard")):
         rules.grants.add(client=client, grant=access_pb2.Grant(level=level))
-    for kind in ("client", "robot"):
+    for kind in ("user", "robot"):
         rules.identities.add(kind=kind, name="x", keys=[b"k"])
     order = order_from_proto(message(access=rules))
     assert isinstance(order, UnreadableOrder)
     assert len(order.faults) == 2
-    known = KnownIdentity(IdentityKind.CLIENT, "x", (b"k",))
+    known = KnownIdentity(IdentityKind.USER, "x", (b"k",))
     grants = (("ann", Grant(Level.VIEWER)),)
     assert order.rest == AccessRules(3, b"", (known,), grants)
 

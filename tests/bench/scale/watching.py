@@ -123,7 +123,7 @@ async def _commit(masters: Masters, leader_id: str, took_ms: list[float]) -> Non
         with suppress(grpc.aio.AioRpcError):
             while True:
                 began_s = time.perf_counter()
-                await leader.ProveQuorum(cluster_pb2.ProveQuorumRequest())
+                await leader.ConfirmQuorum(cluster_pb2.ConfirmQuorumRequest())
                 took_ms.append((time.perf_counter() - began_s) * 1000)
                 await asyncio.sleep(COMMIT_EVERY_S)
     finally:

@@ -115,11 +115,11 @@ _Command = access_pb2.AccessCommand
 _ACCESS_COMMANDS: Final = (
     _Command(
         create_token=access_pb2.TokenRecord(
-            digest=b"d" * 32, kind="client", name="anna", uses=1, ends_at_ms=2_000_000_000_000
+            digest=b"d" * 32, kind="user", name="anna", uses=1, ends_at_ms=2_000_000_000_000
         )
     ),
-    _Command(end_token=b"d" * 32),
-    _Command(revoke=access_pb2.RevokeIdentity(kind="client", name="anna")),
+    _Command(delete_token=b"d" * 32),
+    _Command(revoke=access_pb2.RevokeIdentity(kind="user", name="anna")),
     _Command(
         grant=access_pb2.ClientGrant(
             client="anna",
@@ -137,7 +137,7 @@ _MESSAGES: Final[Mapping[str, Callable[[KnownIds], Any]]] = {
         framework_id=known.framework_id
     ),
     "Cluster/ListOffers": lambda _: cluster_pb2.ListOffersRequest(),
-    "Cluster/ProveQuorum": lambda _: cluster_pb2.ProveQuorumRequest(),
+    "Cluster/ConfirmQuorum": lambda _: cluster_pb2.ConfirmQuorumRequest(),
     "Cluster/ListMembers": lambda _: cluster_pb2.ListMembersRequest(),
     "Cluster/ChangeMembers": lambda _: cluster_pb2.ChangeMembersRequest(remove=["m9"]),
     "Cluster/Teardown": lambda _: cluster_pb2.TeardownRequest(framework_id="none"),

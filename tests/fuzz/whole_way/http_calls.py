@@ -42,7 +42,7 @@ _DISK: Final = {
 }
 _CPUS: Final = {"name": "cpus", "type": "SCALAR", "scalar": {"value": 1}}
 _ABOUT_DISK: Final = {"slaveId": "{agent_id}", "resources": json.dumps([_DISK])}
-_TOKEN: Final = {"kind": "client", "secret": "00" * 32, "name": "n", "request": "pem"}
+_TOKEN: Final = {"kind": "user", "secret": "00" * 32, "name": "n", "request": "pem"}
 CALLS: Final = (
     _Call("GET", "/jobs?completed=1"),
     _Call("GET", "/jobs/{job}"),

@@ -254,7 +254,7 @@ def test_refused_users_receive_the_reason_from_every_kind_of_call() -> None:
 
 
 def test_refused_calls_are_noted_with_what_they_ask_for(tmp_path: Path) -> None:
-    viewer = Principal(IdentityKind.CLIENT, "vera", Grant(Level.VIEWER))
+    viewer = Principal(IdentityKind.USER, "vera", Grant(Level.VIEWER))
     log = AccessLog(tmp_path)
 
     async def main() -> None:
@@ -280,7 +280,7 @@ def test_one_client_cannot_use_up_the_calls_of_all() -> None:
         names = itertools.chain(["ann"] * 3, itertools.repeat("ben"))
 
         def identify(_context: _Context) -> Principal:
-            return Principal(IdentityKind.CLIENT, next(names), Grant(Level.DEVELOPER))
+            return Principal(IdentityKind.USER, next(names), Grant(Level.DEVELOPER))
 
         async with _limited(
             CollectorRegistry(), frameworks_max=10, identify=identify, clients=ClientCalls(2)

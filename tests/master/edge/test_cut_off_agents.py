@@ -48,7 +48,7 @@ def test_remembered_agents_are_limited() -> None:
 
 def test_agents_with_certificates_report_only_about_themselves() -> None:
     agent = Principal(IdentityKind.AGENT, "a1", None)
-    client = Principal(IdentityKind.CLIENT, "alice", FULL_ACCESS)
+    client = Principal(IdentityKind.USER, "alice", FULL_ACCESS)
     found = [cut_off_agent(principal, "a2") for principal in (agent, client, ANYBODY)]
     assert found == ["a1", "", "a2"]
     assert cut_off_agent(agent, "") == ""

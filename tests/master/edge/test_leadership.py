@@ -18,7 +18,7 @@ from master.leader.settings import LeaderSettings
 from master.leader.timers import RULES_AGAIN_MS
 from master.registry.agents import DrainAgent
 from master.registry.command import Command
-from master.registry.epochs import ProveQuorum
+from master.registry.epochs import ConfirmQuorum
 from master.registry.internal_errors import RecordInternalError
 from master.registry.outcome import APPLIED, Outcome, refused
 from master.registry.versions import COMMAND_VERSION
@@ -84,7 +84,7 @@ class OneMaster:
 
     def ask(self, request: int) -> None:
         assert self.leadership.leader is not None
-        self.leadership.leader.submit(CommandRequested(request, ProveQuorum()))
+        self.leadership.leader.submit(CommandRequested(request, ConfirmQuorum()))
 
 
 def story(tell: Callable[[OneMaster], None]) -> None:
@@ -129,7 +129,7 @@ def test_lost_leadership_disconnects_all_clients() -> None:
         assert master.epoch_led() is None
         assert master.handler.closings == 1
         # Late messages of streams of an earlier leader are ignored, and so are its decisions.
-        leader.submit(CommandRequested(2, ProveQuorum()))
+        leader.submit(CommandRequested(2, ConfirmQuorum()))
         master.turn()
         assert master.handler.performed == []
 
@@ -297,7 +297,7 @@ def test_a_request_that_has_failed_is_refused_by_all_masters(
         for record, at_ms in master.recorded:
             other.add(record, at_ms)
         for refused_requests in (master.leadership.refused_requests, other):
-            why = refused_requests.why_refused(CommandRequested(7, ProveQuorum()))
+            why = refused_requests.why_refused(CommandRequested(7, ConfirmQuorum()))
             assert why is not None
             assert "the same request has ended in an internal error of m1" in why
             harmless = CommandRequested(7, DrainAgent(AgentId("a"), None))

@@ -15,7 +15,7 @@ from master.registry.jobs.submitting import SubmitJob
 from master.registry.outcome import Applied
 from master.registry.records import AgentRecord, AgentState, Drain, TaskKey, TaskRecord
 from master.registry.state import RegistryState
-from master.registry.tasks import ReportTask
+from master.registry.tasks import UpdateTaskStatus
 from replication.engine.raft_log import PeerStatus
 from replication.replicated_log import (
     Committed,
@@ -133,8 +133,8 @@ def test_calls_and_ended_tasks_are_counted_by_kind() -> None:
     fence = cluster.running_task()
     running = cluster.registry.tasks[FRAMEWORK, TASK]
     report = a_report(TaskState.FINISHED, 2, fence=fence)
-    metrics.command_decided(ReportTask(report), Applied(running))
-    metrics.command_decided(ReportTask(report), Applied(running, reports=(report,)))
+    metrics.command_decided(UpdateTaskStatus(report), Applied(running))
+    metrics.command_decided(UpdateTaskStatus(report), Applied(running, reports=(report,)))
 
     def counted(name: str, **labels: str) -> float | None:
         return registry.get_sample_value(f"trimast_master_{name}_total", labels)
@@ -144,7 +144,7 @@ def test_calls_and_ended_tasks_are_counted_by_kind() -> None:
     assert counted("tasks_ended", state="finished") == 1
     assert counted("tasks_ended", state="failed") == 0
     back = replace(report, state=TaskState.DROPPED, reason=StatusReason.TASK_KILLED_DURING_LAUNCH)
-    metrics.command_decided(ReportTask(back), Applied(running, reports=(back,)))
+    metrics.command_decided(UpdateTaskStatus(back), Applied(running, reports=(back,)))
     assert [counted("tasks_ended", state=each) for each in ("returned", "dropped")] == [1, 0]
 
 

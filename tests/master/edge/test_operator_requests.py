@@ -13,7 +13,7 @@ from master.edge.leadership import ActiveLeader
 from master.edge.operator_requests import LeadershipLost, OperatorRequests
 from master.leader.effects import AnswerOperator
 from master.leader.events import CommandRequested, LeaderEvent, PauseRequested
-from master.registry.epochs import ProveQuorum
+from master.registry.epochs import ConfirmQuorum
 from master.registry.jobs.records import JobRecord
 from master.registry.outcome import APPLIED
 from master.registry.state import RegistryState
@@ -32,7 +32,7 @@ def reign_that(submit: Callable[[LeaderEvent], None]) -> ActiveLeader:
 
 
 def asked(number: int) -> LeaderEvent:
-    return CommandRequested(number, ProveQuorum())
+    return CommandRequested(number, ConfirmQuorum())
 
 
 def test_each_request_receives_its_own_answer() -> None:
@@ -68,7 +68,7 @@ def test_an_answer_may_arrive_at_once() -> None:
 
 
 def test_a_refused_request_is_noted_with_its_words(tmp_path: Path) -> None:
-    bob = Principal(IdentityKind.CLIENT, "bob", Grant(Level.VIEWER))
+    bob = Principal(IdentityKind.USER, "bob", Grant(Level.VIEWER))
 
     async def story() -> None:
         AccessLog(tmp_path).begin_call("10.0.0.7")
@@ -80,14 +80,18 @@ def test_a_refused_request_is_noted_with_its_words(tmp_path: Path) -> None:
 
     asyncio.run(story())
     [noted] = map(json.loads, (tmp_path / NAME).read_text().splitlines())
-    assert (noted["by"], noted["from"], noted["action"]) == ("bob", "10.0.0.7", str(ProveQuorum()))
+    assert (noted["by"], noted["from"], noted["action"]) == (
+        "bob",
+        "10.0.0.7",
+        str(ConfirmQuorum()),
+    )
     assert "does not allow operate" in noted["refused"]
 
 
 def test_a_task_that_has_changed_hands_is_not_paused() -> None:
     """The request is noted in the log first, which takes a while."""
     registry = RegistryState()
-    alice = Principal(IdentityKind.CLIENT, "alice", Grant(Level.DEVELOPER))
+    alice = Principal(IdentityKind.USER, "alice", Grant(Level.DEVELOPER))
     submitted: list[LeaderEvent] = []
 
     def give_to(owner: str) -> None:

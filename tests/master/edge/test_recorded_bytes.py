@@ -23,19 +23,19 @@ from master.registry.epochs import BeginEpoch
 from master.registry.frameworks import AdmitFramework, RemoveFramework
 from master.registry.jobs.budget import JobBudget
 from master.registry.jobs.records import Failure, JobRecord, StopReason
-from master.registry.jobs.reporting import ReportInstances
-from master.registry.jobs.schedules import RunSchedule
-from master.registry.jobs.starting import StartInstances, StartsOnAgent
+from master.registry.jobs.reporting import UpdateInstanceStatuses
+from master.registry.jobs.schedules import RunCronJob
+from master.registry.jobs.starting import AgentAssignment, StartInstances
 from master.registry.jobs.stopping import StopInstances
-from master.registry.jobs.submitting import JobOrder, OrderJob, SubmitJob
+from master.registry.jobs.submitting import ControlJob, JobAction, SubmitJob
 from master.registry.launches import LaunchGroup, LaunchTask
 from master.registry.outcome import Applied
 from master.registry.records import Drain, MachineId, MachineRecord, RoleRecord, TaskRecord
 from master.registry.reservations import ConvertResources
 from master.registry.snapshot import RegistrySnapshot, capture
 from master.registry.state import RegistryState
-from master.registry.tasks import OrderKill, ReportTask
-from master.registry.usage import DAY_MS, Use, count_use
+from master.registry.tasks import RequestKill, UpdateTaskStatus
+from master.registry.usage import DAY_MS, UsageKey, count_use
 from tests.master.led_cluster import (
     AGENT,
     FRAMEWORK,
@@ -111,7 +111,7 @@ ORDERS: Final[list[Order]] = [
     AccessRules(
         3,
         b"pem",
-        (KnownIdentity(IdentityKind.CLIENT, "ann", (b"key",)),),
+        (KnownIdentity(IdentityKind.USER, "ann", (b"key",)),),
         (("ann", Grant(Level.DEVELOPER, ("team/*",), ("web",))),),
     ),
     TurnedAway("why"),
@@ -167,7 +167,7 @@ FULL_UPDATE: Final = replace(
 )
 ENTRIES: Final = [
     Entry(3, 4, LaunchTask(FRAMEWORK, FULL_TASK)),
-    Entry(3, 4, ReportTask(FULL_UPDATE)),
+    Entry(3, 4, UpdateTaskStatus(FULL_UPDATE)),
     *(Entry(3, 1_700_000_000_123, each, "ann") for each in EVERY_COMMAND),
     Entry(3, 4, BeginEpoch(MasterId("m1")), "ann", True, JobBudget(5, 6, 7, 8)),
 ]
@@ -209,12 +209,12 @@ def a_full_registry() -> RegistryState:
     volume = create_volume("db", "v", "data", disk_mib=64)
     batch = JobName("batch")
 
-    def on_a2(*numbers: int) -> tuple[StartsOnAgent, ...]:
-        return (StartsOnAgent(AgentId("a2"), numbers),)
+    def on_a2(*numbers: int) -> tuple[AgentAssignment, ...]:
+        return (AgentAssignment(AgentId("a2"), numbers),)
 
-    def end_of(task_id: str, state: TaskState, fence: int) -> ReportInstances:
+    def end_of(task_id: str, state: TaskState, fence: int) -> UpdateInstanceStatuses:
         update = a_report(state, 1, fence=fence, task_id=TaskId(task_id), framework_id=JOBS)
-        return ReportInstances((update,))
+        return UpdateInstanceStatuses((update,))
 
     story: list[Command] = [
         BeginEpoch(MasterId("m1")),
@@ -226,8 +226,8 @@ def a_full_registry() -> RegistryState:
         ConvertResources(FRAMEWORK, AGENT, tracked(reserve("db", cpus=0.1, disk_mib=64), "op-1")),
         ConvertResources(FRAMEWORK, AGENT, volume),
         LaunchTask(FRAMEWORK, a_task()),
-        ReportTask(a_report(TaskState.RUNNING, 1, fence=11)),
-        OrderKill(FRAMEWORK, TASK, 7),
+        UpdateTaskStatus(a_report(TaskState.RUNNING, 1, fence=11)),
+        RequestKill(FRAMEWORK, TASK, 7),
         LaunchGroup(FRAMEWORK, (replace(grouped, executor=shared),)),
         *map(SubmitJob, jobs),
         StartInstances(batch, on_a2(0, 1, 2)),
@@ -238,8 +238,8 @@ def a_full_registry() -> RegistryState:
         SubmitJob(
             job_from_fields({"name": "web", "command": "y", "service": True, "lost_after": "1m"})
         ),
-        OrderJob(batch, JobOrder.HOLD, "why"),
-        RunSchedule(JobName("each"), 60_000),
+        ControlJob(batch, JobAction.HOLD, "why"),
+        RunCronJob(JobName("each"), 60_000),
         MarkAgentUnreachable(AgentId("a3")),
         DrainAgent(AgentId("a2"), Drain(5)),
     ]
@@ -253,11 +253,11 @@ def a_full_registry() -> RegistryState:
     failure = Failure(70, 1, AGENT, 2, "why", 3)
     failed = JobRecord(replace(jobs[0], name=JobName("past")), 4, 5, failed=1 << 70)
     state.jobs.put_past(replace(failed, failures=(failure,), ended_at_ms=6))
-    state.access.revoked_clients["carl"] = 7
+    state.access.revoked_users["carl"] = 7
     ended = TaskRecord(FRAMEWORK, a_task(TaskId("t8")), 98, 1_098, TaskState.FINISHED)
     state.completed_tasks[ended.key, ended.fence] = ended
     cpus = Quantities((Quantity("cpus", 0),))
-    use = Use("eng", "ann", "web")
+    use = UsageKey("eng", "ann", "web")
     count_use(state.usage, use, Resources.of({"cpus": 500}), DAY_MS - 1_000, DAY_MS + 3_000)
     state.roles["eng"] = RoleRecord("eng", 2_000, cpus, cpus, "ann")
     machine_id = MachineId("host", "10.0.0.1")

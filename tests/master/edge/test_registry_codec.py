@@ -14,7 +14,7 @@ from master.registry.command import Command, Entry
 from master.registry.epochs import BeginEpoch
 from master.registry.frameworks import AdmitFramework
 from master.registry.launches import LaunchTask
-from master.registry.tasks import AcknowledgeReport, ReportTask
+from master.registry.tasks import AcknowledgeStatusUpdate, UpdateTaskStatus
 from protos.mesos.v1 import mesos_pb2
 from protos.trimast.v1 import agent_link_pb2
 from tests.master.led_cluster import ONE_CORE, TASK, a_report, a_task
@@ -56,7 +56,7 @@ def test_logged_reports_equal_those_of_the_agent(state: TaskState, data: st.Data
         said[data.draw(st.integers(0, len(said) - 1))] ^= data.draw(st.integers(1, 255))
     try:
         at_the_door = status_report_from_proto(agent_link_pb2.StatusReport.FromString(bytes(said)))
-        entry = Entry(3, 1, ReportTask(at_the_door))
+        entry = Entry(3, 1, UpdateTaskStatus(at_the_door))
         in_the_log = command_to_bytes(entry)
     except (DecodeError, ValueError, KeyError, OverflowError, TypeError):
         return  # It never reaches the log.
@@ -101,7 +101,7 @@ def test_logged_tasks_equal_those_of_the_framework(changes: list[tuple[int, int]
 def test_logged_acknowledgements_equal_those_of_the_framework(
     framework_id: str, task_id: str, uuid: bytes
 ) -> None:
-    command = AcknowledgeReport(FrameworkId(framework_id), TaskId(task_id), uuid)
+    command = AcknowledgeStatusUpdate(FrameworkId(framework_id), TaskId(task_id), uuid)
     entry = Entry(3, 1, command)
     assert command_from_bytes(command_to_bytes(entry)) == entry
 

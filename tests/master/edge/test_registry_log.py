@@ -6,7 +6,7 @@ from master.edge.registry_codec import command_to_bytes
 from master.edge.registry_log import RegistryLog
 from master.registry.agents import DrainAgent
 from master.registry.command import Entry
-from master.registry.epochs import BeginEpoch, ProveQuorum
+from master.registry.epochs import BeginEpoch, ConfirmQuorum
 from master.registry.launches import LaunchTask
 from master.registry.outcome import APPLIED
 from tests.master.led_cluster import a_task
@@ -24,7 +24,7 @@ def watched() -> tuple[RegistryLog, list[int]]:
 def apply_two_epochs(log: RegistryLog) -> None:
     for index, epoch in ((1, 0), (3, 1)):
         log.apply(index, command_to_bytes(Entry(epoch, 7, BeginEpoch(MasterId("m1")))))
-        log.apply(index + 1, command_to_bytes(Entry(epoch + 1, 7, ProveQuorum())))
+        log.apply(index + 1, command_to_bytes(Entry(epoch + 1, 7, ConfirmQuorum())))
 
 
 def test_epochs_are_announced_once_applied() -> None:
@@ -38,8 +38,8 @@ def test_commands_of_clients_are_announced_with_their_place_in_the_entry() -> No
     log.applied = lambda at, entry, _outcome: told.append((at, entry.by))
     log.apply(1, command_to_bytes(Entry(0, 7, BeginEpoch(MasterId("m1")))))
     for by in ("alice", "", "bob"):
-        log.apply(2, command_to_bytes(Entry(1, 7, ProveQuorum(), by)))
-    log.apply(3, command_to_bytes(Entry(1, 7, ProveQuorum(), "carol")))
+        log.apply(2, command_to_bytes(Entry(1, 7, ConfirmQuorum(), by)))
+    log.apply(3, command_to_bytes(Entry(1, 7, ConfirmQuorum(), "carol")))
     assert told == [((2, 0), "alice"), ((2, 2), "bob"), ((3, 0), "carol")]
 
 
@@ -89,7 +89,7 @@ def test_a_command_that_raises_is_refused(monkeypatch: pytest.MonkeyPatch) -> No
     assert outcome.reason is RefusalReason.INTERNAL_ERROR
     assert "entry 2 of the log" in outcome.detail
     assert failures == ["applying"]
-    assert log.apply(3, command_to_bytes(Entry(1, 7, ProveQuorum()))) is APPLIED
+    assert log.apply(3, command_to_bytes(Entry(1, 7, ConfirmQuorum()))) is APPLIED
 
 
 def test_a_listener_that_raises_does_not_change_the_outcome() -> None:

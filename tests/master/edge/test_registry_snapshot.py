@@ -12,15 +12,20 @@ from master.edge.registry_log import RegistryLog
 from master.registry.agents import AdmitAgent, MarkAgentUnreachable
 from master.registry.command import Command, Entry
 from master.registry.epochs import BeginEpoch
-from master.registry.frameworks import AdmitFramework, NoteFrameworkAway, RemoveFramework
+from master.registry.frameworks import AdmitFramework, MarkFrameworkDisconnected, RemoveFramework
 from master.registry.jobs.records import JobRecord
 from master.registry.launches import LaunchGroup, LaunchTask
 from master.registry.operations import AcknowledgeOperation
 from master.registry.records import OperationRecord
 from master.registry.reservations import ConvertResources
 from master.registry.state import RegistryState
-from master.registry.tasks import AcknowledgeReport, GiveUpTask, OrderKill, ReportTask
-from master.registry.usage import DAY_MS, USED_MAX, Use, count_use
+from master.registry.tasks import (
+    AcknowledgeStatusUpdate,
+    MarkTaskGone,
+    RequestKill,
+    UpdateTaskStatus,
+)
+from master.registry.usage import DAY_MS, USED_MAX, UsageKey, count_use
 from master.registry.versions import AdoptRules
 from replication.state_machine import SnapshotUnreadable
 from tests.master.led_cluster import AGENT_INFO, FRAMEWORK_INFO, a_report, a_task
@@ -88,10 +93,10 @@ def operations(draw: st.DrawFn) -> ConvertResources | AcknowledgeOperation:
 
 
 @st.composite
-def reports(draw: st.DrawFn) -> ReportTask:
+def reports(draw: st.DrawFn) -> UpdateTaskStatus:
     state = draw(st.sampled_from(list(TaskState)))
     report = a_report(state, draw(st.integers(1, 3)), fence=draw(st.integers(1, 30)))
-    return ReportTask(
+    return UpdateTaskStatus(
         replace(report, framework_id=draw(frameworks), task_id=draw(tasks), agent_id=draw(agents))
     )
 
@@ -102,7 +107,7 @@ commands: st.SearchStrategy[Command] = st.one_of(
     st.builds(AdmitAgent, agents, st.just(LARGE)),
     st.builds(MarkAgentUnreachable, agents),
     st.builds(AdmitFramework, frameworks, st.just(FRAMEWORK_INFO)),
-    st.builds(NoteFrameworkAway, frameworks, st.integers(1, 2)),
+    st.builds(MarkFrameworkDisconnected, frameworks, st.integers(1, 2)),
     st.builds(RemoveFramework, frameworks, st.none()),
     launches(),
     launches(),
@@ -111,11 +116,14 @@ commands: st.SearchStrategy[Command] = st.one_of(
     reports(),
     reports(),
     st.builds(
-        AcknowledgeReport, frameworks, tasks, st.just(a_report(TaskState.RUNNING, 1, fence=1).uuid)
+        AcknowledgeStatusUpdate,
+        frameworks,
+        tasks,
+        st.just(a_report(TaskState.RUNNING, 1, fence=1).uuid),
     ),
-    st.builds(OrderKill, frameworks, tasks, st.sampled_from([None, 0, 7])),
+    st.builds(RequestKill, frameworks, tasks, st.sampled_from([None, 0, 7])),
     st.builds(
-        lambda framework_id, task_id, fence: GiveUpTask(
+        lambda framework_id, task_id, fence: MarkTaskGone(
             fence,
             replace(
                 a_report(TaskState.GONE, 0, fence=0), framework_id=framework_id, task_id=task_id
@@ -217,7 +225,7 @@ def test_bit_sets_of_jobs_may_exceed_64_bits() -> None:
 
 
 def test_the_largest_usage_can_be_stored() -> None:
-    log, use = RegistryLog(), Use("*", "ann", "web")
+    log, use = RegistryLog(), UsageKey("*", "ann", "web")
     count_use(log.state.usage, use, Resources.of({"disk": SCALAR_MILLI_MAX}), 0, DAY_MS)
     assert restored(log).state.usage == {0: {use: Resources((("disk", USED_MAX),))}}
 

@@ -53,7 +53,7 @@ def test_a_client_that_reads_slowly_leaves_replies_for_others() -> None:
         answers = StreamedReplies("tales", 2)
         slow = Context()
         slow.may_go_on.clear()
-        with acting_for(Principal(IdentityKind.CLIENT, "ann", Grant(Level.VIEWER))):
+        with acting_for(Principal(IdentityKind.USER, "ann", Grant(Level.VIEWER))):
             telling = asyncio.create_task(two_messages(answers, slow))
             await asyncio.sleep(0)
             with pytest.raises(Aborted, match="ann has 1 open calls, and 1 are allowed"):

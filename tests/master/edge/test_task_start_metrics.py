@@ -6,10 +6,10 @@ from prometheus_client import CollectorRegistry
 from master.edge.task_start_metrics import TaskStartMetrics
 from master.registry.apply import apply
 from master.registry.command import Command, Entry
-from master.registry.jobs.starting import StartInstances, StartsOnAgent
+from master.registry.jobs.starting import AgentAssignment, StartInstances
 from master.registry.jobs.submitting import SubmitJob
 from master.registry.outcome import Applied
-from master.registry.tasks import ReportTask
+from master.registry.tasks import UpdateTaskStatus
 from tests.master.led_cluster import AGENT, FRAMEWORK, TASK, a_cluster_with_agent_and_framework
 from tests.master.led_cluster import a_report as report
 from trimast.model.job_text import job_from_fields
@@ -28,7 +28,7 @@ def test_only_the_first_report_of_a_running_task_counts() -> None:
     running = report(TaskState.RUNNING, 2, fence=fence)
     health = replace(running, sequence=3, reason=StatusReason.TASK_HEALTH_CHECK_STATUS_UPDATED)
     for each in (running, health, report(TaskState.FINISHED, 4, fence=fence)):
-        metrics.decided(ReportTask(each), Applied(task, reports=(each,)))
+        metrics.decided(UpdateTaskStatus(each), Applied(task, reports=(each,)))
     name = "trimast_master_task_start_seconds_count"
     assert registry.get_sample_value(name, {"phase": "running"}) == 1
 
@@ -45,8 +45,8 @@ def test_a_job_has_left_the_queue_when_its_first_instance_starts() -> None:
 
     job = job_from_fields({"name": "j", "command": ["x"], "count": 2})
     decide(SubmitJob(job), SUBMITTED_MS)
-    decide(StartInstances(job.name, (StartsOnAgent(AGENT, (0,)),)), SUBMITTED_MS + 7_000)
-    decide(StartInstances(job.name, (StartsOnAgent(AGENT, (1,)),)), SUBMITTED_MS + 9_000)
+    decide(StartInstances(job.name, (AgentAssignment(AGENT, (0,)),)), SUBMITTED_MS + 7_000)
+    decide(StartInstances(job.name, (AgentAssignment(AGENT, (1,)),)), SUBMITTED_MS + 9_000)
     assert registry.get_sample_value("trimast_master_job_queue_seconds_sum") == 7
     assert registry.get_sample_value("trimast_master_job_queue_seconds_count") == 1
     committed = {"phase": "committed"}

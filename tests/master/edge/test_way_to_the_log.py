@@ -15,7 +15,7 @@ from master.registry.agents import AdmitAgent
 from master.registry.command import Command, Entry
 from master.registry.frameworks import AdmitFramework
 from master.registry.launches import LaunchTask
-from master.registry.tasks import ReportTask
+from master.registry.tasks import UpdateTaskStatus
 from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.scheduler import scheduler_pb2
 from protos.trimast.v1 import agent_link_pb2
@@ -84,7 +84,7 @@ def accepted(message: Message) -> Iterator[Command]:
         case Hello():
             yield AdmitAgent(AGENT, event.info)
         case StatusReports():
-            yield from map(ReportTask, event.reports)
+            yield from map(UpdateTaskStatus, event.reports)
         case _:
             pass
 

@@ -1,7 +1,7 @@
 """Instances that are being lined up."""
 
 from master.jobs.lines import Lines
-from master.registry.jobs.lining_up import Line, LineUpInstances
+from master.registry.jobs.lining_up import PrefetchInstances, PrefetchQueue
 from trimast.model.ids import JobName, TaskId
 
 JOB = JobName("job")
@@ -9,8 +9,8 @@ JOB = JobName("job")
 
 def test_an_instance_is_lined_up_once() -> None:
     lines = Lines()
-    first = LineUpInstances(JOB, (Line(TaskId("job.0.0"), (2, 3)),))
-    second = LineUpInstances(JOB, (Line(TaskId("job.1.0"), (4,)),))
+    first = PrefetchInstances(JOB, (PrefetchQueue(TaskId("job.0.0"), (2, 3)),))
+    second = PrefetchInstances(JOB, (PrefetchQueue(TaskId("job.1.0"), (4,)),))
     lines.begin(first)
     lines.begin(second)
     assert lines.numbers == {JOB: {2, 3, 4}}

@@ -6,7 +6,7 @@ import pytest
 
 from master.leader import effects as fx
 from master.leader import events as ev
-from master.registry.epochs import ProveQuorum
+from master.registry.epochs import ConfirmQuorum
 from tests.master.led_cluster import (
     AGENT,
     LINK,
@@ -110,7 +110,7 @@ def test_clients_reconnect_if_the_log_refused_their_admission() -> None:
 def test_operators_are_told_about_an_overloaded_log() -> None:
     cluster = LedCluster()
     cluster.holds_log = True
-    asked: ev.LeaderEvent = ev.CommandRequested(4, ProveQuorum())
+    asked: ev.LeaderEvent = ev.CommandRequested(4, ConfirmQuorum())
     assert [type(e) for e in cluster.leader.handle(asked, cluster.now_ms)] == [fx.Propose]
     cluster.feed(asked)
     assert refuse_all(cluster) == [fx.AnswerOperator(4, BUSY, 0)]

@@ -5,7 +5,7 @@ from master.leader.events import CommandRequested, KillRequested
 from master.leader.requests import NOT_SUBSCRIBED
 from master.presence.frameworks import StreamId
 from master.registry.outcome import APPLIED, Applied
-from master.registry.tasks import OrderKill
+from master.registry.tasks import RequestKill
 from tests.master.led_cluster import (
     AGENT,
     FRAMEWORK,
@@ -50,12 +50,12 @@ def test_a_pending_launch_can_be_killed() -> None:
 def test_an_operator_is_answered() -> None:
     cluster = a_cluster_with_agent_and_framework()
     cluster.running_task()
-    effects = cluster.feed(CommandRequested(5, OrderKill(FRAMEWORK, TASK, None)))
+    effects = cluster.feed(CommandRequested(5, RequestKill(FRAMEWORK, TASK, None)))
     answer = effects[0]
     assert isinstance(answer, AnswerOperator)
     assert isinstance(answer.outcome, Applied)
     assert effects[1:] == [SendOrder(LINK, KillTask(FRAMEWORK, TASK, None))]
-    [answer] = cluster.feed(CommandRequested(6, OrderKill(FRAMEWORK, TaskId("none"), None)))
+    [answer] = cluster.feed(CommandRequested(6, RequestKill(FRAMEWORK, TaskId("none"), None)))
     assert isinstance(answer, AnswerOperator)
     assert isinstance(answer.outcome, Refused)
 

@@ -6,7 +6,7 @@ from master.leader.events import AgentDisconnected, CommandRequested
 from master.leader.missing_tasks import report_task_removed
 from master.registry.agents import RemoveAgent
 from master.registry.jobs.records import JobState
-from master.registry.tasks import GiveUpTask
+from master.registry.tasks import MarkTaskGone
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import (
     AGENT,
@@ -80,7 +80,7 @@ def test_a_framework_learns_why_its_task_is_gone() -> None:
     cluster.wait(LOST_MS)
     task = cluster.registry.tasks[FRAMEWORK, TASK]
     command = report_task_removed(cluster.leader.state, task, cluster.now_ms).entry.command
-    assert isinstance(command, GiveUpTask)
+    assert isinstance(command, MarkTaskGone)
     assert (command.update.reason, command.update.executor_id) == (
         StatusReason.AGENT_REMOVED_BY_OPERATOR,
         "x",

@@ -91,7 +91,7 @@ def test_a_framework_that_stays_away_too_long_is_removed_and_its_tasks_are_kille
     cluster = a_cluster_with_agent_and_framework()
     cluster.running_task()
     cluster.feed(FrameworkDisconnected(STREAM))
-    assert cluster.registry.frameworks[FRAMEWORK].state is FrameworkState.AWAY
+    assert cluster.registry.frameworks[FRAMEWORK].state is FrameworkState.DISCONNECTED
     assert fx.SendOrder(LINK, KillTask(FRAMEWORK, TASK, None)) not in cluster.wait(9_000)
     assert fx.SendOrder(LINK, KillTask(FRAMEWORK, TASK, None)) in cluster.wait(2_500)
     refusal = fx.CloseFrameworkStream(AGAIN, "Framework has been removed")
@@ -152,7 +152,7 @@ def test_a_framework_that_disconnects_before_its_admission_is_away() -> None:
     cluster.framework_subscribes()
     cluster.feed(FrameworkDisconnected(STREAM))
     cluster.release_log()
-    assert cluster.registry.frameworks[FRAMEWORK].state is FrameworkState.AWAY
+    assert cluster.registry.frameworks[FRAMEWORK].state is FrameworkState.DISCONNECTED
 
 
 def test_a_replaced_stream_cannot_accept_offers() -> None:

@@ -8,35 +8,40 @@ from master.registry.agents import (
     AdmitAgent,
     DrainAgent,
     MarkAgentUnreachable,
-    NoteBrokenGpus,
+    RecordBrokenGpus,
     RemoveAgent,
     TrustAgent,
 )
 from master.registry.command import Command
-from master.registry.epochs import BeginEpoch, ProveQuorum
-from master.registry.failovers import Reconnections, RecordFailover, Returned
+from master.registry.epochs import BeginEpoch, ConfirmQuorum
+from master.registry.failovers import Reconnection, Reconnections, RecordFailover
 from master.registry.frameworks import (
     AdmitFramework,
-    NoteFrameworkAway,
+    MarkFrameworkDisconnected,
     RemoveFramework,
     RetireTasks,
 )
 from master.registry.internal_errors import RecordInternalError
-from master.registry.jobs.lining_up import Line, LineUpInstances
+from master.registry.jobs.lining_up import PrefetchInstances, PrefetchQueue
 from master.registry.jobs.records import StopReason
-from master.registry.jobs.reporting import ReportInstances
-from master.registry.jobs.schedules import RunSchedule
-from master.registry.jobs.starting import StartInstances, StartsOnAgent
+from master.registry.jobs.reporting import UpdateInstanceStatuses
+from master.registry.jobs.schedules import RunCronJob
+from master.registry.jobs.starting import AgentAssignment, StartInstances
 from master.registry.jobs.stopping import StopInstances
-from master.registry.jobs.submitting import JobOrder, OrderJob, SubmitJob
-from master.registry.jobs.updating import EndUpdate
+from master.registry.jobs.submitting import ControlJob, JobAction, SubmitJob
+from master.registry.jobs.updating import FinishUpdate
 from master.registry.launches import LaunchGroup, LaunchTask
-from master.registry.maintenance import BringMachines, PlanMaintenance
+from master.registry.maintenance import ScheduleMaintenance, SetMachineMode
 from master.registry.operations import AcknowledgeOperation
 from master.registry.records import Drain, MachineId, MachineRecord
-from master.registry.reservations import ConvertResources, ForgetVolumes
+from master.registry.reservations import ConvertResources, RemoveDestroyedVolumes
 from master.registry.roles import RoleChange, SetRoles
-from master.registry.tasks import AcknowledgeReport, GiveUpTask, OrderKill, ReportTask
+from master.registry.tasks import (
+    AcknowledgeStatusUpdate,
+    MarkTaskGone,
+    RequestKill,
+    UpdateTaskStatus,
+)
 from master.registry.versions import AdoptRules
 from tests.master.led_cluster import (
     AGENT,
@@ -104,8 +109,8 @@ _ENDED: Final = StatusUpdate(
     exit_code=3,
 )
 _TWO_STARTS: Final = (
-    StartsOnAgent(AgentId("a1"), (0, 1), ports=(7, 5, 8, 9)),
-    StartsOnAgent(AgentId("a2"), (5,)),
+    AgentAssignment(AgentId("a1"), (0, 1), ports=(7, 5, 8, 9)),
+    AgentAssignment(AgentId("a2"), (5,)),
 )
 _ONE_CPU: Final = Quantities((Quantity("cpus", 1_000), Quantity("gpus", 0)))
 _SHARED: Final = ExecutorInfo(ExecutorId("x"), ExecutorKind.DEFAULT, resources=ONE_CORE)
@@ -122,7 +127,7 @@ EVERY_COMMAND: Final[list[Command]] = [
     RemoveAgent(AGENT),
     TrustAgent(AGENT, AGENT_INFO.traits),
     AdmitFramework(FRAMEWORK, FRAMEWORK_INFO),
-    NoteFrameworkAway(FRAMEWORK, 1),
+    MarkFrameworkDisconnected(FRAMEWORK, 1),
     RemoveFramework(FRAMEWORK, None),
     RemoveFramework(FRAMEWORK, 3),
     RetireTasks(FRAMEWORK, (TASK, TaskId("t2"))),
@@ -131,37 +136,41 @@ EVERY_COMMAND: Final[list[Command]] = [
     LaunchGroup(FRAMEWORK, (_GROUPED, replace(_GROUPED, task_id=TaskId("t2"))), True),
     LaunchTask(FRAMEWORK, a_task(TaskId("t3")), role="eng"),
     LaunchGroup(FRAMEWORK, (_GROUPED,), role="eng"),
-    ReportTask(a_report(TaskState.RUNNING, 1, fence=4)),
-    ReportTask(
+    UpdateTaskStatus(a_report(TaskState.RUNNING, 1, fence=4)),
+    UpdateTaskStatus(
         a_report(TaskState.FINISHED, 2, fence=4), (a_report(TaskState.RUNNING, 1, fence=4),)
     ),
-    AcknowledgeReport(FRAMEWORK, TASK, b"x" * 16),
-    AcknowledgeReport(FRAMEWORK, TASK, b"x" * 16, covers_earlier=True),
-    OrderKill(FRAMEWORK, TASK, None),
-    OrderKill(FRAMEWORK, TASK, 0),
-    GiveUpTask(4, a_report(TaskState.GONE, 0, fence=0)),
-    GiveUpTask(9, replace(a_report(TaskState.GONE, 0, fence=0), exit_code=3)),
+    AcknowledgeStatusUpdate(FRAMEWORK, TASK, b"x" * 16),
+    AcknowledgeStatusUpdate(FRAMEWORK, TASK, b"x" * 16, covers_earlier=True),
+    RequestKill(FRAMEWORK, TASK, None),
+    RequestKill(FRAMEWORK, TASK, 0),
+    MarkTaskGone(4, a_report(TaskState.GONE, 0, fence=0)),
+    MarkTaskGone(9, replace(a_report(TaskState.GONE, 0, fence=0), exit_code=3)),
     ConvertResources(FRAMEWORK, AGENT, reserve("db", cpus=0.1)),
     ConvertResources(FRAMEWORK, AGENT, tracked(reserve("db", cpus=0.1), "op-1")),
     AcknowledgeOperation(FRAMEWORK, OperationId("op-1"), b"x" * 16),
-    ForgetVolumes(AGENT, (HeldVolume("db", "v", 7),)),
+    RemoveDestroyedVolumes(AGENT, (HeldVolume("db", "v", 7),)),
     SubmitJob(FULL_JOB),
     SubmitJob(_SERVICE),
     SubmitJob(_SCHEDULE),
     StartInstances(JOB, _TWO_STARTS, version=3),
     StartInstances(JOB, _TWO_STARTS, version=3, role="eng/ml"),
-    LineUpInstances(JOB, (Line(TaskId("job.1.0"), (4, 5)), Line(TaskId("job.2.0"), (6,))), "eng"),
-    PlanMaintenance((MachineRecord(MachineId("host", "10.0.0.1"), 1, 5, 6, True),)),
-    BringMachines((MachineId("host"), MachineId(ip="10.0.0.1")), True),
+    PrefetchInstances(
+        JOB,
+        (PrefetchQueue(TaskId("job.1.0"), (4, 5)), PrefetchQueue(TaskId("job.2.0"), (6,))),
+        "eng",
+    ),
+    ScheduleMaintenance((MachineRecord(MachineId("host", "10.0.0.1"), 1, 5, 6, True),)),
+    SetMachineMode((MachineId("host"), MachineId(ip="10.0.0.1")), True),
     SetRoles((RoleChange("eng", 2_000), RoleChange("ops", None, _ONE_CPU, _ONE_CPU)), True),
-    ReportInstances((_ENDED, replace(_ENDED, exit_code=None, signal=9))),
-    ReportInstances((a_report(TaskState.RUNNING, 1, fence=1, framework_id=JOBS),)),
+    UpdateInstanceStatuses((_ENDED, replace(_ENDED, exit_code=None, signal=9))),
+    UpdateInstanceStatuses((a_report(TaskState.RUNNING, 1, fence=1, framework_id=JOBS),)),
     StopInstances(JOB, (1, 2), StopReason.LOST),
-    OrderJob(JOB, JobOrder.CANCEL, "why"),
-    EndUpdate(JOB, 3, "why"),
-    RunSchedule(JOB, 60_000),
+    ControlJob(JOB, JobAction.CANCEL, "why"),
+    FinishUpdate(JOB, 3, "why"),
+    RunCronJob(JOB, 60_000),
     AdoptRules(2),
-    ProveQuorum(),
+    ConfirmQuorum(),
     RecordFailover(
         epoch=2,
         old_leader=MasterId("m1"),
@@ -172,12 +181,12 @@ EVERY_COMMAND: Final[list[Command]] = [
         elected_ms=30,
         committed_ms=60,
         first_offer_ms=None,
-        agents=Reconnections(2, 1, 90, (Returned("a1", "host-1", 90),)),
+        agents=Reconnections(2, 1, 90, (Reconnection("a1", "host-1", 90),)),
         frameworks=Reconnections(0),
         tasks=7,
         lost=1,
     ),
     RecordInternalError(b"digest", MasterId("m1")),
     *ACCESS_COMMANDS,
-    NoteBrokenGpus(AGENT, (BrokenGpu("1", "why"),)),
+    RecordBrokenGpus(AGENT, (BrokenGpu("1", "why"),)),
 ]

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from master.registry.access.identities import CreateToken, Enroll, RevokeIdentity
+from master.registry.access.identities import CreateToken, EnrollIdentity, RevokeIdentity
 from master.registry.agents import AdmitAgent, MarkAgentUnreachable, RemoveAgent, TrustAgent
 from master.registry.launches import LaunchTask
 from master.registry.outcome import Applied
@@ -30,7 +30,7 @@ def a_cluster(trusted: AgentTraits | None = None) -> Cluster:
     """With an agent that has its certificate, and has not registered yet."""
     cluster = Cluster()
     cluster.decide(CreateToken(replace(FOR_AGENTS, trusted=trusted)))
-    assert isinstance(cluster.decide(Enroll(FOR_AGENTS.digest, S7)), Applied)
+    assert isinstance(cluster.decide(EnrollIdentity(FOR_AGENTS.digest, S7)), Applied)
     return cluster
 
 
@@ -121,7 +121,7 @@ def test_a_revoked_agent_begins_anew() -> None:
     cluster = a_cluster()
     admitted(cluster, HONEST)
     cluster.decide(RevokeIdentity(IdentityKind.AGENT, S7.name))
-    cluster.decide(Enroll(FOR_AGENTS.digest, replace(S7, keys=(b"new key",))))
+    cluster.decide(EnrollIdentity(FOR_AGENTS.digest, replace(S7, keys=(b"new key",))))
     assert admitted(cluster, GREEDY) == HONEST, "its record is still there"
 
 

@@ -11,15 +11,15 @@ from master.registry.command import Command, Entry
 from master.registry.epochs import BeginEpoch
 from master.registry.frameworks import (
     AdmitFramework,
-    NoteFrameworkAway,
+    MarkFrameworkDisconnected,
     RemoveFramework,
     RetireTasks,
 )
 from master.registry.launches import LaunchTask
 from master.registry.outcome import APPLIED, Applied, Outcome
-from master.registry.records import FrameworkState, KillOrder
+from master.registry.records import FrameworkState, KillRequest
 from master.registry.state import COMPLETED_TASKS_MAX, RegistryState
-from master.registry.tasks import AcknowledgeReport, GiveUpTask, ReportTask
+from master.registry.tasks import AcknowledgeStatusUpdate, MarkTaskGone, UpdateTaskStatus
 from tests.master.led_cluster import (
     AGENT,
     AGENT_INFO,
@@ -121,8 +121,8 @@ def test_a_launch_needs_a_framework_an_agent_and_a_new_id() -> None:
 
 def test_reports_are_applied_once_and_in_order() -> None:
     story = a_story_with_a_task()
-    running = ReportTask(a_report(TaskState.RUNNING, 1, fence=4))
-    ended = ReportTask(a_report(TaskState.FINISHED, 2, fence=4))
+    running = UpdateTaskStatus(a_report(TaskState.RUNNING, 1, fence=4))
+    ended = UpdateTaskStatus(a_report(TaskState.FINISHED, 2, fence=4))
     assert reason_of(story.decide(ended)) is RefusalReason.OUT_OF_ORDER
     assert isinstance(story.decide(running), Applied)
     assert reason_of(story.decide(running)) is RefusalReason.NOTHING_TO_DO
@@ -138,11 +138,11 @@ def test_reports_of_one_command_are_applied_together() -> None:
         a_report(state, number, fence=4)
         for number, state in enumerate([TaskState.STARTING, TaskState.RUNNING, TaskState.FINISHED])
     )[1:]
-    outcome = story.decide(ReportTask(reports[-1], reports[:-1]))
+    outcome = story.decide(UpdateTaskStatus(reports[-1], reports[:-1]))
     assert isinstance(outcome, Applied)
     assert (outcome.reports, outcome.freed) == (reports, ONE_CORE)
     assert story.state.tasks[FRAMEWORK, TASK].reports == reports
-    again = story.decide(ReportTask(reports[-1], reports[:-1]))
+    again = story.decide(UpdateTaskStatus(reports[-1], reports[:-1]))
     assert reason_of(again) is RefusalReason.NOTHING_TO_DO
 
 
@@ -150,8 +150,8 @@ def test_known_reports_of_a_command_are_skipped() -> None:
     story = a_story_with_a_task()
     running = a_report(TaskState.RUNNING, 1, fence=4)
     ended = a_report(TaskState.FINISHED, 2, fence=4)
-    story.decide(ReportTask(running))
-    outcome = story.decide(ReportTask(ended, (running,)))
+    story.decide(UpdateTaskStatus(running))
+    outcome = story.decide(UpdateTaskStatus(ended, (running,)))
     assert isinstance(outcome, Applied)
     assert outcome.reports == (ended,)
 
@@ -159,7 +159,7 @@ def test_known_reports_of_a_command_are_skipped() -> None:
 def test_reports_after_a_gap_are_refused() -> None:
     story = a_story_with_a_task()
     running = a_report(TaskState.RUNNING, 1, fence=4)
-    outcome = story.decide(ReportTask(a_report(TaskState.FINISHED, 3, fence=4), (running,)))
+    outcome = story.decide(UpdateTaskStatus(a_report(TaskState.FINISHED, 3, fence=4), (running,)))
     assert isinstance(outcome, Applied)
     assert outcome.task is not None
     assert (outcome.reports, outcome.task.sequence) == ((running,), 1)
@@ -169,40 +169,42 @@ def test_an_acknowledgement_can_cover_earlier_reports() -> None:
     story = a_story_with_a_task()
     running = a_report(TaskState.RUNNING, 1, fence=4)
     paused = a_report(TaskState.RUNNING, 2, fence=4)
-    story.decide(ReportTask(paused, (running,)))
-    story.decide(AcknowledgeReport(FRAMEWORK, TASK, paused.uuid))
+    story.decide(UpdateTaskStatus(paused, (running,)))
+    story.decide(AcknowledgeStatusUpdate(FRAMEWORK, TASK, paused.uuid))
     assert story.state.tasks[FRAMEWORK, TASK].reports == (running,)
-    story.decide(ReportTask(a_report(TaskState.FINISHED, 3, fence=4)))
+    story.decide(UpdateTaskStatus(a_report(TaskState.FINISHED, 3, fence=4)))
     last = a_report(TaskState.FINISHED, 3, fence=4).uuid
-    story.decide(AcknowledgeReport(FRAMEWORK, TASK, last, covers_earlier=True))
+    story.decide(AcknowledgeStatusUpdate(FRAMEWORK, TASK, last, covers_earlier=True))
     assert story.state.tasks == {}
 
 
 def test_an_invalid_state_change_is_skipped() -> None:
     story = a_story_with_a_task()
-    story.decide(ReportTask(a_report(TaskState.RUNNING, 1, fence=4)))
-    backwards = story.decide(ReportTask(a_report(TaskState.STAGING, 2, fence=4)))
+    story.decide(UpdateTaskStatus(a_report(TaskState.RUNNING, 1, fence=4)))
+    backwards = story.decide(UpdateTaskStatus(a_report(TaskState.STAGING, 2, fence=4)))
     assert reason_of(backwards) is RefusalReason.NOTHING_TO_DO
-    assert isinstance(story.decide(ReportTask(a_report(TaskState.FAILED, 3, fence=4))), Applied)
+    assert isinstance(
+        story.decide(UpdateTaskStatus(a_report(TaskState.FAILED, 3, fence=4))), Applied
+    )
 
 
 def test_a_task_is_kept_until_its_framework_has_acknowledged_its_end() -> None:
     story = a_story_with_a_task()
     ended = a_report(TaskState.FINISHED, 1, fence=4)
-    story.decide(ReportTask(ended))
+    story.decide(UpdateTaskStatus(ended))
     assert (FRAMEWORK, TASK) in story.state.tasks
-    assert isinstance(story.decide(AcknowledgeReport(FRAMEWORK, TASK, ended.uuid)), Applied)
+    assert isinstance(story.decide(AcknowledgeStatusUpdate(FRAMEWORK, TASK, ended.uuid)), Applied)
     assert story.state.tasks == {}
-    again = story.decide(AcknowledgeReport(FRAMEWORK, TASK, ended.uuid))
+    again = story.decide(AcknowledgeStatusUpdate(FRAMEWORK, TASK, ended.uuid))
     assert reason_of(again) is RefusalReason.TASK_UNKNOWN
 
 
 def test_a_task_id_can_be_reused_after_the_end_is_acknowledged() -> None:
     story = a_story_with_a_task()
     ended = a_report(TaskState.FINISHED, 1, fence=4)
-    story.decide(ReportTask(ended))
+    story.decide(UpdateTaskStatus(ended))
     assert reason_of(story.decide(LaunchTask(FRAMEWORK, a_task()))) is RefusalReason.TASK_EXISTS
-    story.decide(AcknowledgeReport(FRAMEWORK, TASK, ended.uuid))
+    story.decide(AcknowledgeStatusUpdate(FRAMEWORK, TASK, ended.uuid))
     assert isinstance(story.decide(LaunchTask(FRAMEWORK, a_task())), Applied)
 
 
@@ -212,8 +214,8 @@ def test_tombstones_are_limited_and_the_oldest_are_dropped() -> None:
         task_id = TaskId(f"n{number}")
         story.decide(LaunchTask(FRAMEWORK, a_task(task_id)))
         ended = a_report(TaskState.FINISHED, 1, fence=story.index, task_id=task_id)
-        story.decide(ReportTask(ended))
-        story.decide(AcknowledgeReport(FRAMEWORK, task_id, ended.uuid))
+        story.decide(UpdateTaskStatus(ended))
+        story.decide(AcknowledgeStatusUpdate(FRAMEWORK, task_id, ended.uuid))
     assert len(story.state.completed_tasks) == COMPLETED_TASKS_MAX
     oldest = next(iter(story.state.completed_tasks.values()))
     assert oldest.info.task_id == "n5"
@@ -221,14 +223,14 @@ def test_tombstones_are_limited_and_the_oldest_are_dropped() -> None:
 
 def test_a_removed_framework_leaves_kill_orders_and_no_reports() -> None:
     story = a_story_with_a_task()
-    story.decide(ReportTask(a_report(TaskState.RUNNING, 1, fence=4)))
+    story.decide(UpdateTaskStatus(a_report(TaskState.RUNNING, 1, fence=4)))
     assert story.decide(RemoveFramework(FRAMEWORK, None)) == APPLIED
     assert story.decide(RetireTasks(FRAMEWORK, (TASK, TaskId("ended before")))) == APPLIED
     task = story.state.tasks[FRAMEWORK, TASK]
-    assert (task.kill, task.reports) == (KillOrder(None), ())
+    assert (task.kill, task.reports) == (KillRequest(None), ())
     assert story.state.used_on(AGENT) == ONE_CORE
     # After the end is reported, no framework is left to acknowledge it.
-    story.decide(ReportTask(a_report(TaskState.KILLED, 2, fence=4)))
+    story.decide(UpdateTaskStatus(a_report(TaskState.KILLED, 2, fence=4)))
     assert story.state.tasks == {}
     assert story.state.used_on(AGENT).is_empty
 
@@ -250,15 +252,18 @@ def test_a_removed_framework_cannot_come_back() -> None:
 def test_a_disconnection_only_affects_its_own_subscription() -> None:
     story = a_story_with_a_task()
     story.decide(AdmitFramework(FRAMEWORK, FRAMEWORK_INFO))
-    assert reason_of(story.decide(NoteFrameworkAway(FRAMEWORK, 1))) is RefusalReason.NOTHING_TO_DO
+    assert (
+        reason_of(story.decide(MarkFrameworkDisconnected(FRAMEWORK, 1)))
+        is RefusalReason.NOTHING_TO_DO
+    )
     assert reason_of(story.decide(RemoveFramework(FRAMEWORK, 1))) is RefusalReason.NOTHING_TO_DO
-    assert story.decide(NoteFrameworkAway(FRAMEWORK, 2)) == APPLIED
-    assert story.state.frameworks[FRAMEWORK].state is FrameworkState.AWAY
+    assert story.decide(MarkFrameworkDisconnected(FRAMEWORK, 2)) == APPLIED
+    assert story.state.frameworks[FRAMEWORK].state is FrameworkState.DISCONNECTED
 
 
 def test_tasks_of_an_unreachable_agent_are_shown_as_unreachable() -> None:
     story = a_story_with_a_task()
-    story.decide(ReportTask(a_report(TaskState.RUNNING, 1, fence=4)))
+    story.decide(UpdateTaskStatus(a_report(TaskState.RUNNING, 1, fence=4)))
     story.decide(MarkAgentUnreachable(AGENT))
     task = story.state.tasks[FRAMEWORK, TASK]
     assert story.state.state_of(task) is TaskState.UNREACHABLE
@@ -278,10 +283,10 @@ def test_an_agent_must_have_the_resources_of_its_tasks() -> None:
 def test_giving_up_a_task_affects_only_that_launch() -> None:
     story = a_story_with_a_task()
     gone = replace(a_report(TaskState.GONE, 1, fence=4), sequence=0, fence=0)
-    assert reason_of(story.decide(GiveUpTask(3, gone))) is RefusalReason.NOTHING_TO_DO
-    assert isinstance(story.decide(GiveUpTask(4, gone)), Applied)
+    assert reason_of(story.decide(MarkTaskGone(3, gone))) is RefusalReason.NOTHING_TO_DO
+    assert isinstance(story.decide(MarkTaskGone(4, gone)), Applied)
     assert story.state.used_on(AGENT).is_empty
-    assert reason_of(story.decide(GiveUpTask(4, gone))) is RefusalReason.NOTHING_TO_DO
+    assert reason_of(story.decide(MarkTaskGone(4, gone))) is RefusalReason.NOTHING_TO_DO
 
 
 def test_the_same_commands_give_the_same_state() -> None:

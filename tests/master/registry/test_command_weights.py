@@ -3,7 +3,7 @@
 from master.edge.replication_settings import COMMANDS_A_TURN_MAX
 from master.registry.epochs import BeginEpoch
 from master.registry.jobs.records import StopReason
-from master.registry.jobs.starting import StartInstances, StartsOnAgent
+from master.registry.jobs.starting import AgentAssignment, StartInstances
 from master.registry.jobs.stopping import StopInstances
 from master.registry.launches import LaunchGroup
 from tests.master.led_cluster import FRAMEWORK, a_task
@@ -12,10 +12,10 @@ from trimast.model.ids import AgentId, JobName, MasterId
 
 def test_a_command_weighs_more_with_its_instances() -> None:
     assert BeginEpoch(MasterId("m")).weight == 1
-    one = StartInstances(JobName("j"), (StartsOnAgent(AgentId("a"), (1,)),))
+    one = StartInstances(JobName("j"), (AgentAssignment(AgentId("a"), (1,)),))
     assert one.weight == 1
     numbers = tuple(range(30))
-    many = StartInstances(JobName("j"), (StartsOnAgent(AgentId("a"), numbers),))
+    many = StartInstances(JobName("j"), (AgentAssignment(AgentId("a"), numbers),))
     assert many.weight == 11
     assert StopInstances(JobName("j"), numbers, next(iter(StopReason))).weight == 11
 

@@ -9,7 +9,7 @@ from master.registry.agents import AdmitAgent
 from master.registry.frameworks import AdmitFramework, RemoveFramework
 from master.registry.launches import LaunchTask
 from master.registry.snapshot import capture
-from master.registry.tasks import AcknowledgeReport, ReportTask
+from master.registry.tasks import AcknowledgeStatusUpdate, UpdateTaskStatus
 from master.views.rows import task_row
 from tests.master.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, FRAMEWORK_INFO, a_report, a_task
 from tests.master.registry.test_apply import Story
@@ -66,7 +66,7 @@ def end(story: Story, task: TaskInfo) -> StatusUpdate:
     story.decide(LaunchTask(FRAMEWORK, task))
     ended = a_report(TaskState.FAILED, 1, fence=story.index)
     ended = replace(ended, message="no room" + LONG, data=b"x" * 9_999, labels=MANY, exit_code=3)
-    story.decide(ReportTask(ended))
+    story.decide(UpdateTaskStatus(ended))
     return ended
 
 
@@ -87,7 +87,7 @@ def test_an_ended_task_keeps_what_is_shown_and_can_be_read_again(task: TaskInfo)
     [waiting] = story.state.tasks.values()
     assert waiting.reports == (ended,), "its framework receives all of it"
     assert story.state.used_on(AGENT).is_empty
-    story.decide(AcknowledgeReport(FRAMEWORK, ended.task_id, ended.uuid))
+    story.decide(AcknowledgeStatusUpdate(FRAMEWORK, ended.task_id, ended.uuid))
     [kept] = story.state.completed_tasks.values()
     assert bytes_in_snapshot(story) < 5_000
     row = task_row(story.state, kept)
@@ -100,7 +100,7 @@ def test_a_small_task_stays_as_it_is() -> None:
     story = a_story()
     task = replace(a_task(resources=Resources.of({"cpus": 100})), labels=(("app", "web"),))
     ended = end(story, task)
-    story.decide(AcknowledgeReport(FRAMEWORK, ended.task_id, ended.uuid))
+    story.decide(AcknowledgeStatusUpdate(FRAMEWORK, ended.task_id, ended.uuid))
     [kept] = story.state.completed_tasks.values()
     assert kept.info == task
 
@@ -129,11 +129,11 @@ def test_listings_show_when_and_where_an_ended_task_has_run() -> None:
         replace(a_report(state, number, fence=story.index), container=container, data=b"x" * 999)
         for number, state in enumerate(states, 1)
     ]
-    story.decide(ReportTask(reports[1], (reports[0],)))
+    story.decide(UpdateTaskStatus(reports[1], (reports[0],)))
     for report in reports[2:]:
-        story.decide(ReportTask(report))
+        story.decide(UpdateTaskStatus(report))
     for report in reports:
-        story.decide(AcknowledgeReport(FRAMEWORK, report.task_id, report.uuid))
+        story.decide(AcknowledgeStatusUpdate(FRAMEWORK, report.task_id, report.uuid))
     [kept] = story.state.completed_tasks.values()
     starting, _, running, finished = (replace(report, data=b"") for report in reports)
     assert kept.statuses == (starting, running, finished)

@@ -14,7 +14,7 @@ from master.registry.command import Command, Entry
 from master.registry.frameworks import AdmitFramework
 from master.registry.launches import LaunchTask
 from master.registry.outcome import Outcome
-from master.registry.reservations import ConvertResources, ForgetVolumes
+from master.registry.reservations import ConvertResources, RemoveDestroyedVolumes
 from master.registry.snapshot import capture
 from master.registry.state import RegistryState
 from tests.master.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, FRAMEWORK_INFO, a_task
@@ -88,9 +88,9 @@ def test_a_destroyed_volume_is_kept_until_its_agent_has_deleted_it() -> None:
     registry.convert(VOLUME)
     again = VolumeRecord(HeldVolume("db", "files", 6))
     assert registry.state.volumes == {AGENT: (doomed, again)}
-    wrong = ForgetVolumes(AGENT, (again.volume,))
+    wrong = RemoveDestroyedVolumes(AGENT, (again.volume,))
     assert reason(registry.do(wrong)) is RefusalReason.NOTHING_TO_DO
-    registry.do(ForgetVolumes(AGENT, (doomed.volume,)))
+    registry.do(RemoveDestroyedVolumes(AGENT, (doomed.volume,)))
     assert registry.state.volumes == {AGENT: (again,)}
 
 

@@ -6,7 +6,7 @@ from master.registry.frameworks import RemoveFramework, RetireTasks
 from master.registry.launches import LaunchTask
 from master.registry.operations import AcknowledgeOperation
 from master.registry.sizes import RECORD_BYTES
-from master.registry.tasks import AcknowledgeReport, ReportTask
+from master.registry.tasks import AcknowledgeStatusUpdate, UpdateTaskStatus
 from tests.master.led_cluster import FRAMEWORK, TASK, a_report, a_task
 from tests.master.registry.test_apply import a_story_with_a_task
 from tests.master.registry.test_operations import OPERATION, registry_with_operation
@@ -31,15 +31,15 @@ def test_all_that_a_framework_describes_counts_until_the_task_is_forgotten() -> 
     launched = story.state.bytes_taken_by(FRAMEWORK)
     assert 77_000 < launched < 80_000
     running = replace(a_report(TaskState.RUNNING, 1, fence=story.index, task_id=OTHER))
-    story.decide(ReportTask(replace(running, data=b"x" * 4_000)))
+    story.decide(UpdateTaskStatus(replace(running, data=b"x" * 4_000)))
     assert story.state.bytes_taken_by(FRAMEWORK) == launched + 4_000
-    story.decide(AcknowledgeReport(FRAMEWORK, OTHER, running.uuid))
+    story.decide(AcknowledgeStatusUpdate(FRAMEWORK, OTHER, running.uuid))
     assert story.state.bytes_taken_by(FRAMEWORK) == launched + 4_000, "the latest is kept"
     story.decide(RemoveFramework(FRAMEWORK, None))
     story.decide(RetireTasks(FRAMEWORK, (TASK, OTHER)))
     for task_id, fence, sequence in ((TASK, 4, 1), (OTHER, running.fence, 2)):
         ended = a_report(TaskState.KILLED, sequence, fence=fence, task_id=task_id)
-        story.decide(ReportTask(ended))
+        story.decide(UpdateTaskStatus(ended))
     assert story.state.bytes_taken_by(FRAMEWORK) == 0
 
 

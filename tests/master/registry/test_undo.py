@@ -8,7 +8,7 @@ import pytest
 
 from master.registry.apply import apply
 from master.registry.command import Entry
-from master.registry.jobs.starting import StartInstances, StartsOnAgent
+from master.registry.jobs.starting import AgentAssignment, StartInstances
 from master.registry.launches import LaunchGroup
 from master.registry.state import RegistryState
 from master.registry.undo import Changes, UndoableCounter, UndoableDict, undoable
@@ -89,7 +89,7 @@ def test_half_of_the_instances_are_not_started(monkeypatch: pytest.MonkeyPatch) 
     cluster = JobCluster()
     cluster.submit(name="job", count=3)
     agent_id = cluster.connect("a1", an_agent(cpus=4))
-    start = StartInstances(cluster.job().info.name, (StartsOnAgent(agent_id, (0, 1, 2)),))
+    start = StartInstances(cluster.job().info.name, (AgentAssignment(agent_id, (0, 1, 2)),))
     assert_undone(cluster, Entry(cluster.registry.epoch, 7, start), monkeypatch)
 
 

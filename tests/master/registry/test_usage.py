@@ -2,15 +2,15 @@
 
 from msgspec.structs import replace
 
-from master.registry.tasks import ReportTask
-from master.registry.usage import DAY_MS, DAYS_KEPT, USES_MAX, Usage, Use, count_use
+from master.registry.tasks import UpdateTaskStatus
+from master.registry.usage import DAY_MS, DAYS_KEPT, USES_MAX, Usage, UsageKey, count_use
 from tests.master.led_cluster import FRAMEWORK, FRAMEWORK_INFO, TASK, a_report
 from tests.master.registry.test_apply import a_story_with_a_task
 from trimast.model.resources import Resources
 from trimast.model.task_lifecycle import TaskState
 
 CORE = Resources.of({"cpus": 1_000})
-ANN = Use("eng", "ann", "web")
+ANN = UsageKey("eng", "ann", "web")
 
 
 def test_a_task_is_counted_for_each_day_on_which_it_ran() -> None:
@@ -33,7 +33,7 @@ def test_old_days_are_forgotten_and_very_many_uses_are_counted_together() -> Non
     for number in range(USES_MAX + 2):
         count_use(usage, ANN._replace(work=str(number)), CORE, today_ms, today_ms + 1_000)
     assert [*usage] == [DAYS_KEPT]
-    assert usage[DAYS_KEPT][Use("eng", "", "")] == CORE.times(2)
+    assert usage[DAYS_KEPT][UsageKey("eng", "", "")] == CORE.times(2)
 
 
 def test_the_end_of_a_task_counts_it() -> None:
@@ -41,11 +41,13 @@ def test_the_end_of_a_task_counts_it() -> None:
     task = story.state.tasks[FRAMEWORK, TASK]
     story.state.tasks[FRAMEWORK, TASK] = replace(task, launched_at_ms=7 - 2_000, role="eng")
     story.state.held[FRAMEWORK] = {"eng": story.state.held_by(FRAMEWORK)}
-    story.decide(ReportTask(a_report(TaskState.FAILED, 1, fence=task.fence)))
+    story.decide(UpdateTaskStatus(a_report(TaskState.FAILED, 1, fence=task.fence)))
     used = [
         (use, row.scalar_milli("cpus"))
         for day in story.state.usage.values()
         for use, row in day.items()
     ]
     assert sum(milli for _, milli in used) == 2_000
-    assert {use for use, _ in used} == {Use("eng", FRAMEWORK_INFO.principal, FRAMEWORK_INFO.name)}
+    assert {use for use, _ in used} == {
+        UsageKey("eng", FRAMEWORK_INFO.principal, FRAMEWORK_INFO.name)
+    }

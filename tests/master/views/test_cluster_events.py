@@ -5,10 +5,10 @@ from msgspec.structs import replace
 from master.presence.frameworks import StreamId
 from master.registry.agents import AdmitAgent, MarkAgentUnreachable
 from master.registry.command import Command, Entry
-from master.registry.frameworks import AdmitFramework, NoteFrameworkAway, RemoveFramework
+from master.registry.frameworks import AdmitFramework, MarkFrameworkDisconnected, RemoveFramework
 from master.registry.launches import LaunchGroup, LaunchTask
 from master.registry.outcome import APPLIED, Applied, Outcome, refused
-from master.registry.tasks import AcknowledgeReport, ReportTask
+from master.registry.tasks import AcknowledgeStatusUpdate, UpdateTaskStatus
 from master.views.cluster_events import (
     AgentRemoved,
     ClusterEvent,
@@ -50,7 +50,7 @@ def test_a_launch_adds_its_tasks_and_a_report_updates_one() -> None:
     assert of(cluster, LaunchGroup(FRAMEWORK, (a_task(), missing))) == [TaskAdded(record)]
     report = a_report(TaskState.RUNNING, 1, fence=fence)
     taken = Applied(record, reports=(report,))
-    assert of(cluster, ReportTask(report), taken) == [TaskUpdated(report)]
+    assert of(cluster, UpdateTaskStatus(report), taken) == [TaskUpdated(report)]
 
 
 def test_refused_commands_have_no_events() -> None:
@@ -80,13 +80,13 @@ def test_frameworks_are_added_updated_and_removed() -> None:
     assert of(cluster, admitted) == [FrameworkAdded(FRAMEWORK)]
     cluster.framework_subscribes(stream_id=StreamId(2))
     assert of(cluster, admitted) == [FrameworkUpdated(FRAMEWORK)]
-    assert of(cluster, NoteFrameworkAway(FRAMEWORK, 1)) == [FrameworkUpdated(FRAMEWORK)]
+    assert of(cluster, MarkFrameworkDisconnected(FRAMEWORK, 1)) == [FrameworkUpdated(FRAMEWORK)]
     assert of(cluster, RemoveFramework(FRAMEWORK, None)) == [FrameworkRemoved(FRAMEWORK)]
 
 
 def test_other_commands_have_no_events() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    assert of(cluster, AcknowledgeReport(FRAMEWORK, TASK, b"")) == []
+    assert of(cluster, AcknowledgeStatusUpdate(FRAMEWORK, TASK, b"")) == []
 
 
 class WatchedCluster(JobCluster):

@@ -1,6 +1,6 @@
 """Rows of the listings of jobs."""
 
-from master.registry.jobs.submitting import JobOrder
+from master.registry.jobs.submitting import JobAction
 from master.views.job_rows import explanation, job_details, job_rows
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.views.test_service_addresses import a_service, report
@@ -59,7 +59,7 @@ def test_an_instance_that_cannot_be_stopped_is_unreachable() -> None:
     cluster.submit()
     cluster.disconnect(a1)
     cluster.wait(40_000)
-    cluster.order(cluster.job().info.name, JobOrder.CANCEL)
+    cluster.order(cluster.job().info.name, JobAction.CANCEL)
     [row] = job_rows(cluster.registry, completed=False)
     assert (row.running, row.unreachable) == (0, 1)
 

@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from master.edge.registry_codec import command_to_bytes
 from master.edge.registry_log import RegistryLog
-from master.registry.jobs.submitting import JobOrder
+from master.registry.jobs.submitting import JobAction
 from master.views.history import EventRing
 from master.views.log_events import DETAIL_MAX, LogEvent, Subject
 from tests.master.job_cluster import JobCluster
@@ -44,7 +44,7 @@ def test_jobs_and_their_instances_are_events() -> None:
     cluster = JobCluster()
     cluster.connect("a1")
     cluster.submit(name="web", command=["serve"], cpus=1, memory=16)
-    cluster.order(JobName("web"), JobOrder.CANCEL)
+    cluster.order(JobName("web"), JobAction.CANCEL)
     assert story_of(cluster)[2:] == [
         "job web submitted 1 instance",
         "task web.0.0 staging",

@@ -190,4 +190,4 @@ def test_a_framework_that_has_not_come_back_after_a_failover_is_away() -> None:
 
     assert states() == ["active"]
     cluster.elect("m2")
-    assert states() == ["away"]
+    assert states() == ["disconnected"]

@@ -3,9 +3,9 @@
 from msgspec.structs import replace
 
 from master.leader.effects import ConfirmSubscription, SendOrder
-from master.registry.failovers import Reconnections, RecordFailover, Returned
+from master.registry.failovers import Reconnection, Reconnections, RecordFailover
 from master.registry.outcome import Applied
-from master.registry.tasks import GiveUpTask
+from master.registry.tasks import MarkTaskGone
 from master.views.takeover import Takeover
 from tests.master.led_cluster import (
     AGENT,
@@ -45,7 +45,7 @@ def test_expected_clients_are_counted_once() -> None:
     takeover.performed(SendOrder(LinkId(2), a_welcome(AGENT, False, 0)), 200)
     takeover.performed(SendOrder(LinkId(3), a_welcome(AgentId("new"), False, 0)), 300)
     takeover.performed(ConfirmSubscription(STREAM, FRAMEWORK), 95)
-    assert takeover.report.agents == Reconnections(1, 1, 90, (Returned(AGENT, "host-1", 90),))
+    assert takeover.report.agents == Reconnections(1, 1, 90, (Reconnection(AGENT, "host-1", 90),))
     assert takeover.report.frameworks.is_complete
 
 
@@ -54,7 +54,7 @@ def test_lost_and_doubled_tasks_are_counted() -> None:
     fence = cluster.running_task()
     takeover = Takeover(cluster.registry, BEGUN)
     gone = replace(a_report(TaskState.GONE, 0, fence=0), source=StatusSource.MASTER)
-    takeover.decided(GiveUpTask(fence, gone), Applied(reports=(gone,)))
+    takeover.decided(MarkTaskGone(fence, gone), Applied(reports=(gone,)))
     takeover.performed(SendOrder(LINK, KillTask(FRAMEWORK, TaskId("surplus"), None)), 90)
     assert (takeover.report.lost, takeover.report.doubled) == (1, 1)
     assert cluster.registry.tasks[FRAMEWORK, TASK].kill is None

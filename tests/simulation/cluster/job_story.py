@@ -7,7 +7,7 @@ from agent.effects import StartProcess
 from master.leader.events import CommandRequested
 from master.registry.command import Command
 from master.registry.jobs.records import JobRecord
-from master.registry.jobs.submitting import JobOrder, OrderJob, SubmitJob
+from master.registry.jobs.submitting import ControlJob, JobAction, SubmitJob
 from master.registry.records import AgentState
 from master.registry.roles import RoleChange, SetRoles
 from master.registry.state import RegistryState
@@ -124,29 +124,29 @@ class JobStory(Story):
                 is_last = command.info.template.command.value == LAST
                 if known is None or (is_last and not known.info.runs_like(command.info)):
                     self._request(command)
-            elif isinstance(command, OrderJob) and not jobs.records[command.job].cancelled:
+            elif isinstance(command, ControlJob) and not jobs.records[command.job].cancelled:
                 self._request(command)
         if self.world.now_ms > 26_000 + PEACE_BEFORE_CANCEL_MS and self.versions_at_end is None:
             service = jobs.instances.get(SERVICE, {}).values()
             self.versions_at_end = [each.version for each in service]
             self.service_at_end = jobs.records[SERVICE]
-            self.wanted = [OrderJob(name, JobOrder.CANCEL) for name in (SERVICE, SCHEDULE)]
+            self.wanted = [ControlJob(name, JobAction.CANCEL) for name in (SERVICE, SCHEDULE)]
         self.world.after(ASK_AGAIN_MS, self._ask)
 
     def _interfere(self) -> None:
         if self.world.now_ms < 25_000:
             job = self.world.random.choice([SURE, FLAKY, QUICK])
-            order = self.world.random.choice([JobOrder.HOLD, JobOrder.RELEASE])
-            self._request(OrderJob(job, order))
+            order = self.world.random.choice([JobAction.HOLD, JobAction.RELEASE])
+            self._request(ControlJob(job, order))
             version = self.world.random.choice(["x", "y", BAD])
-            change = _submission(SERVICE, version), OrderJob(SERVICE, JobOrder.RESTART)
+            change = _submission(SERVICE, version), ControlJob(SERVICE, JobAction.RESTART)
             self._request(self.world.random.choice(change))
             self.world.after(self.world.random.randint(500, 5_000), self._interfere)
             return
         if _submission(SERVICE, LAST) not in self.wanted and self.versions_at_end is None:
             self.wanted[3] = _submission(SERVICE, LAST)
         for job in (SURE, FLAKY, QUICK):
-            self._request(OrderJob(job, JobOrder.RELEASE))
+            self._request(ControlJob(job, JobAction.RELEASE))
         self.world.after(1_000, self._interfere)
 
     def _check_jobs(self) -> None:

@@ -15,7 +15,7 @@ from master.registry.epochs import BeginEpoch
 from master.registry.outcome import Outcome
 from master.registry.records import TaskRecord
 from master.registry.state import RegistryState
-from master.registry.tasks import ReportTask
+from master.registry.tasks import UpdateTaskStatus
 from tests.simulation.cluster.agent_actor import AgentActor
 from tests.simulation.cluster.processes import Processes
 from tests.simulation.cluster.test_cluster_stories import (
@@ -60,16 +60,16 @@ def resources_are_kept(patch: pytest.MonkeyPatch) -> None:
 
 def reports_are_not_counted(patch: pytest.MonkeyPatch) -> None:
     """Accept a repeated report again."""
-    take = ReportTask.apply
+    take = UpdateTaskStatus.apply
 
-    def careless(command: ReportTask, state: RegistryState, commit: Commit) -> Outcome:
+    def careless(command: UpdateTaskStatus, state: RegistryState, commit: Commit) -> Outcome:
         task = state.tasks.get((command.update.framework_id, command.update.task_id))
         if task is not None:
             before = command.updates[0].sequence - 1
             state.tasks[task.key] = replace(task, sequence=before, state=TaskState.STAGING)
         return take(command, state, commit)
 
-    patch.setattr(ReportTask, "apply", careless)
+    patch.setattr(UpdateTaskStatus, "apply", careless)
 
 
 def records_are_promised_before_they_are_written(patch: pytest.MonkeyPatch) -> None:

@@ -295,8 +295,8 @@ class FakeCluster(cluster_pb2_grpc.ClusterServicer):
             self.asked_for_leader.append("offers")
         return cluster_pb2.ListOffersReply(offers=self.offers)
 
-    async def ProveQuorum(self, request: Any, _context: Any) -> cluster_pb2.ProveQuorumReply:  # noqa: N802
-        return cluster_pb2.ProveQuorumReply(index=8, epoch=self._master.epoch)
+    async def ConfirmQuorum(self, request: Any, _context: Any) -> cluster_pb2.ConfirmQuorumReply:  # noqa: N802
+        return cluster_pb2.ConfirmQuorumReply(index=8, epoch=self._master.epoch)
 
     async def TransferLeadership(  # noqa: N802
         self, request: cluster_pb2.TransferLeadershipRequest, context: Any

@@ -89,7 +89,7 @@ def test_agents_that_do_not_answer_are_named(agents: list[HttpPeer]) -> None:
 
 def test_the_files_of_others_are_refused_with_the_reason(tmp_path: Path) -> None:
     """Also if no instance has ended, so that none is missing."""
-    eve = Principal(IdentityKind.CLIENT, "eve", Grant(Level.DEVELOPER))
+    eve = Principal(IdentityKind.USER, "eve", Grant(Level.DEVELOPER))
     with an_agent(tmp_path / "a1", {(0, 0): {"stdout": "x"}}, eve) as agent:
         found = collect_outputs([agent], JOB)
         assert (found.missing, "only for its own work" in found.refused) == ({}, True)

@@ -30,7 +30,7 @@ def access(master: str | None, folder: Path | None, timeout_s: float, as_json: b
     reply = run_async(lambda: show_access(masters))
     grants = {each.client: each.grant for each in reply.grants}
     rows = [_identity_row(each, grants) for each in reply.identities]
-    named = {each.name for each in reply.identities if each.kind == IdentityKind.CLIENT}
+    named = {each.name for each in reply.identities if each.kind == IdentityKind.USER}
     rows += [_client_row(name, grant) for name, grant in grants.items() if name not in named]
     rows += [
         _row("token", each.name or f"for {each.kind}s")
@@ -84,13 +84,13 @@ def grant(
 
 def _identity_row(identity: pb.IdentityRecord, grants: dict[str, pb.Grant]) -> Row:
     row = _row(identity.kind, identity.name) | {"machines": len(identity.keys)}
-    if identity.kind == IdentityKind.CLIENT and identity.name in grants:
+    if identity.kind == IdentityKind.USER and identity.name in grants:
         row |= _permissions(grants[identity.name])
     return row
 
 
 def _client_row(name: str, grant: pb.Grant) -> Row:
-    return _row("client", name) | {"machines": 0} | _permissions(grant)
+    return _row("user", name) | {"machines": 0} | _permissions(grant)
 
 
 def _permissions(grant: pb.Grant) -> dict[str, object]:

@@ -55,7 +55,7 @@ def revoke(
 async def _revoke(
     masters: Masters, kind: IdentityKind, name: str, *, cancels: bool, destroys: bool
 ) -> None:
-    is_client = kind is IdentityKind.CLIENT
+    is_client = kind is IdentityKind.USER
     # What a client has left can also be ended later, when the masters have forgotten the client.
     is_gone = is_client and cancels and not await _is_known(masters, name)
     if not is_gone:
@@ -70,7 +70,7 @@ async def _revoke(
         leader = await leading_master(masters)
         reserved = await reservations_of(leader, name)
         if is_gone and not (jobs or frameworks or reserved):
-            raise Failed(f"there is no client {name}, and no work of it: see trimast access")
+            raise Failed(f"there is no user {name}, and no work of it: see trimast access")
         if cancels:
             for job in jobs:
                 await client.order(job, "cancel", f"{name} was revoked")
@@ -89,7 +89,7 @@ async def _revoke(
     elif reserved:
         _tell("left", "reservations", name, [str(each) for each in reserved])
     if (jobs or frameworks or reserved) and not cancels:
-        click.echo(f"end them: trimast revoke client {name} --cancel", err=True)
+        click.echo(f"end them: trimast revoke user {name} --cancel", err=True)
 
 
 def _tell(done: str, what: str, client: str, left: list[str]) -> None:
@@ -106,7 +106,7 @@ def _tell_ended(
         return
     _tell("left", "reservations", client, [str(each) for each in left])
     volumes = [volume for each in left for volume in each.volumes]
-    again = f"trimast revoke client {client} --cancel"
+    again = f"trimast revoke user {client} --cancel"
     if volumes and not destroys:
         _tell("left", "volumes", client, volumes)
         click.echo(f"destroy them with their data: {again} --destroy-volumes", err=True)
@@ -117,7 +117,7 @@ def _tell_ended(
 
 async def _is_known(masters: Masters, client: str) -> bool:
     reply = await show_access(masters)
-    names = {each.name for each in reply.identities if each.kind == IdentityKind.CLIENT}
+    names = {each.name for each in reply.identities if each.kind == IdentityKind.USER}
     names |= {each.name for each in reply.tokens} | {each.client for each in reply.grants}
     return client in names
 

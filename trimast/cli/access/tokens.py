@@ -61,7 +61,7 @@ def _create(
         run_async(lambda: change_access(masters, change))
     click.echo(created)
     if sys.stdout.isatty():  # Others want only the token.
-        command = "login" if kind is IdentityKind.CLIENT else "join"
+        command = "login" if kind is IdentityKind.USER else "join"
         click.echo(f"\nUse it there:\n    {safe_use(created, command)}", err=True)
 
 
@@ -124,7 +124,7 @@ def for_agents(
     _create(masters, IdentityKind.AGENT, valid, uses=uses, secret=secret, trusted=trusted)
 
 
-@token.command("client")
+@token.command("user")
 @click.argument("name")
 @masters_options
 @token_options
@@ -140,7 +140,7 @@ def for_agents(
     help="The client was revoked, and the same person returns. Nobody else can get the name, since "
     "it owns what the client has left.",
 )
-def for_client(
+def for_user(
     name: str,
     master: str | None,
     folder: Path | None,
@@ -162,7 +162,7 @@ def for_client(
         )
     _create(
         masters,
-        IdentityKind.CLIENT,
+        IdentityKind.USER,
         valid,
         grant=None if level is None else Grant(Level(level)),
         name=name,
@@ -179,7 +179,7 @@ def end(given: str, master: str | None, folder: Path | None, timeout_s: float) -
     """End a token before its time. It is read from standard input or a file."""
     digest = read_token(given).digest
     masters = resolve_masters(master, folder, timeout_s)
-    run_async(lambda: change_access(masters, pb.AccessCommand(end_token=digest)))
+    run_async(lambda: change_access(masters, pb.AccessCommand(delete_token=digest)))
 
 
 def left_text(ends_at_ms: int) -> str:

@@ -49,7 +49,7 @@ def join(given: str, address: str | None, folder: Path | None, starts: bool, rep
     The token is read from standard input or a file. On a terminal, you are asked for it.
     """
     token = read_token(given)
-    if token.kind is IdentityKind.CLIENT:
+    if token.kind is IdentityKind.USER:
         raise InvalidUsage("this token is for a person: use trimast login")
     if replaced and (token.kind is not IdentityKind.MASTER or not starts):
         raise InvalidUsage("--replace needs a token for masters, and starts the new one")

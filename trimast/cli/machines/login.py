@@ -18,11 +18,11 @@ from trimast.model.identity import IdentityKind
 def login(given: str) -> None:
     """Get a certificate for a cluster. Commands and frameworks of this user then use it.
 
-    An administrator creates the token: trimast token client NAME --level developer. It is read from
+    An administrator creates the token: trimast token user NAME --level developer. It is read from
     standard input or a file. On a terminal, you are asked for it.
     """
     token = read_token(given)
-    if token.kind is not IdentityKind.CLIENT:
+    if token.kind is not IdentityKind.USER:
         raise InvalidUsage("this token is for a machine: use trimast join")
     key = new_key()
     try:

@@ -78,7 +78,7 @@ class Identifier:
 
     def client(self, name: str) -> Principal:
         """A client that the caller has authenticated."""
-        return Principal(IdentityKind.CLIENT, name, self._known.grant_of(name))
+        return Principal(IdentityKind.USER, name, self._known.grant_of(name))
 
     def _grant_of(self, identity: Identity) -> Grant | None:
         match identity.kind:
@@ -86,7 +86,7 @@ class Identifier:
                 return FULL_ACCESS
             case IdentityKind.AGENT:
                 return None
-            case IdentityKind.CLIENT:
+            case IdentityKind.USER:
                 return self._known.grant_of(identity.name)
 
 

@@ -32,7 +32,7 @@ class Principal:
     @property
     def is_enrolled(self) -> bool:
         """Whether it is a client whose permissions are in the registry."""
-        return self.kind is IdentityKind.CLIENT and not self.has_password
+        return self.kind is IdentityKind.USER and not self.has_password
 
     @property
     def by(self) -> str:

@@ -18,7 +18,7 @@ one ahead: by a time zone, or a day."""
 _URI_OF_AUTHORITY: Final = "trimast://"
 
 
-DAYS: Final = {IdentityKind.MASTER: 90, IdentityKind.AGENT: 30, IdentityKind.CLIENT: 30}
+DAYS: Final = {IdentityKind.MASTER: 90, IdentityKind.AGENT: 30, IdentityKind.USER: 30}
 """How long certificates are valid that masters sign. They are renewed from half of this time on."""
 AUTHORITY_DAYS: Final = 3650
 
@@ -100,7 +100,7 @@ class Authority:
             raise NoAuthority(f"it has expired at {until}, and the clock says {now}")
         subject = _subject(f"Trimast {identity.kind}", identity.name)
         names: list[x509.GeneralName] = [x509.UniformResourceIdentifier(str(identity))]
-        if identity.kind is not IdentityKind.CLIENT:
+        if identity.kind is not IdentityKind.USER:
             names += [x509.DNSName(host_name_of(identity.kind)), x509.DNSName(MEMBER_HOST)]
         builder = _builder(subject, self._certificate.subject, key, now, until)
         certificate = (

@@ -55,7 +55,7 @@ def found(
     identities: list[IdentityRecord] = []
 
     def issue(kind: IdentityKind, name: str, folder: Path, addresses: str = "") -> None:
-        valid_days = days if days and kind is IdentityKind.CLIENT else DAYS[kind]
+        valid_days = days if days and kind is IdentityKind.USER else DAYS[kind]
         issued = authority.issue(Identity(cluster, kind, name), now=now, days=valid_days)
         write_identity(
             folder,
@@ -68,7 +68,7 @@ def found(
         identities.append(IdentityRecord(kind, name, (digest,), addresses))
 
     for name, (folder, _) in clients.items():
-        issue(IdentityKind.CLIENT, name, folder)
+        issue(IdentityKind.USER, name, folder)
     for name, (folder, addresses) in masters.items():
         issue(IdentityKind.MASTER, name, folder, "/".join(addresses.values()))
     token = _agent_token(certificate, [addresses["http"] for addresses in where.values()])

@@ -4,7 +4,7 @@ import { h } from "./dom.js";
 import { hashOf } from "./state.js";
 
 const GOOD = new Set(["running", "active", "leading", "following", "subscribed", "done", "finished", "activated", "kept"]);
-const BAD = new Set(["failed", "killed", "lost", "gone", "dropped", "error", "unhealthy", "unreachable", "away", "removed", "no answer", "no connection", "no leader", "cancelled"]);
+const BAD = new Set(["failed", "killed", "lost", "gone", "dropped", "error", "unhealthy", "unreachable", "disconnected", "removed", "no answer", "no connection", "no leader", "cancelled"]);
 const ENDED = new Set(["done", "finished", "cancelled", "removed"]);
 
 /** The shape tells the same as the colour: a disc is well, a triangle is not, a ring is on its way. */

@@ -98,7 +98,7 @@ def test_a_client_gets_files_of_its_own_launches_only(tmp_path: Path) -> None:
         (sandbox(boxes, number, attempt) / "stdout").write_text("x")
     found = {}
     for name in ("ann", "bob", "eve"):
-        with acting_for(Principal(IdentityKind.CLIENT, name, Grant(Level.DEVELOPER))):
+        with acting_for(Principal(IdentityKind.USER, name, Grant(Level.DEVELOPER))):
             runs, why_not = newest_runs(boxes, JobName("job"), 0)
         found[name] = [run.fence for run in runs.values()]
         assert why_not, "those of others are left out"
@@ -112,7 +112,7 @@ def test_a_client_keeps_its_files_when_another_has_reused_the_names_of_its_tasks
     boxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9, owner_of=owners.__getitem__)
     for fence in owners:
         sandbox(boxes, 0, 0, fence=fence)
-    with acting_for(Principal(IdentityKind.CLIENT, "ann", Grant(Level.DEVELOPER))):
+    with acting_for(Principal(IdentityKind.USER, "ann", Grant(Level.DEVELOPER))):
         runs, _ = newest_runs(boxes, JobName("job"), 0)
     assert [run.fence for run in runs.values()] == [1]
 
@@ -122,7 +122,7 @@ def test_reading_files_of_others_and_refusals_are_in_the_access_log(tmp_path: Pa
     sandbox(boxes, 0, 0)
     log = AccessLog(tmp_path)
     levels = {"ann": Level.DEVELOPER, "bob": Level.DEVELOPER, "op": Level.OPERATOR}
-    clients = [Principal(IdentityKind.CLIENT, name, Grant(level)) for name, level in levels.items()]
+    clients = [Principal(IdentityKind.USER, name, Grant(level)) for name, level in levels.items()]
     for client in (*clients, unrestricted("a user of this machine")):
         with acting_for(client):
             log.begin_call("10.0.0.7")

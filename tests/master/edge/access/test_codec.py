@@ -26,7 +26,7 @@ def test_a_snapshot_contains_everything() -> None:
     assert state.revoked_masters == M1.keys
     state.put_identity(replace(AGENT, trusted=SMALL))
     state.put_token(replace(FOR_AGENTS, trusted=SMALL), at_ms=100)
-    state.revoked_clients = {"carl": 5, "bob": 3}
+    state.revoked_users = {"carl": 5, "bob": 3}
     decoder = SnapshotDecoder()
     for chunk in snapshot_chunks(capture(RegistryState(access=state))):
         decoder.take(chunk)

@@ -25,7 +25,7 @@ from trimast.model.identity import IdentityKind
 
 
 def alice(*, roles: tuple[str, ...] = (), users: tuple[str, ...] = ()) -> Principal:
-    return Principal(IdentityKind.CLIENT, "alice", Grant(Level.DEVELOPER, roles, users))
+    return Principal(IdentityKind.USER, "alice", Grant(Level.DEVELOPER, roles, users))
 
 
 def subscribe(role: str, user: str) -> scheduler_pb2.Call:
@@ -94,7 +94,7 @@ def test_no_command_of_an_operation_can_name_another_user(path: tuple[str, ...])
         check_framework(alice(users=("web",)), call)
 
 
-@pytest.mark.parametrize(("kind", "owner"), [(IdentityKind.CLIENT, "alice"), (None, "claimed")])
+@pytest.mark.parametrize(("kind", "owner"), [(IdentityKind.USER, "alice"), (None, "claimed")])
 def test_a_framework_subscribes_in_the_name_of_its_client(
     kind: IdentityKind | None, owner: str
 ) -> None:

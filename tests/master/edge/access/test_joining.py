@@ -11,7 +11,7 @@ from master.edge.access.joining import JoinPages
 from master.edge.access.signing import Signer
 from master.leader.effects import AnswerOperator
 from master.leader.events import CommandRequested
-from master.registry.access.authority import FoundAuthority
+from master.registry.access.authority import CreateAuthority
 from master.registry.access.command import AccessCommand
 from master.registry.access.identities import CreateToken
 from master.registry.access.state import AccessState
@@ -42,7 +42,7 @@ class Master:
         self.asked: list[CommandRequested] = []
         self.now_s = 0.0
         self.signer = Signer("prod", Seal(b"k" * KEY_BYTES))
-        self.decide(FoundAuthority(self.signer.new_authority(), (), "alice"))
+        self.decide(CreateAuthority(self.signer.new_authority(), (), "alice"))
         digest = JoinToken(IdentityKind.AGENT, b"", SECRET, ()).digest
         self.decide(CreateToken(TokenRecord(digest, IdentityKind.AGENT, "", 1, NOW_MS + 1_000)))
         state = SimpleNamespace(new_agent_id=self._new_agent_id)
@@ -144,8 +144,8 @@ def test_nothing_is_proposed_before_the_sender_has_proved_who_he_is() -> None:
 
     async def story(post: Post) -> None:
         for change, status in (
-            ({"secret": "00", "kind": "client", "name": "root"}, 403),
-            ({"kind": "client", "name": "root"}, 403),
+            ({"secret": "00", "kind": "user", "name": "root"}, 403),
+            ({"kind": "user", "name": "root"}, 403),
             ({"addresses": "x" * 60_000}, 400),
         ):
             assert (await post(JOIN_PATH, good | change))[0] == status

@@ -34,7 +34,7 @@ def test_every_method_is_in_the_table() -> None:
 
 @pytest.mark.parametrize("level", list(Level))
 def test_a_client_may_call_what_its_level_allows(level: Level) -> None:
-    client = Principal(IdentityKind.CLIENT, "alice", Grant(level))
+    client = Principal(IdentityKind.USER, "alice", Grant(level))
     for method, verb in VERBS.items():
         assert (why_not_called(method, client) is None) == bool(Grant(level).extent(verb))
     assert all(why_not_called(method, client) is None for method in FOR_ALL)

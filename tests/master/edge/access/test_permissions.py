@@ -5,17 +5,17 @@ from msgspec.structs import replace
 
 from master.edge.access.permissions import why_not_done
 from master.leader.events import CommandRequested, LeaderEvent, PauseRequested
-from master.registry.access.authority import EndRotation
-from master.registry.access.identities import Enroll
+from master.registry.access.authority import FinishRotation
+from master.registry.access.identities import EnrollIdentity
 from master.registry.agents import DrainAgent, RemoveAgent
 from master.registry.apply import apply
 from master.registry.command import Command, Entry
-from master.registry.epochs import ProveQuorum
+from master.registry.epochs import ConfirmQuorum
 from master.registry.frameworks import AdmitFramework, RemoveFramework
-from master.registry.jobs.submitting import JobOrder, OrderJob, SubmitJob
+from master.registry.jobs.submitting import ControlJob, JobAction, SubmitJob
 from master.registry.roles import RoleChange, SetRoles
 from master.registry.state import RegistryState
-from master.registry.tasks import OrderKill
+from master.registry.tasks import RequestKill
 from tests.master.led_cluster import FRAMEWORK, FRAMEWORK_INFO, TASK
 from tests.master.registry.access.commands import AGENT, FOR_AGENTS
 from trimast.edge.access.principal import Principal
@@ -44,10 +44,10 @@ def asked(command: Command) -> LeaderEvent:
 
 
 OF_ALICE = [
-    asked(OrderKill(FRAMEWORK, TASK, None)),
-    asked(OrderKill(JOBS, TASK_OF_JOB, None)),
+    asked(RequestKill(FRAMEWORK, TASK, None)),
+    asked(RequestKill(JOBS, TASK_OF_JOB, None)),
     asked(RemoveFramework(FRAMEWORK, None)),
-    asked(OrderJob(JobName("web"), JobOrder.CANCEL, "")),
+    asked(ControlJob(JobName("web"), JobAction.CANCEL, "")),
     asked(SubmitJob(replace(JOB, count=2))),
     PauseRequested(1, FRAMEWORK, TASK, paused=True),
 ]
@@ -56,25 +56,25 @@ OF_ALICE = [
 @pytest.mark.parametrize("event", OF_ALICE, ids=str)
 def test_developers_control_what_they_have_started(event: LeaderEvent) -> None:
     for name, may in (("alice", True), ("bob", False)):
-        developer = Principal(IdentityKind.CLIENT, name, Grant(Level.DEVELOPER))
+        developer = Principal(IdentityKind.USER, name, Grant(Level.DEVELOPER))
         assert (why_not_done(developer, event, a_registry()) is None) == may
-    operator = Principal(IdentityKind.CLIENT, "bob", Grant(Level.OPERATOR))
+    operator = Principal(IdentityKind.USER, "bob", Grant(Level.OPERATOR))
     assert why_not_done(operator, event, a_registry()) is None
 
 
 @pytest.mark.parametrize("task_id", ["x", "web.0", "web.a.b"])
 def test_a_kill_may_name_a_task_that_cannot_exist(task_id: str) -> None:
-    kill = asked(OrderKill(JOBS, type(TASK)(task_id), None))
-    operator = Principal(IdentityKind.CLIENT, "bob", Grant(Level.OPERATOR))
+    kill = asked(RequestKill(JOBS, type(TASK)(task_id), None))
+    operator = Principal(IdentityKind.USER, "bob", Grant(Level.OPERATOR))
     assert why_not_done(operator, kill, a_registry()) is None
 
 
 def test_a_task_is_not_killed_if_its_owner_may_not_run_the_next_one() -> None:
-    restricted = Principal(IdentityKind.CLIENT, "alice", Grant(Level.DEVELOPER, roles=("team/b",)))
-    why = why_not_done(restricted, asked(OrderKill(JOBS, TASK_OF_JOB, None)), a_registry())
+    restricted = Principal(IdentityKind.USER, "alice", Grant(Level.DEVELOPER, roles=("team/b",)))
+    why = why_not_done(restricted, asked(RequestKill(JOBS, TASK_OF_JOB, None)), a_registry())
     assert why is not None
     assert "team/a" in why
-    cancel = asked(OrderJob(JobName("web"), JobOrder.CANCEL, ""))
+    cancel = asked(ControlJob(JobName("web"), JobAction.CANCEL, ""))
     assert why_not_done(restricted, cancel, a_registry()) is None
 
 
@@ -84,27 +84,29 @@ def test_a_task_is_not_killed_if_its_owner_may_not_run_the_next_one() -> None:
         (SubmitJob(replace(JOB, name=JobName("new"))), Level.DEVELOPER),
         (DrainAgent(AgentId("S1"), None), Level.OPERATOR),
         (RemoveAgent(AgentId("S1")), Level.OPERATOR),
-        (ProveQuorum(), Level.OPERATOR),
+        (ConfirmQuorum(), Level.OPERATOR),
         (SetRoles((RoleChange("eng", 2_000),)), Level.ADMIN),
-        (EndRotation(), Level.ADMIN),
+        (FinishRotation(), Level.ADMIN),
     ],
     ids=str,
 )
 def test_other_orders_need_a_level(command: Command, least: Level) -> None:
     levels = list(Level)
     for level in levels:
-        client = Principal(IdentityKind.CLIENT, "carol", Grant(level))
+        client = Principal(IdentityKind.USER, "carol", Grant(level))
         may = why_not_done(client, asked(command), a_registry()) is None
         assert may == (levels.index(level) >= levels.index(least)), level
 
 
 def test_a_token_is_enough_to_enroll() -> None:
-    nobody = Principal(IdentityKind.CLIENT, "", None)
-    assert why_not_done(nobody, asked(Enroll(FOR_AGENTS.digest, AGENT)), a_registry()) is None
+    nobody = Principal(IdentityKind.USER, "", None)
+    assert (
+        why_not_done(nobody, asked(EnrollIdentity(FOR_AGENTS.digest, AGENT)), a_registry()) is None
+    )
 
 
 def test_roles_and_users_of_a_job_can_be_limited() -> None:
-    limited = Principal(IdentityKind.CLIENT, "carol", Grant(Level.DEVELOPER, ("team/b",)))
+    limited = Principal(IdentityKind.USER, "carol", Grant(Level.DEVELOPER, ("team/b",)))
     job: JobInfo = replace(JOB, name=JobName("new"))
     why = why_not_done(limited, asked(SubmitJob(job)), a_registry())
     assert why == "carol: role 'team/a' is not among the allowed ones: team/b"
@@ -113,5 +115,5 @@ def test_roles_and_users_of_a_job_can_be_limited() -> None:
 def test_a_high_priority_needs_a_permission() -> None:
     urgent = asked(SubmitJob(replace(JOB, name=JobName("urgent"), priority=5)))
     for grant, may in ((Grant(Level.DEVELOPER), False), (Grant(Level.DEVELOPER, (), (), 5), True)):
-        developer = Principal(IdentityKind.CLIENT, "alice", grant)
+        developer = Principal(IdentityKind.USER, "alice", grant)
         assert (why_not_done(developer, urgent, a_registry()) is None) == may

@@ -34,7 +34,7 @@ async def stream() -> AsyncIterator[Any]:
         ("Jobs/Submit", jobs_pb2.SubmitJobRequest(description="[]"), "/trimast.v1.Jobs/Submit"),
         ("Cluster/TransferLeadership", cluster_pb2.TransferLeadershipRequest(to="m2"),
          'Cluster/TransferLeadership to: "m2"'),
-        ("Cluster/ProveQuorum", cluster_pb2.ProveQuorumRequest(), "Cluster/ProveQuorum"),
+        ("Cluster/ConfirmQuorum", cluster_pb2.ConfirmQuorumRequest(), "Cluster/ConfirmQuorum"),
         ("SchedulerLink/Converse", stream(), "run a framework"),
     ],
 )  # fmt: skip

@@ -15,7 +15,7 @@ from master.edge.content.keeping import keep_once
 from master.edge.content.service import ContentService
 from master.edge.content.store import ContentStore
 from master.edge.directory import Directory, MasterAddress
-from master.registry.jobs.submitting import JobOrder
+from master.registry.jobs.submitting import JobAction
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc, content_pb2_grpc
 from replication.membership import BLANK
 from tests.master.job_cluster import JobCluster
@@ -97,7 +97,7 @@ def test_a_new_master_copies_what_open_jobs_need(tmp_path: Path) -> None:
             store = ContentStore(tmp_path / "new", 0)
             await keep_once(store, jobs.registry.jobs.records, directory)
             assert store.held_bytes == len(DATA)
-            jobs.order(name, JobOrder.CANCEL)
+            jobs.order(name, JobAction.CANCEL)
             other = ContentStore(tmp_path / "other", 0)
             await keep_once(other, jobs.registry.jobs.records, directory)
             assert other.held_bytes == 0

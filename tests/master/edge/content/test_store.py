@@ -15,7 +15,7 @@ from master.edge.content import store as stores
 from master.edge.content.budget import ALL_BYTES_MAX, ContentBudget, budget_for
 from master.edge.content.service import ContentService
 from master.edge.content.store import ContentStore, NoSpace
-from master.registry.jobs.submitting import JobOrder
+from master.registry.jobs.submitting import JobAction
 from protos.trimast.v1 import content_pb2
 from tests.master.job_cluster import JobCluster
 from trimast.edge.access.principal import Principal, acting_for, unrestricted
@@ -25,7 +25,7 @@ from trimast.model.ids import JobName
 
 DATA = b"some data"
 SHA256 = hashlib.sha256(DATA).hexdigest()
-DEVELOPER = Principal(IdentityKind.CLIENT, "alice", Grant(Level.DEVELOPER))
+DEVELOPER = Principal(IdentityKind.USER, "alice", Grant(Level.DEVELOPER))
 
 
 async def pieces(*data: bytes) -> AsyncIterator[bytes]:
@@ -108,7 +108,7 @@ def test_a_client_has_a_limit_for_the_files_of_its_open_jobs(
             await submit(2)
         for text in (b"others", b"have", b"space"):
             await store.put(pieces(text), other)
-        cluster.order(JobName("job0"), JobOrder.CANCEL)
+        cluster.order(JobName("job0"), JobAction.CANCEL)
         await submit(3)
         with pytest.raises(NoSpace, match="open jobs of"):
             await submit(4)

@@ -165,7 +165,7 @@ def test_the_last_places_are_for_operators(monkeypatch: pytest.MonkeyPatch) -> N
     monkeypatch.setattr(cluster_watch, "WATCHERS_MAX", 10)
 
     async def story(watched: Watched) -> None:
-        with acting_for(Principal(IdentityKind.CLIENT, "ann", Grant(Level.VIEWER))):
+        with acting_for(Principal(IdentityKind.USER, "ann", Grant(Level.VIEWER))):
             for _ in range(9):
                 watched.listen()
             with pytest.raises(TooManyCalls, match="9 clients watch this master"):

@@ -107,8 +107,8 @@ def test_the_leader_receives_the_call_with_its_credentials() -> None:
 @pytest.mark.parametrize(
     ("principal", "behalf"),
     [
-        (Principal(IdentityKind.CLIENT, "alice", FULL_ACCESS), "alice"),
-        (Principal(IdentityKind.CLIENT, "alice", FULL_ACCESS, has_password=True), ""),
+        (Principal(IdentityKind.USER, "alice", FULL_ACCESS), "alice"),
+        (Principal(IdentityKind.USER, "alice", FULL_ACCESS, has_password=True), ""),
         (Principal(IdentityKind.MASTER, "alice", FULL_ACCESS), ""),
     ],
 )

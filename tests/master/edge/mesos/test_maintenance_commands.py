@@ -6,7 +6,7 @@ import pytest
 
 from master.edge.mesos.maintenance_commands import MACHINES_MAX, changed_agents, maintenance_command
 from master.registry.agents import DrainAgent
-from master.registry.maintenance import BringMachines
+from master.registry.maintenance import SetMachineMode
 from master.registry.records import Drain, MachineId
 from protos.mesos.v1.master import master_pb2
 from tests.master.led_cluster import AGENT, AGENT_INFO, a_cluster_with_agent_and_framework
@@ -48,8 +48,8 @@ def test_invalid_machines_are_refused(machines: Any, why: str) -> None:
 def test_the_agents_of_a_machine_are_drained(machine: Any, is_there: bool) -> None:
     state = a_cluster_with_agent_and_framework().leader.state
     command = maintenance_command(start([machine]))
-    assert isinstance(command, BringMachines)
+    assert isinstance(command, SetMachineMode)
     drained = [DrainAgent(AGENT, Drain(5))] if is_there else []
     assert list(changed_agents(state, command, now_ms=5)) == drained
-    up = BringMachines((MachineId(AGENT_INFO.hostname),), False)
+    up = SetMachineMode((MachineId(AGENT_INFO.hostname),), False)
     assert list(changed_agents(state, up, now_ms=5)) == []

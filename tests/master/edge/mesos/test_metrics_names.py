@@ -7,7 +7,7 @@ from master.edge.mesos.metrics_names import Samples, mesos_metrics
 from master.edge.metrics import MasterMetrics
 from master.edge.state_metrics import StateCollector
 from master.registry.outcome import Applied
-from master.registry.tasks import ReportTask
+from master.registry.tasks import UpdateTaskStatus
 from replication.replicated_log import LogStatus
 from tests.master.led_cluster import (
     FRAMEWORK,
@@ -64,7 +64,7 @@ def test_ends_and_messages_are_counted() -> None:
     cluster.report(a_report(TaskState.FAILED, 2, fence=fence))
     record = cluster.registry.tasks[FRAMEWORK, TASK]
     report = a_report(TaskState.FAILED, 2, fence=fence)
-    metrics.command_decided(ReportTask(report), Applied(record, reports=(report,)))
+    metrics.command_decided(UpdateTaskStatus(report), Applied(record, reports=(report,)))
     metrics.called("scheduler", "ACCEPT")
     numbers = shown(cluster, registry)
     assert numbers["master/tasks_failed"] == 1.0

@@ -174,7 +174,7 @@ def test_a_download_that_breaks_off_does_not_look_complete() -> None:
 
 
 def test_files_are_only_for_clients_with_the_permission_to_read_them() -> None:
-    developer = Principal(IdentityKind.CLIENT, "bob", Grant(Level.DEVELOPER))
+    developer = Principal(IdentityKind.USER, "bob", Grant(Level.DEVELOPER))
 
     async def test(agents: AgentPages, _client: Client) -> None:
         with acting_for(developer), pytest.raises(AgentUnavailable, match="permission logs only"):
@@ -196,7 +196,7 @@ def test_agents_learn_for_whom_a_master_asks(tmp_path: Path) -> None:
 
     async def test(agents: AgentPages, _client: Client) -> None:
         AccessLog(tmp_path).begin_call("10.0.0.7")
-        operator = Principal(IdentityKind.CLIENT, "olga", Grant(Level.OPERATOR))
+        operator = Principal(IdentityKind.USER, "olga", Grant(Level.OPERATOR))
         for principal in (operator, replace(operator, has_password=True)):
             with acting_for(principal):
                 await agents.folder(TASK)

@@ -70,7 +70,7 @@ def test_the_command_of_a_task_is_only_for_those_who_may_read_its_output() -> No
 
     def shown_to(name: str, level: Level) -> str:
         about = {"framework_id": FRAMEWORK, "id": TASK}
-        with acting_for(Principal(IdentityKind.CLIENT, name, Grant(level))):
+        with acting_for(Principal(IdentityKind.USER, name, Grant(level))):
             answer = asyncio.run(questions.answer("task", about))
         assert answer["task"]["state"] == "running"
         return str(answer["command"])

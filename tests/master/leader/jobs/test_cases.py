@@ -6,8 +6,8 @@ from master.edge.registry_codec import SnapshotDecoder, snapshot_chunks
 from master.leader.proposing import propose
 from master.registry.agents import DrainAgent
 from master.registry.jobs.records import JobState
-from master.registry.jobs.starting import StartInstances, StartsOnAgent
-from master.registry.jobs.submitting import JobOrder, OrderJob, SubmitJob
+from master.registry.jobs.starting import AgentAssignment, StartInstances
+from master.registry.jobs.submitting import ControlJob, JobAction, SubmitJob
 from master.registry.records import Drain
 from master.registry.restored_cluster import begin_restored_cluster
 from master.registry.snapshot import capture
@@ -60,7 +60,7 @@ def test_03_starts_of_a_deposed_leader_are_refused() -> None:
     cluster = JobCluster()
     cluster.connect("a1")
     cluster.submit(count=3)
-    old = StartInstances(cluster.job().info.name, (StartsOnAgent(AgentId("a1"), (2,)),))
+    old = StartInstances(cluster.job().info.name, (AgentAssignment(AgentId("a1"), (2,)),))
     from_old_leader = propose(cluster.leader.state, old, cluster.now_ms)
     cluster.elect("m2")
     cluster._apply(from_old_leader.entry)
@@ -259,7 +259,7 @@ def test_a_restart_replaces_running_instances_also_after_a_failover() -> None:
     cluster = JobCluster()
     cluster.connect("a1")
     name = cluster.submit(count=2)
-    cluster.decide(OrderJob(name, JobOrder.RESTART))
+    cluster.decide(ControlJob(name, JobAction.RESTART))
     cluster.elect("m2")
     cluster.connect("a1")
     cluster.wait(1_000)

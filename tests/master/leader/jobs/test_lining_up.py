@@ -2,7 +2,7 @@
 
 from master.leader.jobs.lining_up import WAIT_MAX_MS
 from master.registry.jobs.records import JobState
-from master.registry.jobs.submitting import JobOrder
+from master.registry.jobs.submitting import JobAction
 from master.views.job_rows import explanation
 from tests.master.job_cluster import JobCluster, an_agent
 from trimast.model.ids import AgentId, JobName, TaskId
@@ -113,7 +113,7 @@ def test_a_held_job_gets_its_waiting_instances_back() -> None:
     cluster = a_cluster()
     name = cluster.submit(count=20)
     cluster.end("job.0.0")
-    cluster.order(name, JobOrder.HOLD)
+    cluster.order(name, JobAction.HOLD)
     assert in_line(cluster) == []
     cluster.end(*cluster.all_running)
     assert cluster.all_running == []

@@ -3,7 +3,7 @@
 import pytest
 
 from master.registry.jobs.records import JobState
-from master.registry.jobs.submitting import JobOrder
+from master.registry.jobs.submitting import JobAction
 from master.views.job_rows import open_instances
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import a_task
@@ -114,10 +114,10 @@ def test_a_held_job_starts_nothing_until_it_is_released() -> None:
     cluster = JobCluster()
     cluster.connect("a1", an_agent(cpus=1))
     name = cluster.submit(count=3)
-    cluster.order(name, JobOrder.HOLD)
+    cluster.order(name, JobAction.HOLD)
     cluster.end("job.0.0")
     assert cluster.all_running == []
-    cluster.order(name, JobOrder.RELEASE)
+    cluster.order(name, JobAction.RELEASE)
     assert cluster.all_running == ["job.1.0"]
 
 
@@ -125,11 +125,11 @@ def test_a_cancelled_job_is_stopped_and_can_be_retried() -> None:
     cluster = JobCluster()
     cluster.connect("a1", an_agent(cpus=2))
     name = cluster.submit(count=5)
-    cluster.order(name, JobOrder.CANCEL)
+    cluster.order(name, JobAction.CANCEL)
     assert cluster.killed == {"job.0.0", "job.1.0"}
     cluster.end("job.0.0", "job.1.0", state=TaskState.KILLED)
     assert cluster.state() is JobState.CANCELLED
-    cluster.order(name, JobOrder.RETRY)
+    cluster.order(name, JobAction.RETRY)
     assert cluster.all_running == ["job.0.1", "job.1.1"]
 
 
@@ -158,8 +158,8 @@ def test_frameworks_and_jobs_share_agents() -> None:
     assert len(cluster.all_running) == 4, "one task of the framework, and three of the job"
 
 
-@pytest.mark.parametrize("order", [JobOrder.CANCEL, JobOrder.HOLD, JobOrder.RETRY])
-def test_orders_to_unknown_jobs_are_refused(order: JobOrder) -> None:
+@pytest.mark.parametrize("order", [JobAction.CANCEL, JobAction.HOLD, JobAction.RETRY])
+def test_orders_to_unknown_jobs_are_refused(order: JobAction) -> None:
     cluster = JobCluster()
     cluster.order(cluster.submit(name="one"), order)
     assert list(cluster.registry.jobs.records) == ["one"]

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from master.jobs.fitting import number_fitting
 from master.registry.agents import DrainAgent
-from master.registry.jobs.submitting import JobOrder
+from master.registry.jobs.submitting import JobAction
 from master.registry.records import Drain
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import SETTINGS
@@ -47,7 +47,7 @@ class Chaos:
             self.cluster.decide(DrainAgent(agent_id, None))
             self._connect(agent_id)
         for name in self.names:
-            self.cluster.order(name, JobOrder.RELEASE)
+            self.cluster.order(name, JobAction.RELEASE)
         for _ in range(300):
             self.cluster.end(*self.cluster.all_running, wait_ms=4_000)
 
@@ -105,7 +105,7 @@ class Chaos:
 
     def _order(self) -> None:
         if self.names:
-            order = self.random.choice(list(JobOrder))
+            order = self.random.choice(list(JobAction))
             self.cluster.order(self.random.choice(self.names), order)
 
     def _trouble(self) -> None:

@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from master.leader.jobs.reporting import MESSAGE_CHARS_MAX
 from master.registry.jobs.records import JobState
-from master.registry.tasks import OrderKill
+from master.registry.tasks import RequestKill
 from master.views.job_rows import explanation
 from tests.master.job_cluster import JobCluster
 from trimast.model.ids import AgentId, TaskId
@@ -40,7 +40,7 @@ def test_a_task_that_a_user_kills_is_not_retried() -> None:
     cluster = JobCluster()
     cluster.connect("a1")
     cluster.submit(retries=1, health=HEALTH)
-    cluster.decide(OrderKill(JOBS, TaskId("job.0.0"), None))
+    cluster.decide(RequestKill(JOBS, TaskId("job.0.0"), None))
     cluster.end("job.0.0", state=TaskState.KILLED)
     assert cluster.state() is JobState.FAILED
 

@@ -4,7 +4,7 @@ import pytest
 
 from master.registry.jobs.records import JobState, StopReason
 from master.registry.jobs.stopping import StopInstances
-from master.registry.jobs.submitting import JobOrder
+from master.registry.jobs.submitting import JobAction
 from tests.master.job_cluster import JobCluster, an_agent
 from trimast.model.ids import AgentId
 from trimast.model.task_lifecycle import TaskState
@@ -22,7 +22,7 @@ def with_a_task_of_an_earlier_job() -> JobCluster:
     cluster.wait(LOST_MS)
     cluster.end("job.0.1")
     assert cluster.state() is JobState.DONE
-    cluster.order(first, JobOrder.FORGET)
+    cluster.order(first, JobAction.FORGET)
     return cluster
 
 

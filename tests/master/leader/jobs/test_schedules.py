@@ -7,8 +7,8 @@ import pytest
 
 from master.leader.jobs.schedules import CHECKED_EVERY_MS
 from master.registry.jobs.records import JobState
-from master.registry.jobs.schedules import RUNS_KEPT, RunSchedule
-from master.registry.jobs.submitting import JobOrder, SubmitJob
+from master.registry.jobs.schedules import RUNS_KEPT, RunCronJob
+from master.registry.jobs.submitting import JobAction, SubmitJob
 from master.views.job_rows import explanation, job_row
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import WALL_OFFSET_MS
@@ -97,7 +97,7 @@ def test_18_two_leaders_start_a_run_once() -> None:
     cluster = scheduled()
     cluster.now_ms += 10 * MINUTE_MS - 500
     cluster.wait(1_000)
-    run = RunSchedule(NIGHTLY, HOUR_MS + 10 * MINUTE_MS)
+    run = RunCronJob(NIGHTLY, HOUR_MS + 10 * MINUTE_MS)
     cluster.elect("m2")
     cluster.decide(run)
     cluster.wait(2_000)
@@ -151,23 +151,23 @@ def test_a_schedule_can_be_changed_held_and_cancelled() -> None:
     cluster.submit(name=NIGHTLY, cron="0 * * * *", command=["other"])
     pass_time(cluster, 59)
     assert runs(cluster) == []
-    cluster.order(NIGHTLY, JobOrder.HOLD)
+    cluster.order(NIGHTLY, JobAction.HOLD)
     pass_time(cluster, 5)
     assert runs(cluster) == []
-    cluster.order(NIGHTLY, JobOrder.RELEASE)
+    cluster.order(NIGHTLY, JobAction.RELEASE)
     pass_time(cluster, 56)
     assert runs(cluster) == ["03:00Z"]
     assert cluster.started[0].task.command.value == "other"
-    cluster.order(NIGHTLY, JobOrder.CANCEL)
+    cluster.order(NIGHTLY, JobAction.CANCEL)
     assert cluster.state(NIGHTLY) is JobState.CANCELLED
     cluster.wait(2 * CHECKED_EVERY_MS)
     assert cluster.leader.state.jobs.schedules == {}
 
 
 @pytest.mark.parametrize(
-    ("stop", "go_on"), [(JobOrder.HOLD, JobOrder.RELEASE), (JobOrder.CANCEL, JobOrder.RETRY)]
+    ("stop", "go_on"), [(JobAction.HOLD, JobAction.RELEASE), (JobAction.CANCEL, JobAction.RETRY)]
 )
-def test_runs_that_were_not_wanted_are_not_made_up_for(stop: JobOrder, go_on: JobOrder) -> None:
+def test_runs_that_were_not_wanted_are_not_made_up_for(stop: JobAction, go_on: JobAction) -> None:
     cluster = scheduled("0 * * * *")
     pass_time(cluster, 55)
     cluster.order(NIGHTLY, stop)

@@ -7,7 +7,7 @@ import pytest
 from master.registry.jobs.killing import stop_task
 from master.registry.jobs.records import JobState, StopReason
 from master.registry.jobs.stopping import StopInstances
-from master.registry.jobs.submitting import JobOrder, OrderJob
+from master.registry.jobs.submitting import ControlJob, JobAction
 from tests.master.job_cluster import JobCluster, an_agent
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.task_lifecycle import TaskState
@@ -59,7 +59,7 @@ def test_an_update_goes_on() -> None:
 
 def test_a_cancelled_job_ends_and_its_task_is_killed_if_the_agent_returns() -> None:
     cluster = with_a_dead_machine()
-    cluster.decide(OrderJob(JOB, JobOrder.CANCEL))
+    cluster.decide(ControlJob(JOB, JobAction.CANCEL))
     cluster.wait(LOST_MS)
     assert (cluster.state(), alive(cluster)) == (JobState.CANCELLED, [])
     cluster.connect(DEAD, an_agent(cpus=1))

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from master.leader.jobs.waiting import KEPT_AFTER_MS
 from master.registry.jobs.records import JobState
-from master.registry.jobs.submitting import JobOrder
+from master.registry.jobs.submitting import JobAction
 from master.views.job_rows import explanation
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import SETTINGS
@@ -122,7 +122,7 @@ def test_an_instance_that_has_failed_for_good_cancels_the_others() -> None:
     assert cluster.killed == {"gang.0.0", "gang.2.0", "gang.3.0"}
     cluster.end(*cluster.all_running, state=TaskState.KILLED)
     assert cluster.state("gang") is JobState.CANCELLED
-    cluster.order(name, JobOrder.RETRY)
+    cluster.order(name, JobAction.RETRY)
     cluster.wait(TICK_MS)
     assert len(of_gang(cluster)) == 4
 

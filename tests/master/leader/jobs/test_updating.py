@@ -10,7 +10,7 @@ from master.leader.state import LeaderState
 from master.registry.agents import DrainAgent
 from master.registry.jobs.records import JobState
 from master.registry.jobs.starting import StartInstances
-from master.registry.jobs.submitting import JobOrder
+from master.registry.jobs.submitting import JobAction
 from master.registry.records import Drain
 from master.views.job_rows import explanation, job_row
 from tests.master.job_cluster import JobCluster, an_agent
@@ -137,7 +137,7 @@ def test_20_a_description_that_has_failed_is_tried_again_only_if_that_is_ordered
         cluster.deploy("bad")
         cluster.settle(2_000, fails="bad")
     assert len(cluster.started) == started
-    cluster.order(cluster.job("web").info.name, JobOrder.RETRY)
+    cluster.order(cluster.job("web").info.name, JobAction.RETRY)
     assert (cluster.job("web").version, cluster.job("web").is_updating) == (3, True)
     cluster.settle(60_000)
     assert cluster.count("bad") == 5, "it was not to blame"
@@ -199,7 +199,7 @@ def test_a_start_that_an_update_has_overtaken_gives_back_what_it_was_promised() 
 
 def test_a_held_service_is_not_updated() -> None:
     cluster = a_service()
-    cluster.order(cluster.job("web").info.name, JobOrder.HOLD)
+    cluster.order(cluster.job("web").info.name, JobAction.HOLD)
     cluster.deploy("v2")
     cluster.settle(3_000)
     assert cluster.count("v1") == 5
@@ -207,7 +207,7 @@ def test_a_held_service_is_not_updated() -> None:
 
 def test_a_cancelled_service_has_to_be_started_again_first() -> None:
     cluster = a_service()
-    cluster.order(cluster.job("web").info.name, JobOrder.CANCEL)
+    cluster.order(cluster.job("web").info.name, JobAction.CANCEL)
     cluster.deploy("v2")
     assert cluster.job("web").version == 1
 
@@ -293,7 +293,7 @@ def restarted(cluster: Service) -> int:
 
 def test_a_service_is_restarted_one_instance_after_the_other() -> None:
     cluster = a_service()
-    cluster.order(cluster.job("web").info.name, JobOrder.RESTART)
+    cluster.order(cluster.job("web").info.name, JobAction.RESTART)
     cluster.settle(1_000)
     assert (restarted(cluster), len(cluster.all_running)) == (1, 5)
     [_, progress, *_] = explanation(cluster.leader.state, cluster.job("web"))
@@ -309,7 +309,7 @@ def test_a_service_is_restarted_one_instance_after_the_other() -> None:
 
 def test_a_restart_goes_on_after_a_failover() -> None:
     cluster = a_service()
-    cluster.order(cluster.job("web").info.name, JobOrder.RESTART)
+    cluster.order(cluster.job("web").info.name, JobAction.RESTART)
     cluster.settle(1_000)
     cluster.elect("m2")
     cluster.connect("a1", an_agent(cpus=20, mem_mib=9_000))
@@ -321,7 +321,7 @@ def test_a_restart_goes_on_after_a_failover() -> None:
 
 def test_a_restart_waits_for_instances_that_do_not_come_back() -> None:
     cluster = a_service()
-    cluster.order(cluster.job("web").info.name, JobOrder.RESTART)
+    cluster.order(cluster.job("web").info.name, JobAction.RESTART)
     cluster.wait(1_000)
     cluster.end(*cluster.killed, state=TaskState.KILLED)
     cluster.end("web.0.1", state=TaskState.FAILED)
@@ -332,7 +332,7 @@ def test_a_restart_waits_for_instances_that_do_not_come_back() -> None:
 
 def test_fewer_instances_during_a_restart_stop_only_those_beyond() -> None:
     cluster = a_service()
-    cluster.order(cluster.job("web").info.name, JobOrder.RESTART)
+    cluster.order(cluster.job("web").info.name, JobAction.RESTART)
     cluster.deploy(count=4)
     cluster.settle(1_000)
     assert (restarted(cluster), len(cluster.all_running)) == (1, 4)

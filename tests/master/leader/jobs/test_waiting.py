@@ -9,7 +9,7 @@ from master.leader.jobs.waiting import KEPT_AFTER_MS, PREEMPTED_AFTER_MS
 from master.registry.agents import DrainAgent
 from master.registry.command import Entry
 from master.registry.jobs.records import JobState
-from master.registry.jobs.submitting import JobOrder, OrderJob
+from master.registry.jobs.submitting import ControlJob, JobAction
 from master.registry.records import Drain
 from master.registry.snapshot import capture
 from master.views.job_rows import explanation
@@ -44,10 +44,10 @@ def test_19_a_job_that_waits_in_vain_ends_with_the_reason(end: str) -> None:
     if end == "failed":
         cluster.end("first.0.0", state=TaskState.FAILED)
     else:
-        cluster.order(first, JobOrder.CANCEL)
+        cluster.order(first, JobAction.CANCEL)
         cluster.end("first.0.0", state=TaskState.KILLED)
     if end == "removed":
-        cluster.order(first, JobOrder.FORGET)
+        cluster.order(first, JobAction.FORGET)
     cluster.wait(2_000)
     assert cluster.state("second") is JobState.CANCELLED
     assert cluster.job("second").cancelled.startswith("it waits for first, which ")
@@ -62,7 +62,7 @@ def test_a_job_that_has_succeeded_can_be_forgotten_before_others_start() -> None
     cluster.submit(name="report", after=["first", "long"])
     cluster.submit(name="each", after=["first"], cron="0 * * * *")
     cluster.end("first.0.0")
-    cluster.order(first, JobOrder.FORGET)
+    cluster.order(first, JobAction.FORGET)
     cluster.submit(name="first", command=["false"])
     cluster.elect("m2")
     cluster.connect("a1")
@@ -171,7 +171,7 @@ def test_14_instances_that_were_stopped_in_vain_run_again_and_have_not_failed() 
     cluster = preempting_cluster()
     cluster.submit(name="urgent", priority=10)
     cluster.wait(PREEMPTED_AFTER_MS + 2_000)
-    cluster.order(JobName("urgent"), JobOrder.CANCEL)
+    cluster.order(JobName("urgent"), JobAction.CANCEL)
     cluster.end("new.0.0", state=TaskState.KILLED)
     cluster.wait(2_000)
     assert cluster.all_running == ["new.0.1", "old.0.0"]
@@ -186,8 +186,8 @@ def test_a_job_that_was_removed_a_moment_ago_does_no_harm() -> None:
         cluster.submit(name=name, cpus=99)
     cluster.submit(name="second", after=["first"])
     for name in ("large", "first", "second"):
-        for order in (JobOrder.CANCEL, JobOrder.FORGET):
-            command = OrderJob(JobName(name), order)
+        for order in (JobAction.CANCEL, JobAction.FORGET):
+            command = ControlJob(JobName(name), order)
             cluster._apply(Entry(cluster.registry.epoch, 0, command))
     cluster.connect("a2")
     cluster.wait(KEPT_AFTER_MS + 2_000)

@@ -3,13 +3,13 @@
 import pytest
 from msgspec.structs import replace
 
-from master.registry.access.authority import EndRotation, RotateAuthority, SwitchAuthority
+from master.registry.access.authority import FinishRotation, RotateAuthority, SwitchAuthority
 from master.registry.access.command import AccessCommand, RecordAction
 from master.registry.access.identities import (
     KEYS_MAX,
     CreateToken,
-    EndToken,
-    Enroll,
+    DeleteToken,
+    EnrollIdentity,
     GrantAccess,
     RevokeIdentity,
 )
@@ -28,7 +28,7 @@ from trimast.model.access_records import IdentityRecord
 from trimast.model.identity import IdentityKind
 from trimast.model.refusal import RefusalReason, Refused
 
-FOR_ALICE = replace(FOR_AGENTS, digest=b"for alice", kind=IdentityKind.CLIENT, name="alice")
+FOR_ALICE = replace(FOR_AGENTS, digest=b"for alice", kind=IdentityKind.USER, name="alice")
 DEVELOPER = Grant(Level.DEVELOPER)
 
 
@@ -64,73 +64,75 @@ def test_a_founded_cluster_has_an_authority_and_an_administrator() -> None:
 
 def test_without_an_authority_in_the_registry_its_certificates_are_enough() -> None:
     state = AccessState()
-    assert state.knows(IdentityKind.CLIENT, "anybody", b"any key")
+    assert state.knows(IdentityKind.USER, "anybody", b"any key")
     assert state.grant_of("anybody") == FULL_ACCESS
     assert "no authority" in why_not(state, CreateToken(FOR_AGENTS))
 
 
 def test_a_token_is_exchanged_for_identities_until_it_is_used_up() -> None:
-    state = founded(CreateToken(FOR_AGENTS), Enroll(FOR_AGENTS.digest, AGENT))
+    state = founded(CreateToken(FOR_AGENTS), EnrollIdentity(FOR_AGENTS.digest, AGENT))
     assert state.knows(IdentityKind.AGENT, "S7", AGENT.keys[0])
-    again = Enroll(FOR_AGENTS.digest, an_agent("S8", AGENT.keys[0])).change(state, 1_000)
+    again = EnrollIdentity(FOR_AGENTS.digest, an_agent("S8", AGENT.keys[0])).change(state, 1_000)
     assert isinstance(again, Refused)
     assert again.reason is RefusalReason.NOTHING_TO_DO, "the first answer was lost"
     assert state.names_of_keys[AGENT.keys[0]] == (IdentityKind.AGENT, "S7")
     assert state.tokens[FOR_AGENTS.digest].uses == 1
-    Enroll(FOR_AGENTS.digest, an_agent("S8", b"8")).change(state, 1_000)
-    used_up = why_not(state, Enroll(FOR_AGENTS.digest, an_agent("S9", b"9")))
+    EnrollIdentity(FOR_AGENTS.digest, an_agent("S8", b"8")).change(state, 1_000)
+    used_up = why_not(state, EnrollIdentity(FOR_AGENTS.digest, an_agent("S9", b"9")))
     assert used_up == "the token is used up"
 
 
 @pytest.mark.parametrize(
     ("enroll", "at_ms", "reason"),
     [
-        (Enroll(b"unknown", AGENT), 1_000, "does not know the token"),
-        (Enroll(FOR_AGENTS.digest, AGENT), 5_000, "has expired"),
+        (EnrollIdentity(b"unknown", AGENT), 1_000, "does not know the token"),
+        (EnrollIdentity(FOR_AGENTS.digest, AGENT), 5_000, "has expired"),
         (
-            Enroll(FOR_AGENTS.digest, replace(M1, keys=(b"x",))),
+            EnrollIdentity(FOR_AGENTS.digest, replace(M1, keys=(b"x",))),
             1_000,
             "agents, not for masters",
         ),
         (
-            Enroll(FOR_ALICE.digest, replace(ALICE, name="bob", keys=(b"x",))),
+            EnrollIdentity(FOR_ALICE.digest, replace(ALICE, name="bob", keys=(b"x",))),
             1_000,
             "for alice, not for bob",
         ),
     ],
 )
-def test_other_tokens_are_refused(enroll: Enroll, at_ms: int, reason: str) -> None:
+def test_other_tokens_are_refused(enroll: EnrollIdentity, at_ms: int, reason: str) -> None:
     state = founded(CreateToken(FOR_AGENTS), CreateToken(FOR_ALICE))
     assert reason in why_not(state, enroll, at_ms)
 
 
 def test_a_machine_cannot_take_the_name_of_another() -> None:
-    state = founded(CreateToken(FOR_AGENTS), Enroll(FOR_AGENTS.digest, AGENT))
-    taken = why_not(state, Enroll(FOR_AGENTS.digest, replace(AGENT, keys=(b"x",))))
+    state = founded(CreateToken(FOR_AGENTS), EnrollIdentity(FOR_AGENTS.digest, AGENT))
+    taken = why_not(state, EnrollIdentity(FOR_AGENTS.digest, replace(AGENT, keys=(b"x",))))
     assert taken == "another machine is agent S7; revoke it first"
 
 
 def test_a_client_may_have_several_machines() -> None:
     many = replace(FOR_ALICE, uses=KEYS_MAX)
-    state = founded(CreateToken(many), Enroll(many.digest, replace(ALICE, keys=(b"laptop",))))
-    assert state.knows(IdentityKind.CLIENT, "alice", b"laptop")
-    assert state.knows(IdentityKind.CLIENT, "alice", ALICE.keys[0])
+    state = founded(
+        CreateToken(many), EnrollIdentity(many.digest, replace(ALICE, keys=(b"laptop",)))
+    )
+    assert state.knows(IdentityKind.USER, "alice", b"laptop")
+    assert state.knows(IdentityKind.USER, "alice", ALICE.keys[0])
     for number in range(KEYS_MAX - 2):
         key = str(number).encode()
-        Enroll(many.digest, replace(ALICE, keys=(key,))).change(state, 1_000)
-    too_many = why_not(state, Enroll(many.digest, replace(ALICE, keys=(b"x",))))
+        EnrollIdentity(many.digest, replace(ALICE, keys=(key,))).change(state, 1_000)
+    too_many = why_not(state, EnrollIdentity(many.digest, replace(ALICE, keys=(b"x",))))
     assert "has 16 machines already" in too_many
 
 
 def test_a_revoked_identity_is_refused_at_once() -> None:
     state = founded(
         CreateToken(FOR_AGENTS),
-        Enroll(FOR_AGENTS.digest, AGENT),
+        EnrollIdentity(FOR_AGENTS.digest, AGENT),
         GrantAccess("bob", FULL_ACCESS),
         CreateToken(replace(FOR_ALICE, name="bob")),
-        Enroll(FOR_ALICE.digest, replace(ALICE, name="bob", keys=(b"bob",))),
+        EnrollIdentity(FOR_ALICE.digest, replace(ALICE, name="bob", keys=(b"bob",))),
         RevokeIdentity(IdentityKind.AGENT, "S7"),
-        RevokeIdentity(IdentityKind.CLIENT, "alice"),
+        RevokeIdentity(IdentityKind.USER, "alice"),
     )
     assert not state.knows(IdentityKind.AGENT, "S7", AGENT.keys[0])
     assert state.grant_of("alice") is None
@@ -140,13 +142,13 @@ def test_a_revoked_identity_is_refused_at_once() -> None:
 def test_a_revoked_master_cannot_join_again_with_its_key() -> None:
     state = founded(CreateToken(replace(FOR_AGENTS, kind=M1.kind)), RevokeIdentity(M1.kind, "m1"))
     assert state.revoked_masters == M1.keys
-    assert "was revoked" in why_not(state, Enroll(FOR_AGENTS.digest, M1))
+    assert "was revoked" in why_not(state, EnrollIdentity(FOR_AGENTS.digest, M1))
 
 
 def test_the_last_administrator_stays() -> None:
     state = founded(GrantAccess("bob", FULL_ACCESS))
     for command in (
-        RevokeIdentity(IdentityKind.CLIENT, "alice"),
+        RevokeIdentity(IdentityKind.USER, "alice"),
         GrantAccess("alice", DEVELOPER),
         GrantAccess("alice", None),
     ):
@@ -164,12 +166,12 @@ def test_permissions_are_changed_and_taken_away() -> None:
 
 def test_an_authority_is_replaced_in_three_steps() -> None:
     state = founded()
-    for too_early in (SwitchAuthority(), EndRotation()):
+    for too_early in (SwitchAuthority(), FinishRotation()):
         assert "no rotation" in why_not(state, too_early)
     for step, authorities in (
         (RotateAuthority(NEXT_AUTHORITY), [AUTHORITY, NEXT_AUTHORITY]),
         (SwitchAuthority(), [NEXT_AUTHORITY, AUTHORITY]),
-        (EndRotation(), [NEXT_AUTHORITY]),
+        (FinishRotation(), [NEXT_AUTHORITY]),
     ):
         step.change(state, 1_000)
         assert [*state.authorities] == authorities
@@ -177,8 +179,8 @@ def test_an_authority_is_replaced_in_three_steps() -> None:
 
 def test_ended_tokens_are_forgotten() -> None:
     state = founded(CreateToken(FOR_AGENTS), CreateToken(FOR_ALICE))
-    EndToken(FOR_ALICE.digest).change(state, 1_000)
-    assert "no such token" in why_not(state, EndToken(FOR_ALICE.digest))
+    DeleteToken(FOR_ALICE.digest).change(state, 1_000)
+    assert "no such token" in why_not(state, DeleteToken(FOR_ALICE.digest))
     CreateToken(replace(FOR_ALICE, ends_at_ms=9_000)).change(state, 6_000)
     assert list(state.tokens) == [FOR_ALICE.digest]
 

@@ -8,12 +8,12 @@ from master.registry.apply import apply
 from master.registry.command import Command, Entry
 from master.registry.frameworks import AdmitFramework, RemoveFramework
 from master.registry.jobs.records import StopReason
-from master.registry.jobs.schedules import RunSchedule
+from master.registry.jobs.schedules import RunCronJob
 from master.registry.jobs.stopping import StopInstances
-from master.registry.jobs.submitting import JobOrder, OrderJob, SubmitJob
+from master.registry.jobs.submitting import ControlJob, JobAction, SubmitJob
 from master.registry.outcome import Applied, Outcome
 from master.registry.state import RegistryState
-from master.registry.tasks import OrderKill
+from master.registry.tasks import RequestKill
 from tests.master.led_cluster import (
     FRAMEWORK,
     FRAMEWORK_INFO,
@@ -33,11 +33,11 @@ JOB = JobName("deploy")
 SERVICE = job_from_fields({"name": JOB, "command": "serve", "service": True})
 OF_OTHERS: list[Command] = [
     SubmitJob(replace(SERVICE, count=2)),
-    OrderJob(JOB, JobOrder.CANCEL),
+    ControlJob(JOB, JobAction.CANCEL),
     StopInstances(JOB, (0,), StopReason.MOVED),
-    OrderKill(JOBS, TaskId("deploy.0.0"), None),
-    OrderKill(JOBS, TaskId("no number"), None),
-    OrderKill(FRAMEWORK, TASK, None),
+    RequestKill(JOBS, TaskId("deploy.0.0"), None),
+    RequestKill(JOBS, TaskId("no number"), None),
+    RequestKill(FRAMEWORK, TASK, None),
     RemoveFramework(FRAMEWORK, None),
 ]
 
@@ -89,13 +89,13 @@ def test_owners_operators_and_the_leader_change_it(command: Command) -> None:
 
 def test_users_of_the_machine_and_clients_with_a_password_are_not_in_the_registry() -> None:
     for name in ("root", "dora"):
-        outcome = Cluster().decide(OrderJob(JOB, JobOrder.CANCEL), name, is_enrolled=False)
+        outcome = Cluster().decide(ControlJob(JOB, JobAction.CANCEL), name, is_enrolled=False)
         assert isinstance(outcome, Applied)
 
 
 def test_a_cluster_without_an_authority_has_no_permissions() -> None:
     cluster = Cluster(is_founded=False)
-    assert isinstance(cluster.decide(OrderJob(JOB, JobOrder.CANCEL), "dora"), Applied)
+    assert isinstance(cluster.decide(ControlJob(JOB, JobAction.CANCEL), "dora"), Applied)
 
 
 def test_of_two_clients_with_the_same_new_name_the_second_is_refused() -> None:
@@ -121,26 +121,26 @@ def test_a_launch_of_an_earlier_job_does_not_belong_to_the_owner_of_its_name() -
 def test_permissions_may_have_ended_since_the_leader_was_asked() -> None:
     cluster = Cluster()
     cluster.decide(GrantAccess("olga", Grant(Level.DEVELOPER, ("team/*",))))
-    assert not is_allowed(cluster.decide(OrderJob(JOB, JobOrder.CANCEL), "olga"))
+    assert not is_allowed(cluster.decide(ControlJob(JOB, JobAction.CANCEL), "olga"))
     new = SubmitJob(replace(SERVICE, name=JobName("new")))
     assert not is_allowed(cluster.decide(new, "olga"))
-    cluster.decide(RevokeIdentity(IdentityKind.CLIENT, "carl"))
+    cluster.decide(RevokeIdentity(IdentityKind.USER, "carl"))
     cluster.decide(GrantAccess("carl", None))
-    assert not is_allowed(cluster.decide(OrderJob(JOB, JobOrder.CANCEL), "carl"))
+    assert not is_allowed(cluster.decide(ControlJob(JOB, JobAction.CANCEL), "carl"))
 
 
 LIMITED = Grant(Level.DEVELOPER, ("team/*",), ("nobody",))
 
 
-@pytest.mark.parametrize("order", [JobOrder.RESTART, JobOrder.RETRY, JobOrder.RELEASE])
-def test_instances_are_started_again_by_the_present_permissions(order: JobOrder) -> None:
+@pytest.mark.parametrize("order", [JobAction.RESTART, JobAction.RETRY, JobAction.RELEASE])
+def test_instances_are_started_again_by_the_present_permissions(order: JobAction) -> None:
     cluster = Cluster()
     cluster.decide(GrantAccess("carl", LIMITED))
-    outcome = cluster.decide(OrderJob(JOB, order), "carl")
+    outcome = cluster.decide(ControlJob(JOB, order), "carl")
     assert isinstance(outcome, Refused)
     assert outcome.detail == "carl: role '*' is not among the allowed ones: team/*"
     assert not is_allowed(cluster.decide(StopInstances(JOB, (0,), StopReason.MOVED), "carl"))
-    assert isinstance(cluster.decide(OrderJob(JOB, JobOrder.CANCEL), "carl"), Applied)
+    assert isinstance(cluster.decide(ControlJob(JOB, JobAction.CANCEL), "carl"), Applied)
 
 
 @pytest.mark.parametrize("grant", [LIMITED, None])
@@ -149,9 +149,9 @@ def test_a_schedule_is_held_when_its_owner_may_not_run_it_any_more(grant: Grant 
     fields = {"name": "tick", "command": "x", "cron": "* * * * *"}
     cluster.decide(SubmitJob(job_from_fields(fields)), "carl")
     tick = JobName("tick")
-    cluster.decide(RunSchedule(tick, 60_000))
+    cluster.decide(RunCronJob(tick, 60_000))
     assert len(cluster.state.jobs.records) == 3
     cluster.decide(GrantAccess("carl", grant))
-    cluster.decide(RunSchedule(tick, 120_000))
+    cluster.decide(RunCronJob(tick, 120_000))
     assert len(cluster.state.jobs.records) == 3
     assert cluster.state.jobs.records[tick].held.startswith("carl")

@@ -2,7 +2,12 @@
 
 from msgspec.structs import replace
 
-from master.registry.access.identities import CreateToken, Enroll, GrantAccess, RevokeIdentity
+from master.registry.access.identities import (
+    CreateToken,
+    EnrollIdentity,
+    GrantAccess,
+    RevokeIdentity,
+)
 from master.registry.outcome import Applied, Outcome
 from tests.master.registry.access.commands import ALICE, FOR_AGENTS
 from tests.master.registry.access.test_owners import Cluster
@@ -10,9 +15,9 @@ from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
 from trimast.model.refusal import RefusalReason, Refused
 
-FOR_CARL = replace(FOR_AGENTS, digest=b"for carl", kind=IdentityKind.CLIENT, name="carl")
+FOR_CARL = replace(FOR_AGENTS, digest=b"for carl", kind=IdentityKind.USER, name="carl")
 CARL = replace(ALICE, name="carl", keys=(b"key of carl",))
-REVOKE = RevokeIdentity(IdentityKind.CLIENT, "carl")
+REVOKE = RevokeIdentity(IdentityKind.USER, "carl")
 
 
 def test_a_client_that_has_never_logged_in_loses_token_and_permissions() -> None:
@@ -20,17 +25,17 @@ def test_a_client_that_has_never_logged_in_loses_token_and_permissions() -> None
     cluster.decide(CreateToken(FOR_CARL))
     assert isinstance(cluster.decide(REVOKE), Applied)
     assert "carl" not in cluster.state.access.grants
-    assert_invalid(cluster.decide(Enroll(FOR_CARL.digest, CARL)), "does not know the token")
-    assert_invalid(cluster.decide(REVOKE), "there is no client carl")
+    assert_invalid(cluster.decide(EnrollIdentity(FOR_CARL.digest, CARL)), "does not know the token")
+    assert_invalid(cluster.decide(REVOKE), "there is no user carl")
 
 
 def test_a_client_cannot_return_with_another_token() -> None:
     cluster = Cluster()
     cluster.decide(CreateToken(replace(FOR_CARL, uses=2)))
-    assert isinstance(cluster.decide(Enroll(FOR_CARL.digest, CARL)), Applied)
+    assert isinstance(cluster.decide(EnrollIdentity(FOR_CARL.digest, CARL)), Applied)
     assert isinstance(cluster.decide(REVOKE), Applied)
-    assert (IdentityKind.CLIENT, "carl") not in cluster.state.access.identities
-    again = Enroll(FOR_CARL.digest, replace(CARL, keys=(b"another key",)))
+    assert (IdentityKind.USER, "carl") not in cluster.state.access.identities
+    again = EnrollIdentity(FOR_CARL.digest, replace(CARL, keys=(b"another key",)))
     assert_invalid(cluster.decide(again), "does not know the token")
 
 
@@ -52,7 +57,7 @@ def test_the_same_person_can_return_and_be_revoked_again() -> None:
     cluster = revoked_carl()
     again = CreateToken(replace(FOR_CARL, is_same_person=True))
     assert isinstance(cluster.decide(again), Applied)
-    assert isinstance(cluster.decide(Enroll(FOR_CARL.digest, CARL)), Applied)
+    assert isinstance(cluster.decide(EnrollIdentity(FOR_CARL.digest, CARL)), Applied)
     another_machine = CreateToken(replace(FOR_CARL, digest=b"another"))
     assert isinstance(cluster.decide(another_machine), Applied)
     assert isinstance(cluster.decide(REVOKE), Applied)
@@ -61,7 +66,7 @@ def test_the_same_person_can_return_and_be_revoked_again() -> None:
 
 def test_the_last_administrator_and_unknown_agents_are_not_revoked() -> None:
     cluster = Cluster()
-    assert_invalid(cluster.decide(RevokeIdentity(IdentityKind.CLIENT, "alice")), "last admin")
+    assert_invalid(cluster.decide(RevokeIdentity(IdentityKind.USER, "alice")), "last admin")
     assert_invalid(cluster.decide(RevokeIdentity(IdentityKind.AGENT, "S9")), "there is no agent S9")
 
 

@@ -12,9 +12,9 @@ from master.registry.apply import apply
 from master.registry.command import Entry
 from master.registry.jobs.budget import JobBudget
 from master.registry.jobs.records import JobState
-from master.registry.jobs.schedules import RunSchedule
+from master.registry.jobs.schedules import RunCronJob
 from master.registry.jobs.sizes import size_of_info
-from master.registry.jobs.submitting import JobOrder, OrderJob, SubmitJob
+from master.registry.jobs.submitting import ControlJob, JobAction, SubmitJob
 from master.registry.outcome import Outcome
 from master.registry.snapshot import capture
 from tests.master.registry.access.test_owners import Cluster
@@ -36,7 +36,7 @@ class Told(Cluster):
         """Why it was refused; "" if it was not."""
         return self.why_not(SubmitJob(job), budget, by)
 
-    def why_not(self, command: SubmitJob | RunSchedule, budget: JobBudget, by: str = "") -> str:
+    def why_not(self, command: SubmitJob | RunCronJob, budget: JobBudget, by: str = "") -> str:
         self._index += 1
         entry = Entry(0, 300_000, command, by, is_enrolled=bool(by), budget=budget)
         assert command_from_bytes(command_to_bytes(entry)) == entry
@@ -55,7 +55,7 @@ def test_open_jobs_are_counted_for_each_client() -> None:
         "dora has 2 open jobs, and 2 are allowed",
     ]
     assert told.submit(a_job("c"), budget, by="olga") == ""
-    told.decide(OrderJob(JobName("a"), JobOrder.CANCEL), "dora")
+    told.decide(ControlJob(JobName("a"), JobAction.CANCEL), "dora")
     assert told.submit(a_job("d"), budget) == ""
 
 
@@ -73,7 +73,7 @@ def test_ended_jobs_make_room_for_new_ones() -> None:
     assert [told.submit(a_job(name, mib=2), budget) for name in "ab"] == ["", ""]
     why = told.submit(a_job("c", mib=2), budget)
     assert why == "the open jobs of dora take 4.0 MiB, this one 2.0 MiB, and 5.0 MiB are allowed"
-    told.decide(OrderJob(JobName("a"), JobOrder.CANCEL), "dora")
+    told.decide(ControlJob(JobName("a"), JobAction.CANCEL), "dora")
     assert told.submit(a_job("c", mib=2), budget) == ""
     jobs = told.state.jobs
     assert list(jobs.past) == ["a"]
@@ -84,7 +84,7 @@ def test_ended_jobs_make_room_for_new_ones() -> None:
 def test_a_job_that_the_new_one_waits_for_stays() -> None:
     told, budget = Told(), replace(AMPLE, client_bytes=3 * MIB)
     told.submit(a_job("a", mib=2), budget)
-    told.decide(OrderJob(JobName("a"), JobOrder.CANCEL), "dora")
+    told.decide(ControlJob(JobName("a"), JobAction.CANCEL), "dora")
     assert told.submit(a_job("b", mib=2, after=["a"]), budget) == ""
     assert list(told.state.jobs.records)[1:] == ["a", "b"]
 
@@ -100,12 +100,12 @@ def test_a_schedule_skips_runs_for_which_there_is_no_room() -> None:
     told = Told()
     name = JobName("tick")
     told.submit(a_job("tick", cron="* * * * *"), AMPLE)
-    told.why_not(RunSchedule(name, 360_000), replace(AMPLE, client_jobs=1))
+    told.why_not(RunCronJob(name, 360_000), replace(AMPLE, client_jobs=1))
     schedule = told.state.jobs.records[name].schedule
     assert schedule is not None
     assert (schedule.runs, schedule.skipped_ms) == ((), 360_000)
     assert schedule.skipped_why == "dora has 1 open jobs, and 1 are allowed"
-    told.why_not(RunSchedule(name, 420_000), AMPLE)
+    told.why_not(RunCronJob(name, 420_000), AMPLE)
     [run] = told.state.jobs.records[name].schedule.runs  # type: ignore[union-attr]
     assert told.state.jobs.state_of(told.state.jobs.records[run]) is JobState.WAITING
 
@@ -114,11 +114,11 @@ def test_a_snapshot_keeps_the_accounts() -> None:
     told = Told()
     for name in "ab":
         told.submit(a_job(name, mib=1), AMPLE)
-    told.decide(OrderJob(JobName("a"), JobOrder.CANCEL), "dora")
+    told.decide(ControlJob(JobName("a"), JobAction.CANCEL), "dora")
     reading = SnapshotDecoder()
     for chunk in snapshot_chunks(capture(told.state)):
         reading.take(chunk)
     assert reading.state == told.state
     assert reading.state.jobs.open_of == {"carl": 1, "dora": 1}
-    told.decide(OrderJob(JobName("a"), JobOrder.FORGET), "dora")
+    told.decide(ControlJob(JobName("a"), JobAction.FORGET), "dora")
     assert told.state.jobs.bytes_of["dora"] == size_of_info(a_job("b", mib=1))

@@ -3,10 +3,10 @@
 import pytest
 
 from master.registry.agents import DrainAgent
-from master.registry.jobs.lining_up import Line, LineUpInstances, can_line_up
+from master.registry.jobs.lining_up import PrefetchInstances, PrefetchQueue, can_line_up
 from master.registry.jobs.records import JobState
-from master.registry.jobs.reporting import ReportInstances
-from master.registry.jobs.submitting import JobOrder, OrderJob
+from master.registry.jobs.reporting import UpdateInstanceStatuses
+from master.registry.jobs.submitting import ControlJob, JobAction
 from master.registry.outcome import Applied
 from master.registry.records import Drain
 from tests.master.led_cluster import a_report
@@ -20,7 +20,7 @@ from trimast.model.task_lifecycle import TaskState
 
 
 def lined_up(told: Story, behind: str, *numbers: int) -> list[str]:
-    outcome = told.decide(LineUpInstances(JOB, (Line(TaskId(behind), numbers),)))
+    outcome = told.decide(PrefetchInstances(JOB, (PrefetchQueue(TaskId(behind), numbers),)))
     assert isinstance(outcome, Applied)
     return [task.info.task_id for task in outcome.tasks]
 
@@ -40,7 +40,7 @@ def report(
         )
         for task in tasks
     )
-    outcome = told.decide(ReportInstances(tuple(updates)), at_ms=at_ms)
+    outcome = told.decide(UpdateInstanceStatuses(tuple(updates)), at_ms=at_ms)
     assert isinstance(outcome, Applied)
     return outcome
 
@@ -120,9 +120,9 @@ def test_nothing_is_lined_up_on_an_agent_that_is_drained() -> None:
 def test_a_held_job_starts_nothing() -> None:
     told = story()
     started(told, (A1, (0,)))
-    told.decide(OrderJob(JOB, JobOrder.HOLD))
-    line = Line(TaskId("job.0.0"), (1,))
-    assert isinstance(told.decide(LineUpInstances(JOB, (line,))), Refused)
+    told.decide(ControlJob(JOB, JobAction.HOLD))
+    line = PrefetchQueue(TaskId("job.0.0"), (1,))
+    assert isinstance(told.decide(PrefetchInstances(JOB, (line,))), Refused)
 
 
 def test_usage_is_counted_from_the_start_and_not_while_it_waits() -> None:

@@ -1,8 +1,8 @@
 """Starts are checked against the free resources of each agent, whatever the leader assumed."""
 
 from master.registry.agents import AdmitAgent
-from master.registry.jobs.starting import StartInstances, StartsOnAgent
-from master.registry.jobs.submitting import JobOrder, OrderJob, SubmitJob
+from master.registry.jobs.starting import AgentAssignment, StartInstances
+from master.registry.jobs.submitting import ControlJob, JobAction, SubmitJob
 from master.registry.outcome import Applied
 from tests.master.job_cluster import an_agent
 from tests.master.registry.test_apply import Story
@@ -25,7 +25,7 @@ def story(count: int = 10) -> Story:
 
 
 def started(story: Story, *starts: tuple[AgentId, tuple[int, ...]]) -> list[str]:
-    on_agents = tuple(StartsOnAgent(*start) for start in starts)
+    on_agents = tuple(AgentAssignment(*start) for start in starts)
     outcome = story.decide(StartInstances(JOB, on_agents))
     assert isinstance(outcome, Applied)
     return [task.info.task_id for task in outcome.tasks]
@@ -61,5 +61,5 @@ def test_numbers_beyond_the_next_ones_are_ignored() -> None:
 
 def test_a_held_job_starts_nothing() -> None:
     told = story()
-    told.decide(OrderJob(JOB, JobOrder.HOLD))
-    assert isinstance(told.decide(StartInstances(JOB, (StartsOnAgent(A1, (0,)),))), Refused)
+    told.decide(ControlJob(JOB, JobAction.HOLD))
+    assert isinstance(told.decide(StartInstances(JOB, (AgentAssignment(A1, (0,)),))), Refused)

@@ -3,7 +3,7 @@
 import pytest
 
 from master.edge.registry_codec import SnapshotDecoder, snapshot_chunks
-from master.registry.jobs.submitting import JobOrder, OrderJob, SubmitJob
+from master.registry.jobs.submitting import ControlJob, JobAction, SubmitJob
 from master.registry.snapshot import capture
 from tests.master.registry.access.test_owners import JOB, Cluster
 from trimast.model.ids import JobName
@@ -20,12 +20,12 @@ def end_jobs(cluster: Cluster, client: str, number: int) -> None:
     for each in range(number):
         name = JobName(f"{client}-{each}")
         cluster.decide(SubmitJob(job_from_fields({"name": name, "command": "x"})), client)
-        cluster.decide(OrderJob(name, JobOrder.CANCEL), client)
+        cluster.decide(ControlJob(name, JobAction.CANCEL), client)
 
 
 def kept_after_many_others() -> Cluster:
     cluster = Cluster()
-    cluster.decide(OrderJob(JOB, JobOrder.CANCEL), "carl")
+    cluster.decide(ControlJob(JOB, JobAction.CANCEL), "carl")
     end_jobs(cluster, "dora", 9)
     return cluster
 
@@ -59,6 +59,6 @@ def test_a_past_job_does_not_name_the_jobs_that_it_has_waited_for() -> None:
     info = job_from_fields({"name": name, "command": "x", "after": ["carl-0:any"]})
     cluster.decide(SubmitJob(info), "carl")
     assert cluster.state.jobs.records[name].met == ("carl-0",)
-    cluster.decide(OrderJob(name, JobOrder.CANCEL), "carl")
+    cluster.decide(ControlJob(name, JobAction.CANCEL), "carl")
     cluster.state.jobs.retire(name)
     assert cluster.state.jobs.past[name].met == ()

@@ -92,7 +92,7 @@ ALERT = "tls_refused_by_peer"
             "only masters speak Raft", None, "only masters speak Raft", id="agent",
         ),
         pytest.param(
-            issued(Identity("blue", IdentityKind.CLIENT, "a")), "tls_wrong_identity",
+            issued(Identity("blue", IdentityKind.USER, "a")), "tls_wrong_identity",
             "only masters speak Raft", None, "only masters speak Raft", id="client",
         ),
         pytest.param(

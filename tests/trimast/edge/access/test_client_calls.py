@@ -11,9 +11,9 @@ from trimast.edge.access.principal import Principal, acting_for, unrestricted
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
 
-ANN = Principal(IdentityKind.CLIENT, "ann", Grant(Level.DEVELOPER))
-BEN = Principal(IdentityKind.CLIENT, "ben", Grant(Level.VIEWER))
-OPERATOR = Principal(IdentityKind.CLIENT, "root", Grant(Level.OPERATOR))
+ANN = Principal(IdentityKind.USER, "ann", Grant(Level.DEVELOPER))
+BEN = Principal(IdentityKind.USER, "ben", Grant(Level.VIEWER))
+OPERATOR = Principal(IdentityKind.USER, "root", Grant(Level.OPERATOR))
 AGENT = Principal(IdentityKind.AGENT, "S1", None)
 
 

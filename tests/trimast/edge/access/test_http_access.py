@@ -50,7 +50,7 @@ def identity_of(
 
 
 def viewer(folder: Path, known: Known, name: str) -> ssl.SSLContext:
-    return identity_of(folder, known, IdentityKind.CLIENT, name, Level.VIEWER).client_context()
+    return identity_of(folder, known, IdentityKind.USER, name, Level.VIEWER).client_context()
 
 
 def tell(tmp_path: Path, story: Story) -> None:
@@ -99,7 +99,7 @@ def tell(tmp_path: Path, story: Story) -> None:
 def _with_password(request: web.Request) -> Principal | None:
     if request.headers.get("Authorization") != "right":
         return None
-    return Principal(IdentityKind.CLIENT, "marathon", Grant(Level.OPERATOR))
+    return Principal(IdentityKind.USER, "marathon", Grant(Level.OPERATOR))
 
 
 def test_clients_are_identified_and_their_permissions_checked(tmp_path: Path) -> None:
@@ -119,7 +119,7 @@ def test_clients_are_identified_and_their_permissions_checked(tmp_path: Path) ->
 
 def test_refusals_and_reading_the_output_of_others_are_noted(tmp_path: Path) -> None:
     async def story(get: Get, known: Known, _access: HttpAccess) -> None:
-        oscar = identity_of(tmp_path, known, IdentityKind.CLIENT, "oscar", Level.OPERATOR)
+        oscar = identity_of(tmp_path, known, IdentityKind.USER, "oscar", Level.OPERATOR)
         context = oscar.client_context()
         for owner in ("oscar", "dev"):
             assert (await get(f"/files/read?path=/a&owner={owner}", context))[0] == 200
@@ -136,7 +136,7 @@ def test_refusals_and_reading_the_output_of_others_are_noted(tmp_path: Path) -> 
 
 def test_asking_too_early_for_the_own_output_is_no_refusal(tmp_path: Path) -> None:
     async def story(get: Get, known: Known, _access: HttpAccess) -> None:
-        dev = identity_of(tmp_path, known, IdentityKind.CLIENT, "dev", Level.DEVELOPER)
+        dev = identity_of(tmp_path, known, IdentityKind.USER, "dev", Level.DEVELOPER)
         context = dev.client_context()
         assert (await get("/files/read?owner=&missing", context))[0] == 404
         assert not (tmp_path / NAME).exists()

@@ -22,8 +22,8 @@ def identifier(known: Known, now: datetime = NOW) -> Identifier:
 def test_a_known_certificate_names_the_principal() -> None:
     known = Known()
     for kind, name, grant, found in (
-        (IdentityKind.CLIENT, "alice", ALICE, ALICE),
-        (IdentityKind.CLIENT, "bob", None, None),
+        (IdentityKind.USER, "alice", ALICE, ALICE),
+        (IdentityKind.USER, "bob", None, None),
         (IdentityKind.AGENT, "S7", None, None),
         (IdentityKind.MASTER, "m1", None, FULL_ACCESS),
     ):
@@ -35,9 +35,9 @@ def test_a_known_certificate_names_the_principal() -> None:
 
 def test_others_are_refused_with_the_reason() -> None:
     known = Known()
-    alice = known.add(IdentityKind.CLIENT, "alice").certificate_pem
-    stranger = issued(IdentityKind.CLIENT, "alice", "red").certificate_pem
-    mallory = issued(IdentityKind.CLIENT, "mallory").certificate_pem
+    alice = known.add(IdentityKind.USER, "alice").certificate_pem
+    stranger = issued(IdentityKind.USER, "alice", "red").certificate_pem
+    mallory = issued(IdentityKind.USER, "mallory").certificate_pem
     later = NOW + timedelta(days=11)
     for certificate, now, why in (
         (stranger, NOW, "belongs to cluster red, and this is blue"),

@@ -10,8 +10,8 @@ from trimast.edge.access.principal import (
 from trimast.model.access import Grant, Level, Verb
 from trimast.model.identity import IdentityKind
 
-DEVELOPER = Principal(IdentityKind.CLIENT, "alice", Grant(Level.DEVELOPER))
-NOBODY = Principal(IdentityKind.CLIENT, "bob", None)
+DEVELOPER = Principal(IdentityKind.USER, "alice", Grant(Level.DEVELOPER))
+NOBODY = Principal(IdentityKind.USER, "bob", None)
 
 
 def test_a_developer_controls_only_its_own_work() -> None:

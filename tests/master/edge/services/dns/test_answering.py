@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from master.edge.services.dns.answering import Answering
 from master.edge.services.dns.hosts import HostAddresses
 from master.edge.services.reading import AddressReader
-from master.registry.jobs.submitting import JobOrder
+from master.registry.jobs.submitting import JobAction
 from tests.master.edge.services.applied_log import FakeAppliedLog
 from tests.master.edge.services.dns.asking import answering, ask, texts
 from tests.master.job_cluster import JobCluster, an_agent
@@ -104,7 +104,7 @@ def test_old_instances_have_no_record_for_a_new_port() -> None:
 
 def test_an_ended_service_has_no_name() -> None:
     cluster = a_running_service()
-    cluster.order(WEB, JobOrder.CANCEL)
+    cluster.order(WEB, JobAction.CANCEL)
     for number in (0, 1):
         assert asked(cluster, "web.trimast").rcode() == NOERROR
         cluster.end(f"web.{number}.0")
