@@ -31,8 +31,8 @@ def resident_bytes() -> int:
     return int(status.partition("VmRSS:")[2].split()[0]) * 1024
 
 
-def fill(registry: Any, tasks: int) -> None:
-    """Apply the commands of running tasks with acknowledged updates, as a follower does."""
+def fill(registry: Any, tasks: int, kind: str) -> None:
+    """Apply the commands for running tasks of a framework or of a job, as a follower does."""
     encode, entry = find("master", "command_to_bytes"), find("master", "Entry")
     launch = find("master/registry", "LaunchTask")
     report = find("master/registry", "UpdateTaskStatus", "ReportTask")
@@ -56,6 +56,21 @@ def fill(registry: Any, tasks: int) -> None:
     apply(find("master/registry", "AdmitFramework")(owner, framework("bench")))
     machine = resources.of({"cpus": 128_000, "mem": 512_000_000})
     wanted = resources.of({"cpus": 100, "mem": 64_000})
+    if kind == "job":
+        start = find("master/registry", "StartInstances")
+        assignment = find("master/registry", "AgentAssignment", "StartsOnAgent")
+        report_all = find("master/registry", "UpdateInstanceStatuses", "ReportInstances")
+        fields = {"name": "bench", "command": "work", "count": tasks, "cpus": 0.1}
+        job = find("trimast/model", "job_from_fields")(fields)
+        apply(find("master/registry", "SubmitJob")(job))
+        for first in range(0, tasks, TASKS_PER_AGENT):
+            agent_id = f"0b6f2c1e-3-S{first // TASKS_PER_AGENT}"
+            numbers = tuple(range(first, min(tasks, first + TASKS_PER_AGENT)))
+            apply(admit_agent(agent_id, agent(f"host-{first}", 5051, machine)))
+            fence = apply(start("bench", (assignment(agent_id, numbers),), role="*"))
+            rest = (agent_id, running, source, now_ms, bytes(16), 1, fence)
+            apply(report_all(tuple(update("jobs", f"bench.{each}.0", *rest) for each in numbers)))
+        return
     for number in range(tasks):
         agent_id, task_id = f"0b6f2c1e-3-S{number // TASKS_PER_AGENT}", f"task-{number}"
         if number % TASKS_PER_AGENT == 0:
@@ -66,14 +81,14 @@ def fill(registry: Any, tasks: int) -> None:
         apply(acknowledge(owner, task_id, uuid))
 
 
-def write(folder: Path, tasks: int) -> dict[str, float]:
+def write(folder: Path, tasks: int, kind: str) -> dict[str, float]:
     registry = find("master", "RegistryLog")()
     directory, writer_type = (
         find("replication", "OsDirectory"),
         find("replication", "SnapshotWriter"),
     )
     before = resident_bytes()
-    fill(registry, tasks)
+    fill(registry, tasks, kind)
     gc.collect()
     memory = resident_bytes() - before
     gc.disable()  # A master freezes old objects, so they do not slow its collections down.
@@ -114,5 +129,8 @@ def restart(folder: Path, tasks: int) -> dict[str, float]:
 
 if __name__ == "__main__":
     sys.path[0] = str(Path.cwd())
-    step = {"write": write, "restart": restart}[sys.argv[1]]
-    print(json.dumps(step(Path(sys.argv[2]), int(sys.argv[3]))))
+    step, place, count, of = sys.argv[1:]
+    if step == "write":
+        print(json.dumps(write(Path(place), int(count), of)))
+    else:
+        print(json.dumps(restart(Path(place), int(count))))

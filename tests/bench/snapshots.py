@@ -1,6 +1,6 @@
 """Measures a master's snapshot: CPU time to write it and to restart from it, and memory per task.
 
-python -m tests.bench.snapshots [--against BUILD] [--tasks 100000] [--json]
+python -m tests.bench.snapshots [--against BUILD] [--tasks 100000] [--kind job] [--json]
 
 Each step runs in a new process. The time to restart is the best of three, and is given without and
 with the time that Python needs to import the master.
@@ -20,11 +20,11 @@ WORKER: Final = Path(__file__).with_name("snapshot_worker.py")
 RESTARTS: Final = 3
 
 
-def measure(checkout: str, tasks: int) -> dict[str, float]:
+def measure(checkout: str, tasks: int, kind: str) -> dict[str, float]:
     with tempfile.TemporaryDirectory(prefix="trimast-snapshots-") as folder:
 
         def run(step: str) -> dict[str, float]:
-            command = [sys.executable, str(WORKER), step, folder, str(tasks)]
+            command = [sys.executable, str(WORKER), step, folder, str(tasks), kind]
             done = subprocess.run(command, cwd=checkout, stdout=subprocess.PIPE, check=True)
             return dict(json.loads(done.stdout))
 
@@ -39,10 +39,13 @@ def main() -> None:
     )
     parser.add_argument("--against", metavar="BUILD", help=AGAINST)
     parser.add_argument("--tasks", type=int, default=100_000)
+    parser.add_argument(
+        "--kind", choices=("framework", "job"), default="framework", help="of the tasks"
+    )
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
     with checkouts(options.against) as folders:
-        own, *others = (measure(checkout, options.tasks) for checkout in folders)
+        own, *others = (measure(checkout, options.tasks, options.kind) for checkout in folders)
     if options.json:
         print(json.dumps([own, *others]))
         return
