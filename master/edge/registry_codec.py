@@ -241,7 +241,8 @@ class SnapshotDecoder:
             raise BadMessage(f"not a registry snapshot: {error}") from error
         if section == "tasks":
             self._deduplicate(records)
-            self.state.restore_tasks(records)
+            for task in records:
+                self.state.index_task(task)
         else:
             for record in records:
                 self._add(section, record)
@@ -306,6 +307,8 @@ class SnapshotDecoder:
                 _intern_variables(info)
             else:
                 force_setattr(info, "command", command)
+            if task.job_instance is not None:
+                force_setattr(task.job_instance, "job", intern(task.job_instance.job))
             if task.reports and task.reports[-1] == latest:
                 force_setattr(task, "latest", task.reports[-1])
             elif latest is not None:

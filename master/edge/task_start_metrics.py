@@ -14,7 +14,7 @@ from master.registry.records import TaskRecord
 from master.registry.state import RegistryState
 from master.registry.tasks import UpdateTaskStatus
 from trimast.edge.clock import wall_ms
-from trimast.model.job import instance_of
+from trimast.model.ids import TaskKey
 from trimast.model.task_lifecycle import TaskState
 
 _START_BUCKETS_S: Final = (
@@ -64,7 +64,8 @@ class TaskStartMetrics:
                 pass
 
     def _observe_queue(self, task: TaskRecord) -> None:
-        job, number, attempt = instance_of(task.info.task_id)
+        instance_id = task.instance_id
+        job, number, attempt = instance_id.job, instance_id.number, instance_id.attempt
         # Instances are started in the order of their numbers.
         record = self._state.jobs.records.get(job) if number == attempt == 0 else None
         if record is not None and not record.info.after:
@@ -75,7 +76,7 @@ class TaskStartMetrics:
             # Later ones are about the health of the task, or about a pause.
             is_first = report.sequence <= 2 and report.reason is None
             if report.state is TaskState.RUNNING and is_first:
-                key = report.framework_id, report.task_id
+                key = TaskKey(report.framework_id, report.task_id)
                 task = outcome.task or self._state.tasks.get(key)
                 if task is not None:
                     yield task

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from master.registry.jobs.records import JobRecord
 from master.registry.records import AgentRecord
 from master.registry.state import RegistryState
+from trimast.model.ids import TaskKey
 from trimast.model.job import JOBS, task_id_of
 from trimast.model.ports import ports_in
 
@@ -20,7 +21,7 @@ def peers_of(
     """
     found: list[str] = []
     for number in range(job.info.count):
-        task = registry.tasks.get((JOBS, task_id_of(job.info.name, number, attempt)))
+        task = registry.tasks.get(TaskKey(JOBS, task_id_of(job.info.name, number, attempt)))
         if task is None:
             found.append("")
             continue

@@ -26,7 +26,7 @@ from master.registry.operations import fault_of_operation_id
 from master.registry.records import AgentState
 from master.registry.reservations import ConvertResources, RemoveDestroyedVolumes, fault_of_volumes
 from trimast.model.agent_link import KeepVolumes, VolumesDestroyed
-from trimast.model.ids import AgentId, FrameworkId
+from trimast.model.ids import AgentId, FrameworkId, TaskKey
 from trimast.model.operation import Operation, OperationKind, fault_of_operation
 from trimast.model.refusal import Refused
 from trimast.model.resource_kind import kinds_in
@@ -122,7 +122,7 @@ def _note_waiting(state: LeaderState, accept: Accept) -> None:
         accept.is_noted = True
         for step in accept.steps:
             if not isinstance(step, Operation | InvalidOperation):
-                keys = ((accept.framework_id, task_id) for task_id in ids_of(step))
+                keys = (TaskKey(accept.framework_id, task_id) for task_id in ids_of(step))
                 state.accepted.update(dict.fromkeys(keys, False))
 
 
@@ -130,7 +130,7 @@ def _forget(state: LeaderState, framework_id: FrameworkId, step: Step) -> bool:
     """The step does not wait any more. Returns whether one of its tasks is to be killed."""
     if not state.accepted or isinstance(step, Operation | InvalidOperation):
         return False
-    killed = [state.accepted.pop((framework_id, task_id), False) for task_id in ids_of(step)]
+    killed = [state.accepted.pop(TaskKey(framework_id, task_id), False) for task_id in ids_of(step)]
     return any(killed)
 
 

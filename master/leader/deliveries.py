@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import NamedTuple
 
-from master.registry.records import TaskKey
+from trimast.model.ids import TaskKey
 
 
 class Delivery(NamedTuple):

@@ -12,7 +12,7 @@ from master.leader.long_answers import answer_each
 from master.leader.master_updates import state_known_to
 from master.leader.state import LeaderState
 from master.presence.frameworks import FrameworkStream
-from trimast.model.ids import TaskId
+from trimast.model.ids import TaskId, TaskKey
 from trimast.model.status_update import StatusUpdate
 
 REPEATED_MAX: Final = 200
@@ -38,7 +38,7 @@ def _send_reports(
     state: LeaderState, stream: FrameworkStream, task_id: TaskId, now_ms: int
 ) -> list[LeaderEffect]:
     stream.undelivered.pop(task_id)
-    task = state.registry.tasks.get((stream.framework_id, task_id))
+    task = state.registry.tasks.get(TaskKey(stream.framework_id, task_id))
     reports = task.reports if task is not None else ()
     return [_send(state, stream, report, now_ms) for report in reports]
 
@@ -46,7 +46,7 @@ def _send_reports(
 def _send(
     state: LeaderState, stream: FrameworkStream, update: StatusUpdate, now_ms: int
 ) -> SendUpdate:
-    key = (update.framework_id, update.task_id)
+    key = TaskKey(update.framework_id, update.task_id)
     again_ms = now_ms + state.settings.report_retry_first_ms
     state.deliveries.add(Delivery(key, update.uuid, 1, again_ms))
     return SendUpdate(stream.stream_id, _as_known(state, update))

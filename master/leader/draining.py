@@ -19,7 +19,7 @@ from master.registry.jobs.stopping import StopInstances
 from master.registry.records import AgentRecord
 from master.registry.tasks import RequestKill
 from trimast.model.ids import JobName
-from trimast.model.job import JOBS, instance_of
+from trimast.model.job import JOBS
 from trimast.model.refusal import Refused
 
 MOVED_MAX: Final = 20
@@ -67,7 +67,8 @@ def _drain(state: LeaderState, agent: AgentRecord, now_ms: int) -> list[LeaderEf
         if task.state.is_terminal or task.kill is not None or most == 0:
             continue
         if task.framework_id == JOBS:
-            name, number, attempt = instance_of(task.info.task_id)
+            instance_id = task.instance_id
+            name, number, attempt = instance_id.job, instance_id.number, instance_id.attempt
             if is_overdue or (can_move(name) and _may_move(state, name, number, attempt)):
                 moving.setdefault(name, []).append(number)
                 most -= 1

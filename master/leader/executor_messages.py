@@ -5,11 +5,11 @@ from master.leader.events import ExecutorShutdownRequested, FrameworkMessageRece
 from master.leader.proposing import propose
 from master.leader.state import LeaderState
 from master.presence.frameworks import StreamId
-from master.registry.records import TaskRecord
+from master.registry.records import AgentExecutorKey, TaskRecord
 from master.registry.tasks import RequestKill
 from trimast.model.agent_link import ExecutorEnded, ExecutorMessage, ExecutorSaid, ShutDownExecutor
 from trimast.model.executor import ExecutorKind
-from trimast.model.ids import AgentId, FrameworkId, TaskId
+from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey
 
 
 def on_framework_message(state: LeaderState, event: FrameworkMessageReceived) -> list[LeaderEffect]:
@@ -44,12 +44,14 @@ def _tasks_of_built_in_executor(
     """In Mesos, groups and commands have an executor, too; that of a command is named after its
     task. Here there is no such process, so its tasks are killed instead."""
     registry = state.registry
-    keys = registry.tasks_of_executor.get((event.agent_id, framework_id, event.executor_id))
+    keys = registry.tasks_of_executor.get(
+        AgentExecutorKey(event.agent_id, framework_id, event.executor_id)
+    )
     if keys:
         tasks = [registry.tasks[key] for key in keys]
         executor = tasks[0].info.executor
         return tasks if executor is not None and executor.kind is ExecutorKind.DEFAULT else []
-    task = registry.tasks.get((framework_id, TaskId(event.executor_id)))
+    task = registry.tasks.get(TaskKey(framework_id, TaskId(event.executor_id)))
     if task is None or task.info.executor is not None or task.agent_id != event.agent_id:
         return []
     return [task]

@@ -9,6 +9,7 @@ from master.leader.state import LeaderState
 from master.registry.outcome import Outcome
 from master.registry.tasks import RequestKill
 from trimast.model.agent_link import KillTask
+from trimast.model.ids import TaskKey
 from trimast.model.refusal import Refused
 
 
@@ -16,7 +17,7 @@ def on_kill_requested(state: LeaderState, event: KillRequested, now_ms: int) -> 
     stream = state.frameworks.subscribed(event.stream_id)
     if stream is None:
         return answer_request(event.request, NOT_SUBSCRIBED)
-    key = (stream.framework_id, event.task_id)
+    key = TaskKey(stream.framework_id, event.task_id)
     if key in state.accepted:
         state.accepted[key] = True
         return answer_request(event.request)
@@ -36,7 +37,7 @@ def on_kill_decided(
 ) -> list[LeaderEffect]:
     if isinstance(outcome, Refused):
         return []  # It has ended by itself, as its report says.
-    task = state.registry.tasks[command.framework_id, command.task_id]
+    task = state.registry.tasks[TaskKey(command.framework_id, command.task_id)]
     link = state.agents.active_link(task.agent_id)
     if link is None:
         return []  # The order is in the registry, and is sent when the agent reconnects.

@@ -12,6 +12,7 @@ from master.leader.state import LeaderState
 from master.registry.launches import LaunchGroup, LaunchTask
 from master.registry.outcome import Outcome
 from master.registry.records import Participant
+from trimast.model.ids import TaskKey
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
@@ -34,7 +35,7 @@ def _finish_launch(
     state: LeaderState, launch: LaunchTask | LaunchGroup, outcome: Outcome, now_ms: int
 ) -> list[LeaderEffect]:
     agent_id = launch.tasks[0].agent_id
-    keys = [(launch.framework_id, task.task_id) for task in launch.tasks]
+    keys = [TaskKey(launch.framework_id, task.task_id) for task in launch.tasks]
     for key in keys:
         state.launching.pop(key, None)
     if isinstance(outcome, Refused):

@@ -9,12 +9,13 @@ from master.leader.events import PauseRequested
 from master.leader.state import LeaderState
 from master.registry.outcome import APPLIED, Outcome, refused
 from trimast.model.agent_link import PauseTask
+from trimast.model.ids import TaskKey
 from trimast.model.refusal import RefusalReason
 from trimast.model.task_lifecycle import TaskState
 
 
 def on_pause_requested(state: LeaderState, event: PauseRequested) -> list[LeaderEffect]:
-    task = state.registry.tasks.get((event.framework_id, event.task_id))
+    task = state.registry.tasks.get(TaskKey(event.framework_id, event.task_id))
     if task is None or task.state.is_terminal:
         detail = f"framework {event.framework_id} has no running task {event.task_id}"
         return _answer(event, refused(RefusalReason.TASK_UNKNOWN, detail))

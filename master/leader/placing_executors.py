@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from master.leader.state import LeaderState
 from master.presence.frameworks import FrameworkStream
-from master.registry.records import ExecutorKey, executor_key
+from master.registry.records import AgentExecutorKey, executor_key
 from trimast.model.executor import ExecutorInfo
 from trimast.model.ids import FrameworkId
 from trimast.model.task import TaskInfo
@@ -48,7 +48,7 @@ def fault_of_executor(state: LeaderState, stream: FrameworkStream, task: TaskInf
     return None
 
 
-def _known(state: LeaderState, key: ExecutorKey) -> Iterator[ExecutorInfo]:
+def _known(state: LeaderState, key: AgentExecutorKey) -> Iterator[ExecutorInfo]:
     """The executor as running tasks and pending launches have it; all of them are identical."""
     for task_key in state.registry.tasks_of_executor.get(key, ()):
         held = state.registry.tasks[task_key].info.executor

@@ -12,7 +12,7 @@ from master.registry.launches import LaunchGroup, LaunchTask
 from master.registry.records import Participant
 from master.registry.reservations import fault_of_parts
 from trimast.model.executor import ExecutorKind
-from trimast.model.ids import AgentId, TaskId
+from trimast.model.ids import AgentId, TaskId, TaskKey
 from trimast.model.resource_kind import volumes_in
 from trimast.model.resources import Resources, total_of
 from trimast.model.status_update import StatusReason
@@ -54,7 +54,7 @@ def propose_launch(
     holder = Participant(stream.framework_id, command.role)
     state.ledger.promise(agent_id, holder, command.takes)
     for task in command.tasks:
-        state.launching[stream.framework_id, task.task_id] = command
+        state.launching[TaskKey(stream.framework_id, task.task_id)] = command
     return [propose(state, command, now_ms)]
 
 
@@ -110,7 +110,7 @@ def _fault_of(
 def _fault_of_task(
     state: LeaderState, stream: FrameworkStream, task: TaskInfo, agent_id: AgentId
 ) -> str | None:
-    key = (stream.framework_id, task.task_id)
+    key = TaskKey(stream.framework_id, task.task_id)
     if key in state.registry.tasks or key in state.launching:
         return f"Task has duplicate ID: {task.task_id}"
     if task.agent_id != agent_id:

@@ -11,7 +11,7 @@ from master.leader.master_updates import master_update, state_known_to
 from master.leader.state import LeaderState
 from master.presence.frameworks import FrameworkStream
 from master.registry.records import AgentState, TaskRecord
-from trimast.model.ids import AgentId, ExecutorId, TaskId
+from trimast.model.ids import AgentId, ExecutorId, TaskId, TaskKey
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 
@@ -41,7 +41,7 @@ def on_state_check_requested(
     def answer(task_id: TaskId | None, now_ms: int) -> list[LeaderEffect]:
         if task_id is None:
             return [ConfirmStates(stream.stream_id, event.number)]
-        task = state.registry.tasks.get((stream.framework_id, task_id))
+        task = state.registry.tasks.get(TaskKey(stream.framework_id, task_id))
         if task is None:
             return _explicit(state, stream, (task_id, None), now_ms)
         known = state_known_to(state, stream.framework_id, state.registry.state_of(task))
@@ -53,7 +53,7 @@ def on_state_check_requested(
 def _if_alive(
     state: LeaderState, stream: FrameworkStream, task_id: TaskId, now_ms: int
 ) -> list[LeaderEffect]:
-    task = state.registry.tasks.get((stream.framework_id, task_id))
+    task = state.registry.tasks.get(TaskKey(stream.framework_id, task_id))
     is_alive = task is not None and not task.state.is_terminal
     return [_latest(state, stream, task, now_ms)] if task is not None and is_alive else []
 
@@ -65,7 +65,7 @@ def _explicit(
     now_ms: int,
 ) -> list[LeaderEffect]:
     task_id, agent_id = asked
-    key = (stream.framework_id, task_id)
+    key = TaskKey(stream.framework_id, task_id)
     task = state.registry.tasks.get(key)
     if task is not None:
         return [_latest(state, stream, task, now_ms)]

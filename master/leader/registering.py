@@ -22,7 +22,7 @@ from trimast.model.agent_link import (
     TurnedAway,
     Welcome,
 )
-from trimast.model.ids import AgentId, MasterId
+from trimast.model.ids import AgentId, MasterId, TaskKey
 from trimast.model.inventory import HeldTask, inventory_digest
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.status_update import StatusReason
@@ -196,7 +196,7 @@ def _held_task(task: TaskRecord) -> HeldTask:
 
 def _has_ended(state: LeaderState, held: HeldTask) -> bool:
     """The registry knows that this task has ended, so it need not be killed."""
-    key = held.framework_id, held.task_id
+    key = TaskKey(held.framework_id, held.task_id)
     task = state.registry.tasks.get(key)
     if task is not None and task.fence == held.fence:
         return task.state.is_terminal

@@ -13,7 +13,7 @@ from master.leader.state import LeaderState
 from master.registry.outcome import Applied, Outcome
 from master.registry.tasks import AcknowledgeStatusUpdate, UpdateTaskStatus
 from trimast.model.agent_link import ReportsTaken, StatusReports
-from trimast.model.ids import FrameworkId, TaskId
+from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.job import JOBS
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.status_update import StatusReason, StatusUpdate
@@ -86,7 +86,7 @@ def on_report_acknowledged(
     stream = state.frameworks.subscribed(event.stream_id)
     if stream is None or event.uuid not in state.deliveries:
         return []  # Acknowledged already, or never sent.
-    task = state.registry.tasks.get((stream.framework_id, event.task_id))
+    task = state.registry.tasks.get(TaskKey(stream.framework_id, event.task_id))
     if task is None or not task.reports:
         return []
     if task.reports[-1].uuid != event.uuid:

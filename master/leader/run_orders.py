@@ -9,7 +9,7 @@ from master.registry.records import AgentRecord, TaskRecord
 from trimast.model.addresses import address_in
 from trimast.model.agent_link import LinkId, RunTask
 from trimast.model.framework import DEFAULT_ROLE
-from trimast.model.job import JOBS, instance_of, run_info
+from trimast.model.job import JOBS, run_info
 
 
 def run_task(state: LeaderState, link_id: LinkId, task: TaskRecord) -> SendOrder:
@@ -42,7 +42,7 @@ def _peers(state: LeaderState, job: JobRecord, task: TaskRecord) -> tuple[str, .
     if not job.info.is_gang:
         return ()
     if state.jobs.peers[0] != task.fence:
-        _, _, attempt = instance_of(task.info.task_id)
+        attempt = task.instance_id.attempt
         peers = peers_of(state.registry, job, attempt, lambda agent: _host_of(state, agent))
         state.jobs.peers = task.fence, peers
     return state.jobs.peers[1]
@@ -55,7 +55,8 @@ def _host_of(state: LeaderState, agent: AgentRecord) -> str:
 
 
 def _run_instance(state: LeaderState, link_id: LinkId, task: TaskRecord) -> SendOrder:
-    name, number, attempt = instance_of(task.info.task_id)
+    instance_id = task.instance_id
+    name, number, attempt = instance_id.job, instance_id.number, instance_id.attempt
     job = state.registry.jobs.records.get(name)
     info, role, owner = task.info, DEFAULT_ROLE, ""
     # Otherwise the task was replaced, and is about to be killed. A later job may have its name.

@@ -19,9 +19,9 @@ from master.presence.agents import AgentPresence
 from master.presence.frameworks import FrameworkPresence, StreamId
 from master.registry.command import Command
 from master.registry.launches import LaunchGroup, LaunchTask
-from master.registry.records import Participant, TaskKey
+from master.registry.records import Participant
 from master.registry.state import RegistryState
-from trimast.model.ids import AgentId, FrameworkId, OfferId, OperationId, TaskId
+from trimast.model.ids import AgentId, FrameworkId, OfferId, OperationId, TaskId, TaskKey
 from trimast.model.operation import Operation
 from trimast.model.resources import Resources
 

@@ -13,7 +13,7 @@ from master.leader.updating import abandon_updates
 from master.registry.frameworks import RemoveFramework, RetireTasks
 from master.registry.outcome import Outcome
 from trimast.model.agent_link import KillTask, ShutDownExecutor
-from trimast.model.ids import FrameworkId
+from trimast.model.ids import FrameworkId, TaskKey
 from trimast.model.refusal import Refused
 
 RETIRED_MAX: Final = 100
@@ -71,7 +71,7 @@ def on_tasks_retired(
     effects: list[LeaderEffect] = []
     executors: dict[SendOrder, None] = {}
     for task_id in command.task_ids:
-        task = state.registry.tasks.get((framework_id, task_id))
+        task = state.registry.tasks.get(TaskKey(framework_id, task_id))
         link = None if task is None else state.agents.active_link(task.agent_id)
         if task is None or link is None:
             continue  # It has ended, or is killed when its agent reconnects.

@@ -15,7 +15,7 @@ from master.registry.frameworks import AdmitFramework
 from master.registry.outcome import refused
 from trimast.model.agent_link import FrameworkChanged
 from trimast.model.framework import FrameworkInfo
-from trimast.model.ids import AgentId, TaskId
+from trimast.model.ids import AgentId, TaskId, TaskKey
 from trimast.model.refusal import RefusalReason, Refused
 
 
@@ -58,7 +58,7 @@ def _tell_agents(state: LeaderState, stream: FrameworkStream, now_ms: int) -> li
     told: set[AgentId] = set()
 
     def tell(task_id: TaskId, _now_ms: int) -> list[LeaderEffect]:
-        task = state.registry.tasks.get((framework_id, task_id))
+        task = state.registry.tasks.get(TaskKey(framework_id, task_id))
         if task is None or task.agent_id in told:
             return []
         told.add(task.agent_id)

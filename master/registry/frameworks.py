@@ -10,7 +10,7 @@ from master.registry.outcome import APPLIED, Outcome, refused
 from master.registry.records import FrameworkRecord, FrameworkState, KillRequest
 from master.registry.state import RegistryState
 from trimast.model.framework import FrameworkInfo
-from trimast.model.ids import FrameworkId, TaskId
+from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.refusal import RefusalReason
 
 OF_ANOTHER: Final = "Changing framework's principal is not allowed."
@@ -114,7 +114,7 @@ class RetireTasks(Command):
 
 def _retire(state: RegistryState, framework_id: FrameworkId, task_ids: Iterable[TaskId]) -> None:
     for task_id in task_ids:
-        task = state.tasks.get((framework_id, task_id))
+        task = state.tasks.get(TaskKey(framework_id, task_id))
         if task is None:
             continue  # It has ended in the meantime.
         if task.state.is_terminal:

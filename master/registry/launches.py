@@ -9,7 +9,7 @@ from master.registry.reservations import fault_of_parts
 from master.registry.state import RegistryState
 from trimast.model.executor import ExecutorKind
 from trimast.model.framework import DEFAULT_ROLE
-from trimast.model.ids import FrameworkId
+from trimast.model.ids import FrameworkId, TaskKey
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.resources import Resources, total_of
 from trimast.model.task import TaskInfo
@@ -114,7 +114,7 @@ def _refusal_of_launch(state: RegistryState, command: LaunchTask | LaunchGroup) 
     if command.framework_id not in state.frameworks:
         return refused(RefusalReason.FRAMEWORK_UNKNOWN, command.framework_id)
     for task in command.tasks:
-        if (command.framework_id, task.task_id) in state.tasks:
+        if TaskKey(command.framework_id, task.task_id) in state.tasks:
             return refused(RefusalReason.TASK_EXISTS, f"Task has duplicate ID: {task.task_id}")
     agent = state.agents.get(first.agent_id)
     if agent is None or agent.state is not AgentState.ACTIVE:

@@ -6,7 +6,8 @@ from typing import Final, NamedTuple
 
 from trimast.model.agent import AgentInfo, AgentTraits, BrokenGpu
 from trimast.model.framework import DEFAULT_ROLE, FrameworkInfo
-from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId
+from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId, TaskKey
+from trimast.model.job import InstanceId
 from trimast.model.operation import Operation
 from trimast.model.quantities import NO_QUANTITIES, Quantities
 from trimast.model.status_update import GPUS_LABEL, StatusUpdate
@@ -29,15 +30,20 @@ class Participant(NamedTuple):
 WEIGHT_MILLI: Final = 1000
 """The weight of a role if operators have set none."""
 
-TaskKey = tuple[FrameworkId, TaskId]
-ExecutorKey = tuple[AgentId, FrameworkId, ExecutorId]
+
+class AgentExecutorKey(NamedTuple):
+    """Identifies an executor in the cluster. `ExecutorKey` identifies it only on its agent."""
+
+    agent_id: AgentId
+    framework_id: FrameworkId
+    executor_id: ExecutorId
 
 
-def executor_key(framework_id: FrameworkId, task: TaskInfo) -> ExecutorKey | None:
+def executor_key(framework_id: FrameworkId, task: TaskInfo) -> AgentExecutorKey | None:
     """None if the task has no executor of its own."""
     if task.executor is None:
         return None
-    return task.agent_id, framework_id, task.executor.executor_id
+    return AgentExecutorKey(task.agent_id, framework_id, task.executor.executor_id)
 
 
 class AgentState(StrEnum):
@@ -138,6 +144,7 @@ class TaskRecord(Value):
             report may have any later number.
         behind: the task before it on its agent, whose resources it gets when that one has ended;
             None once it has them. See `jobs/lining_up.py`.
+        job_instance: None for a task of a framework.
     """
 
     framework_id: FrameworkId
@@ -154,6 +161,13 @@ class TaskRecord(Value):
     role: str = DEFAULT_ROLE
     behind: TaskId | None = None
     earlier: tuple[StatusUpdate, ...] = ()
+    job_instance: InstanceId | None = None
+
+    @property
+    def instance_id(self) -> InstanceId:
+        """The instance that this task runs. Only tasks of jobs have one."""
+        assert self.job_instance is not None
+        return self.job_instance
 
     @property
     def gpus(self) -> str:
@@ -168,7 +182,7 @@ class TaskRecord(Value):
 
     @property
     def key(self) -> TaskKey:
-        return self.framework_id, self.info.task_id
+        return TaskKey(self.framework_id, self.info.task_id)
 
     @property
     def participant(self) -> Participant:
@@ -183,7 +197,7 @@ class TaskRecord(Value):
         return self.info.agent_id
 
     @property
-    def executor_key(self) -> ExecutorKey | None:
+    def executor_key(self) -> AgentExecutorKey | None:
         return executor_key(self.framework_id, self.info)
 
     @property

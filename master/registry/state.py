@@ -12,24 +12,23 @@ from master.registry.ended import ended_framework, ended_task
 from master.registry.indexes import add_key, drop_key, keep_newest
 from master.registry.jobs.state import JobsState
 from master.registry.records import (
+    AgentExecutorKey,
     AgentRecord,
     AgentState,
-    ExecutorKey,
     FrameworkRecord,
     MachineId,
     MachineRecord,
     OperationRecord,
     Participant,
     RoleRecord,
-    TaskKey,
     TaskRecord,
     visible_state,
 )
 from master.registry.sizes import RECORD_BYTES, extra_size_of, size_of_operation
 from master.registry.undo import Changes, add, add_to, undoable
 from master.registry.usage import Usage, UsageKey, count_use
-from trimast.model.ids import AgentId, FrameworkId, JobName, MasterId, OperationId, TaskId
-from trimast.model.job import JOBS, instance_of
+from trimast.model.ids import AgentId, FrameworkId, JobName, MasterId, OperationId, TaskId, TaskKey
+from trimast.model.job import JOBS
 from trimast.model.resource_kind import plain
 from trimast.model.resources import NOTHING, Resources, total_of
 from trimast.model.task_lifecycle import TaskState
@@ -77,7 +76,7 @@ class RegistryState:
     reserved: dict[AgentId, Resources] = field(default_factory=dict)
     volumes: dict[AgentId, tuple[VolumeRecord, ...]] = field(default_factory=dict)
     operations: dict[FrameworkId, dict[OperationId, OperationRecord]] = field(default_factory=dict)
-    tasks_of_executor: dict[ExecutorKey, dict[TaskKey, None]] = field(default_factory=dict)
+    tasks_of_executor: dict[AgentExecutorKey, dict[TaskKey, None]] = field(default_factory=dict)
     roles: dict[str, RoleRecord] = field(default_factory=dict)
     machines: dict[MachineId, MachineRecord] = field(default_factory=dict)
     usage: Usage = field(default_factory=dict)
@@ -166,7 +165,7 @@ class RegistryState:
     def held_on(self, agent_id: AgentId) -> dict[Participant, Resources]:
         """Scalar resources of all tasks and executors on an agent."""
         held: dict[Participant, Resources] = {}
-        executors: set[ExecutorKey] = set()
+        executors: set[AgentExecutorKey] = set()
         for task in self.tasks_of_agent(agent_id):
             if not task.holds_resources:
                 continue
@@ -184,14 +183,14 @@ class RegistryState:
             known = self.frameworks.get(task.framework_id)
             framework = known or self.completed_frameworks.get(task.framework_id)
             return "" if framework is None else framework.info.principal
-        job = self.jobs.records.get(instance_of(task.info.task_id)[0])
+        job = self.jobs.records.get(task.instance_id.job)
         # A later job may have the same name.
         return "" if job is None or task.fence < job.index else job.owner
 
     def use_of(self, task: TaskRecord) -> UsageKey:
         """The role, client and job or framework for which the use of a task is counted."""
         if task.framework_id == JOBS:
-            name = str(instance_of(task.info.task_id)[0]).partition("@")[0]  # Not of single runs.
+            name = str(task.instance_id.job).partition("@")[0]  # Not of single runs.
         else:
             framework = self.frameworks.get(task.framework_id)
             name = task.framework_id if framework is None else framework.info.name
@@ -257,11 +256,6 @@ class RegistryState:
         executor = task.executor_key
         if executor is not None and task.holds_resources:
             add_key(self.tasks_of_executor, executor, key)
-
-    def restore_tasks(self, tasks: list[TaskRecord]) -> None:
-        """Add tasks from a snapshot."""
-        for task in tasks:
-            self.index_task(task)
 
     def _hold(self, task: TaskRecord) -> None:
         held = self.held.setdefault(task.framework_id, {})
@@ -333,7 +327,7 @@ class RegistryState:
 
     def _count_for_job(self, task: TaskRecord, by: int) -> None:
         if task.framework_id == JOBS:
-            self.jobs.count_task(instance_of(task.info.task_id)[0], task.agent_id, by)
+            self.jobs.count_task(task.instance_id.job, task.agent_id, by)
 
     def _taken_by(self, task: TaskRecord) -> Resources:
         """Includes the executor, unless another task already holds its resources."""
@@ -372,13 +366,15 @@ class RegistryState:
             del self.next_of[ended.behind]
         if next_id is None:
             return False
-        follower = self.tasks[JOBS, next_id]
+        follower = self.tasks[TaskKey(JOBS, next_id)]
         if ended.behind is not None:
             self.next_of[ended.behind] = next_id
-            self.tasks[JOBS, next_id] = replace(follower, behind=ended.behind)
+            self.tasks[TaskKey(JOBS, next_id)] = replace(follower, behind=ended.behind)
             return True
         assert follower.info.resources == ended.info.resources
-        self.tasks[JOBS, next_id] = replace(follower, behind=None, launched_at_ms=self.at_ms)
+        self.tasks[TaskKey(JOBS, next_id)] = replace(
+            follower, behind=None, launched_at_ms=self.at_ms
+        )
         self._count_use(ended, ended.info.resources)
         return True
 

@@ -10,7 +10,7 @@ from master.registry.outcome import Applied, Outcome, refused
 from master.registry.records import KillRequest, TaskRecord
 from master.registry.state import RegistryState
 from trimast.model.executor import ExecutorKind
-from trimast.model.ids import FrameworkId, TaskId
+from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusUpdate
@@ -39,7 +39,7 @@ class UpdateTaskStatus(Command):
 
     def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
         newest = self.update
-        known = state.tasks.get((newest.framework_id, newest.task_id))
+        known = state.tasks.get(TaskKey(newest.framework_id, newest.task_id))
         if known is None or known.fence != newest.fence:
             return refused(RefusalReason.TASK_UNKNOWN, newest.task_id)
         task_state, sequence, may_lack = known.state, known.sequence, known.may_lack_reports
@@ -86,7 +86,7 @@ class MarkTaskGone(Command):
 
     def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
         update = self.update
-        task = state.tasks.get((update.framework_id, update.task_id))
+        task = state.tasks.get(TaskKey(update.framework_id, update.task_id))
         if task is None or task.fence != self.fence or task.state.is_terminal:
             return refused(RefusalReason.NOTHING_TO_DO, f"{update.task_id} has already ended")
         sequence, may_lack = task.sequence, task.may_lack_reports
@@ -110,7 +110,7 @@ class AcknowledgeStatusUpdate(Command):
     covers_earlier: bool = False
 
     def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
-        task = state.tasks.get((self.framework_id, self.task_id))
+        task = state.tasks.get(TaskKey(self.framework_id, self.task_id))
         if task is None:
             return refused(RefusalReason.TASK_UNKNOWN, self.task_id)
         uuids = [report.uuid for report in task.reports]
@@ -138,7 +138,7 @@ class RequestKill(Command):
     grace_ms: int | None
 
     def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
-        task = state.tasks.get((self.framework_id, self.task_id))
+        task = state.tasks.get(TaskKey(self.framework_id, self.task_id))
         if task is None or task.state.is_terminal:
             return refused(RefusalReason.TASK_UNKNOWN, self.task_id)
         task = replace(task, kill=KillRequest(self.grace_ms))

@@ -2,13 +2,13 @@
 
 from collections.abc import Iterable, Mapping
 
-from master.registry.records import ExecutorKey
+from master.registry.records import AgentExecutorKey
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId
 
 ExecutorIds = Mapping[AgentId, list[ExecutorId]]
 
 
-def executors_of(framework_id: FrameworkId, live: Iterable[ExecutorKey]) -> ExecutorIds:
+def executors_of(framework_id: FrameworkId, live: Iterable[AgentExecutorKey]) -> ExecutorIds:
     """
     Args:
         live: of all frameworks, each once.

@@ -7,7 +7,7 @@ from master.leader.state import LeaderState
 from master.registry.access.owners import owner_of_framework, owner_of_job
 from master.registry.state import RegistryState
 from trimast.model.ids import AgentId, FrameworkId
-from trimast.model.job import JOBS, instance_of
+from trimast.model.job import JOBS, InstanceId
 from trimast.model.resources import Resources
 from trimast.model.task import TaskInfo
 
@@ -40,7 +40,7 @@ def holder_of(state: LeaderState, agent_id: AgentId, resource: str) -> str:
 def _user(registry: RegistryState, framework_id: FrameworkId, task: TaskInfo) -> str:
     if framework_id != JOBS:
         return _framework(registry, framework_id)
-    job, _, _ = instance_of(task.task_id)
+    job = InstanceId.parse(task.task_id).job
     return f"job {job}{_of(owner_of_job(registry, job))}"
 
 

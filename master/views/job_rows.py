@@ -18,8 +18,8 @@ from master.registry.records import TaskRecord
 from master.registry.state import RegistryState
 from master.views.holders import holder_of
 from master.views.service_addresses import InstanceAddress
-from trimast.model.ids import AgentId, JobName, TaskId
-from trimast.model.job import JOBS, JobInfo, instance_of, task_id_of
+from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
+from trimast.model.job import JOBS, JobInfo, task_id_of
 from trimast.model.ports import ports_in
 
 INSTANCES_SHOWN: Final = 100
@@ -257,7 +257,7 @@ def _replaced_at_ms(state: LeaderState, job: JobRecord) -> int | None:
         for agent_id in registry.jobs.running_on(job.info.name)
         if agent_id in lost
         and any(
-            is_awaited(registry, task) and instance_of(task.info.task_id)[0] == job.info.name
+            is_awaited(registry, task) and task.instance_id.job == job.info.name
             for task in registry.tasks_of_agent(agent_id)
             if task.framework_id == JOBS
         )
@@ -281,7 +281,7 @@ def _open_row(
     registry: RegistryState, job: JobRecord, number: int, instance: Instance
 ) -> InstanceRow:
     task_id = task_id_of(job.info.name, number, max(instance.attempt, 0))
-    task = registry.tasks.get((JOBS, task_id))
+    task = registry.tasks.get(TaskKey(JOBS, task_id))
     if not instance.is_running or task is None:
         return InstanceRow(number, task_id, "waiting", AgentId(""))
     state = "stopping" if instance.stopping else str(registry.state_of(task)).lower()

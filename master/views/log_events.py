@@ -35,6 +35,7 @@ from master.registry.records import AgentRecord, TaskRecord
 from master.registry.reservations import ConvertResources
 from master.registry.state import RegistryState
 from master.registry.tasks import MarkTaskGone, RequestKill, UpdateTaskStatus
+from trimast.model.ids import TaskKey
 from trimast.model.refusal import Refused
 from trimast.model.status_update import StatusUpdate
 from trimast.model.value import Value
@@ -84,7 +85,7 @@ def log_events(
         case UpdateTaskStatus() | MarkTaskGone() | UpdateInstanceStatuses():
             return [_reported(at, update) for update in outcome.reports]
         case LaunchTask() | LaunchGroup():
-            keys = [(command.framework_id, task.task_id) for task in command.tasks]
+            keys = [TaskKey(command.framework_id, task.task_id) for task in command.tasks]
             return [_launched(at, registry.tasks[key]) for key in keys]
         case StartInstances() | PrefetchInstances():
             return [_launched(at, task) for task in outcome.tasks]

@@ -5,7 +5,7 @@ from collections.abc import Generator, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from master.registry.records import ExecutorKey, TaskRecord
+from master.registry.records import AgentExecutorKey, TaskRecord
 from master.registry.state import RegistryState
 from master.views.grouping import STEP
 from master.views.registry_view import RegistryView
@@ -24,7 +24,7 @@ def shares_of_tasks(
 ) -> RoleShares:
     """Counts each executor once. Ended tasks use nothing."""
     counts: dict[str, Counter[Resources]] = {}
-    executors: set[ExecutorKey] = set()
+    executors: set[AgentExecutorKey] = set()
     for task in tasks:
         for held in _held_by(task, executors):
             counts.setdefault(task.role, Counter())[held] += 1
@@ -73,7 +73,7 @@ class RolePorts:
 def ports_by_role(view: RegistryView) -> Generator[Any, None, RolePorts]:
     """Yields like `tasks_by_agent`."""
     ports, reserved_in_use = RolePorts(), Counter[str]()
-    executors: set[ExecutorKey] = set()
+    executors: set[AgentExecutorKey] = set()
     for number, task in enumerate(view.tasks, 1):
         for held in _held_by(task, executors):
             if held.ranges:
@@ -97,7 +97,7 @@ def _count_ports(ports: Counter[str], resources: Resources, role: str = "") -> N
             ports[each] += sum(last - first + 1 for first, last in spans)
 
 
-def _held_by(task: TaskRecord, counted: set[ExecutorKey]) -> tuple[Resources, ...]:
+def _held_by(task: TaskRecord, counted: set[AgentExecutorKey]) -> tuple[Resources, ...]:
     """The task's resources, and its executor's if that is not yet in `counted`. Adds it there."""
     if not task.holds_resources:
         return ()

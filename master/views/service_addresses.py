@@ -5,7 +5,7 @@ from typing import NamedTuple
 from master.registry.jobs.records import JobRecord
 from master.registry.records import AgentState
 from master.registry.state import RegistryState
-from trimast.model.ids import AgentId, JobName, TaskId
+from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.job import JOBS, task_id_of
 from trimast.model.ports import ports_in
 from trimast.model.task_lifecycle import TaskState
@@ -45,7 +45,7 @@ def address_of(registry: RegistryState, name: JobName, number: int) -> InstanceA
     instance = registry.jobs.instance(name, number)
     if instance is None or not instance.is_running or instance.stopping is not None:
         return None
-    task = registry.tasks.get((JOBS, task_id_of(name, number, instance.attempt)))
+    task = registry.tasks.get(TaskKey(JOBS, task_id_of(name, number, instance.attempt)))
     if task is None or task.state is not TaskState.RUNNING or task.kill is not None:
         return None
     if task.latest is not None and task.latest.is_paused:

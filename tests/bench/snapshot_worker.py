@@ -117,7 +117,7 @@ def restart(folder: Path, tasks: int) -> dict[str, float]:
     restoration = registry.restore(1)
     for chunk in reader.chunks():
         restoration.take(chunk)
-    restoration.install()
+    getattr(restoration, "install" if hasattr(restoration, "install") else "put_in_place")()
     load_s = time.process_time() - began
     assert len(registry.state.tasks) == tasks
     return {

@@ -16,7 +16,7 @@ from tests.master.led_cluster import AGENT_INFO, LedCluster, a_report
 from trimast.model import agent_link
 from trimast.model.agent import AgentInfo
 from trimast.model.agent_link import KillTask, LinkId, Ping, ReportsTaken, RunTask
-from trimast.model.ids import AgentId, JobName, TaskId
+from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.inventory import HeldTask
 from trimast.model.job import JOBS
 from trimast.model.job_text import job_from_fields
@@ -92,7 +92,7 @@ class JobCluster(LedCluster):
         for behind, run in list(self.lined_up.items()):
             if run.task.task_id == task_id:
                 del self.lined_up[behind]
-        fence = self.registry.tasks[JOBS, task_id].fence
+        fence = self.registry.tasks[TaskKey(JOBS, task_id)].fence
         return a_report(
             TaskState.DROPPED, 1, fence=fence, task_id=task_id, agent_id=agent_id, framework_id=JOBS
         )

@@ -20,7 +20,7 @@ from trimast.model import agent_link
 from trimast.model.agent import AgentInfo
 from trimast.model.agent_link import LinkId, Welcome
 from trimast.model.framework import FrameworkInfo
-from trimast.model.ids import AgentId, FrameworkId, MasterId, OfferId, TaskId
+from trimast.model.ids import AgentId, FrameworkId, MasterId, OfferId, TaskId, TaskKey
 from trimast.model.inventory import HeldTask, inventory_digest
 from trimast.model.offer import Offer
 from trimast.model.resources import Resources, total_of
@@ -205,7 +205,7 @@ class LedCluster:
         task = task or a_task()
         offer = self.next_offer()
         self.accept(task, offers=[offer.offer_id])
-        fence = self.registry.tasks[FRAMEWORK, task.task_id].fence
+        fence = self.registry.tasks[TaskKey(FRAMEWORK, task.task_id)].fence
         self.report(a_report(TaskState.RUNNING, 1, fence=fence, task_id=task.task_id))
         return fence
 

@@ -3,7 +3,6 @@
 A job has `count` instances, numbered from 0. Each attempt to run an instance is a task.
 """
 
-from functools import lru_cache
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -134,15 +133,22 @@ def _of_tasks(job: JobInfo) -> dict[str, Any]:
     return {name: getattr(job, name) for name in names}
 
 
+class InstanceId(Value):
+    """Identifies one attempt to run an instance of a job. Its task id is `job.number.attempt`."""
+
+    job: JobName
+    number: int
+    attempt: int
+
+    @classmethod
+    def parse(cls, task_id: TaskId) -> "InstanceId":
+        """Return the instance of a task of a job, or raise ValueError for another task id."""
+        job, number, attempt = task_id.rsplit(".", 2)
+        return cls(JobName(job), int(number), int(attempt))
+
+
 def task_id_of(job: JobName, number: int, attempt: int) -> TaskId:
     return TaskId(f"{job}.{number}.{attempt}")
-
-
-@lru_cache(1_024)  # Masters need it several times for each task.
-def instance_of(task_id: TaskId) -> tuple[JobName, int, int]:
-    """Job, number and attempt of a task of a job."""
-    job, number, attempt = task_id.rsplit(".", 2)
-    return JobName(job), int(number), int(attempt)
 
 
 def resources_of(job: JobInfo, ports: tuple[int, ...]) -> Resources:

@@ -32,7 +32,7 @@ from trimast.edge.access.access_log import note_read, note_refused
 from trimast.edge.access.principal import current_principal
 from trimast.edge.http_server import json_error
 from trimast.model.ids import JobName
-from trimast.model.job import JOBS, instance_of
+from trimast.model.job import JOBS, InstanceId
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,7 +112,8 @@ def newest_runs(
     newest: dict[int, Run] = {}
     why_left_out = ""
     for key, path in sandboxes.all_of(JOBS):
-        name, number, attempt = instance_of(key.task_id)
+        instance = InstanceId.parse(key.task_id)
+        name, number, attempt = instance.job, instance.number, instance.attempt
         run = Run(attempt, int(path.name), path)
         is_wanted = name == job and (numbers is None or number in numbers)
         if is_wanted and run.fence >= max(since, newest.get(number, run).fence):

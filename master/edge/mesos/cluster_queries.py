@@ -10,7 +10,7 @@ from master.edge.mesos.operator_codec import (
     operation_to_proto,
     task_to_proto,
 )
-from master.registry.records import ExecutorKey, FrameworkRecord, FrameworkState, TaskRecord
+from master.registry.records import AgentExecutorKey, FrameworkRecord, FrameworkState, TaskRecord
 from master.views.executors_of import executors_of
 from master.views.grouping import group
 from master.views.registry_view import RegistryView
@@ -85,7 +85,7 @@ def fill_frameworks(frameworks: _Response.GetFrameworks, view: RegistryView) -> 
     yield from fill(view.completed_frameworks.values(), frameworks.completed_frameworks.append)
 
 
-def _live_executors(tasks: Iterable[TaskRecord]) -> dict[ExecutorKey, None]:
+def _live_executors(tasks: Iterable[TaskRecord]) -> dict[AgentExecutorKey, None]:
     keys = (task.executor_key for task in tasks if task.holds_resources)
     return dict.fromkeys(key for key in keys if key is not None)
 

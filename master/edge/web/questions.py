@@ -33,7 +33,7 @@ from trimast.edge.access.principal import current_principal
 from trimast.edge.clock import monotonic_ms
 from trimast.edge.slicing import rest
 from trimast.model.access import Verb
-from trimast.model.ids import AgentId, FrameworkId, JobName, TaskId
+from trimast.model.ids import AgentId, FrameworkId, JobName, TaskId, TaskKey
 
 ROWS_MAX: Final = 100
 JOBS_MAX: Final = 500
@@ -191,7 +191,7 @@ class Questions:
         }
 
     def _launch(self, framework_id: FrameworkId, task_id: TaskId, fence: int) -> TaskRecord | None:
-        key, completed = (framework_id, task_id), self._registry.completed_tasks
+        key, completed = TaskKey(framework_id, task_id), self._registry.completed_tasks
         live = self._registry.tasks.get(key)
         if fence:
             return live if live and live.fence == fence else completed.get((key, fence))

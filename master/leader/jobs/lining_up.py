@@ -20,8 +20,8 @@ from master.registry.jobs.lining_up import PrefetchInstances, PrefetchQueue, can
 from master.registry.jobs.records import JobRecord
 from master.registry.records import TaskRecord
 from trimast.model.agent_link import KillTask
-from trimast.model.ids import AgentId, JobName, TaskId
-from trimast.model.job import JOBS, instance_of, task_id_of
+from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
+from trimast.model.job import JOBS, task_id_of
 from trimast.model.refusal import Refused
 
 WAIT_MAX_MS: Final = 2_000
@@ -37,7 +37,7 @@ def line_up_behind(
         return []
     by_job: dict[JobName, list[TaskRecord]] = {}
     for task in tasks:
-        by_job.setdefault(instance_of(task.info.task_id)[0], []).append(task)
+        by_job.setdefault(task.instance_id.job, []).append(task)
     commands = [_next_of(state, name, running, now_ms) for name, running in by_job.items()]
     return [propose(state, command, now_ms) for command in commands if command is not None]
 
@@ -69,7 +69,7 @@ def call_back_overdue(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """An instance that has got behind one that takes long can start elsewhere."""
     state.do_again(Chore.CALL_BACK_INSTANCES, now_ms, is_more=False)
     registry, since_ms = state.registry, state.wall_ms(now_ms) - WAIT_MAX_MS
-    lined_up = (registry.tasks[JOBS, task_id] for task_id in registry.next_of.values())
+    lined_up = (registry.tasks[TaskKey(JOBS, task_id)] for task_id in registry.next_of.values())
     return call_back(state, takewhile(lambda task: task.launched_at_ms <= since_ms, lined_up))
 
 
@@ -78,7 +78,7 @@ def lined_up_of(state: LeaderState, name: JobName) -> Iterator[TaskRecord]:
     jobs = state.registry.jobs
     for number in jobs.lined_up.get(name, ()):
         task_id = task_id_of(name, number, jobs.instances[name][number].attempt)
-        yield state.registry.tasks[JOBS, task_id]
+        yield state.registry.tasks[TaskKey(JOBS, task_id)]
 
 
 def _next_of(

@@ -1,7 +1,7 @@
 """Handles status reports about tasks of jobs. One command commits many of them."""
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from msgspec.structs import replace
@@ -18,8 +18,8 @@ from master.leader.state import LeaderState
 from master.registry.jobs.reporting import UpdateInstanceStatuses
 from master.registry.outcome import Applied
 from trimast.model.agent_link import LinkId, ReportsTaken
-from trimast.model.ids import AgentId, TaskId
-from trimast.model.job import JOBS, instance_of
+from trimast.model.ids import AgentId, TaskId, TaskKey
+from trimast.model.job import JOBS, InstanceId
 from trimast.model.refusal import Refused
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task_lifecycle import TaskState
@@ -38,7 +38,7 @@ def on_instances_reported(
     committed: list[bytes] = []
     outdated: list[bytes] = []
     for update in updates:
-        task = state.registry.tasks.get((JOBS, update.task_id))
+        task = state.registry.tasks.get(TaskKey(JOBS, update.task_id))
         is_known = task is not None and task.fence == update.fence
         if is_known:
             if len(update.message) > MESSAGE_CHARS_MAX:
@@ -66,10 +66,11 @@ def on_instance_reports_decided(
     for agent_id, holder, freed in event.outcome.freed_on:
         state.ledger.release(agent_id, holder, freed)
     state.offer_soon({agent_id for agent_id, _, _ in event.outcome.freed_on}, now_ms)
-    names = {instance_of(update.task_id)[0] for update in command.updates}
+    ids = {update.task_id: InstanceId.parse(update.task_id) for update in command.updates}
+    names = {each.job for each in ids.values()}
     for update in event.outcome.reports:
-        _note_result(state, update, now_ms)
-    _note_pace(state, event.outcome, now_ms)
+        _note_result(state, ids[update.task_id], update, now_ms)
+    _note_pace(state, ids, event.outcome, now_ms)
     update_jobs(state, names, now_ms)
     stop_if_cancelled(state, names, now_ms)
     effects = kill_tasks(state, event.outcome.tasks)
@@ -77,22 +78,26 @@ def on_instance_reports_decided(
     return effects + _confirm(state, command.updates, reports)
 
 
-def _note_pace(state: LeaderState, outcome: Applied, now_ms: int) -> None:
+def _note_pace(
+    state: LeaderState, ids: Mapping[TaskId, InstanceId], outcome: Applied, now_ms: int
+) -> None:
     done = (each.task_id for each in outcome.reports if each.state is TaskState.FINISHED)
-    followed = Counter(instance_of(task.info.task_id)[0] for task in outcome.began)
-    for name, number in Counter(instance_of(task_id)[0] for task_id in done).items():
+    followed = Counter(task.instance_id.job for task in outcome.began)
+    for name, number in Counter(ids[task_id].job for task_id in done).items():
         pace = state.jobs.paces.get(name)
         if pace is not None:
             running = state.registry.jobs.number_running(name) + number - followed[name]
             pace.note_ended(number, running, now_ms)
 
 
-def _note_result(state: LeaderState, update: StatusUpdate, now_ms: int) -> None:
+def _note_result(
+    state: LeaderState, instance_id: InstanceId, update: StatusUpdate, now_ms: int
+) -> None:
     """Note agents on which all instances of a job fail."""
-    name, _, _ = instance_of(update.task_id)
+    name = instance_id.job
     if update.state is TaskState.FINISHED:
         state.jobs.failing.note_success(name, update.agent_id)
-        _note_work_done(state, update)
+        _note_work_done(state, instance_id, update)
     job = state.registry.jobs.records.get(name)
     if update.state is not TaskState.FAILED or job is None:
         return
@@ -104,9 +109,9 @@ def _note_result(state: LeaderState, update: StatusUpdate, now_ms: int) -> None:
             state.jobs.failing.faulty_jobs.add(name)
 
 
-def _note_work_done(state: LeaderState, update: StatusUpdate) -> None:
+def _note_work_done(state: LeaderState, instance_id: InstanceId, update: StatusUpdate) -> None:
     """An instance of a new version that ends normally has proved itself, if it was healthy."""
-    name, number, _ = instance_of(update.task_id)
+    name, number = instance_id.job, instance_id.number
     instance = state.registry.jobs.instance(name, number)
     healthy = state.jobs.updating.get(name)
     if instance is None or healthy is None:

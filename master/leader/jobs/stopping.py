@@ -16,8 +16,8 @@ from master.registry.jobs.stopping import StopInstances, is_awaited
 from master.registry.jobs.submitting import ControlJob, JobAction
 from master.registry.records import TaskRecord
 from trimast.model.agent_link import KillTask
-from trimast.model.ids import AgentId, JobName
-from trimast.model.job import JOBS, instance_of, task_id_of
+from trimast.model.ids import AgentId, JobName, TaskKey
+from trimast.model.job import JOBS, task_id_of
 from trimast.model.refusal import Refused
 
 STOPPED_MAX: Final = 500
@@ -171,7 +171,8 @@ def _overdue(
     for task in state.registry.tasks_of_agent(agent_id):
         if task.framework_id != JOBS or not is_awaited(state.registry, task):
             continue
-        name, number, _ = instance_of(task.info.task_id)
+        instance_id = task.instance_id
+        name, number = instance_id.job, instance_id.number
         patience_ms = state.registry.jobs.records[name].info.lost_after_ms
         if patience_ms is None:
             continue
@@ -200,7 +201,7 @@ def is_to_restart(state: LeaderState, job: JobRecord, number: int, instance: Ins
     """Whether it has run since before the last order to restart the job."""
     if not instance.is_running or not job.restart_before:
         return False
-    task = state.registry.tasks[JOBS, task_id_of(job.info.name, number, instance.attempt)]
+    task = state.registry.tasks[TaskKey(JOBS, task_id_of(job.info.name, number, instance.attempt))]
     return task.fence < job.restart_before
 
 

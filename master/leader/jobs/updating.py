@@ -19,7 +19,7 @@ from master.registry.jobs.records import Instance, JobRecord, StopReason
 from master.registry.jobs.stopping import StopInstances
 from master.registry.jobs.submitting import SubmitJob
 from master.registry.jobs.updating import FinishUpdate
-from trimast.model.ids import AgentId, JobName, TaskId
+from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.job import JOBS, task_id_of
 from trimast.model.ports import PortPicker
 from trimast.model.refusal import Refused
@@ -110,7 +110,7 @@ def _replaceable(state: LeaderState, job: JobRecord, old: list[int], most: int) 
         if len(found) >= most:
             break
         attempt = state.registry.jobs.instances[job.info.name][number].attempt
-        task = state.registry.tasks[JOBS, task_id_of(job.info.name, number, attempt)]
+        task = state.registry.tasks[TaskKey(JOBS, task_id_of(job.info.name, number, attempt))]
         place = rooms.get(task.agent_id)
         if place is None or task.agent_id in full:
             continue
@@ -133,7 +133,7 @@ def is_instance_up(state: LeaderState, name: JobName, number: int) -> bool:
 
 
 def _is_healthy(state: LeaderState, task_id: TaskId, instance: Instance) -> bool:
-    task = state.registry.tasks.get((JOBS, task_id))
+    task = state.registry.tasks.get(TaskKey(JOBS, task_id))
     if task is None or not instance.is_running or instance.stopping is not None:
         return False
     if task.info.health_check is not None and not (task.latest and task.latest.healthy):

@@ -17,7 +17,7 @@ from master.registry.jobs.stopping import StopInstances
 from master.registry.jobs.submitting import ControlJob, JobAction
 from master.registry.records import AgentState, TaskRecord
 from trimast.model.ids import AgentId, JobName
-from trimast.model.job import JOBS, instance_of
+from trimast.model.job import JOBS
 from trimast.model.resources import NOTHING, Resources
 
 KEPT_AFTER_MS: Final = 300_000
@@ -142,7 +142,8 @@ def _preempt_for(state: LeaderState, name: JobName, now_ms: int) -> list[LeaderE
     _keep_free(state, KeptFree(name, frozenset((agent_id,))))
     numbers: dict[JobName, list[int]] = {}
     for task in victims:
-        victim, number, _ = instance_of(task.info.task_id)
+        instance_id = task.instance_id
+        victim, number = instance_id.job, instance_id.number
         numbers.setdefault(victim, []).append(number)
     return [
         propose(state, StopInstances(victim, tuple(found), StopReason.PREEMPTED), now_ms)
@@ -165,7 +166,7 @@ def _victims(
     for task in state.registry.tasks_of_agent(room.agent_id):
         if task.framework_id != JOBS or not task.holds_resources:
             continue
-        other = state.registry.jobs.records.get(instance_of(task.info.task_id)[0])
+        other = state.registry.jobs.records.get(task.instance_id.job)
         if other is None:
             continue
         is_own = other.info.role == role

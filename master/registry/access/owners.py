@@ -15,7 +15,7 @@ from master.registry.jobs.submitting import ControlJob, JobAction, SubmitJob
 from master.registry.state import RegistryState
 from master.registry.tasks import RequestKill
 from trimast.model.access import Grant, Verb, why_not, why_not_run
-from trimast.model.ids import FrameworkId, JobName, TaskId
+from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
 from trimast.model.job import JOBS
 
 OWNED: Final = (SubmitJob, ControlJob, StopInstances, RequestKill, RemoveFramework)
@@ -64,7 +64,7 @@ def owner_of_task(state: RegistryState, framework_id: FrameworkId, task_id: Task
     """The client that has started its framework or job; "" if unknown."""
     if framework_id != JOBS:
         return owner_of_framework(state, framework_id)
-    task = state.tasks.get((JOBS, task_id))
+    task = state.tasks.get(TaskKey(JOBS, task_id))
     return owner_of_job(state, name_of_job(task_id)) if task is None else state.owner_of(task)
 
 

@@ -4,13 +4,13 @@ from msgspec.structs import replace
 
 from master.registry.records import KillRequest, TaskRecord
 from master.registry.state import RegistryState
-from trimast.model.ids import TaskId
+from trimast.model.ids import TaskId, TaskKey
 from trimast.model.job import JOBS
 
 
 def stop_task(state: RegistryState, task_id: TaskId) -> TaskRecord:
     """Order to kill a task. Every leader repeats the order until the task has ended."""
-    task = state.tasks[JOBS, task_id]
+    task = state.tasks[TaskKey(JOBS, task_id)]
     if task.kill is None:
         task = replace(task, kill=KillRequest(None))
         state.replace_task(task)

@@ -13,8 +13,8 @@ from master.registry.outcome import Applied, Outcome, refused
 from master.registry.records import AgentState, TaskRecord
 from master.registry.state import RegistryState
 from trimast.model.framework import DEFAULT_ROLE
-from trimast.model.ids import JobName, TaskId
-from trimast.model.job import JOBS, JobInfo, instance_of
+from trimast.model.ids import JobName, TaskId, TaskKey
+from trimast.model.job import JOBS, JobInfo
 from trimast.model.refusal import RefusalReason
 from trimast.model.value import Value
 
@@ -51,7 +51,7 @@ class PrefetchInstances(JobCommand):
         lined_up: list[TaskRecord] = []
         job, waiting = open_instances(state, job, sorted(self.numbers))
         for line in self.lines:
-            last = state.tasks.get((JOBS, line.behind))
+            last = state.tasks.get(TaskKey(JOBS, line.behind))
             for number in line.numbers:
                 if last is None or number not in waiting or not _is_last(state, job, last):
                     break
@@ -90,6 +90,6 @@ def _is_last(state: RegistryState, job: JobRecord, task: TaskRecord) -> bool:
         and agent.drain is None
         and task.kill is None
         and task.fence > job.index
-        and instance_of(task.info.task_id)[0] == job.info.name
+        and task.instance_id.job == job.info.name
         and task.info.task_id not in state.next_of
     )

@@ -13,8 +13,8 @@ from master.registry.jobs.together import stop_all, with_all_again
 from master.registry.outcome import Applied, Outcome
 from master.registry.records import Participant, TaskRecord
 from master.registry.state import RegistryState
-from trimast.model.ids import AgentId, TaskId
-from trimast.model.job import JOBS, instance_of, task_id_of
+from trimast.model.ids import AgentId, TaskId, TaskKey
+from trimast.model.job import JOBS, task_id_of
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task_lifecycle import NEXT_STATES, TaskState
@@ -33,7 +33,7 @@ class UpdateInstanceStatuses(JobCommand):
         taken: list[StatusUpdate] = []
         followers: list[TaskId] = []
         for update in self.updates:
-            task = state.tasks.get((JOBS, update.task_id))
+            task = state.tasks.get(TaskKey(JOBS, update.task_id))
             if task is None or task.fence != update.fence or not _is_new(task, update):
                 continue
             update = replace(update, agent_id=task.agent_id)
@@ -49,10 +49,10 @@ class UpdateInstanceStatuses(JobCommand):
                     followers.append(next_id)
                     # After any other end, the agent returns it.
                     if update.state is TaskState.FINISHED:
-                        state.jobs.begin(next_id)
+                        state.jobs.begin(state.tasks[TaskKey(JOBS, next_id)].instance_id)
                 stopped += _end_attempt(state, task, update, commit.at_ms)
                 continue
-            state.jobs.begin(update.task_id)
+            state.jobs.begin(task.instance_id)
             running = replace(
                 task,
                 state=update.state,
@@ -61,7 +61,7 @@ class UpdateInstanceStatuses(JobCommand):
                 may_lack_reports=False,
             )
             state.replace_task(running)
-        began = (state.tasks.get((JOBS, task_id)) for task_id in followers)
+        began = (state.tasks.get(TaskKey(JOBS, task_id)) for task_id in followers)
         return Applied(
             freed_on=tuple(freed),
             tasks=tuple(stopped),
@@ -94,7 +94,8 @@ def _end_attempt(
     state: RegistryState, task: TaskRecord, update: StatusUpdate, at_ms: int
 ) -> list[TaskRecord]:
     """Returns tasks that are to be stopped because of it."""
-    name, number, attempt = instance_of(task.info.task_id)
+    instance_id = task.instance_id
+    name, number, attempt = instance_id.job, instance_id.number, instance_id.attempt
     job = state.jobs.records.get(name)
     instance = state.jobs.instance(name, number)
     if job is None or instance is None:

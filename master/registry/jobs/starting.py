@@ -14,7 +14,7 @@ from master.registry.records import AgentState, TaskRecord
 from master.registry.state import RegistryState
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import AgentId, JobName, TaskId
-from trimast.model.job import JOBS, JobInfo, instance_of, resources_of, task_of
+from trimast.model.job import JOBS, InstanceId, JobInfo, resources_of, task_of
 from trimast.model.ports import number_of_ports
 from trimast.model.refusal import RefusalReason
 from trimast.model.value import Value
@@ -118,6 +118,7 @@ def start_attempt(
         launched_at_ms=commit.at_ms,
         role=role,
         behind=behind,
+        job_instance=InstanceId(job.info.name, number, attempt),
     )
     state.add_task(task)
     if ports:
@@ -126,7 +127,7 @@ def start_attempt(
 
 
 def with_attempt(job: JobRecord, task: TaskRecord) -> JobRecord:
-    _, _, attempt = instance_of(task.info.task_id)
+    attempt = task.instance_id.attempt
     return job if attempt <= job.highest_attempt else replace(job, highest_attempt=attempt)
 
 

@@ -10,8 +10,8 @@ from master.registry.indexes import drop_key
 from master.registry.jobs.records import Instance, JobRecord, JobState
 from master.registry.jobs.sizes import size_of
 from master.registry.undo import add, add_to
-from trimast.model.ids import AgentId, JobName, TaskId
-from trimast.model.job import instance_of
+from trimast.model.ids import AgentId, JobName
+from trimast.model.job import InstanceId
 
 ENDED_JOBS_MAX: Final = 1_000
 """Jobs that have ended are kept for their users, the newest of them. If there are more, the client
@@ -202,9 +202,9 @@ class JobsState:
         else:
             drop_key(self.lined_up, job, number)
 
-    def begin(self, task_id: TaskId) -> None:
+    def begin(self, instance_id: InstanceId) -> None:
         """A task that was lined up runs now."""
-        name, number, attempt = instance_of(task_id)
+        name, number, attempt = instance_id.job, instance_id.number, instance_id.attempt
         instance = self.instance(name, number)
         if instance is not None and instance.is_prefetched and instance.attempt == attempt:
             self.set_instance(name, number, replace(instance, is_prefetched=False))

@@ -12,8 +12,8 @@ from master.registry.jobs.together import stop_all, with_all_again
 from master.registry.outcome import Applied, Outcome, refused
 from master.registry.records import TaskRecord
 from master.registry.state import RegistryState
-from trimast.model.ids import JobName
-from trimast.model.job import JOBS, instance_of, task_id_of
+from trimast.model.ids import JobName, TaskKey
+from trimast.model.job import JOBS, task_id_of
 from trimast.model.refusal import RefusalReason
 
 
@@ -41,7 +41,7 @@ class StopInstances(JobCommand):
                     state.jobs.set_instance(self.job, number, None)
                     job = job.without_result(number)
                 continue
-            task = state.tasks[JOBS, task_id_of(self.job, number, instance.attempt)]
+            task = state.tasks[TaskKey(JOBS, task_id_of(self.job, number, instance.attempt))]
             stopped.append(stop_task(state, task.info.task_id))
             if self.why is StopReason.LOST:
                 job = _replace_lost(state, job, number, instance, task, commit.at_ms)
@@ -69,7 +69,8 @@ def is_awaited(state: RegistryState, task: TaskRecord) -> bool:
     """
     if task.kill is None or task.framework_id != JOBS:
         return task.kill is None and not task.state.is_terminal
-    name, number, attempt = instance_of(task.info.task_id)
+    instance_id = task.instance_id
+    name, number, attempt = instance_id.job, instance_id.number, instance_id.attempt
     instance = state.jobs.instance(name, number)
     return instance is not None and instance.is_running and instance.attempt == attempt
 

@@ -15,7 +15,7 @@ from master.registry.jobs.updating import change_job, retry_update
 from master.registry.outcome import APPLIED, Outcome, refused
 from master.registry.state import RegistryState
 from trimast.model.ids import JobName
-from trimast.model.job import JOBS, JobInfo, instance_of
+from trimast.model.job import JOBS, JobInfo
 from trimast.model.refusal import RefusalReason
 
 
@@ -100,8 +100,8 @@ class SubmitJob(JobCommand):
 def _highest_attempt(state: RegistryState, name: JobName) -> int:
     """Of the tasks that an earlier job with this name has left on unreachable agents."""
     tasks = (task for agent in state.jobs.running_on(name) for task in state.tasks_of_agent(agent))
-    found = (instance_of(task.info.task_id) for task in tasks if task.framework_id == JOBS)
-    return max((attempt for job, _, attempt in found if job == name), default=0)
+    found = (task.instance_id for task in tasks if task.framework_id == JOBS)
+    return max((each.attempt for each in found if each.job == name), default=0)
 
 
 class ControlJob(JobCommand):

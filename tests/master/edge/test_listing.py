@@ -15,7 +15,7 @@ from tests.master.edge.fake_context import Aborted, FakeContext
 from tests.master.led_cluster import FRAMEWORK, a_cluster_with_agent_and_framework, a_task
 from tests.virtual_time_loop import run_in_virtual_time
 from trimast.edge.wire.batches import BATCH_BYTES_MAX
-from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId
+from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId, TaskKey
 
 MANY = 3 * PORTION_ROWS_MAX + 1
 
@@ -149,7 +149,7 @@ def test_a_listing_is_consistent_while_the_registry_changes() -> None:
 
     def put(number: int) -> None:
         task_id = TaskId(f"t{number}")
-        tasks[FRAMEWORK, task_id] = type(record)(FRAMEWORK, a_task(task_id), number, 1)
+        tasks[TaskKey(FRAMEWORK, task_id)] = type(record)(FRAMEWORK, a_task(task_id), number, 1)
 
     for number in range(MANY):
         put(number)
@@ -157,8 +157,8 @@ def test_a_listing_is_consistent_while_the_registry_changes() -> None:
     class Changing(Context):
         async def write(self, message: cluster_pb2.ListTasksReply) -> None:
             await super().write(message)
-            tasks.pop((FRAMEWORK, TaskId(f"t{MANY - len(self.sent)}")), None)
-            tasks.pop((FRAMEWORK, TaskId(f"t{len(self.sent)}")), None)
+            tasks.pop(TaskKey(FRAMEWORK, TaskId(f"t{MANY - len(self.sent)}")), None)
+            tasks.pop(TaskKey(FRAMEWORK, TaskId(f"t{len(self.sent)}")), None)
             put(MANY + len(self.sent))
             put(len(self.sent))  # The same id again, now the newest.
 

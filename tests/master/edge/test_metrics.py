@@ -13,7 +13,7 @@ from master.registry.command import Entry
 from master.registry.jobs.sizes import size_of_info
 from master.registry.jobs.submitting import SubmitJob
 from master.registry.outcome import Applied
-from master.registry.records import AgentRecord, AgentState, Drain, TaskKey, TaskRecord
+from master.registry.records import AgentRecord, AgentState, Drain, TaskRecord
 from master.registry.state import RegistryState
 from master.registry.tasks import UpdateTaskStatus
 from replication.engine.raft_log import PeerStatus
@@ -35,7 +35,7 @@ from tests.master.led_cluster import (
     a_report,
 )
 from tests.master.registry.test_apply import a_story_with_a_task
-from trimast.model.ids import AgentId
+from trimast.model.ids import AgentId, TaskKey
 from trimast.model.job_text import job_from_fields
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
@@ -131,7 +131,7 @@ def test_calls_and_ended_tasks_are_counted_by_kind() -> None:
     for call in ("ACCEPT", "ACCEPT", "KILL"):
         metrics.called("scheduler", call)
     fence = cluster.running_task()
-    running = cluster.registry.tasks[FRAMEWORK, TASK]
+    running = cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)]
     report = a_report(TaskState.FINISHED, 2, fence=fence)
     metrics.command_decided(UpdateTaskStatus(report), Applied(running))
     metrics.command_decided(UpdateTaskStatus(report), Applied(running, reports=(report,)))

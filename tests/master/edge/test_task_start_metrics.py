@@ -12,6 +12,7 @@ from master.registry.outcome import Applied
 from master.registry.tasks import UpdateTaskStatus
 from tests.master.led_cluster import AGENT, FRAMEWORK, TASK, a_cluster_with_agent_and_framework
 from tests.master.led_cluster import a_report as report
+from trimast.model.ids import TaskKey
 from trimast.model.job_text import job_from_fields
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
@@ -23,7 +24,7 @@ def test_only_the_first_report_of_a_running_task_counts() -> None:
     registry = CollectorRegistry()
     cluster = a_cluster_with_agent_and_framework()
     fence = cluster.running_task()
-    task = cluster.registry.tasks[FRAMEWORK, TASK]
+    task = cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)]
     metrics = TaskStartMetrics(registry, cluster.registry)
     running = report(TaskState.RUNNING, 2, fence=fence)
     health = replace(running, sequence=3, reason=StatusReason.TASK_HEALTH_CHECK_STATUS_UPDATED)

@@ -4,7 +4,7 @@ import pytest
 
 from master.jobs.peers import peers_of
 from tests.master.job_cluster import JobCluster, an_agent
-from trimast.model.ids import TaskId
+from trimast.model.ids import TaskId, TaskKey
 from trimast.model.job import JOBS
 
 
@@ -23,5 +23,5 @@ def test_an_instance_that_has_ended_keeps_its_place() -> None:
     cluster = JobCluster()
     cluster.connect("a1", an_agent())
     cluster.submit(count=2)
-    cluster.registry.drop_task(cluster.registry.tasks[JOBS, TaskId("job.0.0")])
+    cluster.registry.drop_task(cluster.registry.tasks[TaskKey(JOBS, TaskId("job.0.0"))])
     assert peers_of(cluster.registry, cluster.job(), 0, lambda _agent: "h") == ("", "h")

@@ -21,7 +21,7 @@ from tests.master.led_cluster import (
 )
 from trimast.framework.reserving import create_volume, destroy_volumes, reserve, unreserve
 from trimast.model.agent_link import Inventory, KeepVolumes, LinkId, RunTask, VolumesDestroyed
-from trimast.model.ids import FrameworkId, TaskId
+from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.operation import Operation
 from trimast.model.resource_kind import visible_to
 from trimast.model.resources import Resources
@@ -162,7 +162,7 @@ def test_a_task_cannot_use_part_of_a_volume() -> None:
 def test_a_volume_is_free_when_its_task_ends() -> None:
     cluster = a_cluster()
     cluster.feed(accepted(cluster, RESERVE, CREATE, WITH_VOLUME))
-    fence = cluster.registry.tasks[FRAMEWORK, TASK].fence
+    fence = cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].fence
     cluster.report(a_report(TaskState.FINISHED, 1, fence=fence))
     again = replace(WITH_VOLUME, task_id=TaskId("t2"))
     cluster.feed(accepted(cluster, again))

@@ -21,7 +21,7 @@ from tests.master.led_cluster import (
     updates_in,
 )
 from trimast.model.agent_link import LinkId, Ping, Pong
-from trimast.model.ids import AgentId
+from trimast.model.ids import AgentId, TaskKey
 from trimast.model.inventory import HeldTask
 from trimast.model.task_lifecycle import TaskState
 
@@ -51,7 +51,7 @@ def test_a_silent_agent_is_disconnected_and_then_unreachable() -> None:
     told = [u for u in updates_in(effects) if u.state is TaskState.UNREACHABLE]
     assert [u.task_id for u in told] == [TASK]
     assert cluster.registry.agents[AGENT].state is AgentState.UNREACHABLE
-    task = cluster.registry.tasks[FRAMEWORK, TASK]
+    task = cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)]
     assert cluster.registry.state_of(task) is TaskState.UNREACHABLE
     assert task.state is TaskState.RUNNING
 

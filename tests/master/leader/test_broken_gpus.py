@@ -8,7 +8,7 @@ from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import AGENT, LINK, STREAM, LedCluster
 from trimast.model.agent import BrokenGpu
 from trimast.model.agent_link import BrokenGpus, Hello, Pong
-from trimast.model.ids import AgentId, TaskId
+from trimast.model.ids import AgentId, TaskId, TaskKey
 from trimast.model.inventory import inventory_digest
 from trimast.model.job import JOBS
 from trimast.model.resources import Resources
@@ -70,7 +70,7 @@ def test_a_broken_gpu_that_a_task_has_is_not_left_out_twice() -> None:
     cluster = JobCluster()
     agent_id = cluster.connect("a1", TWO_GPUS)
     cluster.submit(resources="gpus:1")
-    report = cluster.running_report(cluster.registry.tasks[JOBS, TaskId("job.0.0")])
+    report = cluster.running_report(cluster.registry.tasks[TaskKey(JOBS, TaskId("job.0.0"))])
     cluster.report_from(agent_id, replace(report, labels=((GPUS_LABEL, "0"),)))
     breaks(cluster, agent_id, FIRST)
     cluster.submit(name="next", count=2, resources="gpus:1")

@@ -1,9 +1,9 @@
 """Each delivery has its own time of repetition."""
 
 from master.leader.deliveries import Deliveries, Delivery
-from trimast.model.ids import FrameworkId, TaskId
+from trimast.model.ids import FrameworkId, TaskId, TaskKey
 
-KEY = (FrameworkId("f1"), TaskId("t1"))
+KEY = TaskKey(FrameworkId("f1"), TaskId("t1"))
 
 
 def a_delivery(uuid: bytes, again_ms: int, attempts: int = 1) -> Delivery:

@@ -26,7 +26,7 @@ from tests.master.led_cluster import (
 )
 from trimast.framework.reserving import reserve
 from trimast.model.agent_link import Inventory, KillTask, LinkId, RunTask
-from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId
+from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId, TaskKey
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
@@ -92,7 +92,7 @@ def test_a_launch_on_an_offer_of_an_earlier_leader_does_not_wait_for_its_agent()
     cluster.elect("m2")
     cluster.framework_subscribes()
     assert cluster.accept(a_task(), offers=[offer_id]) == []
-    assert cluster.registry.tasks[FRAMEWORK, TASK].state is TaskState.STAGING
+    assert cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].state is TaskState.STAGING
     cluster.agent_connects(epoch_seen=1)
     assert len(orders_in(cluster.feed(Inventory(LINK, ())), RunTask)) == 1
 

@@ -15,7 +15,7 @@ from tests.master.led_cluster import (
     a_task,
     updates_in,
 )
-from trimast.model.ids import TaskId
+from trimast.model.ids import TaskId, TaskKey
 from trimast.model.resources import Resources
 from trimast.model.task_lifecycle import TaskState
 
@@ -57,7 +57,9 @@ def test_answers_are_sent_one_after_another() -> None:
 
 def test_new_reports_do_not_overtake_pending_ones() -> None:
     cluster = a_cluster_with_five_tasks()
-    fences = {task_id: cluster.registry.tasks[FRAMEWORK, task_id].fence for task_id in TASKS}
+    fences = {
+        task_id: cluster.registry.tasks[TaskKey(FRAMEWORK, task_id)].fence for task_id in TASKS
+    }
     cluster.feed(FrameworkDisconnected(STREAM))
     running = [a_report(TaskState.RUNNING, 1, fence=fences[t], task_id=t) for t in TASKS]
     cluster.report(*running)

@@ -18,7 +18,7 @@ from tests.master.led_cluster import (
 )
 from trimast.model.command import CommandInfo
 from trimast.model.executor import ExecutorInfo
-from trimast.model.ids import ExecutorId, FrameworkId, TaskId
+from trimast.model.ids import ExecutorId, FrameworkId, TaskId, TaskKey
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason
 from trimast.model.task import TaskInfo
@@ -45,7 +45,7 @@ def launch(cluster: LedCluster, *tasks: TaskInfo) -> list[str]:
 
 
 def ends(cluster: LedCluster, task_id: TaskId) -> None:
-    fence = cluster.registry.tasks[FRAMEWORK, task_id].fence
+    fence = cluster.registry.tasks[TaskKey(FRAMEWORK, task_id)].fence
     cluster.report(a_report(TaskState.FINISHED, 1, task_id=task_id, fence=fence))
 
 

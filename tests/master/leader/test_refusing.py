@@ -16,6 +16,7 @@ from tests.master.led_cluster import (
 )
 from trimast.model import agent_link
 from trimast.model.agent_link import LinkId, TurnedAway
+from trimast.model.ids import TaskKey
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.task_lifecycle import TaskState
 
@@ -52,4 +53,4 @@ def test_calls_without_an_answer_have_no_effect() -> None:
     cluster = a_cluster_with_agent_and_framework()
     cluster.running_task()
     assert cluster.feed(refused(ev.KillRequested(STREAM, TASK, AGENT, None))) == []
-    assert cluster.registry.tasks[FRAMEWORK, TASK].kill is None
+    assert cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].kill is None

@@ -28,7 +28,7 @@ from trimast.model.access_records import IdentityRecord
 from trimast.model.agent_link import Inventory, KillTask, LinkId, RunTask, TurnedAway, Welcome
 from trimast.model.attributes import Attribute
 from trimast.model.identity import IdentityKind
-from trimast.model.ids import AgentId, TaskId
+from trimast.model.ids import AgentId, TaskId, TaskKey
 from trimast.model.inventory import HeldTask
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
@@ -97,7 +97,7 @@ def test_an_agent_that_has_grown_is_offered_as_it_is_now() -> None:
     cluster.running_task()
     cluster.feed(AgentDisconnected(LINK))
     grown = replace(AGENT_INFO, resources=AGENT_INFO.resources + ONE_CORE)
-    held = [HeldTask(FRAMEWORK, TASK, cluster.registry.tasks[FRAMEWORK, TASK].fence)]
+    held = [HeldTask(FRAMEWORK, TASK, cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].fence)]
     cluster.agent_connects(link_id=AGAIN, info=grown, holding=held)
     assert cluster.next_offer().resources == AGENT_INFO.resources
 

@@ -19,7 +19,7 @@ from tests.master.led_cluster import (
 )
 from trimast.model.command import CommandInfo
 from trimast.model.executor import ExecutorInfo
-from trimast.model.ids import ExecutorId
+from trimast.model.ids import ExecutorId, TaskKey
 from trimast.model.status_update import StatusReason
 from trimast.model.task import NO_COMMAND
 from trimast.model.task_lifecycle import TaskState
@@ -67,7 +67,7 @@ def test_a_framework_learns_that_its_task_is_gone() -> None:
     cluster.wait(LOST_MS)
     cluster.feed(CommandRequested(1, RemoveAgent(AGENT)))
     cluster.wait(1_000)
-    task = cluster.registry.tasks[FRAMEWORK, TASK]
+    task = cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)]
     assert [report.state for report in task.reports][-1] is TaskState.GONE_BY_OPERATOR
     assert AGENT not in cluster.registry.agents
 
@@ -78,7 +78,7 @@ def test_a_framework_learns_why_its_task_is_gone() -> None:
     cluster.running_task(replace(a_task(), command=NO_COMMAND, executor=executor))
     cluster.feed(AgentDisconnected(LINK))
     cluster.wait(LOST_MS)
-    task = cluster.registry.tasks[FRAMEWORK, TASK]
+    task = cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)]
     command = report_task_removed(cluster.leader.state, task, cluster.now_ms).entry.command
     assert isinstance(command, MarkTaskGone)
     assert (command.update.reason, command.update.executor_id) == (

@@ -24,7 +24,7 @@ from tests.master.led_cluster import (
 from trimast.model.agent_link import ReportsTaken, StatusReports
 from trimast.model.command import CommandInfo
 from trimast.model.executor import ExecutorInfo
-from trimast.model.ids import AgentId, ExecutorId, TaskId
+from trimast.model.ids import AgentId, ExecutorId, TaskId, TaskKey
 from trimast.model.status_update import StatusReason
 from trimast.model.task import NO_COMMAND
 from trimast.model.task_lifecycle import TaskState
@@ -72,7 +72,7 @@ def test_a_late_report_of_an_earlier_launch_is_ignored() -> None:
     fence = cluster.running_task()
     old = a_report(TaskState.FAILED, 2, fence=fence - 1)
     assert cluster.report(old) == [SendOrder(LINK, ReportsTaken((old.uuid,)))]
-    assert cluster.registry.tasks[FRAMEWORK, TASK].state is TaskState.RUNNING
+    assert cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].state is TaskState.RUNNING
 
 
 def test_the_end_of_a_task_frees_its_resources() -> None:
@@ -89,7 +89,7 @@ def test_reports_after_the_end_are_ignored() -> None:
     cluster.report(a_report(TaskState.FINISHED, 2, fence=fence))
     late = a_report(TaskState.RUNNING, 3, fence=fence)
     assert cluster.report(late) == [SendOrder(LINK, ReportsTaken((late.uuid,)))]
-    assert cluster.registry.tasks[FRAMEWORK, TASK].state is TaskState.FINISHED
+    assert cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].state is TaskState.FINISHED
 
 
 def test_a_task_that_was_being_killed_is_never_reported_finished() -> None:
@@ -105,7 +105,7 @@ def test_an_agent_cannot_report_for_another() -> None:
     fence = cluster.running_task()
     forged = a_report(TaskState.FAILED, 2, fence=fence, agent_id=AgentId("a2"))
     assert [type(e) for e in cluster.report(forged)] == [CloseAgentLink]
-    assert cluster.registry.tasks[FRAMEWORK, TASK].state is TaskState.RUNNING
+    assert cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].state is TaskState.RUNNING
 
 
 def test_a_report_is_repeated_at_growing_intervals_until_acknowledged() -> None:

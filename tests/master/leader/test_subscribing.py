@@ -28,7 +28,7 @@ from tests.master.led_cluster import (
 from tests.master.registry.access.commands import FOUND
 from trimast.model.access import Grant, Level
 from trimast.model.agent_link import KillTask, LinkId
-from trimast.model.ids import FrameworkId
+from trimast.model.ids import FrameworkId, TaskKey
 from trimast.model.inventory import HeldTask
 from trimast.model.offer import REFUSE_MAX_MS
 
@@ -170,7 +170,7 @@ def test_teardown_ends_the_tasks_and_the_stream() -> None:
     assert [each.request for each in effects if isinstance(each, fx.AnswerOperator)] == [5]
     assert fx.SendOrder(LINK, KillTask(FRAMEWORK, TASK, None)) in effects
     assert fx.CloseFrameworkStream(STREAM, "") in effects
-    assert cluster.registry.tasks[FRAMEWORK, TASK].reports == ()
+    assert cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].reports == ()
 
 
 def test_heartbeats_are_sent_at_their_interval() -> None:
@@ -186,7 +186,7 @@ def test_the_next_leader_continues_to_kill_tasks_of_a_removed_framework() -> Non
     cluster.holds_log = True
     cluster.feed(TeardownRequested(STREAM))
     cluster.release_one(cluster.held_back.pop())
-    assert cluster.registry.tasks[FRAMEWORK, TASK].kill is None, "the leader failed before"
+    assert cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].kill is None, "the leader failed before"
     cluster.holds_log = False
     cluster.held_back.clear()
     cluster.elect("m2")

@@ -7,7 +7,7 @@ import pytest
 
 from master.leader.settings import LeaderSettings
 from master.leader.taking_over import take_over
-from master.registry.records import TaskKey, TaskRecord
+from master.registry.records import TaskRecord
 from tests.master.led_cluster import (
     AGENT,
     FRAMEWORK,
@@ -16,6 +16,7 @@ from tests.master.led_cluster import (
     a_cluster_with_agent_and_framework,
     a_report,
 )
+from trimast.model.ids import TaskKey
 from trimast.model.resources import NOTHING
 from trimast.model.task_lifecycle import TaskState
 

@@ -32,7 +32,7 @@ from tests.master.led_cluster import (
     a_task,
 )
 from tests.master.registry.every_command import EVERY_COMMAND
-from trimast.model.ids import AgentId, FrameworkId, MasterId, TaskId
+from trimast.model.ids import AgentId, FrameworkId, MasterId, TaskId, TaskKey
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.task_lifecycle import TaskState
 
@@ -89,7 +89,7 @@ def test_an_epoch_begins_with_its_leader() -> None:
 
 def test_the_fence_of_a_launch_is_its_log_index() -> None:
     story = a_story_with_a_task()
-    assert story.state.tasks[FRAMEWORK, TASK].fence == story.index
+    assert story.state.tasks[TaskKey(FRAMEWORK, TASK)].fence == story.index
 
 
 def test_an_agent_is_never_promised_more_than_it_has() -> None:
@@ -127,7 +127,7 @@ def test_reports_are_applied_once_and_in_order() -> None:
     assert isinstance(story.decide(running), Applied)
     assert reason_of(story.decide(running)) is RefusalReason.NOTHING_TO_DO
     assert isinstance(story.decide(ended), Applied)
-    task = story.state.tasks[FRAMEWORK, TASK]
+    task = story.state.tasks[TaskKey(FRAMEWORK, TASK)]
     assert (task.state, len(task.reports)) == (TaskState.FINISHED, 2)
     assert story.state.used_on(AGENT).is_empty
 
@@ -141,7 +141,7 @@ def test_reports_of_one_command_are_applied_together() -> None:
     outcome = story.decide(UpdateTaskStatus(reports[-1], reports[:-1]))
     assert isinstance(outcome, Applied)
     assert (outcome.reports, outcome.freed) == (reports, ONE_CORE)
-    assert story.state.tasks[FRAMEWORK, TASK].reports == reports
+    assert story.state.tasks[TaskKey(FRAMEWORK, TASK)].reports == reports
     again = story.decide(UpdateTaskStatus(reports[-1], reports[:-1]))
     assert reason_of(again) is RefusalReason.NOTHING_TO_DO
 
@@ -171,7 +171,7 @@ def test_an_acknowledgement_can_cover_earlier_reports() -> None:
     paused = a_report(TaskState.RUNNING, 2, fence=4)
     story.decide(UpdateTaskStatus(paused, (running,)))
     story.decide(AcknowledgeStatusUpdate(FRAMEWORK, TASK, paused.uuid))
-    assert story.state.tasks[FRAMEWORK, TASK].reports == (running,)
+    assert story.state.tasks[TaskKey(FRAMEWORK, TASK)].reports == (running,)
     story.decide(UpdateTaskStatus(a_report(TaskState.FINISHED, 3, fence=4)))
     last = a_report(TaskState.FINISHED, 3, fence=4).uuid
     story.decide(AcknowledgeStatusUpdate(FRAMEWORK, TASK, last, covers_earlier=True))
@@ -226,7 +226,7 @@ def test_a_removed_framework_leaves_kill_orders_and_no_reports() -> None:
     story.decide(UpdateTaskStatus(a_report(TaskState.RUNNING, 1, fence=4)))
     assert story.decide(RemoveFramework(FRAMEWORK, None)) == APPLIED
     assert story.decide(RetireTasks(FRAMEWORK, (TASK, TaskId("ended before")))) == APPLIED
-    task = story.state.tasks[FRAMEWORK, TASK]
+    task = story.state.tasks[TaskKey(FRAMEWORK, TASK)]
     assert (task.kill, task.reports) == (KillRequest(None), ())
     assert story.state.used_on(AGENT) == ONE_CORE
     # After the end is reported, no framework is left to acknowledge it.
@@ -239,7 +239,7 @@ def test_tasks_of_registered_frameworks_are_not_retired() -> None:
     story = a_story_with_a_task()
     refusal = story.decide(RetireTasks(FRAMEWORK, (TASK,)))
     assert reason_of(refusal) is RefusalReason.INVALID
-    assert story.state.tasks[FRAMEWORK, TASK].kill is None
+    assert story.state.tasks[TaskKey(FRAMEWORK, TASK)].kill is None
 
 
 def test_a_removed_framework_cannot_come_back() -> None:
@@ -265,7 +265,7 @@ def test_tasks_of_an_unreachable_agent_are_shown_as_unreachable() -> None:
     story = a_story_with_a_task()
     story.decide(UpdateTaskStatus(a_report(TaskState.RUNNING, 1, fence=4)))
     story.decide(MarkAgentUnreachable(AGENT))
-    task = story.state.tasks[FRAMEWORK, TASK]
+    task = story.state.tasks[TaskKey(FRAMEWORK, TASK)]
     assert story.state.state_of(task) is TaskState.UNREACHABLE
     twice = story.decide(MarkAgentUnreachable(AGENT))
     assert reason_of(twice) is RefusalReason.NOTHING_TO_DO

@@ -28,7 +28,7 @@ from trimast.model.agent_link import (
     StatusReports,
     TurnedAway,
 )
-from trimast.model.ids import TaskId
+from trimast.model.ids import TaskId, TaskKey
 from trimast.model.inventory import HeldTask, inventory_digest
 from trimast.model.task_lifecycle import TaskState
 
@@ -89,7 +89,7 @@ def test_a_task_can_end_although_the_backup_lacks_some_reports() -> None:
     report = a_report(TaskState.FINISHED, 5, fence=4)
     effects = cluster.feed(StatusReports(LINK, (report,)))
     assert SendOrder(LINK, ReportsTaken((report.uuid,))) in effects
-    assert cluster.registry.tasks[FRAMEWORK, TASK].state is TaskState.FINISHED
+    assert cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].state is TaskState.FINISHED
 
 
 def test_only_the_first_report_may_leave_a_gap() -> None:
@@ -98,14 +98,14 @@ def test_only_the_first_report_may_leave_a_gap() -> None:
     cluster.feed(StatusReports(LINK, (a_report(TaskState.RUNNING, 5, fence=4),)))
     effects = cluster.feed(StatusReports(LINK, (a_report(TaskState.FINISHED, 7, fence=4),)))
     assert effects == []
-    assert cluster.registry.tasks[FRAMEWORK, TASK].sequence == 5
+    assert cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].sequence == 5
 
 
 def test_a_launch_pending_in_the_backup_is_not_repeated() -> None:
     cluster = restored(a_backup(TaskState.STAGING, sequence=0))
     effects = come(cluster)
     assert not any(type(effect).__name__ == "RunTask" for effect in effects)
-    assert cluster.registry.tasks[FRAMEWORK, TASK].state.is_terminal
+    assert cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].state.is_terminal
 
 
 def test_ended_tasks_are_unchanged() -> None:

@@ -6,6 +6,7 @@ from master.registry.tasks import UpdateTaskStatus
 from master.registry.usage import DAY_MS, DAYS_KEPT, USES_MAX, Usage, UsageKey, count_use
 from tests.master.led_cluster import FRAMEWORK, FRAMEWORK_INFO, TASK, a_report
 from tests.master.registry.test_apply import a_story_with_a_task
+from trimast.model.ids import TaskKey
 from trimast.model.resources import Resources
 from trimast.model.task_lifecycle import TaskState
 
@@ -38,8 +39,10 @@ def test_old_days_are_forgotten_and_very_many_uses_are_counted_together() -> Non
 
 def test_the_end_of_a_task_counts_it() -> None:
     story = a_story_with_a_task()
-    task = story.state.tasks[FRAMEWORK, TASK]
-    story.state.tasks[FRAMEWORK, TASK] = replace(task, launched_at_ms=7 - 2_000, role="eng")
+    task = story.state.tasks[TaskKey(FRAMEWORK, TASK)]
+    story.state.tasks[TaskKey(FRAMEWORK, TASK)] = replace(
+        task, launched_at_ms=7 - 2_000, role="eng"
+    )
     story.state.held[FRAMEWORK] = {"eng": story.state.held_by(FRAMEWORK)}
     story.decide(UpdateTaskStatus(a_report(TaskState.FAILED, 1, fence=task.fence)))
     used = [

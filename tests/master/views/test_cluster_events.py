@@ -31,7 +31,7 @@ from tests.master.led_cluster import (
     a_report,
     a_task,
 )
-from trimast.model.ids import TaskId
+from trimast.model.ids import TaskId, TaskKey
 from trimast.model.job import JOBS
 from trimast.model.refusal import RefusalReason
 from trimast.model.task_lifecycle import TaskState
@@ -44,7 +44,7 @@ def of(cluster: LedCluster, command: Command, outcome: Outcome = APPLIED) -> lis
 def test_a_launch_adds_its_tasks_and_a_report_updates_one() -> None:
     cluster = a_cluster_with_agent_and_framework()
     fence = cluster.running_task()
-    record = cluster.registry.tasks[FRAMEWORK, TASK]
+    record = cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)]
     assert of(cluster, LaunchTask(FRAMEWORK, a_task())) == [TaskAdded(record)]
     missing = replace(a_task(), task_id=TaskId("gone already"))
     assert of(cluster, LaunchGroup(FRAMEWORK, (a_task(), missing))) == [TaskAdded(record)]

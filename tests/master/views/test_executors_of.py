@@ -1,5 +1,6 @@
 """Offers name the executors that their framework has on the agent."""
 
+from master.registry.records import AgentExecutorKey
 from master.views.executors_of import executors_of
 from tests.master.led_cluster import AGENT, FRAMEWORK
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId
@@ -12,4 +13,7 @@ def test_executors_of_one_framework_are_found_by_agent() -> None:
         (AGENT, FrameworkId("other"), ExecutorId("c")),
         (AgentId("a2"), FRAMEWORK, ExecutorId("a")),
     ]
-    assert executors_of(FRAMEWORK, live) == {AGENT: ["a", "b"], AgentId("a2"): ["a"]}
+    assert executors_of(FRAMEWORK, map(AgentExecutorKey._make, live)) == {
+        AGENT: ["a", "b"],
+        AgentId("a2"): ["a"],
+    }

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from master.registry.records import AgentState
 from master.views.service_addresses import InstanceAddress, address_of, numbers_of, services_of
 from tests.master.job_cluster import JobCluster, an_agent
-from trimast.model.ids import AgentId, JobName, TaskId
+from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.job import JOBS
 from trimast.model.task_lifecycle import TaskState
 
@@ -23,7 +23,7 @@ def a_service(**fields: object) -> JobCluster:
 
 def report(cluster: JobCluster, number: int, *, healthy: bool | None = None) -> None:
     """As if its agent had reported that it runs."""
-    task = cluster.registry.tasks[JOBS, TaskId(f"web.{number}.0")]
+    task = cluster.registry.tasks[TaskKey(JOBS, TaskId(f"web.{number}.0"))]
     update = cluster.running_report(task, healthy)
     cluster.report_from(task.agent_id, update)
 
@@ -64,7 +64,7 @@ def test_an_unhealthy_instance_has_none() -> None:
 def test_a_paused_instance_has_none() -> None:
     cluster = a_service()
     for is_paused in (False, True, False):
-        task = cluster.registry.tasks[JOBS, TaskId("web.0.0")]
+        task = cluster.registry.tasks[TaskKey(JOBS, TaskId("web.0.0"))]
         update = replace(cluster.running_report(task, None), is_paused=is_paused)
         cluster.report_from(task.agent_id, update)
         assert bool(hosts(cluster)) is not is_paused
@@ -73,7 +73,7 @@ def test_a_paused_instance_has_none() -> None:
 def test_an_unreachable_agent_has_none() -> None:
     cluster = a_service()
     report(cluster, 0)
-    agent_id = cluster.registry.tasks[JOBS, TaskId("web.0.0")].agent_id
+    agent_id = cluster.registry.tasks[TaskKey(JOBS, TaskId("web.0.0"))].agent_id
     agent = cluster.registry.agents[AgentId(agent_id)]
     cluster.registry.agents[agent_id] = replace(agent, state=AgentState.UNREACHABLE)
     assert hosts(cluster) == []

@@ -11,6 +11,7 @@ from tests.master.led_cluster import (
     updates_in,
 )
 from trimast.edge.wire.status_codec import status_to_proto
+from trimast.model.ids import TaskKey
 from trimast.model.task_lifecycle import TaskState
 
 
@@ -18,7 +19,7 @@ def test_listings_and_frameworks_learn_since_when_a_task_is_unreachable() -> Non
     cluster = a_cluster_with_agent_and_framework()
     cluster.running_task()
     registry = cluster.registry
-    task = registry.tasks[FRAMEWORK, TASK]
+    task = registry.tasks[TaskKey(FRAMEWORK, TASK)]
     assert statuses_of(task, registry.agents[AGENT]) == task.statuses
     cluster.feed(AgentDisconnected(LINK))
     [told] = [each for each in updates_in(cluster.wait(62_000)) if not each.uuid]

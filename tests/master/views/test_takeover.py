@@ -18,7 +18,7 @@ from tests.master.led_cluster import (
     a_welcome,
 )
 from trimast.model.agent_link import KillTask, LinkId
-from trimast.model.ids import AgentId, MasterId, TaskId
+from trimast.model.ids import AgentId, MasterId, TaskId, TaskKey
 from trimast.model.status_update import StatusSource
 from trimast.model.task_lifecycle import TaskState
 
@@ -57,4 +57,4 @@ def test_lost_and_doubled_tasks_are_counted() -> None:
     takeover.decided(MarkTaskGone(fence, gone), Applied(reports=(gone,)))
     takeover.performed(SendOrder(LINK, KillTask(FRAMEWORK, TaskId("surplus"), None)), 90)
     assert (takeover.report.lost, takeover.report.doubled) == (1, 1)
-    assert cluster.registry.tasks[FRAMEWORK, TASK].kill is None
+    assert cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].kill is None

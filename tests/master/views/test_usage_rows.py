@@ -7,6 +7,7 @@ from master.registry.usage import DAY_MS, UsageKey, count_use
 from master.views.usage_rows import UsageBy, UsageRow, usage_rows
 from tests.master.led_cluster import FRAMEWORK, TASK
 from tests.master.registry.test_apply import a_story_with_a_task
+from trimast.model.ids import TaskKey
 from trimast.model.resources import Resources
 
 NOW_MS = 20 * DAY_MS
@@ -24,8 +25,8 @@ CORES = Resources.of({"cpus": 2_000, "mem": 1_024_000, "gpus": 1_000})
 )
 def test_use_is_added_up(by: UsageBy, names: dict[str, float]) -> None:
     state = a_story_with_a_task().state
-    running = state.tasks[FRAMEWORK, TASK]
-    state.tasks[FRAMEWORK, TASK] = replace(running, role="eng", launched_at_ms=0)
+    running = state.tasks[TaskKey(FRAMEWORK, TASK)]
+    state.tasks[TaskKey(FRAMEWORK, TASK)] = replace(running, role="eng", launched_at_ms=0)
     for role, began_ms in (("eng", NOW_MS), ("ops", NOW_MS), ("eng", 0)):
         count_use(state.usage, UsageKey(role, "ann", "web"), CORES, began_ms, began_ms + HOUR_MS)
     rows = [row for row in usage_rows(state, NOW_MS, NOW_MS + 3 * HOUR_MS, by) if row is not None]

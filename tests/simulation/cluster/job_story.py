@@ -15,7 +15,7 @@ from tests.simulation.cluster.framework_actor import FrameworkActor
 from tests.simulation.cluster.processes import TASK_MOST_MS
 from tests.simulation.cluster.story import TROUBLE_MS, Story
 from trimast.model.ids import AgentId, FrameworkId, JobName
-from trimast.model.job import JOBS, instance_of
+from trimast.model.job import JOBS, InstanceId
 from trimast.model.job_text import job_from_fields
 from trimast.model.ports import ports_in
 from trimast.model.quantities import Quantities, Quantity
@@ -93,8 +93,8 @@ class JobStory(Story):
         found: dict[int, list[int | None]] = {}
         for agent in self.agents:
             for (key, _), end in agent.processes.ends.items():
-                if key.framework_id == JOBS and instance_of(key.task_id)[0] == job:
-                    found.setdefault(instance_of(key.task_id)[1], []).append(end.exit_code)
+                if key.framework_id == JOBS and InstanceId.parse(key.task_id).job == job:
+                    found.setdefault(InstanceId.parse(key.task_id).number, []).append(end.exit_code)
         return found
 
     def _a_framework(self) -> FrameworkActor:
@@ -103,7 +103,7 @@ class JobStory(Story):
     def _exit_code_of(self, order: StartProcess) -> int | None:
         if order.key.framework_id != JOBS:
             return 0
-        job, _, _ = instance_of(order.key.task_id)
+        job = InstanceId.parse(order.key.task_id).job
         if job == SERVICE:
             return 1 if order.task.command.value == BAD else None
         # In peace the gang succeeds: with growing delays, many failures would outlast the story.
@@ -184,7 +184,7 @@ class JobStory(Story):
 
 
 def _most_ms_of(order: StartProcess) -> int:
-    is_quick = order.key.framework_id == JOBS and instance_of(order.key.task_id)[0] == QUICK
+    is_quick = order.key.framework_id == JOBS and InstanceId.parse(order.key.task_id).job == QUICK
     return 150 if is_quick else TASK_MOST_MS
 
 

@@ -31,8 +31,8 @@ from tests.simulation.cluster.job_story import (
 )
 from tests.simulation.cluster.test_cluster_stories import SEED, SEEDS
 from tests.simulation.seeds import with_long
-from trimast.model.ids import JobName, TaskId
-from trimast.model.job import JOBS, instance_of
+from trimast.model.ids import JobName, TaskId, TaskKey
+from trimast.model.job import JOBS
 from trimast.model.resources import Resources, total_of
 
 
@@ -89,7 +89,7 @@ def done_when_started(patch: pytest.MonkeyPatch) -> None:
 
 
 def _instance(task: TaskRecord) -> tuple[JobName, int]:
-    name, number, _ = instance_of(task.info.task_id)
+    name, number = task.instance_id.job, task.instance_id.number
     return name, number
 
 
@@ -97,7 +97,7 @@ def replaced_tasks_go_on(patch: pytest.MonkeyPatch) -> None:
     """Do not kill tasks that were replaced."""
 
     def careless(state: RegistryState, task_id: TaskId) -> TaskRecord:
-        return state.tasks[JOBS, task_id]
+        return state.tasks[TaskKey(JOBS, task_id)]
 
     patch.setattr(stopping, "stop_task", careless)
     patch.setattr(reporting, "stop_task", careless)

@@ -22,6 +22,7 @@ from tests.simulation.cluster.test_cluster_stories import (
     test_every_launch_ends_once_and_all_resources_are_freed as story_holds,
 )
 from tests.simulation.cluster.test_cluster_stories import told
+from trimast.model.ids import TaskKey
 from trimast.model.task_lifecycle import TaskState
 
 pytestmark = pytest.mark.long
@@ -63,7 +64,7 @@ def reports_are_not_counted(patch: pytest.MonkeyPatch) -> None:
     take = UpdateTaskStatus.apply
 
     def careless(command: UpdateTaskStatus, state: RegistryState, commit: Commit) -> Outcome:
-        task = state.tasks.get((command.update.framework_id, command.update.task_id))
+        task = state.tasks.get(TaskKey(command.update.framework_id, command.update.task_id))
         if task is not None:
             before = command.updates[0].sequence - 1
             state.tasks[task.key] = replace(task, sequence=before, state=TaskState.STAGING)

@@ -3,8 +3,8 @@
 import pytest
 
 from trimast.model.container import PortMapping
-from trimast.model.ids import AgentId
-from trimast.model.job import run_info, task_of
+from trimast.model.ids import AgentId, JobName
+from trimast.model.job import InstanceId, run_info, task_id_of, task_of
 from trimast.model.job_text import job_from_fields
 
 
@@ -18,3 +18,8 @@ def test_ports_are_the_same_inside_and_outside_of_a_bridge(image: str) -> None:
     assert task.container is not None
     both = tuple(PortMapping(31_000, 31_000, protocol) for protocol in ("tcp", "udp"))
     assert task.container.port_mappings == both
+
+
+def test_an_instance_id_is_parsed_from_its_task_id() -> None:
+    name = JobName("nightly.v2@02:00Z")
+    assert InstanceId.parse(task_id_of(name, 7, 3)) == InstanceId(name, 7, 3)

@@ -16,6 +16,7 @@ from tests.master.led_cluster import (
     a_cluster_with_agent_and_framework,
     a_report,
 )
+from trimast.model.ids import TaskKey
 from trimast.model.task_lifecycle import TaskState
 
 STATUS = LogStatus("m1", "m1", True, 1, 1, 1, 1, 1, 1)
@@ -62,7 +63,7 @@ def test_ends_and_messages_are_counted() -> None:
     registry = CollectorRegistry()
     metrics = MasterMetrics(registry, cluster.registry)
     cluster.report(a_report(TaskState.FAILED, 2, fence=fence))
-    record = cluster.registry.tasks[FRAMEWORK, TASK]
+    record = cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)]
     report = a_report(TaskState.FAILED, 2, fence=fence)
     metrics.command_decided(UpdateTaskStatus(report), Applied(record, reports=(report,)))
     metrics.called("scheduler", "ACCEPT")

@@ -15,7 +15,7 @@ from master.registry.records import Drain
 from master.views.job_rows import explanation, job_row
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import a_report
-from trimast.model.ids import AgentId, JobName, TaskId
+from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.job import JOBS, JobInfo
 from trimast.model.task_lifecycle import TaskState
 
@@ -45,7 +45,7 @@ class Service(JobCluster):
             self.wait(100)
 
     def run(self, task_id: str) -> None:
-        task = self.registry.tasks.get((JOBS, TaskId(task_id)))
+        task = self.registry.tasks.get(TaskKey(JOBS, TaskId(task_id)))
         if task is not None and task.state is TaskState.STAGING:
             self.report_running(task.info.task_id, task.fence, task.agent_id)
 
@@ -279,7 +279,7 @@ def test_an_unhealthy_instance_is_replaced_first() -> None:
     cluster.connect("a1", an_agent(cpus=20, mem_mib=9_000))
     cluster.deploy(health={"command": "x"})
     for number in range(5):
-        task = cluster.registry.tasks[JOBS, TaskId(f"web.{number}.0")]
+        task = cluster.registry.tasks[TaskKey(JOBS, TaskId(f"web.{number}.0"))]
         cluster.report_from(task.agent_id, cluster.running_report(task, healthy=number != 3))
     cluster.deploy("v2", health={"command": "x"})
     cluster.wait(3_000)

@@ -12,7 +12,7 @@ from master.registry.records import Drain
 from tests.master.led_cluster import a_report
 from tests.master.registry.jobs.test_starting import A1, JOB, started, story
 from tests.master.registry.test_apply import Story
-from trimast.model.ids import TaskId
+from trimast.model.ids import TaskId, TaskKey
 from trimast.model.job import JOBS
 from trimast.model.job_text import job_from_fields
 from trimast.model.refusal import Refused
@@ -28,7 +28,7 @@ def lined_up(told: Story, behind: str, *numbers: int) -> list[str]:
 def report(
     told: Story, *task_ids: str, state: TaskState = TaskState.FINISHED, at_ms: int = 7
 ) -> Applied:
-    tasks = [told.state.tasks[JOBS, TaskId(task_id)] for task_id in task_ids]
+    tasks = [told.state.tasks[TaskKey(JOBS, TaskId(task_id))] for task_id in task_ids]
     updates = (
         a_report(
             state,
@@ -130,7 +130,7 @@ def test_usage_is_counted_from_the_start_and_not_while_it_waits() -> None:
     started(told, (A1, (0,)))
     lined_up(told, "job.0.0", 1)
     report(told, "job.0.0", at_ms=500)
-    assert told.state.tasks[JOBS, TaskId("job.1.0")].launched_at_ms == 500
+    assert told.state.tasks[TaskKey(JOBS, TaskId("job.1.0"))].launched_at_ms == 500
 
 
 @pytest.mark.parametrize(
