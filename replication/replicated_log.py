@@ -149,7 +149,7 @@ class LogStatus:
 
 
 class LeadershipListener(Protocol):
-    """Receives this replica's leadership changes in the event loop iteration that causes them."""
+    """Receives leadership changes in the event loop iteration that causes them."""
 
     def leadership_gained(self, term: int) -> None:
         """Start leading. An entry of this term is committed and applied, so the state is current."""

@@ -24,10 +24,10 @@ from replication.engine.link.outbox import Links
 from replication.engine.members.membership_store import MembershipStore
 from replication.engine.members.participation import Participation
 from replication.engine.members.raft_instance import RaftInstance, ReplicaParts
-from replication.engine.raft.applying import Applying
-from replication.engine.raft.follower import Follower
+from replication.engine.raft.applying import Applier
+from replication.engine.raft.follower import Progress
 from replication.engine.raft.proposals import Proposals
-from replication.engine.raft.snapshotting import Snapshotting
+from replication.engine.raft.snapshotting import Compactor
 from replication.membership import ChangeListener, MembershipChange, MembershipStatus
 from replication.observer import LogObserver
 from replication.replicated_log import (
@@ -75,7 +75,7 @@ class Engine:
         self._wake = wake
         self._fail_stop = fail_stop
         self._jobs = JobQueue()
-        self._compactor = Snapshotting(
+        self._compactor = Compactor(
             config,
             store=store,
             files=files,
@@ -88,7 +88,7 @@ class Engine:
             being_sent=lambda: self._instance.leading.sending.being_sent,
         )
         self._proposals = Proposals(config, now_s=now_s, observer=observer)
-        self._applier = Applying(
+        self._applier = Applier(
             config,
             state_machine=state_machine,
             wal=wal,
@@ -102,7 +102,9 @@ class Engine:
             listener,
             instance=lambda: self._instance,
             applied_term=lambda: (
-                None if self._participation.is_between else self._applier.applied_term
+                None
+                if self._participation.is_between_configurations
+                else self._applier.applied_term
             ),
             proposals=self._proposals,
             observer=observer,
@@ -199,7 +201,7 @@ class Engine:
             self._wal.make_term_durable()
         return self._participation.info
 
-    def follower(self, peer: str) -> Follower | None:
+    def follower(self, peer: str) -> Progress | None:
         """Return the leader's progress record of a peer, or None unless this replica leads."""
         return self._instance.leading.follower(peer) if self._instance.core.is_leader else None
 
@@ -232,7 +234,7 @@ class Engine:
                 case StaleDisk():
                     self._participation.on_stale_disk(message)
                 case _:
-                    self._participation.note_message(peer, message)
+                    self._participation.record_message(peer, message)
                     self._instance.received(peer, message)
                     if self._instance.needs_no_step(message.body):
                         return
@@ -274,7 +276,11 @@ class Engine:
             self._wal.flushed()
             self._instance.log_became_durable()
             is_quiet = self._instance.is_idle_leader or self._instance.is_following
-            if not is_quiet or self._participation.is_between or not self._wal.is_flushed:
+            if (
+                not is_quiet
+                or self._participation.is_between_configurations
+                or not self._wal.is_flushed
+            ):
                 self._wake()
 
     def take_marker(self) -> Flush | None:
@@ -283,7 +289,7 @@ class Engine:
 
     def marker_written(self) -> None:
         self._wal.marker_written()
-        if self._participation.is_between:
+        if self._participation.is_between_configurations:
             self._wake()  # The next configuration begins once nothing is being written.
 
     def take_job(self) -> Job | None:
@@ -303,7 +309,7 @@ class Engine:
             return
         with self._fail_stop:
             self._notifier.step_down()
-            self._proposals.answer_refused()
+            self._proposals.report_refusals()
             self._instance.reads.abandon_all()
             self._instance.transferring.abandon()
             self._instance.changing.abandon()
@@ -316,7 +322,7 @@ class Engine:
     @property
     def _can_go_on(self) -> bool:
         instance = self._instance
-        return (self._proposals.can_go_on and instance.may_tick) or instance.can_go_on
+        return (self._proposals.has_pending_work and instance.may_tick) or instance.has_pending_work
 
     @property
     def _instance(self) -> RaftInstance:
@@ -325,15 +331,15 @@ class Engine:
     def _step(self) -> None:
         self._instance.run_timers()
         self._notifier.update()
-        self._proposals.answer_refused()
+        self._proposals.report_refusals()
         self._proposals.expire()
-        self._instance.transferring.yield_if_short(is_leading=self.is_leading)
+        self._instance.transferring.transfer_if_low_on_space(is_leading=self.is_leading)
         self._instance.transferring.run(applied_index=self._applier.applied_index)
         commit_index, last_index = self._instance.core.commit_index, self._wal.last_index
         self._tick()
         self._seal()
         self._apply()
-        if self._proposals.can_go_on and not self._participation.is_between:
+        if self._proposals.has_pending_work and not self._participation.is_between_configurations:
             # Commits have made room for waiting proposals, or their callbacks have proposed more.
             self._tick()
         if commit_index < self._instance.core.commit_index and last_index == self._wal.last_index:
@@ -364,7 +370,7 @@ class Engine:
                 self._proposals.logged(index)
 
     def _apply(self) -> None:
-        if self._participation.is_between:
+        if self._participation.is_between_configurations:
             return
         settled_index = self._instance.core.settled_index
         sealed = self._applier.run(settled_index, number=self._membership.configuration.number)
@@ -389,7 +395,7 @@ class Engine:
             self._instance.core.skip_to(index)
             self._applier.applied_index = index
             self._observer.snapshot_installed(index, snapshot.size_bytes)
-        self._compactor.has_newer(snapshot)
+        self._compactor.compact_before(snapshot)
 
     def _seal(self) -> None:
         changing = self._instance.changing
@@ -397,5 +403,5 @@ class Engine:
         if configuration is not None:
             self._instance.core.append(entry.pack_seal(configuration))
             self._tick()
-        changing.answer()
+        changing.deliver_outcomes()
         self._participation.update_learners()

@@ -92,7 +92,7 @@ class RaftLog:
         )
         self._step_handle: asyncio.Handle | None = None
         self._timer: asyncio.TimerHandle | None = None
-        self._clock = ListeningClock(self._loop.time, look_every_s=config.heartbeat_ms / 1000)
+        self._clock = ListeningClock(self._loop.time, poll_interval_s=config.heartbeat_ms / 1000)
         random = Random()
         self._net = Network(config, self, random=random, observer=observer, tls=tls)
         self._send_queue = SendQueue(self._net)
@@ -323,7 +323,7 @@ class RaftLog:
         self._fail_stop.stop(error)
 
     def _set_timer(self) -> None:
-        deadline_s = self._clock.next_look_s(self._engine.next_deadline_s())
+        deadline_s = self._clock.next_poll_s(self._engine.next_deadline_s())
         if self._timer is not None:
             if self._timer.when() <= deadline_s:
                 # A timer that fires early is cheaper than a new timer for each message.

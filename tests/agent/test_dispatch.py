@@ -40,7 +40,7 @@ class World:
         self.unacknowledged: list[bytes] = []
         self.epoch = 1
         self.link_id = 0
-        self.is_client = False
+        self.is_dialling = False
         self.restarts = 0
         self.reboots = 0
         self.info = INFO
@@ -81,9 +81,9 @@ class World:
                     self.sent.setdefault(launch, []).append((report.sequence, report.state))
                     self.unacknowledged.append(report.uuid)
             case fx.OpenLink():
-                self.is_client = True
+                self.is_dialling = True
             case fx.CloseLink():
-                self.is_client = True
+                self.is_dialling = True
             case fx.EndAgent():
                 raise AssertionError("nobody asked it to end")
             case _:
@@ -113,8 +113,8 @@ class World:
                 done, self.writing = self.writing[:count], self.writing[count:]
                 self.disk += [record for write in done for record in write.records]
                 self.feed(ev.RecordsWritten(done[-1].batch_id))
-            case 3 | 4 if self.is_client:
-                self.is_client = False
+            case 3 | 4 if self.is_dialling:
+                self.is_dialling = False
                 self.link_id += 1
                 self.feed(ev.LinkOpened(LinkId(self.link_id)))
                 self.say(welcome(send_inventory=self.random.random() < 0.5), self.epoch)
@@ -172,7 +172,7 @@ class World:
         dice = self.random.random()
         if dice < 0.3:
             self.epoch += 1
-        elif dice < 0.6 and not self.is_client:
+        elif dice < 0.6 and not self.is_dialling:
             self.feed(ev.LinkClosed(LinkId(self.link_id), "gone"))
         elif dice < 0.7:
             # After a crash, unsynced records may be on disk completely, partly or not at all.

@@ -19,7 +19,7 @@ from replication.engine.rescue.backup_file import (
     backup_parts,
     write_backup,
 )
-from replication.engine.rescue.inspecting import FAULTS, Findings
+from replication.engine.rescue.inspecting import READ_ERRORS, Findings
 
 _MIB: Final = 1024 * 1024
 
@@ -67,7 +67,7 @@ def _header_and_state(findings: Findings, path: Path) -> tuple[BackupHeader, Reg
     index = findings.log.commit_index
     try:
         state = registry_after(findings, index)
-    except FAULTS as error:
+    except READ_ERRORS as error:
         raise Failed(f"{path}: the registry cannot be read: {error}") from error
     header = BackupHeader(
         findings.identity.cluster_id,

@@ -9,7 +9,7 @@ from master.registry.counting import counts_as_text
 from replication.engine.disk.configuration_codec import as_fields
 from replication.engine.disk.wal_scan import Damage
 from replication.engine.rescue.backup_file import BackupInfo
-from replication.engine.rescue.inspecting import FAULTS, Findings
+from replication.engine.rescue.inspecting import READ_ERRORS, Findings
 
 _UNREADABLE: Final = "Permission denied"
 
@@ -179,7 +179,7 @@ def _registry(findings: Findings) -> tuple[dict[str, Any] | None, list[Damage]]:
     index = findings.log.commit_index
     try:
         counts = counts_of(registry_after(findings, index))
-    except FAULTS as error:
+    except READ_ERRORS as error:
         return None, [Damage("the registry", None, str(error) or repr(error))]
     return {"after_entry": index, **counts.as_fields()}, []
 

@@ -25,8 +25,12 @@ from replication.engine.disk.configuration_codec import (
 from replication.engine.disk.data_directory import SMALL_FILES, locked
 from replication.engine.disk.files import OsDirectory
 from replication.engine.disk.identity import DataDirectoryRefused
-from replication.engine.rescue.inspecting import FAULTS, Findings
-from replication.engine.rescue.restored_directory import NUMBERS_SKIPPED, base_beyond, lay_base
+from replication.engine.rescue.inspecting import READ_ERRORS, Findings
+from replication.engine.rescue.restored_directory import (
+    NUMBERS_SKIPPED,
+    base_beyond,
+    write_base_snapshot,
+)
 from replication.membership import Configuration, Member
 from replication.survivors import Assessment, RecoveryRefused, Survivor, assess_survivors
 from trimast.edge.wire.bad_message import BadMessage
@@ -220,7 +224,7 @@ def _registry_fields(findings: Findings, judgement: Assessment) -> dict[str, Any
         with_possible = counts_of(registry_after(findings, judgement.best.last_index)).as_fields()
         possible = judgement.possible
         entries = [] if possible is None else findings.commands_between(*possible)
-    except FAULTS as error:
+    except READ_ERRORS as error:
         raise Failed(
             f"{judgement.best.place}: the registry in it cannot be read: {error}"
         ) from error
@@ -343,10 +347,10 @@ _CHECKED: Final = ("replica_id", "disk_id", "life", "last_index", "last_term")
 def _carry_out(found: Found, fields: dict[str, Any], target: _Target) -> None:
     try:
         state = registry_after(found.findings, fields["chosen"]["last_index"])
-    except FAULTS as error:
+    except READ_ERRORS as error:
         raise Failed(f"{found.path}: the registry in it cannot be read: {error}") from error
     _keep_copies(found.path, target.configuration.number)
-    lay_base(OsDirectory(found.path), target.configuration, captured_for_restore(state))
+    write_base_snapshot(OsDirectory(found.path), target.configuration, captured_for_restore(state))
 
 
 def _keep_copies(path: Path, number: int) -> None:

@@ -16,7 +16,7 @@ def registry_after(findings: Findings, index: int) -> RegistryState:
         one of inspecting.FAULTS: it is damaged.
     """
     registry = RegistryLog()
-    findings.state_after(index, registry)
+    findings.replay_to(index, registry)
     return registry.state
 
 

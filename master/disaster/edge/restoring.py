@@ -24,7 +24,7 @@ from replication.engine.disk.data_directory import MAY_BE_THERE, locked
 from replication.engine.disk.files import OsDirectory
 from replication.engine.disk.identity import DataDirectoryRefused, Identity
 from replication.engine.rescue.backup_file import BackupFile, BackupInfo, BackupRefused
-from replication.engine.rescue.inspecting import FAULTS
+from replication.engine.rescue.inspecting import READ_ERRORS
 from replication.engine.rescue.restored_directory import (
     NUMBERS_SKIPPED,
     base_beyond,
@@ -157,5 +157,5 @@ def _check_empty(data_dir: Path) -> None:
 def _registry(file: Path, info: BackupInfo) -> RegistryState:
     try:
         return registry_in_chunks(info.header.index, BackupFile(file).chunks())
-    except (*FAULTS, BackupRefused) as error:
+    except (*READ_ERRORS, BackupRefused) as error:
         raise Failed(f"{file}: the registry in it cannot be read: {error}") from error

@@ -34,7 +34,7 @@ class ChunkReader(Protocol):
 
 
 class Directory(Protocol):
-    """A directory of files. Every method may raise `OSError`; never retry a failed write or sync."""
+    """A directory. Every method may raise `OSError`; never retry a failed write or sync."""
 
     def names(self) -> list[str]: ...
 
@@ -49,7 +49,7 @@ class Directory(Protocol):
         """
 
     def open(self, name: str, size_bytes: int, *, preallocate: bool = False) -> AppendOnlyFile:
-        """Open an existing file and truncate it to `size_bytes`. The result is durable on return."""
+        """Open an existing file, truncate it to `size_bytes`, and sync it."""
 
     def read_part(self, name: str, start: int, size_bytes: int) -> bytes:
         """Read `size_bytes` at `start`. The result is shorter only at the end of the file."""

@@ -1,1 +1,1 @@
-"""Configurations of the cluster: members join and leave, stale and damaged disks are detected."""
+"""Reconfiguration: adds and removes members, and detects stale or damaged disks."""

@@ -1,7 +1,7 @@
-"""Handshake between replicas: compares configurations, detects stale disks.
+"""The handshake between replicas: compares configurations and detects stale disks.
 
-Replicas exchange Raft messages only if they know the same configuration. So no vote and no
-acknowledgement is ever counted in a configuration that has ended for its sender.
+Replicas exchange Raft messages only if they know the same configuration. So a vote or an
+acknowledgement is never counted in a configuration that its sender has already left.
 """
 
 from typing import Final
@@ -18,11 +18,11 @@ log = structlog.get_logger(__name__)
 
 
 class Handshake:
-    """Compares a new peer's configuration and disk with those known here.
+    """Compares a new peer's configuration and disk with the ones known here.
 
     Attributes:
-        peer_infos: by id of each connected peer, as it reported itself when the session began.
-        command_versions: by id of each peer that was connected since this start.
+        peer_infos: Each connected peer's description from the start of its session, by id.
+        command_versions: The command version of each peer that has connected since startup, by id.
     """
 
     def __init__(self, config: ReplicationConfig, membership: MembershipStore) -> None:
@@ -31,19 +31,19 @@ class Handshake:
         self.rollbacks: Final = RollbackDetector(membership.replica_id)
         self.peer_infos: Final[dict[str, ReplicaInfo]] = {}
         self.command_versions: Final[dict[str, int]] = {}
-        self._old_disks: set[str] = set()
+        self._stale_disks: set[str] = set()
 
     def opened(self, peer: str, info: ReplicaInfo) -> NewerConfiguration | StaleDisk | None:
-        """Returns the notice that a peer gets instead of Raft messages; None if it needs none."""
+        """Return the notice that a peer gets instead of Raft messages, or None if it needs none."""
         self.peer_infos[peer] = info
         self.command_versions[peer] = info.command_version
         ours = self._membership.configuration
-        self._old_disks.discard(peer)
+        self._stale_disks.discard(peer)
         starts = self._membership.newest_start_seen(peer, info)
         if starts is None and self.rollbacks.is_rolled_back(peer, info):
             starts = info.starts
         if starts is not None:
-            self._old_disks.add(peer)
+            self._stale_disks.add(peer)
             log.error("peer_disk_is_an_old_copy", peer=peer, starts=info.starts, seen_starts=starts)
             return StaleDisk(info.disk_id, starts)
         if info.configuration < ours.number:
@@ -57,19 +57,18 @@ class Handshake:
         info = self.peer_infos.get(peer)
         if info is None or info.configuration == 0:
             return False
-        is_old = peer in self._old_disks
+        is_old = peer in self._stale_disks
         return not is_old and info.configuration == self._membership.configuration.number
 
     def is_learner(self, peer: str) -> bool:
-        """Whether the configuration names another disk for this peer, or does not name it at
-        all."""
+        """Return whether the configuration names another disk for this peer, or none."""
         return not self._membership.configuration.is_voter(peer, self.peer_infos[peer].disk_id)
 
     def first_configuration(self) -> Configuration | None:
-        """The first configuration, if this replica must create the cluster now; else None.
+        """Return the first configuration if this replica must bootstrap the cluster now.
 
-        The replica with the lowest id creates it, once all future members are connected and none of
-        them knows a configuration. So replicas with emptied disks cannot create a second cluster
+        The replica with the lowest id bootstraps it, once all future members are connected and none
+        of them knows a configuration. So replicas with emptied disks cannot create a second cluster
         beside the one that they belonged to.
         """
         own_id = self._membership.replica_id
@@ -89,14 +88,14 @@ class Handshake:
         return Configuration(1, dict(sorted(members.items())))
 
     def contacts(self, learners: dict[str, PeerAddress]) -> dict[str, PeerAddress]:
-        """The addresses of all replicas to keep a session with."""
+        """Return the addresses of all replicas to keep a session with."""
         configuration = self._membership.configuration
         known = {**configuration.departed, **configuration.members}
         addresses = {
             name: member.address if member.address.port else self._config.peers.get(name)
             for name, member in known.items()
         }
-        # Peers in the settings too: a replica that was down for long may know no current member.
+        # Include the configured peers: a replica that was down for long may know no current member.
         found = dict(self._config.peers)
         found.update((name, address) for name, address in addresses.items() if address is not None)
         found.update(learners)

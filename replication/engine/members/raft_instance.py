@@ -1,7 +1,7 @@
-"""Raft among the members of one configuration: its parts, and which of them handles a message.
+"""Raft within one configuration: connects its components and routes messages to them.
 
-The voters of an instance never change. The next configuration is a new instance over the same
-terms and the same log, so pysyncobj never changes members, which it does unsafely (S9).
+The voters of an instance never change. The next configuration is a new instance over the same terms
+and the same log, so pysyncobj never changes members, which it does unsafely (S9).
 """
 
 from collections.abc import Callable, Mapping
@@ -15,23 +15,23 @@ from replication.engine.disk.snapshot_store import SnapshotStore
 from replication.engine.disk.wal import Wal
 from replication.engine.link import messages as msg
 from replication.engine.link.outbox import Links, Outbox
-from replication.engine.members.changing_members import ChangingMembers
+from replication.engine.members.changing_members import MembershipChanger
 from replication.engine.members.membership_store import MembershipStore
 from replication.engine.raft.core import RaftCore
-from replication.engine.raft.digesting import Digesting
+from replication.engine.raft.digesting import Digester
 from replication.engine.raft.elections import Elections
-from replication.engine.raft.following import Following
-from replication.engine.raft.leading import Leading
+from replication.engine.raft.following import Follower
+from replication.engine.raft.leading import Replicator
 from replication.engine.raft.reads import Reads
-from replication.engine.raft.receiving_snapshots import Install, ReceivingSnapshots
-from replication.engine.raft.transferring import Transferring
+from replication.engine.raft.receiving_snapshots import Install, SnapshotReceiver
+from replication.engine.raft.transferring import LeadershipTransfer
 from replication.membership import Configuration
 from replication.observer import LogObserver
 from replication.quorum import is_majority
 from replication.state_machine import StateMachine
 
 MESSAGE_BYTES: Final = 2 * MIB
-"""An append holds entries until it reaches this size: more than the largest entry (S5)."""
+"""The size at which an append takes no more entries. It exceeds the largest entry (S5)."""
 _FROM_LEARNERS: Final = (
     msg.Matched,
     msg.Retry,
@@ -39,13 +39,13 @@ _FROM_LEARNERS: Final = (
     msg.SnapshotProgress,
     msg.Stale,
 )
-"""Messages accepted from a replica without a vote."""
-_ROUTINE_ANSWERS: Final = (msg.Matched, msg.HeartbeatResponse)
+"""The messages that are accepted from a learner."""
+_ROUTINE_RESPONSES: Final = (msg.Matched, msg.HeartbeatResponse)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReplicaParts:
-    """Parts of a replica that outlast its configurations."""
+    """The components of a replica that outlive its configurations."""
 
     config: ReplicationConfig
     membership: MembershipStore
@@ -61,9 +61,10 @@ class ReplicaParts:
 
 
 class RaftInstance:
-    """
+    """One Raft group with fixed voters.
+
     Attributes:
-        voters: ids of all other members.
+        voters: The ids of all other members.
     """
 
     def __init__(self, parts: ReplicaParts, peer_infos: Mapping[str, msg.ReplicaInfo]) -> None:
@@ -91,7 +92,7 @@ class RaftInstance:
             now_s=now_s,
             random=parts.random,
         )
-        self._following = Following(
+        self._follower = Follower(
             core=self.core,
             wal=wal,
             outbox=outbox,
@@ -99,7 +100,7 @@ class RaftInstance:
             now_s=now_s,
             ack_interval_s=config.heartbeat_ms / 2000,
         )
-        self.leading: Final = Leading(
+        self.leading: Final = Replicator(
             config,
             voters=self.voters,
             core=self.core,
@@ -108,21 +109,21 @@ class RaftInstance:
             store=store,
             now_s=now_s,
         )
-        self.core.send_through(
-            leader=self.leading, follower=self._following, candidate=self.elections
+        self.core.set_senders(
+            leader=self.leading, follower=self._follower, candidate=self.elections
         )
-        self._receiving = ReceivingSnapshots(
+        self._snapshot_receiver = SnapshotReceiver(
             core=self.core,
             wal=wal,
             outbox=outbox,
-            following=self._following,
+            following=self._follower,
             store=store,
             state_machine=parts.state_machine,
             jobs=parts.jobs,
             observer=parts.observer,
             install=parts.install,
         )
-        self.digesting: Final = Digesting(
+        self.digesting: Final = Digester(
             config,
             peers=self.voters,
             core=self.core,
@@ -132,7 +133,7 @@ class RaftInstance:
             jobs=parts.jobs,
             observer=parts.observer,
         )
-        self.transferring: Final = Transferring(
+        self.transferring: Final = LeadershipTransfer(
             config,
             voters=self.voters,
             core=self.core,
@@ -143,7 +144,7 @@ class RaftInstance:
             now_s=now_s,
         )
         self.reads: Final = Reads(config, core=self.core, leading=self.leading, now_s=now_s)
-        self.changing: Final = ChangingMembers(
+        self.changing: Final = MembershipChanger(
             config,
             membership=parts.membership,
             core=self.core,
@@ -154,57 +155,60 @@ class RaftInstance:
         )
 
     def may_campaign(self) -> bool:
-        """Whether this replica may be a candidate: the configuration names its disk, and its log
-        reaches the entry with which the configuration begins.
+        """Return whether the configuration names this disk and the log reaches the last seal.
 
-        A log that ends earlier lacks entries that the members of the configuration before have
-        committed. The up-to-date check of the voters cannot notice that: they may lack them too.
+        A shorter log lacks entries that the previous configuration committed. The voters'
+        up-to-date check cannot detect that, since the voters may lack those entries too.
         """
         configuration = self._membership.configuration
         base_index = configuration.base_index
         if not self._membership.is_voter or self._wal.durable_index < base_index:
             return False
-        # What follows the base was matched with a leader of this configuration: so was the base.
+        # Entries after the base were matched with a leader of this configuration, and so was the
+        # base.
         is_beyond = self._wal.last_index > base_index
         return is_beyond or self._wal.term_at(base_index) == configuration.base_term
 
     @property
     def may_tick(self) -> bool:
-        # Without peers pysyncobj commits in the tick what is in the log: it must be durable first.
+        # Without peers, a tick commits everything in the log, so the log must be durable first.
         return bool(self.voters) or self._wal.durable_index == self._wal.last_index
 
     @property
-    def can_go_on(self) -> bool:
-        """There is work to do now, for which no event will cause another step."""
-        return self.reads.can_go_on or self.transferring.can_go_on or self.changing.can_go_on
+    def has_pending_work(self) -> bool:
+        """Whether there is work for which no event will trigger another step."""
+        return (
+            self.reads.has_pending_work
+            or self.transferring.has_pending_work
+            or self.changing.has_pending_work
+        )
 
     @property
     def is_holding(self) -> bool:
-        """No entry may be added to the log for now."""
+        """Whether appending to the log is suspended."""
         return self.transferring.is_holding or self.changing.is_holding
 
     @property
     def is_short_of_space(self) -> bool:
-        """This replica's log must not grow, or those of most replicas cannot."""
+        """Whether this replica, or a majority of the replicas, is too low on disk space to append."""
         transferring = self.transferring
         return transferring.is_short_of_space or not transferring.has_quorum_with_space
 
     @property
     def is_idle_leader(self) -> bool:
-        """This replica leads others, and a step would find nothing to do before the next deadline:
-        no answer has advanced anything, and no read, transfer or change waits for one."""
+        """Whether this replica leads and a step would find nothing to do before the next deadline."""
         return (
             self.core.is_leader
             and bool(self.voters)
             and not self.leading.has_work
-            and not self.reads.is_under_way
-            and not self.transferring.is_under_way
-            and not self.changing.is_under_way
+            and not self.reads.is_in_progress
+            and not self.transferring.is_in_progress
+            and not self.changing.is_in_progress
         )
 
     def needs_no_step(self, body: msg.Body) -> bool:
-        """A step after this message would find nothing to do."""
-        return isinstance(body, _ROUTINE_ANSWERS) and self.is_idle_leader
+        """Return whether a step after this message would find nothing to do."""
+        return isinstance(body, _ROUTINE_RESPONSES) and self.is_idle_leader
 
     @property
     def is_following(self) -> bool:
@@ -212,17 +216,17 @@ class RaftInstance:
 
     @property
     def leader_commit_index(self) -> int:
-        """As `LogStatus` has it."""
+        """See `LogStatus.leader_commit_index`."""
         leads = self.core.is_leader
-        return self.core.commit_index if leads else self._following.leader_commit_index
+        return self.core.commit_index if leads else self._follower.leader_commit_index
 
     def next_deadline_s(self) -> float:
         timers = self.leading if self.core.is_leader else self.elections
         others = (self.transferring.deadline_s, self.reads.next_deadline_s())
         return min(timers.deadline_s, *others, self.changing.deadline_s)
 
-    def has_spread(self, configuration: Configuration) -> bool:
-        """Whether a majority of its members has the entry that it begins with."""
+    def is_seal_replicated(self, configuration: Configuration) -> bool:
+        """Return whether a majority of the configuration's members has its base entry."""
         index = configuration.base_index
         have = sum(
             name == self._membership.replica_id
@@ -237,12 +241,12 @@ class RaftInstance:
 
     def space_changed(self, *, is_short: bool) -> None:
         self._outbox.space_changed(is_short=is_short)
-        self._following.is_short_of_space = is_short
+        self._follower.is_short_of_space = is_short
         self.elections.is_short_of_space = is_short
         self.transferring.is_short_of_space = is_short
 
     def log_became_durable(self) -> None:
-        self._following.log_became_durable()
+        self._follower.log_became_durable()
         self.leading.log_became_durable()
 
     def has_session(self, peer: str) -> bool:
@@ -263,7 +267,7 @@ class RaftInstance:
             return
         self._outbox.open_sessions.discard(peer)
         self.leading.session_closed(peer)
-        self._following.session_closed(peer)
+        self._follower.session_closed(peer)
         self.elections.session_closed(peer, by_peer=by_peer)
         if peer in self.voters:
             self.core.disconnected(peer)
@@ -271,9 +275,9 @@ class RaftInstance:
             self.core.remove_learner(peer)
 
     def end(self) -> None:
-        """Sends and accepts nothing any more. Leadership was lost before."""
+        """Stop sending and accepting messages. Leadership must already have been given up."""
         self._outbox.open_sessions.clear()
-        self._receiving.abandon()
+        self._snapshot_receiver.abandon()
         self.leading.sending.end_all()
         self.reads.abandon_all()
         self.transferring.abandon()
@@ -282,18 +286,18 @@ class RaftInstance:
         if not self.has_session(peer):
             return
         term, body = envelope.term, envelope.body
-        self.transferring.note_space(peer, is_short=envelope.is_short_of_space)
+        self.transferring.record_disk_space(peer, is_short=envelope.is_short_of_space)
         if self.leading.is_learner(peer) and not isinstance(body, _FROM_LEARNERS):
             return
         match body:
             case msg.Append():
-                self._following.on_append(peer, term, body)
+                self._follower.on_append(peer, term, body)
             case msg.Heartbeat():
-                self._following.on_heartbeat(peer, term, body)
+                self._follower.on_heartbeat(peer, term, body)
             case msg.SnapshotPart():
-                self._receiving.on_part(peer, term, body)
+                self._snapshot_receiver.on_part(peer, term, body)
             case msg.Matched() | msg.Retry() | msg.HeartbeatResponse() | msg.SnapshotProgress():
-                self._received_answer(peer, envelope)
+                self._received_response(peer, envelope)
             case msg.PreVoteRequest():
                 self.elections.on_pre_vote_request(peer, body)
             case msg.PreVote():
@@ -311,12 +315,12 @@ class RaftInstance:
             case _:
                 assert_never(body)
 
-    def _received_answer(self, peer: str, envelope: msg.Envelope) -> None:
+    def _received_response(self, peer: str, envelope: msg.Envelope) -> None:
         if envelope.term > self.core.term:
             self.core.adopt_term(envelope.term)
             return
         if envelope.term < self.core.term or not self.core.is_leader:
-            # S1: an answer to the leader of another term proves nothing about this leader's log,
+            # S1: a response to the leader of another term proves nothing about this leader's log,
             # even if both are the same replica. Entries may have been replaced in between.
             return
         match envelope.body:
@@ -327,4 +331,4 @@ class RaftInstance:
             case msg.SnapshotProgress() as progress:
                 self.leading.on_snapshot_progress(peer, envelope.echo, progress)
             case _:
-                self.leading.on_heartbeat_answer(peer, envelope.echo)
+                self.leading.on_heartbeat_response(peer, envelope.echo)

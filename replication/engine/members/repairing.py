@@ -1,7 +1,7 @@
-"""Opens the log and the snapshots, and replaces damaged ones by an empty log.
+"""Opens the log and the snapshots, and replaces damaged ones with an empty log.
 
-A damaged disk may have lost votes and acknowledged entries, so it gets a new disk id first. With
-that it does not vote until the leader has brought it up to date and readmitted it (N13).
+A damaged disk may have lost votes and acknowledged entries, so it gets a new disk id first. The
+replica then does not vote until it has caught up and the leader has readmitted it (N13).
 """
 
 from collections.abc import Callable
@@ -30,9 +30,10 @@ def open_log(
     segment_bytes_max: int,
     new_disk_id: Callable[[], str],
 ) -> tuple[SnapshotStore, Wal]:
-    """
+    """Open the snapshots and the log, and set damaged files aside if peers can replace them.
+
     Raises:
-        WalDamaged, SnapshotDamaged, TermFileDamaged: and the cluster has no other member.
+        WalDamaged, SnapshotDamaged, TermFileDamaged: The cluster has no other member.
     """
     try:
         return _open(directory, segment_bytes_max)
@@ -53,7 +54,7 @@ def _open(directory: Directory, segment_bytes_max: int) -> tuple[SnapshotStore, 
 
 
 def _set_aside(directory: Directory) -> None:
-    """Rename the damaged files, for an examination. Files of an earlier damage are removed."""
+    """Rename the damaged files for later inspection, and remove earlier damaged files."""
     names = directory.names()
     for name in names:
         if name.endswith(ASIDE_SUFFIX):

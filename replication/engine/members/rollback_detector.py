@@ -1,8 +1,8 @@
-"""Detects peers that run from an old copy of their disk.
+"""Detects peers that run from a stale copy of their disk.
 
-A replica reports its configuration, its term, its vote in that term and the entries it has of that
-term's leader only after they are on its disk. So on a sound disk none of them ever goes back. This
-replica remembers what each peer has reported, and compares when the peer connects again.
+A replica reports its configuration, its term, its vote and its matched entries only after they are
+on its disk. So none of them ever regresses on a healthy disk. This replica remembers what each peer
+has reported, and compares it when the peer reconnects.
 """
 
 from dataclasses import dataclass
@@ -15,8 +15,8 @@ class _Seen:
     """The state of a peer's disk when it was last connected.
 
     Attributes:
-        matched_index: up to this index it had this replica's log, if this replica led in `term`.
-        has_voted: for this replica, in `term`.
+        matched_index: The last index that the peer acknowledged, if this replica led in `term`.
+        has_voted: Whether the peer voted for this replica in `term`.
     """
 
     disk_id: str

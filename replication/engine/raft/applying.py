@@ -1,4 +1,4 @@
-"""Applies committed entries in order, and answers their proposers."""
+"""Applies committed entries in order, and reports the results to their proposers."""
 
 from collections.abc import Callable
 from typing import Final
@@ -11,19 +11,19 @@ from replication.membership import Configuration
 from replication.observer import LogObserver
 from replication.state_machine import StateMachine
 
-_TURN_S: Final = 0.01
-"""No further entry is begun after this time: heartbeats must not wait."""
+_TIME_BUDGET_S: Final = 0.01
+"""The time budget of one step, after which no further entry is applied, so heartbeats can run."""
 
 
 class StateMachineRaised(Exception):
-    """`apply`, or the listener of an outcome, raised: a bug of ours."""
+    """`apply` or an outcome listener raised an exception, which is a bug."""
 
 
-class Applying:
+class Applier:
     """Passes committed entries to the state machine.
 
     Attributes:
-        applied_index: of the last entry whose commands were applied.
+        applied_index: The index of the last entry whose commands were applied.
     """
 
     def __init__(
@@ -38,9 +38,10 @@ class Applying:
         now_s: Callable[[], float],
         on_entry: Callable[[int, int], None],
     ) -> None:
-        """
+        """Create the applier.
+
         Args:
-            on_entry: called with index and size in bytes of each entry that was applied.
+            on_entry: Called with the index and the size in bytes of each applied entry.
         """
         self._commands_max = config.apply_batch_commands_max
         self._state_machine = state_machine
@@ -58,13 +59,13 @@ class Applying:
         return self._wal.term_at(self.applied_index)
 
     def run(self, settled_index: int, *, number: int) -> Configuration | None:
-        """Apply up to `settled_index`, up to a seal of configuration `number`, or for one turn.
+        """Apply entries up to `settled_index`, the seal of configuration `number`, or the budget.
 
         Returns:
-            The configuration that begins behind what is applied now, if one does.
+            The next configuration if its seal was applied, otherwise None.
         """
         commands_left = self._commands_max
-        ends_s = self._now_s() + _TURN_S
+        ends_s = self._now_s() + _TIME_BUDGET_S
         while self.applied_index < settled_index and commands_left > 0:
             index = self.applied_index + 1
             found = self._wal.entry_at(index)
@@ -76,7 +77,7 @@ class Applying:
             commands_left -= max(1, len(commands))
             self._on_entry(index, len(payload))
             if sealed is not None and sealed.number > number:
-                assert sealed.number == number + 1, "a configuration was left out"
+                assert sealed.number == number + 1, "a configuration was skipped"
                 return sealed
             if self._now_s() >= ends_s:
                 break

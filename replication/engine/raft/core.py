@@ -1,14 +1,15 @@
-"""Typed interface to pysyncobj, which counts votes and decides what is committed.
+"""A typed interface to pysyncobj, which counts votes and decides what is committed.
 
 pysyncobj keeps the term and the vote, appends to and truncates the log, tracks match indexes and
-applies the commit rule. Everything around it is ours: messages are checked before it receives them
-and again before they leave, and it applies nothing, since commands are payloads of NO_OP entries.
+applies the commit rule. Everything around it is ours. Messages are checked before pysyncobj
+receives them and again before they are sent, and it applies nothing, since commands are payloads of
+NO_OP entries.
 
-Votes are counted in `__onMessageReceived` of pysyncobj's `syncobj.py`, at "response_vote": it adds
-one for each `receive_vote`, and the majority makes it the leader. `Elections.on_vote` lets through
-one vote of each member and term.
+Votes are counted in `__onMessageReceived` of pysyncobj's `syncobj.py`, at "response_vote". It adds
+one for each `receive_vote`, and becomes leader with a majority. `Elections.on_vote` lets through
+one vote per member and term.
 
-Sections are those of Ongaro, "Consensus: Bridging Theory and Practice", 2014.
+Section numbers refer to Ongaro, "Consensus: Bridging Theory and Practice", 2014.
 """
 
 import zlib
@@ -22,14 +23,14 @@ _NEVER_S: Final = 1e9
 """Disables pysyncobj's election timer: `elections.py` decides when to start an election (S6)."""
 
 LogEntry = tuple[bytes, int, int]
-"""Command with its type byte, index, term: pysyncobj's own format."""
+"""An entry in pysyncobj's format: the command with its type byte, the index and the term."""
 
 
 class LeaderMessages(Protocol):
-    """Sends what pysyncobj wants to send as a leader.
+    """Sends pysyncobj's messages while it is the leader.
 
-    These methods, and those of the two protocols below, are called in the middle of pysyncobj's
-    work: they must not call back into it, but for `RaftCore.disconnected`.
+    pysyncobj calls these methods, and those of the two protocols below, in the middle of its work.
+    They must not call back into it, except for `RaftCore.disconnected`.
     """
 
     def send_append(
@@ -43,10 +44,10 @@ class LeaderMessages(Protocol):
     ) -> None: ...
 
     def send_snapshot(self, peer: str) -> None:
-        """The log does not hold any more what the peer lacks."""
+        """Send a snapshot, because the entries that the peer lacks have been compacted."""
 
-    def began(self) -> None:
-        """This replica has just become the leader."""
+    def on_elected(self) -> None:
+        """Handle this replica's election as leader."""
 
 
 class FollowerMessages(Protocol):
@@ -102,7 +103,7 @@ class _Transport(pinned.Transport):  # type: ignore[misc]
                 # S5: no entry is large enough to be split into chunks.
                 assert "transmission" not in message
                 if "serialized" in message:
-                    # S4, N1: snapshots travel in messages of our own.
+                    # S4, N1: snapshots are sent in our own messages.
                     self.leader.send_snapshot(peer)
                     return True
                 self.leader.send_append(
@@ -132,7 +133,7 @@ class _Transport(pinned.Transport):  # type: ignore[misc]
 
 
 class _NoSerializer:
-    """pysyncobj neither makes snapshots nor sends nor loads any (S4, N11, N23)."""
+    """Keeps pysyncobj from creating, sending or loading snapshots (S4, N11, N23)."""
 
     def checkSerializing(self) -> tuple[int, None]:  # noqa: N802 - pysyncobj's names
         return pinned.NOT_SERIALIZING, None
@@ -144,13 +145,13 @@ class _NoSerializer:
 
 
 class _NoPoller:
-    """pysyncobj has no connections of its own, so polling them in every tick is wasted."""
+    """Skips the polling in every tick, since pysyncobj has no connections of its own."""
 
     def poll(self, timeout: float) -> None: ...
 
 
 class RaftCore:
-    """One `SyncObj`. Any exception out of it leaves it half updated: the process must end."""
+    """Wraps one `SyncObj`. An exception leaves it partially updated, so the process must exit."""
 
     def __init__(
         self,
@@ -179,7 +180,7 @@ class RaftCore:
                 raftMinTimeout=_NEVER_S,
                 raftMaxTimeout=2 * _NEVER_S,
                 connectionTimeout=3 * _NEVER_S,
-                # Disabled: `leading.py` judges by when messages were sent, not read (S6a).
+                # Disabled: `leading.py` uses the time when messages were sent, not read (S6a).
                 leaderFallbackTimeout=_NEVER_S,
                 # Slightly shorter than our own timer, so that it is always due when ours fires.
                 appendEntriesPeriod=heartbeat_ms * 0.9 / 1000,
@@ -195,10 +196,10 @@ class RaftCore:
         self._sync_obj._SyncObj__serializer = _NoSerializer()
         self._sync_obj._poller = _NoPoller()
 
-    def send_through(
+    def set_senders(
         self, *, leader: LeaderMessages, follower: FollowerMessages, candidate: CandidateMessages
     ) -> None:
-        """Before anything else is called."""
+        """Set the message senders. Call this before any other method."""
         transport = self._transport
         transport.leader, transport.follower, transport.candidate = leader, follower, candidate
 
@@ -212,9 +213,9 @@ class RaftCore:
 
     @property
     def settled_index(self) -> int:
-        """Up to this index entries are committed and may be applied.
+        """The highest index that is committed and may be applied.
 
-        pysyncobj has "applied" them, which does nothing for NO_OP entries.
+        pysyncobj has "applied" these entries, which does nothing for NO_OP entries.
         """
         return int(self._sync_obj.raftLastApplied)
 
@@ -228,10 +229,10 @@ class RaftCore:
         return None if leader is None else str(leader.id)
 
     def skip_to(self, index: int) -> None:
-        """Continue after this entry, because a snapshot holds the state up to it.
+        """Continue after entry `index`, because a snapshot holds the state up to it.
 
-        The log must have the entry already. Indexes never decrease (S4f, N7): a follower that went
-        back would drop entries which it has acknowledged.
+        The log must already have the entry. Indexes never decrease (S4f, N7), since a follower that
+        went back would drop entries that it has acknowledged.
         """
         self._sync_obj._SyncObj__raftLastApplied = max(index, self.settled_index)
         self._sync_obj._SyncObj__raftCommitIndex = max(index, self.commit_index)
@@ -255,11 +256,11 @@ class RaftCore:
         self._transport.connected(self._voters[peer])
 
     def disconnected(self, peer: str) -> None:
-        """Send nothing to this peer. Its answers still count."""
+        """Stop sending to this peer. Its responses still count."""
         self._transport.disconnected(self._voters[peer])
 
     def add_learner(self, peer: str) -> None:
-        """Replicate the log to this replica too, which has no vote and counts for no quorum."""
+        """Replicate the log to a replica that has no vote and counts for no quorum."""
         self._voters[peer] = Voter(peer)
         self._transport.learner_connected(self._voters[peer])
 
@@ -269,18 +270,19 @@ class RaftCore:
     def start_election(self) -> None:
         """Become a candidate in the next `tick`.
 
-        pysyncobj's own timer never fires, but it obeys a TimeoutNow of the leader that it knows. If
-        it knows none, None is that leader.
+        pysyncobj's own timer never fires, but it obeys a TimeoutNow from the leader that it knows.
+        If it knows no leader, the sender None matches.
         """
         self._transport.receive(
             self._sync_obj._getLeader(), {"type": "timeout_now", "term": self.term}
         )
 
     def adopt_term(self, term: int) -> None:
-        """Become a follower in a newer term, as all messages of newer terms demand (section 3.3).
+        """Become a follower in a newer term, as every message with a newer term requires (3.3).
 
-        pysyncobj does that for a vote request. This one is from a candidate with an empty log, so
-        no vote is given, and this replica can still give it to another candidate in that term.
+        pysyncobj does this for a vote request. The forged request comes from a candidate with an
+        empty log, so no vote is granted, and this replica can still vote for another candidate in
+        that term.
         """
         assert term > self.term
         assert self._any_peer is not None, "a single replica learns of no other term"
@@ -309,19 +311,20 @@ class RaftCore:
         )
 
     def receive_matched(self, peer: str, next_index: int) -> None:
-        """The peer has all entries before this index on its disk: count it for their commit."""
-        self._receive_answer(peer, next_index, success=True, reset=False)
+        """Count the peer's durable entries before `next_index` toward their commit."""
+        self._receive_response(peer, next_index, success=True, reset=False)
 
     def receive_retry(self, peer: str, next_index: int) -> None:
-        """Send from this index on, and count nothing.
+        """Resend from `next_index`, without counting anything.
 
-        What the peer has acknowledged still counts: it drops none of that in this term.
+        The peer's earlier acknowledgements still count, since it drops none of those entries in
+        this term.
         """
-        self._receive_answer(peer, next_index, success=False, reset=True)
+        self._receive_response(peer, next_index, success=False, reset=True)
 
     def receive_alive(self, peer: str) -> None:
-        """Refresh the time of the peer's last answer, and nothing else."""
-        self._receive_answer(peer, 0, success=False, reset=False)
+        """Refresh the time of the peer's last response, and nothing else."""
+        self._receive_response(peer, 0, success=False, reset=False)
 
     def receive_vote_request(
         self, peer: str, term: int, *, last_index: int, last_term: int
@@ -339,7 +342,7 @@ class RaftCore:
     def receive_vote(self, peer: str, term: int) -> None:
         self._transport.receive(self._voters[peer], {"type": "response_vote", "term": term})
 
-    def _receive_answer(self, peer: str, next_index: int, *, success: bool, reset: bool) -> None:
+    def _receive_response(self, peer: str, next_index: int, *, success: bool, reset: bool) -> None:
         self._transport.receive(
             self._voters[peer],
             {
@@ -351,7 +354,7 @@ class RaftCore:
         )
 
     def _state_changed(self, _old: int, new: int) -> None:
-        # pysyncobj then adds an empty entry. Only when an entry of its own term is on a majority of
-        # disks may a leader take that and all older ones for committed (section 3.6.2).
+        # pysyncobj then appends an empty entry. A leader may consider older entries committed only
+        # when an entry of its own term is on a majority of disks (section 3.6.2).
         if new == pinned.syncobj._RAFT_STATE.LEADER:
-            self._transport.leader.began()
+            self._transport.leader.on_elected()

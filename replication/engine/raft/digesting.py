@@ -20,14 +20,17 @@ log = structlog.get_logger(__name__)
 
 DIGEST_BYTES: Final = 16
 _STATE_BYTES: Final = 4 * MIB
-"""A state up to this size is hashed as often as the setting says, and half as often for each
-doubling. So the work for each entry is bounded."""
+"""The largest state that is hashed at the configured interval.
+
+The interval doubles whenever the state's size does, which bounds the work per entry.
+"""
 
 
-class Digesting:
-    """
+class Digester:
+    """Computes digests of the state and exchanges them with peers.
+
     Args:
-        peers: the other voters.
+        peers: The other voters.
     """
 
     def __init__(
@@ -58,7 +61,7 @@ class Digesting:
         self._spacing_entries = spacing_entries(self._every_entries, state_bytes)
 
     def applied(self, index: int) -> None:
-        """Called when an entry was applied. Starts to hash the state if it is time."""
+        """Start hashing the state if a digest is due after this applied entry."""
         if index % self._spacing_entries or self._is_hashing or not self._peers:
             return
         self._is_hashing = True
@@ -70,14 +73,14 @@ class Digesting:
             self._outbox.send(peer, StateDigest(index, digest, self._format))
 
     def on_digest(self, peer: str, message: StateDigest) -> None:
-        # Another release may write the same state differently.
+        # Another release may encode the same state differently.
         if message.state_format == self._format and self._digests.note(
             peer, message.index, message.digest
         ):
             own = dict(self._digests.own()).get(message.index)
             if own is not None:
                 self._compare(message.index, own, peer, message.digest)
-            self._judge(message.index)
+            self._check_divergence(message.index)
 
     def _job(self, index: int, capture: Capture) -> Job:
         hashed = blake2b(digest_size=DIGEST_BYTES)
@@ -86,31 +89,32 @@ class Digesting:
         def steps() -> Iterator[None]:
             nonlocal size_bytes
             for chunk in capture.chunks():
-                hashed.update(chunk)  # Replicas may split the same state into other chunks.
+                hashed.update(chunk)  # Replicas may split the same state into different chunks.
                 size_bytes += len(chunk)
                 yield
 
         def done() -> None:
             self._is_hashing = False
-            # Depends on the state at this entry alone, so all replicas choose the same entries.
+            # The spacing depends only on the state at this entry, so all replicas choose the same
+            # entries.
             self._spacing_entries = spacing_entries(self._every_entries, size_bytes)
-            self._made(index, hashed.digest())
+            self._publish(index, hashed.digest())
 
         def failed(error: Exception) -> None:
             raise error
 
         return Job("digest", steps(), done, failed)
 
-    def _made(self, index: int, digest: bytes) -> None:
+    def _publish(self, index: int, digest: bytes) -> None:
         self._digests.note(self._replica_id, index, digest)
         for peer in self._peers:
             self._outbox.send(peer, StateDigest(index, digest, self._format))
         for peer, other in self._digests.others_at(index).items():
             self._compare(index, digest, peer, other)
-        self._judge(index)
+        self._check_divergence(index)
 
-    def _judge(self, index: int) -> None:
-        """Both sides of a difference notice it, but only a majority knows which one is wrong."""
+    def _check_divergence(self, index: int) -> None:
+        """Check the digests. Both sides see a mismatch, but only a majority decides who is wrong."""
         for replica_id, is_wrong in self._digests.judged_at(index).items():
             self._observer.digest_judged(replica_id, is_wrong)
         self._digests.check(index, self._core.leader_id)
@@ -130,7 +134,10 @@ class Digesting:
 
 
 def spacing_entries(every_entries: int, state_bytes: int) -> int:
-    """The setting, doubled as often as the state demands. Since the wider spacing is a multiple of
-    the narrower, replicas that disagree about the size still hash some of the same entries."""
+    """Return the configured interval, doubled as often as the state's size requires.
+
+    A wider spacing is a multiple of a narrower one, so replicas that disagree about the size still
+    hash some of the same entries.
+    """
     doublings = max(0, (max(1, state_bytes) - 1) // _STATE_BYTES).bit_length()
     return every_entries << doublings

@@ -1,13 +1,13 @@
-"""Starts elections and answers requests for votes.
+"""Starts elections and responds to vote requests.
 
 An election has two rounds. In the pre-vote (Ongaro, "Consensus: Bridging Theory and Practice",
-2014, section 9.6) a follower asks whether it could win; no term changes. Only with a majority of
-pre-votes does it raise its term and ask for votes (section 3.4). A replica that has contact with a
-leader within the shortest election timeout refuses both (section 4.2.3). So a replica behind a
-broken link cannot depose a leader that works for all others (S6).
+2014, section 9.6), a follower asks whether it could win, and no term changes. Only with a majority
+of pre-votes does it increment its term and request votes (section 3.4). A replica that has heard
+from a leader within the minimum election timeout refuses both (section 4.2.3). So a partitioned
+replica cannot depose a leader that works for all others (S6).
 
-Whether a candidate's log is up to date (section 3.6.1) is checked here for pre-votes, and by
-pysyncobj for votes. pysyncobj also counts the votes: see `on_vote` and `core.py`.
+This module checks whether a candidate's log is up to date (section 3.6.1) for pre-votes, and
+pysyncobj checks it for votes. pysyncobj also counts the votes: see `on_vote` and `core.py`.
 """
 
 from collections.abc import Callable, Sequence
@@ -27,22 +27,23 @@ _EARLY_START_S: Final = 0.02
 _EARLY_RANK_S: Final = 0.05
 _EARLY_RETRY_S: Final = 0.15
 _EARLY_TRIES: Final = 3
-_DEFERS_TIMEOUTS: Final = 2
-"""A replica short of disk space starts an election this many timeouts later than the others."""
+_LOW_SPACE_DELAY_TIMEOUTS: Final = 2
+"""The number of election timeouts by which a replica that is low on disk space waits longer."""
 
 
 class Elections:
-    """
+    """The election timer and the voting rules of one replica.
+
     Args:
-        voters: all other members.
-        may_vote: whether the configuration names this replica's disk. If not, it answers no
-            request for a vote (N13).
-        may_campaign: whether its log also reaches the beginning of the configuration. A replica
-            whose log does not may still vote for one whose log does.
+        voters: All other members.
+        may_vote: Returns whether the configuration names this replica's disk. If it does not, the
+            replica ignores vote requests (N13).
+        may_campaign: Returns whether the log also reaches the start of the configuration. A replica
+            with a shorter log may still vote for others.
 
     Attributes:
-        is_short_of_space: as a leader this replica could write nothing. It starts an election only
-            if none of the others could be elected.
+        is_short_of_space: Whether this replica could not write as a leader. It then starts an
+            election only if no other replica could be elected.
     """
 
     def __init__(
@@ -69,7 +70,7 @@ class Elections:
         self._outbox = outbox
         self._now_s = now_s
         self._random = random
-        # This replica's place among the followers of each leader: see `_wait_for_turn`.
+        # This replica's rank among the followers of each leader. See `_set_staggered_timer`.
         self._rank_below = {peer: self._rank_without(peer) for peer in self._peers}
         self._leader_contact_s = _LONG_AGO_S
         self._heartbeat_s: float | None = None
@@ -88,7 +89,7 @@ class Elections:
 
     @property
     def known_leader(self) -> str | None:
-        """The leader: another replica, or this one. None if it has sent no heartbeat lately."""
+        """The id of the leader, which may be this replica, or None without a recent heartbeat."""
         if self._core.is_leader:
             return self._replica_id
         if self._now_s() - self._leader_contact_s > self._timeout_max_s:
@@ -96,7 +97,7 @@ class Elections:
         return self._core.leader_id
 
     def last_election(self) -> ElectionTimes | None:
-        """None if this replica does not lead, or has not followed another leader before."""
+        """Return the last election's timing, or None unless this replica replaced a leader."""
         heartbeat_s, candidate_s, elected_s = self._heartbeat_s, self._candidate_s, self._elected_s
         if heartbeat_s is None or candidate_s is None or elected_s is None:
             return None
@@ -107,19 +108,19 @@ class Elections:
         is_handover = self._core.term == self._transfer_term
         return ElectionTimes(heartbeat_ms, candidate_ms, elected_ms, is_handover)
 
-    def note_leader_contact(self) -> None:
+    def record_leader_contact(self) -> None:
         self._leader_contact_s = self._heartbeat_s = self._now_s()
         self._candidate_s = self._elected_s = None
         self._defers_until_s = None
         self._early_tries = 0
         self._pre_votes = None
-        self._wait_for_turn()
+        self._set_staggered_timer()
 
     def session_closed(self, peer: str, *, by_peer: bool) -> None:
         """Start an election early, because a leader that closed its session is most likely dead.
 
-        If it is alive, the pre-vote fails: the other followers still receive its heartbeats.
-        Followers start one after the other, so that they do not split the votes.
+        If the leader is alive, the pre-vote fails, since the other followers still receive its
+        heartbeats. Followers start one after the other, so that they do not split the vote.
         """
         if not by_peer or self._core.is_leader or self._core.leader_id != peer:
             return
@@ -127,7 +128,7 @@ class Elections:
         self._start_early(self._rank_below[peer])
 
     def start_early(self, *, first: bool) -> None:
-        """Do not wait for a timeout: a configuration has just begun, and has no leader."""
+        """Start an election without waiting for a timeout, since a new configuration has no leader."""
         others = sorted({self._replica_id, *self._peers})
         self._start_early(0 if first else 1 + others.index(self._replica_id))
 
@@ -143,7 +144,7 @@ class Elections:
         if not self._may_campaign():
             self._restart_timer()
             return
-        if self.is_short_of_space and self._peers and self._defers():
+        if self.is_short_of_space and self._peers and self._should_defer():
             return
         if self._early_tries > 0:
             self._early_tries -= 1
@@ -153,7 +154,7 @@ class Elections:
             self.deadline_s = self._now_s() + delay_s
         else:
             self._restart_timer()
-        self._note_candidacy()
+        self._record_candidacy()
         proposed_term = self._core.term + 1
         self._pre_votes = (proposed_term, {self._replica_id})
         if self._is_quorum(1):
@@ -180,14 +181,14 @@ class Elections:
             # The envelope carries this replica's term, which may be newer than the sender's.
             self._outbox.send(peer, msg.Stale())
 
-    def on_pre_vote(self, peer: str, term: int, answer: msg.PreVote) -> None:
+    def on_pre_vote(self, peer: str, term: int, response: msg.PreVote) -> None:
         if term > self._core.term:
             self._core.adopt_term(term)
             return
         if self._core.is_leader or self._pre_votes is None:
             return
         proposed_term, granted = self._pre_votes
-        if answer.proposed_term != proposed_term or proposed_term != self._core.term + 1:
+        if response.proposed_term != proposed_term or proposed_term != self._core.term + 1:
             return
         granted.add(peer)
         if self._is_quorum(len(granted)):
@@ -199,26 +200,26 @@ class Elections:
             return
         if not self._may_vote():
             return
-        is_handed_over = request.is_transfer and term == self._core.term + 1
-        if term > self._core.term and self._leader_is_alive() and not is_handed_over:
-            # S6: a higher term alone deposes no leader (section 4.2.3). Else one replica that
-            # receives no heartbeats would force elections on all that do. A transfer is excepted:
-            # the leader has asked for this election itself (section 3.10).
+        is_transfer = request.is_transfer and term == self._core.term + 1
+        if term > self._core.term and self._leader_is_alive() and not is_transfer:
+            # S6: a higher term alone does not depose a leader (section 4.2.3). Otherwise one
+            # replica that misses heartbeats would force elections on all others. A transfer is
+            # exempt, because the leader itself requested the election (section 3.10).
             return
-        # pysyncobj gives one vote a term, and only to a candidate whose log is at least as up to
-        # date as this one (section 3.6.1). `Outbox.send` makes the vote durable before it leaves.
+        # pysyncobj grants one vote per term, and only to a candidate whose log is at least as up to
+        # date as this one (section 3.6.1). `Outbox.send` makes the vote durable before sending it.
         self._core.receive_vote_request(
             peer, term, last_index=request.last_index, last_term=request.last_term
         )
 
     def on_timeout_now(self, peer: str, term: int) -> None:
-        """The leader transfers leadership to this replica (section 3.10): skip the pre-vote."""
+        """Campaign without a pre-vote, because the leader is transferring leadership (3.10)."""
         if term != self._core.term or self._core.is_leader or self._core.leader_id != peer:
             return
         if self.is_short_of_space or not self._may_campaign():
             return
         self._transfer_term = term + 1
-        self._note_candidacy()
+        self._record_candidacy()
         self._campaign()
 
     def request_vote(self, peer: str, *, last_index: int, last_term: int) -> None:
@@ -230,12 +231,12 @@ class Elections:
         self._outbox.send(peer, msg.Vote())
 
     def on_vote(self, peer: str, term: int) -> None:
-        """Pass a vote on to pysyncobj, which counts it and leads once it has a majority: see
-        `__votesCount += 1` in `SyncObj.__onMessageReceived`.
+        """Pass a vote to pysyncobj, which counts it and becomes leader with a majority.
 
-        pysyncobj counts messages, whatever their sender and term (S11). So only one vote of
-        each member may get there, and only one of this term. A vote of an earlier election is worth
-        nothing: the same member may have voted for another candidate since.
+        See `__votesCount += 1` in `SyncObj.__onMessageReceived`. pysyncobj counts messages
+        regardless of their sender and term (S11), so only one vote per member may reach it, and
+        only for this term. A vote from an earlier election is worthless, since the same member may
+        have voted for another candidate since.
         """
         if term > self._core.term:
             self._core.adopt_term(term)
@@ -248,7 +249,7 @@ class Elections:
             return
         self._votes[1].add(peer)
         self._core.receive_vote(peer, term)
-        self._note_result()
+        self._record_result()
 
     def on_stale(self, term: int) -> None:
         if term > self._core.term:
@@ -258,20 +259,20 @@ class Elections:
         self._pre_votes = None
         self._core.start_election()
         self._core.tick()
-        self._note_result()
+        self._record_result()
 
-    def _note_candidacy(self) -> None:
+    def _record_candidacy(self) -> None:
         if self._candidate_s is None:
             self._candidate_s = self._now_s()
 
-    def _note_result(self) -> None:
+    def _record_result(self) -> None:
         if self._core.is_leader and self._elected_s is None:
             self._elected_s = self._now_s()
 
-    def _defers(self) -> bool:
+    def _should_defer(self) -> bool:
         if self._defers_until_s is None:
             self._restart_timer()
-            self._defers_until_s = self.deadline_s + _DEFERS_TIMEOUTS * self._timeout_max_s
+            self._defers_until_s = self.deadline_s + _LOW_SPACE_DELAY_TIMEOUTS * self._timeout_max_s
         self.deadline_s = max(self.deadline_s, self._defers_until_s)
         return self._now_s() < self._defers_until_s
 
@@ -286,11 +287,11 @@ class Elections:
     def _rank_without(self, leader_id: str) -> int:
         return sorted({self._replica_id, *self._peers} - {leader_id}).index(self._replica_id)
 
-    def _wait_for_turn(self) -> None:
-        """Set the timer to this replica's own slot between the shortest and the longest timeout.
+    def _set_staggered_timer(self) -> None:
+        """Set the timer to this replica's slot between the minimum and the maximum timeout.
 
-        Raft uses random timeouts (section 3.4). With slots the first follower starts earlier on
-        average, and two never split the votes.
+        Raft uses random timeouts (section 3.4). With slots, the first follower starts earlier on
+        average, and two followers never split the vote.
         """
         rank = self._rank_below.get(self._core.leader_id or "")
         if rank is None:

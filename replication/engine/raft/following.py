@@ -1,10 +1,10 @@
-"""Takes a leader's entries into the log, and acknowledges them once they are on disk.
+"""Appends a leader's entries to the log, and acknowledges them once they are on disk.
 
-pysyncobj drops everything behind the entry that an append builds on, even entries that are equal
-(S2). Appends can arrive late and twice, so it would drop entries that this replica has already
+pysyncobj drops everything after the entry that an append builds on, even entries that are equal
+(S2). Appends can arrive late or twice, so it would drop entries that this replica has already
 acknowledged. Raft truncates only at a conflict (Ongaro, 2014, section 3.5: "if an existing entry
-conflicts with a new one"). So each append is normalised first: entries that the log has already are
-left out, and what pysyncobj drops really conflicts.
+conflicts with a new one"). So each append is normalized first: entries that the log already has are
+left out, and pysyncobj drops only real conflicts.
 """
 
 from collections.abc import Callable
@@ -17,7 +17,7 @@ from replication.engine.link.outbox import Outbox
 from replication.engine.raft.core import RaftCore
 from replication.engine.raft.elections import Elections
 
-_SHORT_BYTES_MAX: Final = 8192
+_LOW_SPACE_BYTES_MAX: Final = 8192
 _LONG_AGO_S: Final = float("-inf")
 
 
@@ -29,13 +29,13 @@ class TwoLeaders(Exception):
 class _Acknowledgement:
     """How much of one leader's log this replica has, and how much of that it has acknowledged.
 
-    An acknowledgement counts for a commit, so it covers only what is on disk: the leader would else
-    report a command as committed that a power failure can take back (section 3.8).
+    An acknowledgement counts toward a commit, so it covers only what is on disk. Otherwise the
+    leader would report a command as committed that a power failure could undo (section 3.8).
 
     Attributes:
-        matched_index: up to this index the log equals the leader's.
-        acked_index: up to this index it was acknowledged.
-        echo: sequence of the last append.
+        matched_index: The highest index up to which the log equals the leader's.
+        acked_index: The highest index that was acknowledged.
+        echo: The sequence of the last append.
     """
 
     leader: str
@@ -46,7 +46,7 @@ class _Acknowledgement:
     echo: int
 
 
-class Following:
+class Follower:
     def __init__(
         self,
         *,
@@ -58,9 +58,9 @@ class Following:
         ack_interval_s: float,
     ) -> None:
         self.is_short_of_space = False
-        """The disk is nearly full: most entries are refused, and sent again by the leader later."""
+        """Whether the disk is nearly full. Most entries are then refused and resent later."""
         self.leader_commit_index = 0
-        """The highest commit index in an append, also if the entries up to it are missing here."""
+        """The highest commit index in any append, even if this log does not reach it."""
         self._short_term = 0
         self._short_bytes = 0
         self._core = core
@@ -105,12 +105,12 @@ class Following:
             )
             return
         matched_index = prev_index + len(entries)
-        # S12, N1: entries beyond the part that is known to be equal may be another leader's, and
-        # were perhaps never committed.
+        # S12, N1: entries beyond the matched prefix may come from another leader, and may never
+        # have been committed.
         commit_index = min(append.commit_index, matched_index)
         known = self._count_known(entries)
         if known == len(entries):
-            # S2: pysyncobj drops everything behind `prev`, so `prev` is the end of the log.
+            # S2: pysyncobj drops everything after `prev`, so make `prev` the end of the log.
             self._matched_index = matched_index
             prev_index, prev_term = self._wal.last_index, self._wal.last_term
         elif known > 0:
@@ -139,13 +139,14 @@ class Following:
             ack = self._ack = _Acknowledgement(peer, self._wal.term, 0, 0, _LONG_AGO_S, 0)
         ack.matched_index = max(ack.matched_index, matched_index)
         ack.echo = self._echo
-        is_news = ack.acked_index < ack.matched_index <= self._wal.durable_index
-        if is_news or self._now_s() - ack.acked_s > self._ack_interval_s:
-            # Without news too: a replica with a slow disk must not look dead.
+        has_progress = ack.acked_index < ack.matched_index <= self._wal.durable_index
+        if has_progress or self._now_s() - ack.acked_s > self._ack_interval_s:
+            # Acknowledge even without progress, so that a replica with a slow disk does not look
+            # dead.
             self._send_ack(ack)
 
     def send_retry(self, peer: str, next_index: int) -> None:
-        # The leader probes for the matched index now, and waits for each answer.
+        # The leader now probes for the matched index, and waits for each response.
         self._ack = None
         self._outbox.send(peer, msg.Retry(self._earliest_conflict(next_index)), echo=self._echo)
 
@@ -178,15 +179,15 @@ class Following:
             return False
         if term == self._core.term and self._core.is_leader:
             raise TwoLeaders(f"{peer} leads in term {term} too")
-        self._elections.note_leader_contact()
+        self._elections.record_leader_contact()
         return True
 
     def _has_space_for(self, term: int, append: msg.Append) -> bool:
-        """Accept a few entries in each term: without them no new leader could take office."""
+        """Return whether to accept the append. A new leader needs a few entries in each term."""
         if term != self._short_term:
             self._short_term, self._short_bytes = term, 0
         self._short_bytes += sum(len(command) for command, _, _ in append.entries)
-        return self._short_bytes <= _SHORT_BYTES_MAX
+        return self._short_bytes <= _LOW_SPACE_BYTES_MAX
 
     def _count_known(self, entries: tuple[tuple[bytes, int, int], ...]) -> int:
         for count, (_, index, term) in enumerate(entries):
@@ -200,10 +201,10 @@ class Following:
         self._outbox.send(ack.leader, msg.Matched(ack.acked_index + 1), echo=ack.echo)
 
     def _earliest_conflict(self, next_index: int) -> int:
-        """The first index of the conflicting term, but never a committed one.
+        """Return the first index of the conflicting term, but never a committed index.
 
-        So the leader skips that term in one step instead of going back entry by entry (N5; Ongaro,
-        at the end of section 3.5).
+        This lets the leader skip that term in one step instead of going back entry by entry (N5;
+        Ongaro, end of section 3.5).
         """
         commit_index = self._core.commit_index
         index = next_index

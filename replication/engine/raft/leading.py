@@ -1,10 +1,10 @@
-"""Replicates the log to the followers, and steps down without answers from a majority.
+"""Replicates the log to followers, and steps down without responses from a quorum.
 
-pysyncobj decides in `_onTick` what is committed: an entry that a majority has acknowledged, if it
-is of the leader's own term. An entry of an older term is committed only through one of this term
-behind it. A majority alone does not protect it: a replica whose last entry is of a newer term could
-still win an election and overwrite it (Ongaro, "Consensus: Bridging Theory and Practice", 2014,
-section 3.6.2 and figure 3.7). This file decides which acknowledgements pysyncobj may count.
+pysyncobj decides in `_onTick` what is committed: an entry of the leader's own term that a majority
+has acknowledged. An entry of an older term is committed only through a later entry of this term. A
+majority alone does not protect it, since a replica whose last entry has a newer term could still
+win an election and overwrite it (Ongaro, "Consensus: Bridging Theory and Practice", 2014, section
+3.6.2 and figure 3.7). This module decides which acknowledgements pysyncobj may count.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -16,26 +16,30 @@ from replication.engine.disk.wal import Wal
 from replication.engine.link.messages import Append, Heartbeat, SnapshotProgress
 from replication.engine.link.outbox import Outbox
 from replication.engine.raft.core import LogEntry, RaftCore
-from replication.engine.raft.follower import Follower
-from replication.engine.raft.sending_snapshots import SendingSnapshots
+from replication.engine.raft.follower import Progress
+from replication.engine.raft.sending_snapshots import SnapshotSender
 from replication.quorum import is_majority
 
-_UNANSWERED_BYTES_MAX: Final = 4 * MIB
+_INFLIGHT_BYTES_MAX: Final = 4 * MIB
 _FAR_BEHIND_ENTRIES: Final = 1_000
 _ENTRY_COST_BYTES: Final = 4096
-"""Work for one entry, whatever its size, in bytes. So about 1000 small entries are under way to a
-follower that lacks many, and others wait a few milliseconds at most."""
+"""The fixed cost of an entry for flow control, in bytes.
+
+It limits a lagging follower to about 1000 small entries in flight, so that other followers wait a
+few milliseconds at most.
+"""
 _PROBE_TIMEOUT_HEARTBEATS: Final = 5
 _SHARED_MAX_US: Final = 1_000
-"""An append is encoded once for several followers if only its sequence would differ."""
+"""How long an encoded append is reused for other followers if only its sequence would differ."""
 _COMMIT_INDEX_WAIT_S: Final = 0.005
 """How long a new commit index waits for entries that carry it, before it is sent alone."""
 
 
-class Leading:
-    """
+class Replicator:
+    """The leader's side of log replication.
+
     Args:
-        voters: all other members.
+        voters: All other members.
     """
 
     def __init__(
@@ -54,26 +58,26 @@ class Leading:
         self._outbox = outbox
         self._now_s = now_s
         self._heartbeat_s = config.heartbeat_ms / 1000
-        self._quorum_silence_max_s = config.election_timeout_min_ms / 1000
+        self._quorum_timeout_s = config.election_timeout_min_ms / 1000
         self._sequence = 0
         self._voters = sorted(voters)
         self._learners: set[str] = set()
-        self._followers = {peer: Follower() for peer in self._voters}
+        self._followers = {peer: Progress() for peer in self._voters}
         self.next_heartbeat_s = 0.0
         self._commit_index_due_s = float("inf")
         self._last_append: Append | None = None
         self.has_work = True
-        """An answer or a sync has advanced something that the next tick must process."""
-        self.sending: Final = SendingSnapshots(
+        """Whether a response or a sync has made progress that the next tick must process."""
+        self.sending: Final = SnapshotSender(
             config, store=store, outbox=outbox, now_s=now_s, next_sequence=self._next_sequence
         )
 
     def ticked(self) -> None:
-        """pysyncobj has processed everything that it received."""
+        """Record that pysyncobj has processed everything that it received."""
         self.has_work = False
 
     def commit_advanced(self) -> None:
-        """The commit index has advanced, and no new entries carry it to the followers."""
+        """Schedule a message with the new commit index, since no new entries carry it."""
         self._commit_index_due_s = min(
             self._commit_index_due_s, self._now_s() + _COMMIT_INDEX_WAIT_S
         )
@@ -83,27 +87,28 @@ class Leading:
         resumes_s = min((f.resumes_s for f in self._followers.values()), default=float("inf"))
         return min(self.next_heartbeat_s, self._commit_index_due_s, resumes_s)
 
-    def began(self) -> None:
-        """This replica has just won an election, so it had contact with a majority."""
+    def on_elected(self) -> None:
+        """Reset all progress after an election, which proves recent contact with a majority."""
         now_s = self._now_s()
         self.sending.end_all()
         for peer, old in self._followers.items():
             if old.is_paused:
                 self._core.connected(peer)
-            self._followers[peer] = Follower(contact_s=now_s)
+            self._followers[peer] = Progress(contact_s=now_s)
         self.next_heartbeat_s = now_s + self._heartbeat_s
 
     def session_opened(self, peer: str, *, is_learner: bool) -> None:
-        """
+        """Start replicating to a peer.
+
         Args:
-            is_learner: replicate to this peer, but count its acknowledgements for no commit: the
-                configuration does not name its disk, which may have lost what another disk under
-                this name has acknowledged (N13).
+            is_learner: Whether the peer's acknowledgements are excluded from commits. The
+                configuration does not name its disk, which may lack entries that another disk
+                acknowledged under this name (N13).
         """
         if is_learner:
             self._learners.add(peer)
-            # The record may be that of another disk under the same name.
-            self._followers[peer] = Follower()
+            # The progress may belong to another disk under the same name.
+            self._followers[peer] = Progress()
         else:
             self._learners.discard(peer)
 
@@ -111,33 +116,36 @@ class Leading:
         return peer in self._learners
 
     def has_quorum(self) -> bool:
-        """Whether a majority has followed this leader within the shortest election timeout.
+        """Return whether a majority has followed this leader within the minimum election timeout.
 
-        Counts when the messages were sent that the followers have answered, not when the answers
-        were read. Answers that waited in a socket while this process was stopped are old (S6a).
+        This uses the time when the acknowledged messages were sent, not when the responses were
+        read. Responses that waited in a socket while this process was stopped are stale (S6a).
         """
-        since_s = self._now_s() - self._quorum_silence_max_s
+        since_s = self._now_s() - self._quorum_timeout_s
         following = 1
-        for peer in self._voters:  # Asked several times in each step.
+        for peer in self._voters:  # A plain loop is faster, and each step calls this often.
             if self._followers[peer].contact_s > since_s and peer not in self._learners:
                 following += 1
         return is_majority(following, len(self._voters) + 1)
 
     def send_heartbeats(self) -> int:
-        """Begin a round for reads. A follower that answers the returned sequence, or a later one,
-        still followed this leader after the call. Heartbeats go on, so no round is repeated."""
+        """Start a heartbeat round for reads, and return its first sequence.
+
+        A follower that acknowledges this sequence or a later one still followed this leader after
+        the call. Regular heartbeats continue, so a round is never retried.
+        """
         sequence = self._next_sequence()
         for peer in self._followers:
             self._outbox.send(peer, Heartbeat(self._next_sequence()))
         return sequence
 
-    def quorum_answered(self, sequence: int) -> bool:
-        answered = 1 + sum(f.answered_sequence >= sequence for f in self._counted())
-        return is_majority(answered, len(self._voters) + 1)
+    def has_quorum_acked(self, sequence: int) -> bool:
+        acked = 1 + sum(f.acked_sequence >= sequence for f in self._counted())
+        return is_majority(acked, len(self._voters) + 1)
 
-    def follower(self, peer: str) -> Follower:
-        """This leader's record of the peer; an empty one if it has none."""
-        return self._followers.get(peer) or Follower()
+    def follower(self, peer: str) -> Progress:
+        """Return the peer's progress, or an empty record if there is none."""
+        return self._followers.get(peer) or Progress()
 
     def run_timer(self) -> None:
         if not self._core.is_leader:
@@ -203,13 +211,13 @@ class Leading:
         if follower.probe_sequence is not None:
             timeout_s = _PROBE_TIMEOUT_HEARTBEATS * self._heartbeat_s
             if follower.probe_sent_s is not None and now_s - follower.probe_sent_s < timeout_s:
-                # N5: further appends at an index that may be wrong only cause more wrong answers.
+                # N5: more appends at an index that may be wrong only cause more rejections.
                 self._outbox.send(peer, Heartbeat(self._next_sequence()))
                 return
             follower.probe_sent_s = now_s
         elif follower.sent_index is not None and follower.sent_index >= prev_index:
-            # After each answer pysyncobj sends everything behind it again. A session keeps order
-            # and loses nothing, so entries that were sent in it are left out (S2).
+            # After each response, pysyncobj resends all later entries. A session is ordered and
+            # lossless, so skip the entries that were already sent in it (S2).
             skipped = min(follower.sent_index - prev_index, len(entries))
             entries = entries[skipped:]
             prev_index = prev_index + skipped if entries else follower.sent_index
@@ -222,11 +230,11 @@ class Leading:
         self._send(peer, append)
         follower.sent_index = max(follower.sent_index or 0, prev_index + len(entries))
         if entries:
-            self._pause_if_too_much(peer, follower, entries)
+            self._apply_flow_control(peer, follower, entries)
 
     def on_matched(self, peer: str, echo: int, matched_below: int) -> None:
         follower = self._followers[peer]
-        self._note_contact(follower, echo)
+        self._record_contact(follower, echo)
         is_usual = peer not in self._learners and not follower.is_paused
         self.has_work = self.has_work or not is_usual
         if follower.probe_sequence is not None and echo >= follower.probe_sequence:
@@ -235,14 +243,14 @@ class Leading:
             self._send_soon()
         matched_index = min(matched_below - 1, self._wal.last_index)
         follower.matched_index = max(follower.matched_index, matched_index)
-        while follower.unanswered and follower.unanswered[0][0] <= follower.matched_index:
-            follower.unanswered_bytes -= follower.unanswered.popleft()[1]
+        while follower.inflight and follower.inflight[0][0] <= follower.matched_index:
+            follower.inflight_bytes -= follower.inflight.popleft()[1]
         if self.sending.is_done(peer, follower.matched_index):
             self.sending.end(peer)
             follower.forget_session()
             self._core.receive_retry(peer, follower.matched_index + 1)
             self._resume(peer, follower)
-        elif self.sending.is_to(peer):
+        elif self.sending.is_sending_to(peer):
             pass
         elif follower.is_paused:
             self._resume_if_possible(peer, follower)
@@ -254,13 +262,13 @@ class Leading:
 
     def on_retry(self, peer: str, echo: int, retry_from: int) -> None:
         follower = self._followers[peer]
-        self._note_contact(follower, echo)
-        if self.sending.is_to(peer):
-            # The answer to an append from before the transfer.
+        self._record_contact(follower, echo)
+        if self.sending.is_sending_to(peer):
+            # This responds to an append from before the snapshot transfer.
             self._core.receive_alive(peer)
             return
         if follower.probe_sequence is not None and echo < follower.probe_sequence:
-            # N5: the answer to an append from before the probe.
+            # N5: this responds to an append from before the probe.
             self._core.receive_alive(peer)
             return
         follower.forget_session()
@@ -270,13 +278,13 @@ class Leading:
         self._core.receive_retry(peer, max(2, min(retry_from, self._wal.last_index + 1)))
         self._send_soon()
 
-    def on_heartbeat_answer(self, peer: str, echo: int) -> None:
-        self._note_contact(self._followers[peer], echo)
+    def on_heartbeat_response(self, peer: str, echo: int) -> None:
+        self._record_contact(self._followers[peer], echo)
         self._core.receive_alive(peer)
 
     def on_snapshot_progress(self, peer: str, echo: int, progress: SnapshotProgress) -> None:
-        # N19: a follower that receives a snapshot sends no other answers for a long time.
-        self.on_heartbeat_answer(peer, echo)
+        # N19: a follower that receives a snapshot sends no other responses for a long time.
+        self.on_heartbeat_response(peer, echo)
         self.sending.on_progress(peer, echo, progress)
 
     def log_became_durable(self) -> None:
@@ -296,15 +304,16 @@ class Leading:
             del self._followers[peer]
         self._learners.discard(peer)
 
-    def _counted(self) -> Iterator[Follower]:
+    def _counted(self) -> Iterator[Progress]:
         return (self._followers[peer] for peer in self._voters if peer not in self._learners)
 
-    def _count(self, peer: str, follower: Follower) -> bool:
+    def _count(self, peer: str, follower: Progress) -> bool:
         """Let pysyncobj count what this follower has acknowledged.
 
         pysyncobj also counts the leader itself for every entry in its log. The leader syncs its
-        disk while the entry travels (section 10.2.1), so acknowledgements beyond its own durable
-        index must wait: with them a commit would count a disk that does not have the entry (R7).
+        disk while the entry is in flight (section 10.2.1), so acknowledgements beyond its own
+        durable index must wait. Otherwise a commit would count a disk that does not have the entry
+        (R7).
         """
         index = min(follower.matched_index, self._wal.durable_index)
         if index <= follower.counted_index:
@@ -315,9 +324,9 @@ class Leading:
         self._core.receive_matched(peer, index + 1)
         return True
 
-    def _note_contact(self, follower: Follower, echo: int) -> None:
+    def _record_contact(self, follower: Progress, echo: int) -> None:
         if echo <= self._sequence:
-            follower.has_answered(echo, self._now_s())
+            follower.record_response(echo, self._now_s())
 
     def _next_sequence(self) -> int:
         self._sequence = max(self._sequence + 1, int(self._now_s() * 1e6))
@@ -325,16 +334,16 @@ class Leading:
 
     def _append(
         self,
-        follower: Follower,
+        follower: Progress,
         prev_index: int,
         prev_term: int,
         commit_index: int,
         entries: tuple[LogEntry, ...],
     ) -> Append:
-        """A new append, or the last one if only its sequence would differ: that one is encoded.
+        """Return a new append, or the last one, already encoded, if only the sequence differs.
 
-        An older sequence makes the answer prove contact at a slightly earlier time, which is safe.
-        Probes tell answers apart by their sequence, so they get one of their own.
+        With an older sequence, the response proves contact at a slightly earlier time, which is
+        safe. Probes distinguish responses by their sequence, so they always get a new one.
         """
         last = self._last_append
         sequence = self._next_sequence()
@@ -356,28 +365,28 @@ class Leading:
         follower.append_sent_s = self._now_s()
         follower.sent_commit_index = append.commit_index
 
-    def _pause_if_too_much(
-        self, peer: str, follower: Follower, entries: Sequence[LogEntry]
+    def _apply_flow_control(
+        self, peer: str, follower: Progress, entries: Sequence[LogEntry]
     ) -> None:
         size_bytes = sum(len(command) + _ENTRY_COST_BYTES for command, _, _ in entries)
-        follower.unanswered.append((entries[-1][1], size_bytes))
-        follower.unanswered_bytes += size_bytes
-        if follower.unanswered_bytes > _UNANSWERED_BYTES_MAX and not follower.is_paused:
-            # N11: pysyncobj would send the whole backlog now. To a disconnected peer it does not.
+        follower.inflight.append((entries[-1][1], size_bytes))
+        follower.inflight_bytes += size_bytes
+        if follower.inflight_bytes > _INFLIGHT_BYTES_MAX and not follower.is_paused:
+            # N11: pysyncobj would now send the whole backlog, unless the peer is disconnected.
             follower.is_paused = True
             follower.paused_s = self._now_s()
             self._core.disconnected(peer)
 
-    def _resume_if_possible(self, peer: str, follower: Follower) -> None:
+    def _resume_if_possible(self, peer: str, follower: Progress) -> None:
         """Resume sending to a paused follower that has acknowledged enough."""
         if follower.matched_index + _FAR_BEHIND_ENTRIES < self._core.commit_index:
-            # Far behind, so no commit waits for it: pause as long as the last portion took, and
-            # leave other replicas on this machine some CPU.
-            if not follower.unanswered and follower.resumes_s == float("inf"):
+            # The follower is far behind, so no commit waits for it. Pause for as long as the last
+            # batch took, to leave CPU time to other replicas on this machine.
+            if not follower.inflight and follower.resumes_s == float("inf"):
                 now_s = self._now_s()
                 rest_s = min(now_s - follower.paused_s, self._heartbeat_s)
                 follower.resumes_s = now_s + rest_s
-        elif follower.unanswered_bytes <= _UNANSWERED_BYTES_MAX // 2:
+        elif follower.inflight_bytes <= _INFLIGHT_BYTES_MAX // 2:
             self._resume(peer, follower)
             self._send_soon()
 
@@ -385,7 +394,7 @@ class Leading:
         self._core.send_soon()
         self.has_work = True
 
-    def _resume(self, peer: str, follower: Follower) -> None:
+    def _resume(self, peer: str, follower: Progress) -> None:
         follower.is_paused = False
         follower.resumes_s = float("inf")
         if peer in self._outbox.open_sessions:

@@ -1,4 +1,4 @@
-"""Batches proposals into entries, and answers each proposal exactly once."""
+"""Batches proposals into entries, and reports the outcome of each proposal exactly once."""
 
 from collections import deque
 from collections.abc import Callable
@@ -17,7 +17,7 @@ from replication.replicated_log import (
     RefusalCause,
 )
 
-_SHORT_BYTES_MAX: Final = 4096
+_LOW_SPACE_BYTES_MAX: Final = 4096
 _ENTRY_BYTES_MAX: Final = MIB + entry.COMMAND_OVERHEAD_BYTES
 
 
@@ -27,12 +27,11 @@ class Proposal:
     on_outcome: OutcomeListener
     proposed_s: float
     weight: int = 1
-    is_answered: bool = False
+    is_resolved: bool = False
 
 
 class Proposals:
-    """A proposal waits, is packed into an entry, is logged, and committed. It may expire at any
-    time."""
+    """Tracks each proposal as it is queued, packed, logged and committed, or times out."""
 
     def __init__(
         self, config: ReplicationConfig, *, now_s: Callable[[], float], observer: LogObserver
@@ -50,24 +49,24 @@ class Proposals:
         self._open_bytes = 0
         self._short_bytes = 0
         self.is_short_of_space = False
-        """The disk is nearly full: only a few small commands of each term are accepted."""
+        """Whether the disk is nearly full, so that only a few small commands per term pass."""
         self.is_held = False
-        """Proposals wait, because leadership is being transferred."""
+        """Whether proposals must wait for a leadership transfer."""
 
     @property
-    def can_go_on(self) -> bool:
-        """A proposal can be answered or packed now."""
+    def has_pending_work(self) -> bool:
+        """Whether a proposal can be refused or packed now."""
         return bool(self._refused) or (bool(self._waiting) and self._may_pack)
 
     @property
     def _may_pack(self) -> bool:
         if self.is_held:
             return False
-        under_way = len(self._packed) + len(self._logged)
-        return under_way < self._config.inflight_entries_max
+        inflight = len(self._packed) + len(self._logged)
+        return inflight < self._config.inflight_entries_max
 
     def next_deadline_s(self) -> float:
-        while self._by_age and self._by_age[0].is_answered:
+        while self._by_age and self._by_age[0].is_resolved:
             self._by_age.popleft()
         return self._by_age[0].proposed_s + self._deadline_s if self._by_age else float("inf")
 
@@ -84,8 +83,8 @@ class Proposals:
         self._waiting.append(proposal)
         self._by_age.append(proposal)
 
-    def answer_refused(self) -> None:
-        """Answer what was refused so far. What is refused meanwhile waits for the next turn."""
+    def report_refusals(self) -> None:
+        """Report the refusals so far. New refusals wait for the next step."""
         for _ in range(len(self._refused)):
             on_outcome, cause = self._refused.popleft()
             on_outcome(ProposalRefused(cause))
@@ -93,22 +92,22 @@ class Proposals:
     def expire(self) -> None:
         now_s = self._now_s()
         while self.next_deadline_s() <= now_s:
-            self._answer(self._by_age.popleft(), OutcomeUnknown())
+            self._resolve(self._by_age.popleft(), OutcomeUnknown())
 
     def abandon_all(self) -> None:
-        """Answer all proposals, because leadership is lost.
+        """Resolve all proposals, because leadership is lost.
 
-        What was logged may still be committed by the next leader, so its outcome is unknown. What
-        waited for a transfer never was in a log, so it is refused.
+        The next leader may still commit a logged proposal, so its outcome is unknown. A proposal
+        that waited for a transfer was never in a log, so it is refused.
         """
         held_back = {id(proposal) for proposal in self._waiting} if self.is_held else set()
         for proposal in list(self._by_age):
-            if proposal.is_answered:
+            if proposal.is_resolved:
                 continue
             if id(proposal) in held_back:
-                self._answer(proposal, ProposalRefused(RefusalCause.NOT_LEADING))
+                self._resolve(proposal, ProposalRefused(RefusalCause.NOT_LEADING))
             else:
-                self._answer(proposal, OutcomeUnknown())
+                self._resolve(proposal, OutcomeUnknown())
         self._short_bytes = 0
         self._by_age.clear()
         self._waiting.clear()
@@ -116,9 +115,9 @@ class Proposals:
         self._logged.clear()
 
     def pack(self) -> bytes | None:
-        """The payload of the next entry, with as many waiting proposals as fit.
+        """Return the payload of the next entry, with as many waiting proposals as fit.
 
-        None while the allowed number of entries is under way: proposals then gather for the next.
+        Return None while the maximum number of entries is in flight, so that proposals accumulate.
         """
         if not self._may_pack:
             return None
@@ -132,7 +131,7 @@ class Proposals:
             if batch and is_full:
                 break
             self._waiting.popleft()
-            if not proposal.is_answered:
+            if not proposal.is_resolved:
                 batch.append(proposal)
         if not batch:
             return None
@@ -140,7 +139,7 @@ class Proposals:
         return entry.pack([proposal.command for proposal in batch])
 
     def logged(self, index: int) -> None:
-        """The oldest packed entry is in this replica's log at `index`."""
+        """Record that the oldest packed entry is in this replica's log at `index`."""
         if self._packed:
             self._logged[index] = self._packed.popleft()
 
@@ -148,13 +147,13 @@ class Proposals:
         return self._logged.pop(index, [])
 
     def committed(self, proposal: Proposal, index: int, result: object) -> None:
-        if proposal.is_answered:
+        if proposal.is_resolved:
             return
         self._observer.proposal_committed(self._now_s() - proposal.proposed_s)
-        self._answer(proposal, Committed(index, result))
+        self._resolve(proposal, Committed(index, result))
 
-    def _answer(self, proposal: Proposal, outcome: ProposalOutcome) -> None:
-        proposal.is_answered = True
+    def _resolve(self, proposal: Proposal, outcome: ProposalOutcome) -> None:
+        proposal.is_resolved = True
         self._open_count -= 1
         self._open_bytes -= len(proposal.command)
         proposal.on_outcome(outcome)
@@ -165,9 +164,9 @@ class Proposals:
         if len(command) > self._config.command_bytes_max:
             return RefusalCause.TOO_LARGE
         if self.is_short_of_space:
-            # A new leader's first command begins its epoch: without it the leader is of no use.
+            # A new leader cannot work without its first command, which starts its epoch.
             self._short_bytes += len(command)
-            if self._short_bytes > _SHORT_BYTES_MAX:
+            if self._short_bytes > _LOW_SPACE_BYTES_MAX:
                 return RefusalCause.DISK_FULL
         if (
             self._open_count >= self._config.pending_proposals_max

@@ -1,9 +1,9 @@
-"""Linearizable reads without an entry in the log: the read index.
+"""Linearizable reads without a log entry: Raft's ReadIndex.
 
-Ongaro, "Consensus: Bridging Theory and Practice", 2014, section 6.4. The leader notes its commit
-index, sends heartbeats, and answers once a majority has answered them and the state machine has
-applied that index. Without the heartbeats, a deposed leader that does not know it yet would return
-old data. There is no lease: after a transfer of leadership no timeout would protect it.
+See Ongaro, "Consensus: Bridging Theory and Practice", 2014, section 6.4. The leader records its
+commit index and sends heartbeats. It serves the read once a majority has acknowledged them and the
+state machine has applied that index. Without the heartbeats, a deposed leader would return stale
+data. There is no lease, because no timeout would protect it after a leadership transfer.
 """
 
 from collections import deque
@@ -13,7 +13,7 @@ from typing import Final
 
 from replication.config import ReplicationConfig
 from replication.engine.raft.core import RaftCore
-from replication.engine.raft.leading import Leading
+from replication.engine.raft.leading import Replicator
 from replication.replicated_log import (
     ReadListener,
     ReadOutcome,
@@ -28,11 +28,10 @@ class _Round:
     """Reads that share one round of heartbeats.
 
     Attributes:
-        sequence: of the first heartbeat. A follower that answers it, or a later message, still
-            followed this leader after the reads arrived.
-        read_index: the commit index when the round began. Everything that was acknowledged before
-            is at or below it, because a leader knows all commits once it has applied an entry of
-            its own term.
+        sequence: The sequence of the first heartbeat. A follower that acknowledges it, or a later
+            message, still followed this leader after the reads arrived.
+        read_index: The commit index when the round started. It covers every earlier write, because
+            a leader knows all commits once it has applied an entry of its own term.
     """
 
     sequence: int
@@ -50,7 +49,7 @@ class Reads:
         config: ReplicationConfig,
         *,
         core: RaftCore,
-        leading: Leading,
+        leading: Replicator,
         now_s: Callable[[], float],
     ) -> None:
         self._reads_max: Final = config.pending_proposals_max
@@ -63,12 +62,12 @@ class Reads:
         self._round: _Round | None = None
 
     @property
-    def can_go_on(self) -> bool:
+    def has_pending_work(self) -> bool:
         return bool(self._refused) or (bool(self._waiting) and self._round is None)
 
     @property
-    def is_under_way(self) -> bool:
-        return self._round is not None or self.can_go_on
+    def is_in_progress(self) -> bool:
+        return self._round is not None or self.has_pending_work
 
     def next_deadline_s(self) -> float:
         return float("inf") if self._round is None else self._round.deadline_s
@@ -82,29 +81,31 @@ class Reads:
             self._waiting.append(on_outcome)
 
     def run(self, *, applied_index: int) -> None:
-        """Answer the reads that are ready, and begin the next round."""
+        """Complete the reads that are ready, and start the next round."""
         for _ in range(len(self._refused)):
             on_outcome, cause = self._refused.popleft()
             on_outcome(ReadRefused(cause))
         if self._round is None and self._waiting:
             self._begin_round()
-        asked = self._round
-        if asked is None:
+        current = self._round
+        if current is None:
             return
-        asked.is_confirmed = asked.is_confirmed or self._leading.quorum_answered(asked.sequence)
-        if asked.is_confirmed and applied_index >= asked.read_index:
-            self._end_round(asked, ReadReady(applied_index))
-        elif self._now_s() >= asked.deadline_s:
-            self._end_round(asked, ReadRefused(ReadRefusalCause.TIMED_OUT))
+        current.is_confirmed = current.is_confirmed or self._leading.has_quorum_acked(
+            current.sequence
+        )
+        if current.is_confirmed and applied_index >= current.read_index:
+            self._end_round(current, ReadReady(applied_index))
+        elif self._now_s() >= current.deadline_s:
+            self._end_round(current, ReadRefused(ReadRefusalCause.TIMED_OUT))
 
     def abandon_all(self) -> None:
-        """Leadership is lost."""
-        asked, self._round = self._round, None
+        """Refuse all reads, because leadership is lost."""
+        current, self._round = self._round, None
         waiting, self._waiting = self._waiting, []
         refused, self._refused = self._refused, deque()
         for on_outcome, cause in refused:
             on_outcome(ReadRefused(cause))
-        for on_outcome in [*(asked.reads if asked else ()), *waiting]:
+        for on_outcome in [*(current.reads if current else ()), *waiting]:
             on_outcome(ReadRefused(ReadRefusalCause.NOT_LEADING))
 
     def _begin_round(self) -> None:
@@ -116,9 +117,9 @@ class Reads:
             deadline_s=self._now_s() + self._timeout_s,
         )
 
-    def _end_round(self, asked: _Round, outcome: ReadOutcome) -> None:
+    def _end_round(self, current: _Round, outcome: ReadOutcome) -> None:
         self._round = None
-        for on_outcome in asked.reads:
+        for on_outcome in current.reads:
             on_outcome(outcome)
 
     def _count(self) -> int:

@@ -1,8 +1,8 @@
-"""Receives a leader's snapshot, and installs it once all of it is on disk and checked.
+"""Receives a leader's snapshot, and installs it once it is complete, durable and verified.
 
-Parts are written to a temporary file. Then the whole is verified, read by the state machine, and
-renamed (S4c, S4d, N3). A half or damaged snapshot is thus never acknowledged: the leader would
-count its entries as stored here. A transfer survives a broken session, but not a restart.
+Chunks are written to a temporary file, which is then verified, loaded by the state machine, and
+renamed (S4c, S4d, N3). So a partial or corrupt snapshot is never acknowledged, which would make the
+leader count its entries as stored here. A transfer survives a broken session, but not a restart.
 """
 
 from collections.abc import Callable, Iterator
@@ -20,7 +20,7 @@ from replication.engine.disk.wal import Wal
 from replication.engine.link.messages import SnapshotPart, SnapshotProgress
 from replication.engine.link.outbox import Outbox
 from replication.engine.raft.core import RaftCore
-from replication.engine.raft.following import Following
+from replication.engine.raft.following import Follower
 from replication.observer import LogObserver
 from replication.state_machine import Restoration, SnapshotUnreadable, StateMachine
 
@@ -35,9 +35,9 @@ class _Incoming:
     """A snapshot that is being received.
 
     Attributes:
-        leader, term: of the sender of the newest part.
-        echo: sequence of that part.
-        received_bytes, written_bytes: from the beginning of the file.
+        leader, term: The sender of the newest chunk, and its term.
+        echo: The sequence of that chunk.
+        received_bytes, written_bytes: Offsets from the start of the file.
     """
 
     snapshot: SnapshotInfo
@@ -51,10 +51,11 @@ class _Incoming:
     file: AppendOnlyFile | None = None
 
 
-class ReceivingSnapshots:
-    """
+class SnapshotReceiver:
+    """The follower's side of a snapshot transfer.
+
     Args:
-        install: called with a durable snapshot and the state that was restored from it.
+        install: Called with a durable snapshot and the state that was restored from it.
     """
 
     def __init__(
@@ -63,7 +64,7 @@ class ReceivingSnapshots:
         core: RaftCore,
         wal: Wal,
         outbox: Outbox,
-        following: Following,
+        following: Follower,
         store: SnapshotStore,
         state_machine: StateMachine,
         jobs: JobQueue,
@@ -73,7 +74,7 @@ class ReceivingSnapshots:
         self._core = core
         self._wal = wal
         self._outbox = outbox
-        self._following = following
+        self._follower = following
         self._store = store
         self._state_machine = state_machine
         self._jobs = jobs
@@ -82,13 +83,13 @@ class ReceivingSnapshots:
         self._incoming: _Incoming | None = None
 
     def on_part(self, peer: str, term: int, part: SnapshotPart) -> None:
-        if not self._following.is_from_leader(peer, term):
+        if not self._follower.is_from_leader(peer, term):
             return
         if term > self._core.term:
             self._core.adopt_term(term)
         if self._is_known(part.snapshot):
             self._incoming = None
-            self._following.confirm_snapshot(peer, part.snapshot.index, part.sequence)
+            self._follower.confirm_snapshot(peer, part.snapshot.index, part.sequence)
             return
         incoming = self._incoming
         if incoming is None or incoming.snapshot != part.snapshot:
@@ -97,7 +98,7 @@ class ReceivingSnapshots:
         unwritten_bytes = incoming.received_bytes - incoming.written_bytes
         follows = part.start == incoming.received_bytes and unwritten_bytes < _UNWRITTEN_BYTES_MAX
         if not part.data or not follows:
-            self._answer(incoming, incoming.received_bytes, go_on_here=True)
+            self._send_progress(incoming, incoming.received_bytes, go_on_here=True)
             return
         incoming.received_bytes += len(part.data)
         incoming.unwritten.append(part.data)
@@ -109,8 +110,11 @@ class ReceivingSnapshots:
         self._incoming = None
 
     def _is_known(self, snapshot: SnapshotInfo) -> bool:
-        """S4f, N7: the log has the snapshot's last entry already, so installing it would only drop
-        newer entries, which may be acknowledged."""
+        """Return whether the log already has the snapshot's last entry.
+
+        Installing such a snapshot would only drop newer entries, which may have been acknowledged
+        (S4f, N7).
+        """
         return (
             snapshot.index <= self._core.commit_index
             or self._wal.term_at(snapshot.index) == snapshot.term
@@ -134,7 +138,7 @@ class ReceivingSnapshots:
                 return
             if incoming.unwritten:
                 self._write(incoming)
-            self._answer(incoming, incoming.written_bytes, go_on_here=False)
+            self._send_progress(incoming, incoming.written_bytes, go_on_here=False)
             if incoming.written_bytes == incoming.snapshot.size_bytes:
                 self._check_and_install(incoming)
 
@@ -158,7 +162,7 @@ class ReceivingSnapshots:
                 self._incoming = None
             self._install(snapshot, restoration)
             if incoming.term == self._wal.term:
-                self._following.confirm_snapshot(incoming.leader, snapshot.index, incoming.echo)
+                self._follower.confirm_snapshot(incoming.leader, snapshot.index, incoming.echo)
 
         job = Job("install", steps(), done, lambda error: self._failed(incoming, error))
         self._jobs.add(job)
@@ -170,8 +174,8 @@ class ReceivingSnapshots:
         self._observer.snapshot_failed()
         if incoming is self._incoming:
             self._incoming = None
-            self._answer(incoming, 0, go_on_here=True)
+            self._send_progress(incoming, 0, go_on_here=True)
 
-    def _answer(self, incoming: _Incoming, received_bytes: int, *, go_on_here: bool) -> None:
+    def _send_progress(self, incoming: _Incoming, received_bytes: int, *, go_on_here: bool) -> None:
         progress = SnapshotProgress(incoming.snapshot.checksum, received_bytes, go_on_here)
         self._outbox.send(incoming.leader, progress, echo=incoming.echo)

@@ -1,8 +1,8 @@
-"""Sends the newest snapshot to replicas that need entries which the log no longer holds.
+"""Sends the newest snapshot to replicas that need entries which were already compacted.
 
-Meanwhile pysyncobj takes such a peer for disconnected, so that it never sends a snapshot in its own
-way (S4, N11). Parts are sent as fast as the receiver writes them to its disk, every answer counts
-as contact with a follower (N19), and a transfer resumes after a broken session.
+Meanwhile pysyncobj considers such a peer disconnected, so that it never sends a snapshot itself
+(S4, N11). Chunks are sent as fast as the receiver writes them to disk, every response counts as
+contact with a follower (N19), and a transfer resumes after a broken session.
 """
 
 from collections.abc import Callable
@@ -30,10 +30,10 @@ class _Transfer:
     """A snapshot that is being sent to one replica.
 
     Attributes:
-        sent_bytes, written_bytes: from the beginning of the file; written by the receiver.
-        counts_from: where to resume is taken only from answers to messages from this sequence on.
-        contact_s: when the receiver was last asked, or has last answered.
-        not_before_s, retry_s: when to send again after a failure, and how long to wait next time.
+        sent_bytes, written_bytes: How much was sent, and how much the receiver has written.
+        counts_from: The first sequence whose response may set the offset to resume from.
+        contact_s: When the receiver was last probed or last responded.
+        not_before_s, retry_s: When to send again after a failure, and the next backoff delay.
     """
 
     snapshot: SnapshotInfo
@@ -46,7 +46,7 @@ class _Transfer:
     retry_s: float = _RETRY_MIN_S
 
 
-class SendingSnapshots:
+class SnapshotSender:
     def __init__(
         self,
         config: ReplicationConfig,
@@ -68,10 +68,10 @@ class SendingSnapshots:
         return {transfer.snapshot for transfer in self._transfers.values()}
 
     def needed_from(self) -> int | None:
-        """The oldest index that receivers will need from the log after their snapshots."""
+        """Return the oldest log index that receivers will need after their snapshots."""
         return min((info.index for info in self.being_sent), default=None)
 
-    def is_to(self, peer: str) -> bool:
+    def is_sending_to(self, peer: str) -> bool:
         return peer in self._transfers
 
     def begin(self, peer: str) -> None:
@@ -105,8 +105,9 @@ class SendingSnapshots:
             transfer.written_bytes = max(transfer.written_bytes, received_bytes)
         elif echo >= transfer.counts_from:
             if received_bytes < transfer.written_bytes or received_bytes == 0 < transfer.sent_bytes:
-                # It has discarded what was sent: its disk is full, or the data was damaged.
-                self._wait(transfer)
+                # The receiver has discarded the data, because its disk is full or the data was
+                # corrupt.
+                self._back_off(transfer)
             transfer.sent_bytes = transfer.written_bytes = received_bytes
             transfer.counts_from = self._next_sequence()
             transfer.is_offered = False
@@ -116,7 +117,7 @@ class SendingSnapshots:
         for peer, transfer in self._transfers.items():
             quiet_since_s = max(transfer.contact_s, transfer.not_before_s)
             if self._now_s() - quiet_since_s > _QUIET_MAX_S:
-                # It may have discarded what it had acknowledged: ask where to resume.
+                # The receiver may have discarded what it had acknowledged, so ask where to resume.
                 transfer.contact_s = self._now_s()
                 offer = SnapshotPart(self._next_sequence(), transfer.snapshot, 0, b"")
                 self._outbox.send(peer, offer)
@@ -133,7 +134,7 @@ class SendingSnapshots:
         ):
             data = self._read(snapshot, transfer.sent_bytes)
             if not data:
-                self._wait(transfer)
+                self._back_off(transfer)
                 return
             part = SnapshotPart(self._next_sequence(), snapshot, transfer.sent_bytes, data)
             transfer.sent_bytes += len(data)
@@ -147,6 +148,6 @@ class SendingSnapshots:
             log.error("snapshot_unreadable", index=snapshot.index, error=str(error))
             return b""
 
-    def _wait(self, transfer: _Transfer) -> None:
+    def _back_off(self, transfer: _Transfer) -> None:
         transfer.not_before_s = self._now_s() + transfer.retry_s
         transfer.retry_s = min(2 * transfer.retry_s, _RETRY_MAX_S)

@@ -16,12 +16,12 @@ from replication.state_machine import Capture, StateMachine
 log = structlog.get_logger(__name__)
 
 
-class Snapshotting:
-    """
+class Compactor:
+    """Takes a snapshot when one is due, and removes the files that it replaces.
+
     Args:
-        needed_from: index of the oldest entry that replicas will need after a snapshot which is
-            being sent to them.
-        being_sent: snapshots that are being sent, so that their files must stay.
+        needed_from: Returns the oldest index that replicas will need after a snapshot transfer.
+        being_sent: Returns the snapshots that are being sent, whose files must stay.
     """
 
     def __init__(
@@ -59,7 +59,7 @@ class Snapshotting:
         self._bytes += size_bytes
 
     def run(self, applied_index: int) -> None:
-        """Begin a snapshot if one is due, of the state after `applied_index`."""
+        """Start a snapshot of the state after `applied_index`, if one is due."""
         is_due = (
             self._bytes >= self._config.snapshot_after_bytes
             or self._entries >= self._config.snapshot_after_entries
@@ -73,10 +73,10 @@ class Snapshotting:
         self._entries = self._bytes = 0
         self._jobs.add(self._job(self._state_machine.capture(), applied_index, term, counted))
 
-    def has_newer(self, info: SnapshotInfo) -> None:
-        """This snapshot is on disk: compact the log before it, and remove older snapshots.
+    def compact_before(self, info: SnapshotInfo) -> None:
+        """Compact the log before a durable snapshot, and remove older snapshots.
 
-        Not earlier: until the snapshot is durable, the log is the only copy of those commands.
+        Until the snapshot is durable, the log is the only copy of those commands.
         """
         if self._store.newest is None or info.index > self._store.newest.index:
             self._store.newest = info
@@ -108,7 +108,7 @@ class Snapshotting:
                 took_ms=round(duration_s * 1000),
             )
             self._observer.snapshot_written(index, info.size_bytes, duration_s)
-            self.has_newer(info)
+            self.compact_before(info)
 
         def failed(error: Exception) -> None:
             if not isinstance(error, OSError):
@@ -124,7 +124,7 @@ class Snapshotting:
         return Job("write_snapshot", steps(), done, failed)
 
     def _first_trailing(self, index: int) -> int:
-        """N6: keep some entries before the snapshot, for replicas that are only a little behind."""
+        """Return the first entry to keep before the snapshot, for slightly lagging replicas (N6)."""
         first = index
         bytes_left = self._config.trailing_bytes_max
         for candidate in range(index, max(1, index - self._config.trailing_entries), -1):

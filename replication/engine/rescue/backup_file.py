@@ -125,7 +125,7 @@ class BackupFile:
         yield from SnapshotReader(self, self._path.name).chunks()
 
     def read_part(self, name: str, start: int, size_bytes: int) -> bytes:
-        """Implements `ReadInParts` for the snapshot in the file."""
+        """Implements `ChunkReader` for the snapshot in the file."""
         with self._path.open("rb") as file:
             return os.pread(file.fileno(), size_bytes, self._start + start)
 
@@ -213,7 +213,7 @@ def write_backup(
 
 
 class _Collected:
-    """An `AppendedFile` in memory whose bytes are taken out part by part."""
+    """An `AppendOnlyFile` in memory whose bytes are taken out part by part."""
 
     def __init__(self) -> None:
         self.data: list[bytes] = []

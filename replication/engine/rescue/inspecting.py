@@ -1,4 +1,4 @@
-"""Reports what a data directory holds and what is damaged in it. Never changes it, never fails."""
+"""Reports what a data directory contains and what is damaged, without changing it."""
 
 import struct
 from collections.abc import Callable
@@ -30,7 +30,7 @@ from replication.engine.rescue.read_only_directory import ReadOnlyDirectory
 from replication.membership import BLANK, Configuration
 from replication.state_machine import SnapshotUnreadable, StateMachine
 
-FAULTS: Final = (
+READ_ERRORS: Final = (
     OSError,
     ValueError,
     LookupError,
@@ -54,23 +54,20 @@ _FoundT = TypeVar("_FoundT")
 
 
 @dataclass(frozen=True, slots=True)
-class SnapshotFound:
-    """
-    Attributes:
-        info: None if it is damaged.
-    """
+class SnapshotSummary:
+    """A snapshot file. `info` is None if the file is damaged."""
 
     file: str
     info: SnapshotInfo | None
 
 
 @dataclass(frozen=True, slots=True)
-class LogFound:
-    """The log as a start would recover it.
+class LogSummary:
+    """The log as a replica would recover it at startup.
 
     Attributes:
-        first_index: of the oldest entry whose term is known; it may be only in a snapshot.
-        commit_index: up to this index entries are certain to be committed, judging by this disk.
+        first_index: The oldest entry whose term is known. It may exist only in a snapshot.
+        commit_index: The highest index that this disk proves to be committed.
     """
 
     first_index: int
@@ -82,18 +79,19 @@ class LogFound:
 
 @dataclass(slots=True)
 class Findings:
-    """
+    """The result of inspecting a data directory.
+
     Attributes:
-        damages: if synced data is among it, no master starts from this directory.
-        log: None if there is none, or if a start would refuse it.
+        damages: The damage found. If it affects synced data, no master starts from this directory.
+        log: None if there is no log, or if a replica would refuse it.
     """
 
     identity: Identity | None = None
     configuration: Configuration = BLANK
     ballot: Ballot | None = None
     segments: list[SegmentSummary] = field(default_factory=list)
-    snapshots: list[SnapshotFound] = field(default_factory=list)
-    log: LogFound | None = None
+    snapshots: list[SnapshotSummary] = field(default_factory=list)
+    log: LogSummary | None = None
     damages: list[Damage] = field(default_factory=list)
     _view: ReadOnlyDirectory | None = None
     _wal: Wal | None = None
@@ -110,11 +108,10 @@ class Findings:
     def term_at(self, index: int) -> int | None:
         return None if self._wal is None else self._wal.term_at(index)
 
-    def state_after(self, index: int, state_machine: StateMachine) -> None:
-        """Build the state after this entry in a new state machine. The log must be sound.
+    def replay_to(self, index: int, state_machine: StateMachine) -> None:
+        """Build the state after entry `index` in a new state machine. The log must be intact.
 
-        Raises:
-            one of FAULTS: the snapshot or an entry cannot be read.
+        Raises one of `READ_ERRORS` if the snapshot or an entry cannot be read.
         """
         assert self._view is not None
         assert self._wal is not None
@@ -130,7 +127,7 @@ class Findings:
         self._apply(range(done + 1, index + 1), state_machine)
 
     def commands_between(self, first: int, last: int) -> list[tuple[int, bytes]]:
-        """Each command of these entries with the index of its entry."""
+        """Return each command of these entries, with the index of its entry."""
         assert self._wal is not None
         commands: list[tuple[int, bytes]] = []
         for index in range(first, last + 1):
@@ -150,7 +147,7 @@ class Findings:
 
 
 def inspect(directory: Directory) -> Findings:
-    """Never raises, whatever the directory contains."""
+    """Inspect a data directory. This never raises, whatever the directory contains."""
     findings = Findings()
     try:
         view = ReadOnlyDirectory(directory)
@@ -159,18 +156,18 @@ def inspect(directory: Directory) -> Findings:
         return findings
     findings._view = view
     names = view.names()
-    findings.identity = _tried(findings, IDENTITY_FILE, lambda: read_identity(view))
-    found = _tried(findings, CONFIGURATION_FILE, lambda: load_configuration(view))
+    findings.identity = _try_read(findings, IDENTITY_FILE, lambda: read_identity(view))
+    found = _try_read(findings, CONFIGURATION_FILE, lambda: load_configuration(view))
     findings.configuration = found or BLANK
     bad_copies = [_copy_damage(copy) for copy in COPIES if _is_bad_copy(view, copy)]
-    opened = _tried(findings, " and ".join(COPIES), lambda: TermFile.open(view))
+    opened = _try_read(findings, " and ".join(COPIES), lambda: TermFile.open(view))
     findings.ballot = opened.ballot if opened else None
     findings.damages += bad_copies
     snapshots = [name for name in names if name.endswith(SNAPSHOT_SUFFIX)]
     findings.snapshots = [
         _snapshot(findings, view, name, is_newest=name == snapshots[-1]) for name in snapshots
     ]
-    segments = _tried(findings, "the log", lambda: scan(view))
+    segments = _try_read(findings, "the log", lambda: scan(view))
     if segments is not None:
         findings.segments = segments[0]
         findings.damages += segments[1]
@@ -180,16 +177,16 @@ def inspect(directory: Directory) -> Findings:
 
 
 def _open_log(findings: Findings, view: ReadOnlyDirectory) -> None:
-    store = _tried(findings, "the snapshots", lambda: SnapshotStore(view))
+    store = _try_read(findings, "the snapshots", lambda: SnapshotStore(view))
     if store is None:
         return
-    wal = _tried(
+    wal = _try_read(
         findings, "the log", lambda: Wal(view, segment_bytes_max=2**62, snapshot=store.newest)
     )
     if wal is None:
         return
     findings._wal = wal
-    findings.log = LogFound(
+    findings.log = LogSummary(
         wal.first_index,
         wal.term_at(wal.first_index) or 0,
         wal.last_index,
@@ -200,20 +197,20 @@ def _open_log(findings: Findings, view: ReadOnlyDirectory) -> None:
 
 def _snapshot(
     findings: Findings, view: ReadOnlyDirectory, name: str, *, is_newest: bool
-) -> SnapshotFound:
+) -> SnapshotSummary:
     reader = SnapshotReader(view, name)
     try:
         for _ in reader.chunks():
             pass
-    except FAULTS as error:
-        # A start uses only the newest.
+    except READ_ERRORS as error:
+        # A replica loads only the newest snapshot.
         findings.damages.append(Damage(name, None, str(error), was_synced=is_newest))
-        return SnapshotFound(name, None)
-    return SnapshotFound(name, reader.info)
+        return SnapshotSummary(name, None)
+    return SnapshotSummary(name, reader.info)
 
 
 def _is_bad_copy(view: ReadOnlyDirectory, name: str) -> bool:
-    """Whether this copy of the term file is damaged. A start would repair it from the other one."""
+    """Return whether this copy of the term file is damaged. A replica would repair it."""
     if name not in view.names():
         return False
     alone = ReadOnlyDirectory(view)
@@ -222,7 +219,7 @@ def _is_bad_copy(view: ReadOnlyDirectory, name: str) -> bool:
             alone.remove(other)
     try:
         TermFile.open(alone)
-    except FAULTS:
+    except READ_ERRORS:
         return True
     return False
 
@@ -231,9 +228,9 @@ def _copy_damage(name: str) -> Damage:
     return Damage(name, None, "damaged; the other copy is used, if it is intact", was_synced=False)
 
 
-def _tried(findings: Findings, file: str, look: Callable[[], _FoundT]) -> _FoundT | None:
+def _try_read(findings: Findings, file: str, read: Callable[[], _FoundT]) -> _FoundT | None:
     try:
-        return look()
-    except FAULTS as error:
+        return read()
+    except READ_ERRORS as error:
         findings.damages.append(Damage(file, None, str(error) or repr(error)))
         return None

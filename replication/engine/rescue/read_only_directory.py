@@ -4,7 +4,7 @@ from replication.engine.disk.files import Directory
 
 
 class FileInMemory:
-    """An `AppendedFile` of a `ReadOnlyDirectory`."""
+    """An `AppendOnlyFile` of a `ReadOnlyDirectory`."""
 
     def __init__(self, data: bytearray) -> None:
         self._data = data
@@ -13,25 +13,25 @@ class FileInMemory:
         self._data += data
 
     def sync(self) -> None:
-        """There is nothing to keep."""
+        """Do nothing, since the file is in memory."""
 
     def finish(self) -> None:
-        """There is nothing to keep."""
+        """Do nothing, since the file is in memory."""
 
     def close(self) -> None:
-        """There is nothing to give back."""
+        """Do nothing, since the file is in memory."""
 
 
 class ReadOnlyDirectory:
-    """A `Directory` that only reads the one below it.
+    """A `Directory` that reads from an underlying directory and never writes to it.
 
-    It lists the files that existed when it was made. Reading one that was removed since raises
-    `OSError`.
+    It lists the files that existed when it was created. Reading a file that was removed since
+    raises `OSError`.
     """
 
-    def __init__(self, below: Directory) -> None:
-        self._below = below
-        self._unchanged = set(below.names())
+    def __init__(self, base: Directory) -> None:
+        self._base = base
+        self._unchanged = set(base.names())
         self._changed: dict[str, bytearray] = {}
 
     def names(self) -> list[str]:
@@ -39,18 +39,18 @@ class ReadOnlyDirectory:
 
     def read(self, name: str) -> bytes:
         changed = self._changed.get(name)
-        return self._read_below(name) if changed is None else bytes(changed)
+        return self._read_base(name) if changed is None else bytes(changed)
 
     def read_part(self, name: str, start: int, size_bytes: int) -> bytes:
         changed = self._changed.get(name)
         if changed is not None:
             return bytes(changed[start : start + size_bytes])
         self._check(name)
-        return self._below.read_part(name, start, size_bytes)
+        return self._base.read_part(name, start, size_bytes)
 
     def create(self, name: str, *, preallocate: bool = False) -> FileInMemory:
         if name in self._unchanged or name in self._changed:
-            raise FileExistsError(f"{name} is there already")
+            raise FileExistsError(f"{name} already exists")
         self._changed[name] = bytearray()
         return FileInMemory(self._changed[name])
 
@@ -79,11 +79,11 @@ class ReadOnlyDirectory:
         self._changed[name] = bytearray(data + before[len(data) :])
 
     def sync(self) -> None:
-        """There is nothing to keep."""
+        """Do nothing, since all changes are in memory."""
 
-    def _read_below(self, name: str) -> bytes:
+    def _read_base(self, name: str) -> bytes:
         self._check(name)
-        return self._below.read(name)
+        return self._base.read(name)
 
     def _check(self, name: str) -> None:
         if name not in self._unchanged:

@@ -1,8 +1,8 @@
-"""Writes the data directory of a restored cluster, whose log begins far beyond the lost one.
+"""Writes the data directory of a restored cluster, whose log starts far beyond the lost one.
 
 Agents, frameworks and lost masters may know indexes, terms and configurations that the backup does
-not have. So the restored cluster begins at an index, a term and a configuration number that the
-lost one cannot have reached.
+not have. So the restored cluster starts at an index, a term and a configuration number that the
+lost cluster cannot have reached.
 """
 
 from dataclasses import dataclass
@@ -21,11 +21,11 @@ from replication.membership import Configuration
 from replication.state_machine import Capture
 
 INDEXES_SKIPPED: Final = 1_000_000_000
-"""A leader commits some 300 entries a second at the very most: this many take it a month."""
+"""The gap in log indexes. At a maximum of about 300 entries per second, it lasts a month."""
 TERMS_SKIPPED: Final = 1_000_000
-"""At one election after the other, a cluster needs a week for this many."""
+"""The gap in terms. Continuous elections would need a week to fill it."""
 NUMBERS_SKIPPED: Final = 1_000
-"""Configurations. Each is made by an operator."""
+"""The gap in configuration numbers. Each configuration is created by an operator."""
 _SEGMENT_BYTES_MAX: Final = 64 * 1024 * 1024
 
 
@@ -44,12 +44,12 @@ def base_beyond(index: int, term: int) -> Base:
 def make_directory(
     directory: Directory, identity: Identity, configuration: Configuration, capture: Capture
 ) -> None:
-    """Fill an empty data directory. Durable on return.
+    """Fill an empty data directory, and sync it.
 
-    The identity is written last: after a crash without it, every start refuses the directory.
+    The identity is written last, so a replica refuses a directory that a crash left incomplete.
 
     Raises:
-        DataDirectoryRefused: it is not empty.
+        DataDirectoryRefused: The directory is not empty.
     """
     foreign = [name for name in directory.names() if name not in MAY_BE_THERE]
     if foreign:
@@ -57,15 +57,18 @@ def make_directory(
             f"it is not empty ({foreign[0]!r} is in it); name an empty directory, or a new one"
         )
     TermFile.create(directory)
-    lay_base(directory, configuration, capture)
+    write_base_snapshot(directory, configuration, capture)
     store_identity(directory, identity)
 
 
-def lay_base(directory: Directory, configuration: Configuration, capture: Capture) -> None:
-    """Write a snapshot at the base of the configuration, and let the log begin after it.
+def write_base_snapshot(
+    directory: Directory, configuration: Configuration, capture: Capture
+) -> None:
+    """Write a snapshot at the base of the configuration, and start the log after it.
 
-    Durable on return, and can be repeated after a stop at any moment. The configuration is written
-    first: until the snapshot exists, the log does not reach its base, and the replica cannot vote.
+    The result is durable, and the call can be repeated after a crash at any point. The
+    configuration is written first: until the snapshot exists, the log does not reach its base, and
+    the replica cannot vote.
     """
     index, term = configuration.base_index, configuration.base_term
     store_configuration(directory, configuration)
@@ -77,12 +80,12 @@ def lay_base(directory: Directory, configuration: Configuration, capture: Captur
         for info in store.write(capture, index, term):
             if info is not None:
                 store.newest = info
-    wal = _joined(directory, store)
+    wal = _open_wal(directory, store)
     flush_now(wal)
     wal.close()
 
 
-def _joined(directory: Directory, store: SnapshotStore) -> Wal:
+def _open_wal(directory: Directory, store: SnapshotStore) -> Wal:
     assert store.newest is not None
     newest = store.newest
     if not any(name.endswith(SUFFIX) for name in directory.names()):

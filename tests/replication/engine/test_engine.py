@@ -135,7 +135,7 @@ def test_a_proposal_made_in_an_outcome_is_sent_in_the_same_step() -> None:
         a.receive("b", 1, msg.Matched(4), echo=last_sequence(a))
         a.replica.engine.step()
         assert a.replica.wal.last_index == 4
-        assert not a.replica.engine._proposals.can_go_on
+        assert not a.replica.engine._proposals.has_pending_work
 
 
 def test_a_malformed_frame_changes_nothing() -> None:

@@ -68,7 +68,7 @@ class Replica(RecordedState):
             restoration.install()
         self.store = store
         self.clock = ListeningClock(
-            lambda: self.world.now_s, look_every_s=self.config.heartbeat_ms / 1000
+            lambda: self.world.now_s, poll_interval_s=self.config.heartbeat_ms / 1000
         )
         self.engine = Engine(
             self.config,
@@ -263,7 +263,7 @@ class Replica(RecordedState):
         job = self.engine.take_job()
         if job is not None:
             self._later(self._job_step_s(job), lambda: self._do_step(job))
-        deadline_s = self.clock.next_look_s(self.engine.next_deadline_s())
+        deadline_s = self.clock.next_poll_s(self.engine.next_deadline_s())
         if self.is_up and deadline_s < self._ring_s:
             self._ring_s = deadline_s
             self._later(max(1e-6, deadline_s - self.world.now_s), lambda: self._ring(deadline_s))

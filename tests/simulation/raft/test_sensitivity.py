@@ -13,11 +13,11 @@ from replication.engine.engine import Engine
 from replication.engine.fail_stop import FatalCause
 from replication.engine.members.membership_store import MembershipStore
 from replication.engine.members.rollback_detector import RollbackDetector
-from replication.engine.raft.applying import Applying
-from replication.engine.raft.following import Following
-from replication.engine.raft.leading import Leading
-from replication.engine.raft.receiving_snapshots import ReceivingSnapshots
-from replication.engine.raft.sending_snapshots import SendingSnapshots
+from replication.engine.raft.applying import Applier
+from replication.engine.raft.following import Follower
+from replication.engine.raft.leading import Replicator
+from replication.engine.raft.receiving_snapshots import SnapshotReceiver
+from replication.engine.raft.sending_snapshots import SnapshotSender
 from replication.membership import Configuration
 from replication.state_machine import Restoration
 from tests.simulation.raft.ledger import Violation
@@ -111,7 +111,7 @@ def test_acknowledgements_before_the_sync_are_noticed(monkeypatch: pytest.Monkey
 def test_a_leader_that_counts_itself_before_its_sync_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    def count(self: Leading, peer: str, follower: object) -> bool:
+    def count(self: Replicator, peer: str, follower: object) -> bool:
         index: int = follower.matched_index  # type: ignore[attr-defined]
         if index <= follower.counted_index:  # type: ignore[attr-defined]
             return False
@@ -119,20 +119,20 @@ def test_a_leader_that_counts_itself_before_its_sync_is_noticed(
         self._core.receive_matched(peer, index + 1)
         return True
 
-    monkeypatch.setattr(Leading, "_count", count)
+    monkeypatch.setattr(Replicator, "_count", count)
     assert is_noticed()
 
 
 def test_truncation_on_match_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """S2: without the defence on both sides."""
-    send_append = Leading.send_append
+    send_append = Replicator.send_append
 
-    def says_all_again(self: Leading, peer: str, **words: Any) -> None:
+    def says_all_again(self: Replicator, peer: str, **words: Any) -> None:
         self._followers[peer].sent_index = None
         send_append(self, peer, **words)
 
-    monkeypatch.setattr(Leading, "send_append", says_all_again)
-    monkeypatch.setattr(Following, "_count_known", lambda self, entries: 0)
+    monkeypatch.setattr(Replicator, "send_append", says_all_again)
+    monkeypatch.setattr(Follower, "_count_known", lambda self, entries: 0)
     assert is_noticed()
 
 
@@ -140,38 +140,38 @@ def test_a_snapshot_that_moves_a_replica_backwards_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """S4f, N7: a leader sends its snapshot to all replicas, and they install it."""
-    send_append = Leading.send_append
+    send_append = Replicator.send_append
 
-    def offers_too(self: Leading, peer: str, **words: Any) -> None:
+    def offers_too(self: Replicator, peer: str, **words: Any) -> None:
         send_append(self, peer, **words)
         newest = self.sending._store.newest
         if newest is not None:
             self.sending.begin(peer)
 
-    begin = SendingSnapshots.begin
+    begin = SnapshotSender.begin
 
-    def begin_once(self: SendingSnapshots, peer: str) -> None:
-        if not self.is_to(peer):
+    def begin_once(self: SnapshotSender, peer: str) -> None:
+        if not self.is_sending_to(peer):
             begin(self, peer)
 
     def install(self: Engine, snapshot: SnapshotInfo, restoration: Restoration) -> None:
         restoration.install()
         self._applying.applied_index = snapshot.index
 
-    monkeypatch.setattr(SendingSnapshots, "begin", begin_once)
-    monkeypatch.setattr(Leading, "send_append", offers_too)
+    monkeypatch.setattr(SnapshotSender, "begin", begin_once)
+    monkeypatch.setattr(Replicator, "send_append", offers_too)
     assert not is_noticed_in(5, **SETTINGS), "whoever knows better takes no harm"
-    monkeypatch.setattr(ReceivingSnapshots, "_is_known", lambda self, snapshot: False)
+    monkeypatch.setattr(SnapshotReceiver, "_is_known", lambda self, snapshot: False)
     monkeypatch.setattr(Engine, "_install", install)
     assert is_noticed(**SETTINGS)
 
 
 def test_a_snapshot_that_is_used_unchecked_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """S4c, N3: data changes in transit, which only the check of the whole file would notice."""
-    read = SendingSnapshots._read
+    read = SnapshotSender._read
     damages_left = 3
 
-    def changed(self: SendingSnapshots, snapshot: SnapshotInfo, start: int) -> bytes:
+    def changed(self: SnapshotSender, snapshot: SnapshotInfo, start: int) -> bytes:
         nonlocal damages_left
         data = bytearray(read(self, snapshot, start))
         if start > 0 and data and damages_left > 0:
@@ -182,7 +182,7 @@ def test_a_snapshot_that_is_used_unchecked_is_noticed(monkeypatch: pytest.Monkey
     def believe(self: SnapshotStore, expected: SnapshotInfo) -> Iterator[bytes]:
         yield from self.incoming_chunks()
 
-    monkeypatch.setattr(SendingSnapshots, "_read", changed)
+    monkeypatch.setattr(SnapshotSender, "_read", changed)
     assert not is_noticed_in(5, **SETTINGS), "the check of the whole keeps damage out"
     assert damages_left == 0
     damages_left = 1_000_000
@@ -193,13 +193,13 @@ def test_a_snapshot_that_is_used_unchecked_is_noticed(monkeypatch: pytest.Monkey
 
 def test_reads_without_a_majority_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """C2: a leader that only trusts a lease serves old state after a transfer of leadership."""
-    monkeypatch.setattr(Leading, "quorum_answered", lambda self, sequence: True)
+    monkeypatch.setattr(Replicator, "quorum_answered", lambda self, sequence: True)
     assert is_noticed(PROFILES["links"])
 
 
 def test_reads_before_all_is_applied_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """A leader whose first entry is not committed does not know earlier commits."""
-    monkeypatch.setattr(Applying, "applied_term", property(lambda self: self._wal.term))
+    monkeypatch.setattr(Applier, "applied_term", property(lambda self: self._wal.term))
     assert is_noticed()
 
 
@@ -221,7 +221,7 @@ def test_replicas_notice_a_state_that_differs(profile: str, seed: int) -> None:
 
 
 def test_rot_that_is_taken_for_a_torn_write_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(wal, "check_was_never_synced", lambda *args, **words: None)
+    monkeypatch.setattr(wal, "check_torn_write", lambda *args, **words: None)
     assert is_noticed(PROFILES["rot"])
 
 

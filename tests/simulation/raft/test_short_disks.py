@@ -3,7 +3,7 @@
 import pytest
 
 from replication.engine.members.raft_instance import RaftInstance
-from replication.engine.raft.transferring import Transferring
+from replication.engine.raft.transferring import LeadershipTransfer
 from replication.replicated_log import Committed
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated
@@ -63,7 +63,7 @@ def test_a_candidate_without_disk_space_is_noticed(
         self.transferring.is_short_of_space = is_short
 
     monkeypatch.setattr(RaftInstance, "space_changed", only_stop_growing)
-    monkeypatch.setattr(Transferring, "yield_if_short", lambda self, is_leading: None)
+    monkeypatch.setattr(LeadershipTransfer, "yield_if_short", lambda self, is_leading: None)
     assert all(restarts_survived(seed) < 12 for seed in range(3))
 
 

@@ -164,7 +164,7 @@ class World:
             first = self.ledger.configurations.setdefault(number, configuration)
             if first != configuration:
                 raise Violation(f"two configurations {number}: {first} and {configuration}")
-        if not replica.is_raft_leader or replica.engine._participation.is_between:
+        if not replica.is_raft_leader or replica.engine._participation.is_between_configurations:
             return
         term = replica.engine._instance.core.term
         leader = self.ledger.leaders.setdefault((configuration.number, term), replica.name)

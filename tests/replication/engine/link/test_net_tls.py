@@ -89,11 +89,11 @@ ALERT = "tls_refused_by_peer"
         ),
         pytest.param(
             issued(Identity("blue", IdentityKind.AGENT, "a")), "tls_wrong_identity",
-            "only masters speak Raft", None, "only masters speak Raft", id="agent",
+            "only masters may use the Raft link", None, "only masters may use the Raft link", id="agent",
         ),
         pytest.param(
             issued(Identity("blue", IdentityKind.USER, "a")), "tls_wrong_identity",
-            "only masters speak Raft", None, "only masters speak Raft", id="client",
+            "only masters may use the Raft link", None, "only masters may use the Raft link", id="client",
         ),
         pytest.param(
             issued(master("a", "red")), "tls_wrong_identity", "this is cluster 'blue'",
@@ -205,7 +205,7 @@ def test_plaintext_to_a_tls_port_is_named_on_both_sides(tmp_path: Path) -> None:
                 await until(lambda: user.rejected.count("tls_plaintext") >= 2)
                 await until(lambda: "tls_unexpected" in other.rejected)
                 assert user.events == other.events == []
-        assert "TLS is spoken here" in words_of(logs, "accepting")
+        assert "this replica requires TLS" in words_of(logs, "accepting")
         assert "tls_unexpected" in words_of(logs, "dialling")
 
     asyncio.run(main())
@@ -222,7 +222,7 @@ def test_tls_to_a_plaintext_port_is_named_on_both_sides(tmp_path: Path) -> None:
                 await until(lambda: user.rejected.count("tls_unexpected") >= 2)
                 await until(lambda: "cut_short" in other.rejected)
                 assert user.events == other.events == []
-        assert "plaintext is spoken here" in words_of(logs, "accepting")
+        assert "this replica does not use TLS" in words_of(logs, "accepting")
         assert "before the TLS handshake" in words_of(logs, "dialling")
 
     asyncio.run(main())

@@ -9,8 +9,8 @@ import pytest
 from replication.config import PeerAddress, ReplicationConfig
 from replication.engine.disk.configuration_codec import MEMBERS_MAX
 from replication.engine.link.messages import ReplicaInfo
-from replication.engine.members.changing_members import ChangingMembers
-from replication.engine.raft.follower import Follower
+from replication.engine.members.changing_members import MembershipChanger
+from replication.engine.raft.follower import Progress
 from replication.membership import (
     ChangeOutcome,
     ChangeRefusalCause,
@@ -27,7 +27,7 @@ WHERE = {name: PeerAddress(name, 5053) for name in "abcdefghijklmn"}
 
 
 class Leader:
-    """Replica `a`, which leads, as `ChangingMembers` sees it.
+    """Replica `a`, which leads, as `MembershipChanger` sees it.
 
     Attributes:
         matched: what each peer with a session has of the log.
@@ -47,13 +47,13 @@ class Leader:
         self.membership, self.core = membership, core
         wal: Any = SimpleNamespace(last_index=LAST_INDEX)
         leading: Any = SimpleNamespace(
-            follower=lambda peer: Follower(matched_index=self.matched.get(peer, 0)),
+            follower=lambda peer: Progress(matched_index=self.matched.get(peer, 0)),
             is_learner=lambda peer: peer in self.healing,
         )
         config = ReplicationConfig(
             cluster_id="blue", replica_id="a", data_directory=Path("nowhere")
         )
-        self.changing = ChangingMembers(
+        self.changing = MembershipChanger(
             config,
             membership=membership,
             core=core,

@@ -9,7 +9,7 @@ from replication.engine.disk.identity import IdentityFile
 from replication.engine.disk.wal import Wal
 from replication.engine.disk.wal_flush import flush_now
 from replication.engine.members.membership_store import MembershipStore
-from replication.engine.members.reconfiguring import Reconfiguring
+from replication.engine.members.reconfiguring import ConfigurationSwitch
 from replication.membership import Configuration, Member
 from tests.simulation.raft.disk import SimDisk
 
@@ -30,7 +30,7 @@ class Disk:
         identity = IdentityFile.open(self.disk, "blue", "a", new_disk_id=lambda: "a1")
         self.membership = MembershipStore(self.disk, identity, incarnation=1)
         self.wal = Wal(self.disk, segment_bytes_max=65_536)
-        self.reconfiguring = Reconfiguring(self.membership, self.wal)
+        self.reconfiguring = ConfigurationSwitch(self.membership, self.wal)
 
     def flush(self) -> None:
         assert not self.wal.is_flushed
@@ -46,7 +46,7 @@ def test_entries_after_a_seal_are_dropped() -> None:
     here = Disk()
     assert here.reconfiguring.begin(configuration(2, base_index=4), applied_index=4)
     assert (here.wal.last_index, here.wal.getRaftCommitIndex()) == (4, 4)
-    assert here.reconfiguring.is_under_way
+    assert here.reconfiguring.is_in_progress
 
 
 def test_the_next_configuration_begins_once_dropped_entries_are_off_the_disk() -> None:
@@ -57,7 +57,7 @@ def test_the_next_configuration_begins_once_dropped_entries_are_off_the_disk() -
     here.flush()
     assert here.reconfiguring.run()
     assert here.membership.configuration.number == 2
-    assert not here.reconfiguring.is_under_way
+    assert not here.reconfiguring.is_in_progress
     here.open()
     assert (here.membership.configuration.number, here.wal.last_index) == (2, 4)
 
@@ -66,7 +66,7 @@ def test_the_next_configuration_begins_once_dropped_entries_are_off_the_disk() -
 def test_an_older_configuration_is_ignored(number: int) -> None:
     here = Disk()
     assert not here.reconfiguring.begin(configuration(number), applied_index=6)
-    assert (here.reconfiguring.is_under_way, here.wal.last_index) == (False, 6)
+    assert (here.reconfiguring.is_in_progress, here.wal.last_index) == (False, 6)
 
 
 def test_a_configuration_that_is_about_to_begin_is_not_new() -> None:

@@ -9,7 +9,7 @@ from replication.config import PeerAddress, ReplicationConfig
 from replication.engine.disk import entry
 from replication.engine.disk.term_file import TermFile
 from replication.engine.disk.wal import Wal
-from replication.engine.raft.applying import Applying, StateMachineRaised
+from replication.engine.raft.applying import Applier, StateMachineRaised
 from replication.engine.raft.proposals import Proposals
 from replication.membership import Configuration, Member
 from replication.observer import NullObserver
@@ -38,7 +38,7 @@ class Log:
         self.proposals = Proposals(config, now_s=lambda: 0.0, observer=observer)
         self.now_s = 0.0
         self.told: list[tuple[int, int]] = []
-        self.applying = Applying(
+        self.applying = Applier(
             config,
             state_machine=self.machine,
             wal=wal,

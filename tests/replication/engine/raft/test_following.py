@@ -3,7 +3,7 @@
 import pytest
 
 from replication.engine.link import messages as msg
-from replication.engine.raft.following import Following
+from replication.engine.raft.following import Follower
 from tests.replication.lone_replica import entries, lone_replica
 
 
@@ -20,7 +20,7 @@ def test_a_repeated_old_append_drops_no_entries() -> None:
 
 def test_without_the_defence_the_old_append_drops_entries(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shows that pysyncobj has S2."""
-    monkeypatch.setattr(Following, "_count_known", lambda self, new: 0)
+    monkeypatch.setattr(Follower, "_count_known", lambda self, new: 0)
     with lone_replica() as b:
         b.receive_append("a", 1, (1, 0), entries(1, 1, 1, 1))
         b.receive_append("a", 1, (1, 0), entries(1, 1))

@@ -242,7 +242,7 @@ def test_a_follower_far_behind_is_not_flooded() -> None:
 
         def note(sender: str, receiver: str, frame: bytes) -> None:
             if (sender, receiver) == ("a", "c"):
-                in_flight.append(a.engine._instance.leading._followers["c"].unanswered_bytes)
+                in_flight.append(a.engine._instance.leading._followers["c"].inflight_bytes)
 
         world.network.on_send = note
         world.replicas["c"].start()
@@ -265,8 +265,8 @@ def test_a_follower_that_lacks_many_small_entries_gets_them_in_small_portions_on
             body = envelope_of(frame).body
             if (sender, receiver) == ("a", "c") and isinstance(body, Append):
                 portions.append(len(body.entries))
-                unanswered = a.engine._instance.leading._followers["c"].unanswered
-                in_flight.append(len(unanswered) * 500)
+                inflight = a.engine._instance.leading._followers["c"].inflight
+                in_flight.append(len(inflight) * 500)
 
         c = world.replicas["c"]
         c.start()

@@ -6,7 +6,7 @@ from replication.engine.raft.listening_clock import ListeningClock
 class Loop:
     def __init__(self) -> None:
         self.now_s = 50.0
-        self.clock = ListeningClock(lambda: self.now_s, look_every_s=0.1)
+        self.clock = ListeningClock(lambda: self.now_s, poll_interval_s=0.1)
 
     def after(self, for_s: float) -> float:
         """The time of the clock `for_s` later."""
@@ -28,15 +28,15 @@ def test_a_long_turn_counts_as_a_short_one() -> None:
 def test_a_deadline_is_met_when_the_clock_says_so_and_not_before() -> None:
     loop = Loop()
     loop.after(2.0)
-    loop.now_s = loop.clock.next_look_s(50.2)
+    loop.now_s = loop.clock.next_poll_s(50.2)
     assert round(loop.now_s, 6) == 52.05
     assert round(loop.clock(), 6) == 50.2
 
 
 def test_the_clock_must_be_read_before_a_distant_deadline() -> None:
     loop = Loop()
-    assert loop.clock.next_look_s(60.0) == 50.1
+    assert loop.clock.next_poll_s(60.0) == 50.1
 
 
 def test_without_a_deadline_the_clock_need_not_be_read() -> None:
-    assert Loop().clock.next_look_s(float("inf")) == float("inf")
+    assert Loop().clock.next_poll_s(float("inf")) == float("inf")

@@ -12,7 +12,7 @@ from replication.engine.disk.snapshot_store import SnapshotStore
 from replication.engine.disk.term_file import Ballot, TermFile
 from replication.engine.disk.wal import Wal
 from replication.engine.disk.wal_scan import Damage
-from replication.engine.rescue.inspecting import FAULTS, Findings, LogFound, inspect
+from replication.engine.rescue.inspecting import READ_ERRORS, Findings, LogSummary, inspect
 from replication.membership import BLANK, Configuration, Member
 from replication.state_machine import Restoration
 from tests.replication.engine.disk.test_wal import add, sync
@@ -72,9 +72,9 @@ def a_data_directory(seed: int = 0) -> SimDisk:
     return disk
 
 
-def state_after(findings: Findings, index: int) -> list[bytes]:
+def replay_to(findings: Findings, index: int) -> list[bytes]:
     machine = Commands()
-    findings.state_after(index, machine)
+    findings.replay_to(index, machine)
     return machine.all
 
 
@@ -89,13 +89,13 @@ def test_a_sound_directory_is_described_and_left_as_it_was() -> None:
     assert contents(disk) == before
     assert (findings.identity, findings.configuration) == (IDENTITY, CONFIGURATION)
     assert findings.ballot == Ballot(2, "m1")
-    assert findings.log == LogFound(1, 1, 6, 1, 4)
+    assert findings.log == LogSummary(1, 1, 6, 1, 4)
     assert findings.newest_snapshot is not None
     assert findings.newest_snapshot.index == 3
     assert findings.damages == []
     assert [each.file for each in findings.segments] == segments(disk)
-    assert state_after(findings, 4) == [b"1", b"2", b"3", b"4"]
-    assert state_after(findings, 6) == [b"1", b"2", b"3", b"4", b"5", b"6"]
+    assert replay_to(findings, 4) == [b"1", b"2", b"3", b"4"]
+    assert replay_to(findings, 6) == [b"1", b"2", b"3", b"4", b"5", b"6"]
     assert findings.commands_between(5, 6) == [(5, b"5"), (6, b"6")]
 
 
@@ -228,8 +228,8 @@ def test_any_content_of_a_directory_can_be_inspected(
         assert contents(disk) == before
         if findings.log is not None:
             try:
-                state_after(findings, findings.log.last_index)
-            except FAULTS:
+                replay_to(findings, findings.log.last_index)
+            except READ_ERRORS:
                 continue
 
 
@@ -240,7 +240,7 @@ def test_a_directory_that_a_start_refuses_is_never_reported_as_sound() -> None:
         findings = inspect(disk)
         try:
             Wal(disk, segment_bytes_max=200, snapshot=SnapshotStore(disk).newest)
-        except FAULTS:
+        except READ_ERRORS:
             assert not findings.is_sound, f"seed {seed}"
 
 

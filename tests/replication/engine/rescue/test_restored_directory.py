@@ -15,14 +15,14 @@ from replication.engine.rescue.restored_directory import (
     NUMBERS_SKIPPED,
     TERMS_SKIPPED,
     base_beyond,
-    lay_base,
     make_directory,
+    write_base_snapshot,
 )
 from tests.replication.engine.rescue.test_inspecting import (
     CONFIGURATION,
     IDENTITY,
     a_data_directory,
-    state_after,
+    replay_to,
 )
 from tests.simulation.raft.commands import CapturedCommands
 from tests.simulation.raft.disk import PowerLoss, SimDisk
@@ -43,7 +43,7 @@ def is_in_new_life(disk: SimDisk) -> bool:
     assert findings.ballot is not None
     assert findings.ballot.term >= BASE.term
     assert findings.log.commit_index == BASE.index
-    assert state_after(findings, BASE.index) == COMMANDS
+    assert replay_to(findings, BASE.index) == COMMANDS
     return True
 
 
@@ -109,7 +109,7 @@ def test_a_power_failure_during_recovery_leaves_a_sound_directory() -> None:
 
 
 def go_on(disk: SimDisk) -> None:
-    lay_base(disk, NEXT, CapturedCommands(COMMANDS))
+    write_base_snapshot(disk, NEXT, CapturedCommands(COMMANDS))
 
 
 def lost_power(disk: SimDisk, operations: int, work) -> bool:  # type: ignore[no-untyped-def]
