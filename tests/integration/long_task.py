@@ -4,14 +4,14 @@ import asyncio
 from collections.abc import Sequence
 from pathlib import Path
 
-from trimast.cli.drilling.holder import Holder
+from trimast.cli.drilling.holder import DrillScheduler
 from trimast.cli.drilling.task_ledger import read_ledger
 from trimast.cli.local_cluster.cluster_file import ClusterFile
 from trimast.cli.local_cluster.processes import ProcessMark, is_alive
 from trimast.framework import Offer, SchedulerDriver, StatusUpdate
 
 
-class WatchedHolder(Holder):
+class WatchedHolder(DrillScheduler):
     """Also counts subscriptions, offers and every update."""
 
     def __init__(self, count: int, ledger: Path) -> None:

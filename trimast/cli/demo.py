@@ -38,12 +38,12 @@ async def _run_demo(folder: Path, *, is_kept: bool) -> None:
     from rich.console import Console
 
     from trimast.cli.demonstrating.report import print_result
-    from trimast.cli.demonstrating.story import play
+    from trimast.cli.demonstrating.story import run_demo
     from trimast.cli.local_cluster.lifecycle import bring_down
 
     console = Console(highlight=False)
     try:
-        result = await play(folder, console)
+        result = await run_demo(folder, console)
     except TimeoutError:
         raise Failed(f"the word count did not finish in time; see {folder / 'logs'}") from None
     finally:

@@ -126,7 +126,7 @@ def up(
             )
         )
     if as_json:
-        print(json.dumps(cluster.as_printed()))
+        print(json.dumps(cluster.to_json_output()))
     else:
         _describe(cluster)
     if browse:

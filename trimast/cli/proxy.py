@@ -199,7 +199,7 @@ class Forwarder:
 
     Args:
         addresses: the HTTP addresses of the masters.
-        local_addresses: the local address for each master. The web UI gets these addresses instead of the
+        local_addresses: the local address for each master. The web UI gets these instead of the
             real ones, which it could not use.
     """
 

@@ -20,12 +20,12 @@ from trimast.cli.sandbox.executing import execute
 from trimast.cli.sandbox.files import files
 from trimast.cli.sandbox.finding import (
     NotStarted,
-    found_tasks,
+    find_launches,
+    format_framework_ids,
     framework_option,
     has_ended,
-    place_of_task,
+    locate_task,
     wait_for_start,
-    whose,
 )
 from trimast.cli.sandbox.task_output import TaskOutput
 from trimast.edge.next_leader import Outcome
@@ -181,16 +181,16 @@ def _pause(masters: Masters, task_id: str, framework_id: str, *, paused: bool) -
 def _find_active_task(masters: Masters, task_id: str, framework_id: str) -> Row:
     """Return the active launch of a task, or of a job instance such as `sweep.3`."""
     try:
-        launches = found_tasks(masters, task_id, framework_id)
+        launches = find_launches(masters, task_id, framework_id)
     except Failed:
-        newest, _ = place_of_task(masters, task_id, framework_id)
-        launches = found_tasks(masters, newest["id"], newest["framework_id"])
+        newest, _ = locate_task(masters, task_id, framework_id)
+        launches = find_launches(masters, newest["id"], newest["framework_id"])
     alive = [row for row in launches if row["state"] not in TERMINAL_STATES]
     if not alive:
         raise Failed(f"{task_id} has already terminated: {launches[0]['state']}")
     if len(alive) > 1:
         raise InvalidUsage(
-            f"several frameworks have a task {task_id}; choose one with --framework {whose(alive)}"
+            f"several frameworks have a task {task_id}; choose one with --framework {format_framework_ids(alive)}"
         )
     return alive[0]
 
@@ -209,7 +209,7 @@ def _open_output(
     """
     while True:
         try:
-            row, agent = place_of_task(masters, task_id, framework_id)
+            row, agent = locate_task(masters, task_id, framework_id)
         except NotStarted as instance:
             if not waits:
                 raise

@@ -37,7 +37,7 @@ def test_a_value_is_refused_by_the_name_of_its_argument(
         (("run", *NOWHERE, "--env", "A=\udce9", "--", "true"), 2, r"env.A: '\xe9' is not valid"),
         (("task", "exec", *NOWHERE, "t1", "--", "\udce9"), 2, r"command: '\xe9' is not valid"),
         (("job", "move", *NOWHERE, "a.99999999999999999999"), 2, "should look like web.3"),
-        (("health", "http://[::1"), 2, "is not an address"),
+        (("health", "http://[::1"), 2, "is not a valid address"),
     ],
 )
 def test_a_fault_is_one_sentence(arguments: tuple[str, ...], code: int, told: str) -> None:

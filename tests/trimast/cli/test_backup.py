@@ -47,10 +47,10 @@ def test_a_damaged_or_incomplete_backup_is_deleted(tmp_path: Path) -> None:
         out = tmp_path / "b"
         async with FakeMaster() as master:
             for wrong, why in (
-                (replies([b"some", b"m0re"]), "damaged in transfer"),
-                (replies([b"some"]), "damaged in transfer"),
+                (replies([b"some", b"m0re"]), "corrupted in transit"),
+                (replies([b"some"]), "corrupted in transit"),
                 (replies(DATA, end=False), "stopped before the backup was complete"),
-                ([cluster_pb2.BackupReply()], "newer than this program"),
+                ([cluster_pb2.BackupReply()], "newer than this client"),
             ):
                 master.cluster.backup = wrong
                 done = await trimast("backup", "--out", str(out), "--master", master.address)

@@ -11,12 +11,12 @@ import pytest
 from tests.trimast.cli.command import ROOT
 from trimast.cli.connecting import resolve_masters
 from trimast.cli.failing import InvalidUsage
-from trimast.cli.local_cluster.cluster_file import planned, save
+from trimast.cli.local_cluster.cluster_file import plan_cluster, save
 from trimast.cli.local_cluster.processes import mark_of
 
 
 def a_cluster(folder: Path, *, runs: bool) -> None:
-    cluster = planned(folder, [1, 2, 3, 4], masters=1, agents=1, resources="")
+    cluster = plan_cluster(folder, [1, 2, 3, 4], masters=1, agents=1, resources="")
     process = mark_of(os.getpid()) if runs else None
     save(cluster.replaced(dataclasses.replace(cluster.masters[0], process=process)))
 

@@ -47,7 +47,7 @@ def test_the_exit_code_and_the_reason_are_those_of_the_server(ask: Callable[[str
 def test_a_server_that_does_not_answer_is_not_ready() -> None:
     result = CliRunner().invoke(health, ["127.0.0.1:1"])
     assert result.exit_code == 1
-    assert "no answer from http://127.0.0.1:1/ready" in result.stderr
+    assert "no response from http://127.0.0.1:1/ready" in result.stderr
 
 
 def test_other_addresses_are_wrong_usage() -> None:

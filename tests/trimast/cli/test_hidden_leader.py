@@ -32,7 +32,7 @@ def test_listings_are_forwarded_by_a_follower() -> None:
             results = await asyncio.gather(*(trimast(noun, *to, "--json") for noun in nouns))
             for result, ids in zip(results, (["a1"], [], [], []), strict=True):
                 assert (result.code, [row["id"] for row in result.document]) == (0, ids)
-                assert result.err == f"trimast: {HIDDEN}; m2 asks it for you\n"
+                assert result.err == f"trimast: {HIDDEN}; forwarding through m2\n"
         assert sorted(two.cluster.asked_for_leader) == nouns
 
     run(story())

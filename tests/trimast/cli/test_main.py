@@ -12,7 +12,7 @@ import pytest
 from tests.trimast.cli.command import ROOT, Ended, trimast
 from tests.trimast.framework.fake_master import FakeMaster, run
 from trimast.cli.jobs import COUNTS
-from trimast.cli.local_cluster.cluster_file import planned, save
+from trimast.cli.local_cluster.cluster_file import plan_cluster, save
 
 
 def ended(*arguments: str, **variables: str) -> Ended:
@@ -88,7 +88,7 @@ def test_short_commands_import_little(command: str, tmp_path: Path) -> None:
         "sys.exit(' '.join(set(sys.argv[1].split()) & set(sys.modules)))\n"
     )
     with ThreadingHTTPServer(("127.0.0.1", 0), _Master) as server:
-        cluster = planned(tmp_path, [server.server_port, 1, 2, 3], 1, 1, "")
+        cluster = plan_cluster(tmp_path, [server.server_port, 1, 2, 3], 1, 1, "")
         save(cluster)
         threading.Thread(target=server.serve_forever, daemon=True).start()
         name, *more = command.split()
@@ -111,7 +111,7 @@ def test_a_group_without_a_command_prints_its_help(group: list[str]) -> None:
 @pytest.mark.parametrize(
     ("arguments", "told"),
     [
-        (["rnu"], "there is no command 'rnu'; did you mean 'run'?"),
+        (["rnu"], "unknown command 'rnu'; did you mean 'run'?"),
         (["run", "--cpsu", "1", "--", "true"], "No such option '--cpsu'"),
         (["run"], "Missing argument '-- CMD ...'"),
         (["run", "--cpus", "none", "--", "true"], "'--cpus'"),
@@ -119,7 +119,7 @@ def test_a_group_without_a_command_prints_its_help(group: list[str]) -> None:
         (["run", "--name", "a/b", "--", "true"], "may contain only letters, digits"),
         (["up", "--masters", "0"], "'--masters'"),
         (["up", "--agent-resources", "lots"], "write them like cpus:4"),
-        (["tasks", "--master", "a:1", "--dir", "d"], "exclude each other"),
+        (["tasks", "--master", "a:1", "--dir", "d"], "are mutually exclusive"),
         (["drill", "kill-leader", "--times", "0"], "'--times'"),
     ],
     ids=" ".join,

@@ -26,7 +26,7 @@ def test_a_removed_master_can_be_switched_off_afterwards() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             result = await trimast("master", "remove", "m2", "--master", master.address)
-        assert (result.code, result.err) == (0, "m2 can be switched off\n")
+        assert (result.code, result.err) == (0, "m2 can be shut down\n")
 
     run(story())
 
@@ -61,7 +61,7 @@ def test_a_change_that_ended_two_leaders_is_not_sent_to_a_third() -> None:
             result = await trimast("master", "remove", "m2", "--master", master.address)
             assert "m2" in master.cluster.members
         assert result.code == 1
-        assert "2 leaders ended during this request" in result.err
+        assert "2 leaders failed during this request" in result.err
 
     run(story())
 

@@ -53,7 +53,7 @@ def test_a_listing_without_new_portions_times_out() -> None:
             await anext(reading)
         assert ended.value.code() is grpc.StatusCode.DEADLINE_EXCEEDED
         assert call.is_cancelled
-        with pytest.raises(Failed, match="timeout: no answer for 10 s"), cli_errors():
+        with pytest.raises(Failed, match="timeout: no response for 10 s"), cli_errors():
             raise ended.value
 
     run_in_virtual_time(story())

@@ -40,7 +40,7 @@ def test_a_request_without_an_answer_is_repeated_only_if_it_reads(method: str, l
                 session.request(method, f"http://{server.address}/jobs/web") as answer,
             ):
                 assert answer.status == 502
-                assert "it is unknown whether it was carried out" in await answer.text()
+                assert "it is unknown whether the request was applied" in await answer.text()
         finally:
             await server.stop()
             await forwarding.close()
@@ -54,8 +54,8 @@ def test_a_request_without_an_answer_is_repeated_only_if_it_reads(method: str, l
 def test_a_frozen_master_is_passed_over_and_a_slow_one_is_not(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(silent_master, "ASK_AFTER_S", 0)
-    monkeypatch.setattr(silent_master, "SILENCE_MAX_S", 1.0)
+    monkeypatch.setattr(silent_master, "PROBE_INTERVAL_S", 0)
+    monkeypatch.setattr(silent_master, "PROBE_TIMEOUT_S", 1.0)
 
     async def main() -> None:
         asked: asyncio.Queue[None] = asyncio.Queue()
@@ -139,7 +139,7 @@ def test_masters_that_were_replaced_are_known(monkeypatch: pytest.MonkeyPatch) -
             raise asyncio.CancelledError
         return answers.pop(0)
 
-    monkeypatch.setattr(subject, "KEEP_UP_S", 0)
+    monkeypatch.setattr(subject, "REFRESH_INTERVAL_S", 0)
     monkeypatch.setattr(subject, "master_rows", master_rows)
     known = ["a:2"]
     with pytest.raises(asyncio.CancelledError):

@@ -48,7 +48,7 @@ def test_an_ambiguous_task_id_is_refused() -> None:
         assert (unknown.code, unclear.code, clear.code, late.code) == (1, 2, 0, 1)
         assert "no task 't1' is known" in unknown.err
         assert "--framework f2, f1" in unclear.err
-        assert "has ended already: finished" in late.err
+        assert "has already terminated: finished" in late.err
 
     run(story())
 

@@ -11,7 +11,7 @@ from typing import Any, Final, Generic, TypeVar
 from trimast.cli.agents import agent_rows
 from trimast.cli.connecting import Masters
 from trimast.cli.failing import Failed
-from trimast.cli.sandbox.agent_http import asked
+from trimast.cli.sandbox.agent_http import open_from_agent
 
 THREADS: Final = 32
 """The number of concurrent requests. Each agent that is down costs a timeout."""
@@ -57,7 +57,7 @@ async def _query_agents(
 
     def ask(agent_id: str, http: str) -> None:
         try:
-            with asked(masters.agent_at(http), path, **query) as reply:
+            with open_from_agent(masters.agent_at(http), path, **query) as reply:
                 replies[agent_id] = read(reply)
         except (Failed, OSError, HTTPException, ValueError, KeyError) as error:
             errors[agent_id] = str(error)

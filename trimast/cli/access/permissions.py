@@ -6,7 +6,7 @@ import click
 
 from protos.trimast.v1 import access_pb2 as pb
 from trimast.cli.access.requests import change_access, show_access
-from trimast.cli.access.tokens import left_text
+from trimast.cli.access.tokens import format_time_left
 from trimast.cli.connecting import masters_options, resolve_masters
 from trimast.cli.failing import run_async
 from trimast.cli.listing import Row, json_option, print_rows
@@ -34,7 +34,7 @@ def access(master: str | None, folder: Path | None, timeout_s: float, as_json: b
     rows += [_client_row(name, grant) for name, grant in grants.items() if name not in named]
     rows += [
         _row("token", each.name or f"for {each.kind}s")
-        | {"uses_left": each.uses, "valid_for": left_text(each.ends_at_ms)}
+        | {"uses_left": each.uses, "valid_for": format_time_left(each.ends_at_ms)}
         for each in reply.tokens
         if each.uses
     ]

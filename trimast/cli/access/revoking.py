@@ -1,3 +1,5 @@
+"""`trimast revoke`: revokes an identity, and cancels the work that a user leaves behind."""
+
 from pathlib import Path
 
 import click
@@ -24,7 +26,7 @@ SHOWN_MAX = 20
 @click.argument("kind", type=click.Choice([kind.value for kind in IdentityKind]))
 @click.argument("name")
 @click.option(
-    "--cancel", is_flag=True, help="Also end the jobs, frameworks and reservations of a client."
+    "--cancel", is_flag=True, help="Also remove the user's jobs, frameworks and reservations."
 )
 @click.option(
     "--destroy-volumes", is_flag=True, help="With --cancel: also destroy volumes and their data."
@@ -39,10 +41,11 @@ def revoke(
     folder: Path | None,
     timeout_s: float,
 ) -> None:
-    """End an identity at once, on all its machines: its connections are closed.
+    """Revoke an identity immediately on all its machines, and close its connections.
 
-    A client also loses its permissions and unused tokens, and nobody else can get its name. Its
-    jobs, schedules, frameworks and reservations are listed, and stay without --cancel.
+    A user also loses all permissions and unused tokens, and nobody else can take the name. The
+    user's jobs, cron jobs, frameworks and reservations are listed, and remain unless you pass
+    --cancel.
     """
     if destroy_volumes and not cancel:
         raise InvalidUsage("--destroy-volumes needs --cancel")
@@ -55,14 +58,14 @@ def revoke(
 async def _revoke(
     masters: Masters, kind: IdentityKind, name: str, *, cancels: bool, destroys: bool
 ) -> None:
-    is_client = kind is IdentityKind.USER
-    # What a client has left can also be ended later, when the masters have forgotten the client.
-    is_gone = is_client and cancels and not await _is_known(masters, name)
+    is_user = kind is IdentityKind.USER
+    # A user's work can still be cancelled after the masters have removed the user.
+    is_gone = is_user and cancels and not await _is_known(masters, name)
     if not is_gone:
         await change_access(
             masters, pb.AccessCommand(revoke=pb.RevokeIdentity(kind=kind, name=name))
         )
-    if not is_client:
+    if not is_user:
         return
     async with job_client(masters) as client:
         jobs = [job.name for job in await client.jobs(completed=False) if job.owner == name]
@@ -70,14 +73,16 @@ async def _revoke(
         leader = await leading_master(masters)
         reserved = await reservations_of(leader, name)
         if is_gone and not (jobs or frameworks or reserved):
-            raise Failed(f"there is no user {name}, and no work of it: see trimast access")
+            raise Failed(
+                f"there is no user {name}, and no work owned by that name; see: trimast access"
+            )
         if cancels:
             for job in jobs:
                 await client.order(job, "cancel", f"{name} was revoked")
             for framework in frameworks:
                 await tear_down(masters, framework)
     for what, left in (("jobs", jobs), ("frameworks", frameworks)):
-        _tell("ended" if cancels else "left", what, name, left)
+        _print_summary("ended" if cancels else "left", what, name, left)
     if cancels and reserved:
         if destroys:
             for volume in (volume for each in reserved for volume in each.volumes):
@@ -85,30 +90,30 @@ async def _revoke(
         left_over = await release_reservations(
             leader, name, destroys=destroys, patience_s=masters.timeout_s
         )
-        _tell_ended(name, reserved, left_over, destroys=destroys)
+        _print_released(name, reserved, left_over, destroys=destroys)
     elif reserved:
-        _tell("left", "reservations", name, [str(each) for each in reserved])
+        _print_summary("left", "reservations", name, [str(each) for each in reserved])
     if (jobs or frameworks or reserved) and not cancels:
-        click.echo(f"end them: trimast revoke user {name} --cancel", err=True)
+        click.echo(f"to remove them, run: trimast revoke client {name} --cancel", err=True)
 
 
-def _tell(done: str, what: str, client: str, left: list[str]) -> None:
+def _print_summary(done: str, what: str, client: str, left: list[str]) -> None:
     if left:
         more = f" and {len(left) - SHOWN_MAX} more" if len(left) > SHOWN_MAX else ""
         click.echo(f"{done} {what} of {client}: {', '.join(left[:SHOWN_MAX])}{more}", err=True)
 
 
-def _tell_ended(
+def _print_released(
     client: str, reserved: list[AgentReservations], left: list[AgentReservations], *, destroys: bool
 ) -> None:
     if not left:
-        _tell("ended", "reservations", client, [str(each) for each in reserved])
+        _print_summary("ended", "reservations", client, [str(each) for each in reserved])
         return
-    _tell("left", "reservations", client, [str(each) for each in left])
+    _print_summary("left", "reservations", client, [str(each) for each in left])
     volumes = [volume for each in left for volume in each.volumes]
     again = f"trimast revoke user {client} --cancel"
     if volumes and not destroys:
-        _tell("left", "volumes", client, volumes)
+        _print_summary("left", "volumes", client, volumes)
         click.echo(f"destroy them with their data: {again} --destroy-volumes", err=True)
     else:
         why = "tasks use them, or their agents are not connected"

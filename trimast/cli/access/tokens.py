@@ -1,4 +1,4 @@
-"""`trimast token`: lets machines and people join."""
+"""`trimast token`: creates join tokens for machines and users."""
 
 import sys
 import time
@@ -12,7 +12,7 @@ from protos.trimast.v1 import access_pb2 as pb
 from trimast.cli.access.requests import change_access, new_token, read_secret
 from trimast.cli.connecting import Masters, masters_options, resolve_masters
 from trimast.cli.failing import InvalidUsage, run_async
-from trimast.cli.machines.given_token import read_token, safe_use, token_argument
+from trimast.cli.machines.given_token import format_token_command, read_token, token_argument
 from trimast.edge.wire.access_codec import client_grant_to_proto
 from trimast.edge.wire.resources_codec import attributes_to_proto, resources_to_proto
 from trimast.model.access import Grant, Level
@@ -29,10 +29,12 @@ def token_options(command: CommandT) -> CommandT:
         click.option(
             "--secret-file",
             type=click.Path(path_type=Path, exists=True, dir_okay=False, allow_dash=True),
-            help="Use this secret, which a provisioning tool has created: 32 hexadecimal digits. "
-            "-: from standard input.",
+            help="Read the secret (32 hexadecimal digits) from this file instead of "
+            "generating it. Use - for standard input.",
         ),
-        click.option("--for", "valid", default="24h", show_default=True, help="How long it works."),
+        click.option(
+            "--for", "valid", default="24h", show_default=True, help="How long the token is valid."
+        ),
     ):
         command = option(command)
     return command
@@ -40,16 +42,13 @@ def token_options(command: CommandT) -> CommandT:
 
 @click.group()
 def token() -> None:
-    """Create tokens, with which machines and people join the cluster."""
+    """Create and invalidate the tokens with which machines and users join the cluster."""
 
 
 def _create(
     masters: Masters, kind: IdentityKind, valid: str, *, grant: Grant | None = None, **more: Any
 ) -> None:
-    """
-    Args:
-        grant: for the client, once its token was not refused.
-    """
+    """Create and print a token. If the token is accepted, also give its user `grant`."""
     try:
         valid_ms = duration_ms(valid)
     except ValueError as error:
@@ -60,9 +59,12 @@ def _create(
         change = pb.AccessCommand(grant=client)
         run_async(lambda: change_access(masters, change))
     click.echo(created)
-    if sys.stdout.isatty():  # Others want only the token.
+    if sys.stdout.isatty():  # Scripts expect only the token.
         command = "login" if kind is IdentityKind.USER else "join"
-        click.echo(f"\nUse it there:\n    {safe_use(created, command)}", err=True)
+        click.echo(
+            f"\nRun this on the other machine:\n    {format_token_command(created, command)}",
+            err=True,
+        )
 
 
 @token.command("master")
@@ -91,13 +93,15 @@ def for_masters(
     "--resources",
     default="",
     metavar="cpus:8;mem:16000;..",
-    help="The most that each agent may offer, and nothing else.  [default: what it first has]",
+    help="Maximum resources of each agent; it may offer no others.  [default: those of its "
+    "first registration]",
 )
 @click.option(
     "--attributes",
     default="",
     metavar="zone:a;..",
-    help="The attributes of the agents, whatever they claim.  [default: those it first has]",
+    help="Attributes of the agents, overriding their claims.  [default: those of their first "
+    "registration]",
 )
 def for_agents(
     master: str | None,
@@ -132,13 +136,13 @@ def for_agents(
 @click.option(
     "--level",
     type=click.Choice([level.value for level in Level]),
-    help="Permissions, if the client has none yet: see trimast grant.",
+    help="Permissions, if the user has none yet; see trimast grant.",
 )
 @click.option(
     "--same-person",
     is_flag=True,
-    help="The client was revoked, and the same person returns. Nobody else can get the name, since "
-    "it owns what the client has left.",
+    help="Reuse the name of a revoked user who is returning. Nobody else can take the name, "
+    "because it still owns that user's work.",
 )
 def for_user(
     name: str,
@@ -151,9 +155,9 @@ def for_user(
     level: str | None,
     same_person: bool,
 ) -> None:
-    """Create a token for a person or a framework: see trimast login."""
+    """Create a login token for a user or a framework; see trimast login."""
     if not is_name(name):
-        raise InvalidUsage(f"{name!r} is no valid name: use letters, digits, '.', '_' and '-'")
+        raise InvalidUsage(f"{name!r} is not a valid name: use letters, digits, '.', '_' and '-'")
     masters = resolve_masters(master, folder, timeout_s)
     secret = None if secret_file is None else read_secret(secret_file)
     if level is None:
@@ -176,13 +180,13 @@ def for_user(
 @token_argument
 @masters_options
 def end(given: str, master: str | None, folder: Path | None, timeout_s: float) -> None:
-    """End a token before its time. It is read from standard input or a file."""
+    """Invalidate a token before it expires. It is read from standard input or a file."""
     digest = read_token(given).digest
     masters = resolve_masters(master, folder, timeout_s)
     run_async(lambda: change_access(masters, pb.AccessCommand(delete_token=digest)))
 
 
-def left_text(ends_at_ms: int) -> str:
-    """How long it is still valid, for people."""
+def format_time_left(ends_at_ms: int) -> str:
+    """Format the remaining validity, such as 23h59m."""
     left_s = max(0, ends_at_ms // 1000 - round(time.time()))
     return f"{left_s // 3600}h{left_s % 3600 // 60:02}m"

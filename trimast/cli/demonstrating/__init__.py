@@ -1,1 +1,1 @@
-"""Parts of the demonstration: the work, the framework that runs it, and the report."""
+"""The parts of `trimast demo`: the workload, the scenario and the report."""

@@ -1,4 +1,4 @@
-"""The work of the demonstration: every package of Python's standard library on this machine."""
+"""The workload of the demo: every package of Python's standard library on this machine."""
 
 import sysconfig
 from dataclasses import dataclass
@@ -29,6 +29,6 @@ def packages_of_standard_library() -> list[Package]:
     return [Package("top-level", root), *packages]
 
 
-def counted_here(packages: list[Package]) -> int:
-    """The number of words, counted in this process without the cluster."""
+def count_locally(packages: list[Package]) -> int:
+    """Count the words in this process, without the cluster."""
     return sum(words_in(package.directory) for package in packages)

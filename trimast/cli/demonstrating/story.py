@@ -13,7 +13,7 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
 from protos.trimast.v1 import jobs_pb2
-from trimast.cli.demonstrating.library import Package, counted_here, packages_of_standard_library
+from trimast.cli.demonstrating.library import Package, count_locally, packages_of_standard_library
 from trimast.cli.demonstrating.tally import Tally, read_tally
 from trimast.cli.local_cluster.failing_over import Failover, fail_over
 from trimast.cli.local_cluster.leader import leader_of
@@ -45,8 +45,8 @@ class Result:
         )
 
 
-async def play(folder: Path, console: Console) -> Result:
-    """Leaves the cluster running; the caller stops it."""
+async def run_demo(folder: Path, console: Console) -> Result:
+    """Run the demo and return its result. The caller must stop the cluster."""
     console.print("starting [b]3 masters[/b] and [b]3 agents[/b] ...")
     cluster = await bring_up(folder, masters=3, agents=3, resources=AGENT_RESOURCES)
     leader = await leader_of(cluster, WAIT_S)
@@ -56,7 +56,7 @@ async def play(folder: Path, console: Console) -> Result:
     began_s = time.monotonic()
     async with JobClient(cluster.master_addresses, WAIT_S) as client:
         await client.submit(word_count(packages, ledger))
-    # From here on, no client is connected: the masters do the rest.
+    # No client is connected from here on; the masters do the rest.
     console.print(
         f"submitted a job that counts the words of Python's standard library: "
         f"{len(packages)} packages, one task for each"
@@ -66,7 +66,9 @@ async def play(folder: Path, console: Console) -> Result:
 
         def show(shown: jobs_pb2.ShowJobReply) -> None:
             job = shown.job
-            progress.update(bar, completed=job.done, description=f"counting ({job.running} run)")
+            progress.update(
+                bar, completed=job.done, description=f"counting ({job.running} running)"
+            )
 
         async with asyncio.timeout(WAIT_S), JobClient(cluster.master_addresses, WAIT_S) as client:
             while (shown := await client.show(NAME)).job.done < len(packages) // 2:
@@ -78,7 +80,7 @@ async def play(folder: Path, console: Console) -> Result:
             console.print(f"[b green]{failover.leader} leads[/b green]")
             ended = await client.wait(NAME, show)
     counted_in_s = time.monotonic() - began_s
-    expected = await asyncio.to_thread(counted_here, packages)
+    expected = await asyncio.to_thread(count_locally, packages)
     tally, failed = read_tally(ledger), ended.job.failed
     return Result(len(packages), failed, tally, expected, failover, counted_in_s)
 
@@ -94,7 +96,7 @@ def _progress(console: Console) -> Progress:
 
 
 def word_count(packages: Sequence[Package], ledger: Path) -> dict[str, Any]:
-    """The description of the job. Its instances append their results to the ledger."""
+    """Return the job description. Its instances append their results to the ledger."""
     # -I -S: the script needs only the standard library, and starts faster.
     program = [sys.executable, "-I", "-S", str(Path(count_words.__file__))]
     directory, name = '"${TRIMAST_ITEM#* }"', '"${TRIMAST_ITEM%% *}"'

@@ -9,11 +9,12 @@ from trimast.cli.local_cluster.failing_over import Failover
 
 @dataclass(frozen=True, slots=True)
 class Tally:
-    """
+    """A summary of the ledger.
+
     Attributes:
-        begun, ended: number of starts and ends of each task.
+        begun, ended: how often each task started and finished.
         words: the sum over all tasks.
-        begun_s: wall clock of each start.
+        begun_s: the wall-clock time of each start.
     """
 
     begun: Counter[str]
@@ -26,7 +27,7 @@ class Tally:
         return sum(times == 1 and self.ended[name] == 1 for name, times in self.begun.items())
 
     def next_start_s(self, failover: Failover) -> float | None:
-        """From the kill until the new leader has started a task; None if none was left."""
+        """Return the time from the kill until the new leader started a task, or None if it did not."""
         begun_s = (start_s - failover.killed_ms / 1000 for start_s in self.begun_s)
         return min((start_s for start_s in begun_s if start_s > failover.commit_s), default=None)
 

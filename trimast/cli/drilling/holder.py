@@ -21,8 +21,9 @@ from trimast.framework import (
 HOUR_MS: Final = 3_600_000
 
 
-class Holder(Scheduler):
-    """
+class DrillScheduler(Scheduler):
+    """A scheduler that launches the drill's tasks and observes them.
+
     Attributes:
         ended: terminal states reported by the masters, by task.
         running: tasks reported as running.
@@ -43,12 +44,12 @@ class Holder(Scheduler):
         await self._all_running.wait()
 
     def expect_offer(self) -> None:
-        """Wait for the first offer of the next leader."""
+        """Start watching for the first offer of the next leader."""
         self._is_new_leader = False
         self._offer_came.clear()
 
-    async def offer_came(self) -> int:
-        """Returns the wall clock at that offer."""
+    async def wait_for_offer(self) -> int:
+        """Wait for the expected offer, and return its wall-clock time in milliseconds."""
         await self._offer_came.wait()
         return self._offer_ms
 
@@ -59,7 +60,7 @@ class Holder(Scheduler):
         if self._is_new_leader and not self._offer_came.is_set():
             self._offer_ms = wall_ms()
             self._offer_came.set()
-        # The same number on each agent, so that each has tasks to lose.
+        # Spread tasks evenly, so that every agent has tasks to lose.
         share = -(-len(self._waiting) // len(offers))
         for offer in offers:
             left, tasks = offer.resources, list[TaskInfo]()

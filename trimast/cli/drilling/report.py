@@ -8,7 +8,7 @@ from statistics import median
 
 @dataclass(frozen=True, slots=True)
 class Trial:
-    """One killed leader. Times since the kill; tasks that were affected since the last trial."""
+    """The result of killing one leader: recovery times, and the newly affected tasks."""
 
     kill_to_leader_s: float
     kill_to_commit_s: float
@@ -20,7 +20,7 @@ class Trial:
 
 @dataclass(frozen=True, slots=True)
 class AgentTrial:
-    """One killed agent, and the time until it was registered again."""
+    """The result of killing one agent: the time until it reregistered, and the affected tasks."""
 
     kill_to_back_s: float
     tasks_lost: int
@@ -33,7 +33,7 @@ def agent_summary_of(trials: Sequence[AgentTrial]) -> dict[str, float | int]:
     return {
         "back_p50_s": round(median(backs), 6),
         "back_p99_s": nearest_rank(backs, 0.99),
-        **_touched(trials),
+        **_count_affected(trials),
     }
 
 
@@ -45,16 +45,16 @@ def summary_of(trials: Sequence[Trial]) -> dict[str, float | int]:
         "commit_p99_s": nearest_rank(commits, 0.99),
         "offer_p50_s": round(median(offers), 6),
         "offer_p99_s": nearest_rank(offers, 0.99),
-        **_touched(trials),
+        **_count_affected(trials),
     }
 
 
 def nearest_rank(values: Sequence[float], part: float) -> float:
-    """Percentile by nearest rank: `part` of the values do not exceed it."""
+    """Return the nearest-rank percentile, which the fraction `part` of values do not exceed."""
     return sorted(values)[max(0, math.ceil(part * len(values)) - 1)]
 
 
-def _touched(trials: Sequence[Trial] | Sequence[AgentTrial]) -> dict[str, int]:
+def _count_affected(trials: Sequence[Trial] | Sequence[AgentTrial]) -> dict[str, int]:
     return {
         "lost": sum(trial.tasks_lost for trial in trials),
         "doubled": sum(trial.tasks_doubled for trial in trials),

@@ -14,8 +14,8 @@ SCRIPT: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class Touched:
-    """Names of tasks that were lost, doubled or restarted."""
+class AffectedTasks:
+    """Names of tasks that were lost, duplicated or restarted."""
 
     lost: frozenset[str] = frozenset()
     doubled: frozenset[str] = frozenset()
@@ -23,7 +23,7 @@ class Touched:
 
 
 def read_ledger(path: Path) -> dict[str, list[ProcessMark]]:
-    """Every start of every task, in order."""
+    """Return every start of every task, in order."""
     starts: dict[str, list[ProcessMark]] = {}
     try:
         lines = path.read_text(encoding="utf-8").splitlines()
@@ -35,12 +35,13 @@ def read_ledger(path: Path) -> dict[str, list[ProcessMark]]:
     return starts
 
 
-def touched_tasks(
+def find_affected_tasks(
     first: Mapping[str, ProcessMark], now: Mapping[str, list[ProcessMark]]
-) -> Touched:
-    """
+) -> AffectedTasks:
+    """Find the tasks that were lost, duplicated or restarted.
+
     Args:
-        first: process of each task before the first trial.
+        first: the process of each task before the first trial.
         now: the current records.
     """
     lost, doubled, restarted = set[str](), set[str](), set[str]()
@@ -52,4 +53,4 @@ def touched_tasks(
             lost.add(name)
         elif process not in alive:
             restarted.add(name)
-    return Touched(frozenset(lost), frozenset(doubled), frozenset(restarted))
+    return AffectedTasks(frozenset(lost), frozenset(doubled), frozenset(restarted))

@@ -1,6 +1,6 @@
-"""Lets drivers look for this process in ZooKeeper, so that they register again if it is restarted.
+"""Publishes this process through ZooKeeper, so that drivers reregister after it restarts.
 
-With a fixed address, a driver does not come back after it has lost its connection.
+A driver with a fixed address does not reconnect after losing its connection.
 """
 
 import uuid
@@ -16,12 +16,13 @@ from trimast.edge.zookeeper.server import ZooKeeperServer
 
 
 async def serve_detectors(ip: str, port: int, zookeeper_port: int) -> ZooKeeperServer:
-    """
+    """Start a ZooKeeper server that names this process as the leader.
+
     Args:
-        ip, port: of this process, as drivers reach it. `ip` is an IPv4 address.
+        ip, port: the IPv4 address and port at which drivers reach this process.
 
     Raises:
-        CannotListen
+        CannotListen: the ZooKeeper port is unavailable.
     """
     server = ZooKeeperServer(LocalUsers(), Turns())
     await server.start(ip, zookeeper_port)
@@ -30,7 +31,7 @@ async def serve_detectors(ip: str, port: int, zookeeper_port: int) -> ZooKeeperS
 
 
 def own_nodes(ip: str, port: int, started_ms: int) -> Nodes:
-    """Each start is a later leader for the clients."""
+    """Return the nodes to publish. Clients see each restart as a newer leader."""
     info = MasterInfo(
         id=str(uuid.uuid4()),
         ip=int.from_bytes(bytes(map(int, ip.split("."))), "little"),

@@ -1,4 +1,4 @@
-"""Sends events to a scheduler driver, as a master of Mesos does."""
+"""Sends events to a scheduler driver, as a Mesos master does."""
 
 from dataclasses import dataclass
 from typing import Final
@@ -12,20 +12,20 @@ from trimast.cli.libmesos.framework import ClientGone
 EVENT: Final = "mesos.scheduler.Event"
 
 
-ANSWER_MAX_S: Final = 600.0
-"""A driver that is only paused for long must not lose its framework."""
+RESPONSE_TIMEOUT_S: Final = 600.0
+"""The response timeout, which is long so that a paused driver does not lose its framework."""
 
 
 @dataclass(frozen=True, slots=True)
 class DriverAddress:
-    """In the header `Libprocess-From` of its messages, like scheduler-1@10.0.0.1:41234."""
+    """The `Libprocess-From` header of a driver, such as scheduler-1@10.0.0.1:41234."""
 
     name: str
     http: str
 
     @classmethod
     def parse(cls, text: str) -> "DriverAddress":
-        """Raises ValueError."""
+        """Parse the header. Raises ValueError if it is malformed."""
         name, at, http = text.rpartition("@")
         host, colon, port = http.rpartition(":")
         if not (name and at and host and colon and port.isdigit()):
@@ -34,10 +34,11 @@ class DriverAddress:
 
 
 class Driver:
-    """
+    """A scheduler driver that receives events over HTTP.
+
     Args:
-        own: IP address and port at which the driver has reached this process. It accepts events
-            only from there.
+        own: the IP address and port at which the driver reached this process. It accepts events
+            only from that address.
     """
 
     def __init__(
@@ -48,11 +49,11 @@ class Driver:
         self._own = own
         self.name = address.name
 
-    async def tell(self, event: Event) -> None:
-        """Raises ClientGone."""
+    async def send_event(self, event: Event) -> None:
+        """Send an event to the driver. Raises ClientGone."""
         ip, port = self._own
         for offer in event.offers.offers:
-            # The driver sends messages for executors to this address, and we pass them on.
+            # The driver sends executor messages to this address, and the proxy forwards them.
             offer.url.address.ip = ip
             offer.url.address.port = port
         try:
@@ -60,10 +61,10 @@ class Driver:
                 self._url,
                 data=event.SerializeToString(),
                 headers={"Libprocess-From": f"master@{ip}:{port}"},
-                timeout=aiohttp.ClientTimeout(ANSWER_MAX_S),
-            ) as answer:
-                await answer.read()
+                timeout=aiohttp.ClientTimeout(RESPONSE_TIMEOUT_S),
+            ) as response:
+                await response.read()
         except (aiohttp.ClientError, TimeoutError) as error:
-            raise ClientGone(str(error) or "no answer") from error
-        if answer.status == 404:
-            raise ClientGone("its process runs without it")
+            raise ClientGone(str(error) or "no response") from error
+        if response.status == 404:
+            raise ClientGone("the driver no longer exists in its process")

@@ -1,4 +1,4 @@
-"""Receives the messages of scheduler drivers, which take this process for a master of Mesos."""
+"""Receives the messages of scheduler drivers, to which this process is a Mesos master."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
@@ -23,9 +23,10 @@ CONNECT_MAX_S: Final = 2.0
 
 
 class DriverApi:
-    """
+    """The libprocess endpoints that scheduler drivers call.
+
     Args:
-        masters: returns those to try, in this order.
+        masters: returns the masters to try, in order.
     """
 
     def __init__(self, masters: Callable[[], Iterable[HttpPeer]]) -> None:
@@ -66,12 +67,12 @@ class DriverApi:
         elif call.type == Call.SUBSCRIBE:
             self._begin(request, address, call)
         else:
-            # Of a driver that has registered at an earlier process on this port.
+            # This driver registered with a previous proxy process on this port.
             log.warning("driver_unknown", driver=address.name, remedy="restart its framework")
         return web.Response(status=202)
 
     async def _on_message(self, request: web.Request) -> web.Response:
-        """The driver takes our address for that of the agent: see `Driver.tell`."""
+        """Forward an executor message. Drivers address it to the proxy; see `Driver.send_event`."""
         message = driver_pb2.FrameworkToExecutorMessage.FromString(await request.read())
         call = Call(type=Call.MESSAGE, framework_id=message.framework_id)
         call.message.agent_id.CopyFrom(message.agent_id)
@@ -83,7 +84,7 @@ class DriverApi:
         return web.Response(status=202)
 
     async def _on_abort(self, request: web.Request) -> web.Response:
-        """The framework wants no more offers. Its driver may still run."""
+        """Suppress offers for a deactivated framework, whose driver may still be running."""
         framework = self._frameworks.get(_sender(request))
         if framework is not None:
             framework.suppress()

@@ -1,7 +1,7 @@
-"""Keeps a framework subscribed, whichever master leads. Its client notices nothing of a failover.
+"""Keeps a framework subscribed across failovers, which its client does not notice.
 
-Many clients do not survive one: drivers of libmesos never register again if they lose a master with
-a fixed address, and pymesos gives up if a call fails.
+Many clients do not survive a failover: libmesos drivers never reregister after losing a master with
+a fixed address, and pymesos gives up when a call fails.
 """
 
 import asyncio
@@ -11,7 +11,7 @@ from typing import Final, Protocol
 import structlog
 
 from protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
-from trimast.cli.libmesos.calls import Answer, Calls
+from trimast.cli.libmesos.calls import CallQueue, CallResponse
 from trimast.cli.libmesos.leader_stream import CallRefused, LeaderStream, StreamLost
 from trimast.cli.libmesos.subscription import note_accepted
 
@@ -21,7 +21,7 @@ RETRY_S: Final = 0.2
 
 
 class ClientGone(Exception):
-    """It has ended, or does not answer."""
+    """The client has exited or does not respond."""
 
 
 class Client(Protocol):
@@ -33,15 +33,16 @@ class Client(Protocol):
 
     name: str
 
-    async def tell(self, event: Event) -> None:
-        """Raises ClientGone."""
+    async def send_event(self, event: Event) -> None:
+        """Send an event to the client. Raises ClientGone."""
 
 
 class Framework:
-    """
+    """Relays calls and events between a client and the current leader.
+
     Args:
         subscribe: the first call of the client.
-        connect: subscribes at the leader. Raises StreamLost, CallRefused.
+        connect: subscribes to the leader. Raises StreamLost or CallRefused.
     """
 
     def __init__(
@@ -53,36 +54,36 @@ class Framework:
         self._subscribe = subscribe
         self._client = client
         self._connect = connect
-        self._calls = Calls(lambda call: note_accepted(subscribe.subscribe, call))
+        self._calls = CallQueue(lambda call: note_accepted(subscribe.subscribe, call))
         self._stream: LeaderStream | None = None
         self._offers: dict[str, None] = {}
-        """Ids of those that the client holds."""
+        """The ids of the offers that the client holds."""
         self._is_registered = False
         self._is_client_gone = False
         self._is_over = False
 
-    def submit(self, call: Call) -> asyncio.Future[Answer]:
+    def submit(self, call: Call) -> asyncio.Future[CallResponse]:
         """Send a call to the leader, now or after a failover."""
         for offer_id in (*call.accept.offer_ids, *call.decline.offer_ids):
             self._offers.pop(offer_id.value, None)
         return self._calls.put(call)
 
     def register_again(self, call: Call) -> None:
-        """A driver has sent SUBSCRIBE again. Without an id, it only repeats the first call."""
+        """Handle a repeated SUBSCRIBE. Without a framework id, it is only a retry."""
         if self._is_registered and call.HasField("framework_id"):
             self._is_registered = False
             if self._stream is not None:
                 self._stream.close()
 
     def suppress(self) -> None:
-        """The framework wants no more offers."""
+        """Stop offers to the framework."""
         self._calls.put(Call(type=Call.SUPPRESS, framework_id=self._subscribe.framework_id))
 
     async def run(self, stream: LeaderStream | None = None) -> None:
-        """Returns when the framework has ended, or its client.
+        """Relay until the framework is removed or its client disconnects.
 
         Args:
-            stream: the first one, if the framework is subscribed already.
+            stream: the first stream, if the framework is already subscribed.
         """
         while not self._is_over:
             try:
@@ -97,10 +98,10 @@ class Framework:
                 self._is_over = True
                 error = Event(type=Event.ERROR)
                 error.error.message = str(refused)
-                await self._tell(error)
+                await self._send_event(error)
 
     async def _serve(self, stream: LeaderStream) -> None:
-        """Raises StreamLost."""
+        """Relay the events of one stream. Raises StreamLost."""
         self._stream = stream
         sending: asyncio.Task[None] | None = None
         try:
@@ -110,7 +111,7 @@ class Framework:
                     framework_id = event.subscribed.framework_id
                     sending = asyncio.create_task(self._calls.send(stream, framework_id))
                 elif event.type != Event.UPDATE or not self._calls.is_missing(event.update.status):
-                    await self._tell(event)
+                    await self._send_event(event)
                 if event.type == Event.ERROR or (self._is_client_gone and not self._calls):
                     self._is_over = True
                     return
@@ -124,23 +125,23 @@ class Framework:
         for offer_id in list(self._offers):  # The new leader offers the same resources again.
             rescind = Event(type=Event.RESCIND)
             rescind.rescind.offer_id.value = offer_id
-            await self._tell(rescind)
+            await self._send_event(rescind)
         if self._is_registered:
             log.info("subscribed_again", leader=event.subscribed.master_info.hostname)
             return
         self._is_registered = True
         self._subscribe.framework_id.CopyFrom(event.subscribed.framework_id)
         self._subscribe.subscribe.framework_info.id.CopyFrom(event.subscribed.framework_id)
-        await self._tell(event)
+        await self._send_event(event)
 
-    async def _tell(self, event: Event) -> None:
+    async def _send_event(self, event: Event) -> None:
         for offer in event.offers.offers:
             self._offers[offer.id.value] = None
         if event.type == Event.RESCIND:
             self._offers.pop(event.rescind.offer_id.value, None)
         if not self._is_client_gone:
             try:
-                await self._client.tell(event)
+                await self._client.send_event(event)
             except ClientGone as gone:
                 log.info("client_gone", client=self._client.name, why=str(gone))
                 self._is_client_gone = True

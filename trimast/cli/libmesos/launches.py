@@ -1,4 +1,4 @@
-"""Launches whose answer was lost with a leader. The next one says which of them it has."""
+"""Tracks launches whose response was lost in a failover, until the next leader reconciles them."""
 
 from collections import deque
 from typing import Final
@@ -9,10 +9,11 @@ from protos.mesos.v1.scheduler.scheduler_pb2 import Call
 _UNKNOWN: Final = "Reconciliation: Task is unknown"
 
 
-class UnsureLaunches:
-    """
+class UnconfirmedLaunches:
+    """Launches that may or may not have been committed.
+
     Attributes:
-        missing: calls that launch what the leader does not have.
+        missing: calls that launch the tasks that the leader does not know.
     """
 
     def __init__(self) -> None:
@@ -24,35 +25,36 @@ class UnsureLaunches:
         return len(self._open)
 
     def add(self, accept: Call) -> None:
-        """
-        Args:
-            accept: other operations than launches are not repeated. The next offers show whether
-                they were carried out.
+        """Track the launches of an ACCEPT call.
+
+        Other operations are not retried. The next offers show whether they were applied.
         """
         for operation in accept.accept.operations:
             if operation.type == Offer.Operation.LAUNCH_GROUP:
-                together = _with_only(accept, operation)
+                group_launch = _with_only(accept, operation)
                 for task in operation.launch_group.task_group.tasks:
-                    self._open[task.task_id.value] = together
+                    self._open[task.task_id.value] = group_launch
             for task in operation.launch.task_infos:
                 launch = Offer.Operation(type=Offer.Operation.LAUNCH)
                 launch.launch.task_infos.append(task)
                 self._open[task.task_id.value] = _with_only(accept, launch)
 
-    def question(self, framework_id: FrameworkID) -> Call:
-        """Asks the leader for the states of all these tasks."""
+    def reconcile_call(self, framework_id: FrameworkID) -> Call:
+        """Return a call that reconciles all unconfirmed tasks."""
         call = Call(type=Call.RECONCILE, framework_id=framework_id)
         for task_id in self._open:
             call.reconcile.tasks.add().task_id.value = task_id
         return call
 
     def is_missing(self, status: TaskStatus) -> bool:
-        """Whether this is the answer that a task is not there. Then its launch is in `missing`, and
-        the framework must not see the answer."""
+        """Return whether this status reports an unconfirmed task as unknown.
+
+        If so, its launch is added to `missing`, and the framework must not see the status.
+        """
         launch = self._open.pop(status.task_id.value, None)
         if launch is None or status.message != _UNKNOWN:
             return False
-        if launch not in self.missing:  # As for the others of its group.
+        if launch not in self.missing:  # The tasks of a group share one launch.
             self.missing.append(launch)
         return True
 

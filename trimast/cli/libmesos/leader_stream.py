@@ -1,4 +1,4 @@
-"""A subscription at the leader, over the v1 API of any master."""
+"""A subscription to the leader, over the v1 API of any master."""
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable, Mapping
@@ -16,21 +16,21 @@ PATH: Final = "/api/v1/scheduler"
 STREAM_ID: Final = "Mesos-Stream-Id"
 PROTOBUF: Final = "application/x-protobuf"
 NO_HEADERS: Final[Mapping[str, str]] = {}
-ANSWER_MAX_S: Final = 10.0
+RESPONSE_TIMEOUT_S: Final = 10.0
 HEARTBEATS_MISSED_MAX: Final = 5
-_OF_ANOTHER_LEADER: Final = ("Framework is not subscribed", "didn't match the stream ID")
-"""Answers to calls of a stream that ended with its leader."""
+_STALE_STREAM_ERRORS: Final = ("Framework is not subscribed", "didn't match the stream ID")
+"""Responses to calls on a stream whose leader has been replaced."""
 
 
 class StreamLost(Exception):
-    """No master is connected, or no longer. Another one may lead soon."""
+    """There is no connection to a leader. Another leader may be elected soon."""
 
 
 class CallRefused(Exception):
-    """The leader does not accept the call, now or later; the text says why.
+    """The leader rejected the call permanently. The message gives the reason.
 
     Attributes:
-        status: of HTTP.
+        status: the HTTP status.
     """
 
     def __init__(self, status: int, text: str) -> None:
@@ -39,33 +39,33 @@ class CallRefused(Exception):
 
 
 class LeaderStream:
-    """Made by `subscribe`."""
+    """An open subscription, created by `subscribe`."""
 
     def __init__(
         self,
         session: aiohttp.ClientSession,
         master: HttpPeer,
-        answer: aiohttp.ClientResponse,
+        response: aiohttp.ClientResponse,
         headers: Mapping[str, str],
     ) -> None:
         self._session = session
         self._master = master
-        self._answer = answer
-        self._headers = {**headers, STREAM_ID: answer.headers[STREAM_ID]}
+        self._response = response
+        self._headers = {**headers, STREAM_ID: response.headers[STREAM_ID]}
 
     def close(self) -> None:
-        self._answer.close()
+        self._response.close()
 
     async def events(self) -> AsyncIterator[Event]:
-        """Ends only with an exception: StreamLost."""
+        """Yield events until the stream is lost, then raise StreamLost."""
         reader = RecordReader()
-        idle_timeout_s = ANSWER_MAX_S
+        idle_timeout_s = RESPONSE_TIMEOUT_S
         try:
             while True:
                 async with asyncio.timeout(idle_timeout_s):
-                    data = await self._answer.content.readany()
+                    data = await self._response.content.readany()
                 if not data:
-                    raise StreamLost("the stream has ended")
+                    raise StreamLost("the stream was closed")
                 for record in reader.feed(data):
                     event = Event.FromString(record)
                     if event.type == Event.SUBSCRIBED:
@@ -73,18 +73,18 @@ class LeaderStream:
                         idle_timeout_s = max(idle_timeout_s, HEARTBEATS_MISSED_MAX * interval_s)
                     yield event
         except aiohttp.ClientError as error:
-            raise StreamLost("the connection has ended") from error
+            raise StreamLost("the connection was closed") from error
         except (BadRecord, DecodeError) as error:
             raise StreamLost(f"an event cannot be read: {error}") from error
         except TimeoutError as error:
             raise StreamLost("no heartbeats") from error
 
     async def send(self, call: Call) -> int:
-        """Returns the status of HTTP, 200 or 202.
+        """Send a call and return the HTTP status, 200 or 202.
 
         Raises:
             StreamLost: it is unknown whether the leader has received the call.
-            CallRefused
+            CallRefused: the leader rejected the call.
         """
         return (await _post(self._session, self._master, call, self._headers)).status
 
@@ -95,19 +95,20 @@ async def subscribe(
     call: Call,
     headers: Mapping[str, str] = NO_HEADERS,
 ) -> LeaderStream:
-    """
+    """Subscribe through the first master that responds.
+
     Args:
-        headers: of this and all further calls.
+        headers: sent with this call and all later calls.
 
     Raises:
-        StreamLost: no leader answers.
-        CallRefused
+        StreamLost: no leader responds.
+        CallRefused: the leader rejected the subscription.
     """
     failures = []
     for master in masters:
         try:
-            answer = await _post(session, master, call, headers)
-            return LeaderStream(session, master, answer, headers)
+            response = await _post(session, master, call, headers)
+            return LeaderStream(session, master, response, headers)
         except StreamLost as lost:
             failures.append(f"{master}: {lost}")
     raise StreamLost("; ".join(failures))
@@ -116,9 +117,9 @@ async def subscribe(
 async def _post(
     session: aiohttp.ClientSession, master: HttpPeer, call: Call, headers: Mapping[str, str]
 ) -> aiohttp.ClientResponse:
-    """Followers forward it, so there are no redirects. Raises StreamLost, CallRefused."""
+    """Post a call, which followers forward without a redirect. Raises like `subscribe`."""
     try:
-        async with asyncio.timeout(ANSWER_MAX_S):
+        async with asyncio.timeout(RESPONSE_TIMEOUT_S):
             request = session.post(
                 master.url(PATH),
                 data=call.SerializeToString(),
@@ -126,14 +127,14 @@ async def _post(
                 allow_redirects=False,
                 **master.options,
             )
-            answer = await await_while_responsive(session, master, request)
-            if STREAM_ID in answer.headers:
-                return answer
-            text = await answer.text()
+            response = await await_while_responsive(session, master, request)
+            if STREAM_ID in response.headers:
+                return response
+            text = await response.text()
     except (aiohttp.ClientError, TimeoutError) as error:
-        raise StreamLost(str(error) or "no answer") from error
-    if answer.status == 503 or any(known in text for known in _OF_ANOTHER_LEADER):
+        raise StreamLost(str(error) or "no response") from error
+    if response.status == 503 or any(known in text for known in _STALE_STREAM_ERRORS):
         raise StreamLost(text)
-    if answer.status >= 300:
-        raise CallRefused(answer.status, text)
-    return answer
+    if response.status >= 300:
+        raise CallRefused(response.status, text)
+    return response

@@ -1,4 +1,4 @@
-"""The scheduler API of Mesos over HTTP, with a stream that no failover ends."""
+"""The Mesos HTTP scheduler API, with a stream that survives failovers."""
 
 import asyncio
 import uuid
@@ -26,18 +26,19 @@ from trimast.edge.mesos.recordio import to_record
 log = structlog.get_logger()
 
 CONNECT_MAX_S: Final = 2.0
-ANSWER_MAX_S: Final = 8.0
-"""Clients give up after 10 s. A call without an answer by then is still sent to the next leader."""
+RESPONSE_TIMEOUT_S: Final = 8.0
+"""Clients time out after 10 s. A call that is pending by then is still sent to the next leader."""
 _CREDENTIALS: Final = "Authorization"
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 class V1Api:
-    """
+    """The proxy's scheduler endpoint.
+
     Args:
-        masters: returns those to try, in this order.
-        forward: sends other requests to a master as they are.
+        masters: returns the masters to try, in order.
+        forward: sends other requests to a master unchanged.
     """
 
     def __init__(self, masters: Callable[[], Iterable[HttpPeer]], forward: Handler) -> None:
@@ -59,7 +60,7 @@ class V1Api:
         stream_id = request.headers.get(STREAM_ID)
         framework = None if stream_id is None else self._frameworks.get(stream_id)
         if framework is not None:
-            return await self._answer(framework, await read_call(request, Call))
+            return await self._submit_call(framework, await read_call(request, Call))
         if stream_id is not None:
             return await self._forward(request)
         call = await read_call(request, Call)
@@ -67,16 +68,16 @@ class V1Api:
             raise Refusal(400, f"All non-subscribe calls should include the '{STREAM_ID}' header")
         return await self._subscribe(request, call)
 
-    async def _answer(self, framework: Framework, call: Call) -> web.Response:
+    async def _submit_call(self, framework: Framework, call: Call) -> web.Response:
         try:
-            async with asyncio.timeout(ANSWER_MAX_S):
-                answer = await asyncio.shield(framework.submit(call))
+            async with asyncio.timeout(RESPONSE_TIMEOUT_S):
+                response = await asyncio.shield(framework.submit(call))
         except TimeoutError:
             return web.Response(status=202)
-        return web.Response(status=answer.status, text=answer.text or None)
+        return web.Response(status=response.status, text=response.text or None)
 
     async def _subscribe(self, request: web.Request, call: Call) -> web.StreamResponse:
-        """Returns when the framework has ended, or its client."""
+        """Stream events until the framework is removed or its client disconnects."""
         given = request.headers
         headers = {_CREDENTIALS: given[_CREDENTIALS]} if _CREDENTIALS in given else {}
         content_type = accepted_type(request)
@@ -114,9 +115,10 @@ class V1Api:
 
 
 class V1Client:
-    """
+    """A framework that receives events in a streaming response.
+
     Args:
-        response: already prepared when the first event is sent.
+        response: must be prepared before the first event is sent.
     """
 
     def __init__(self, name: str, response: web.StreamResponse, content_type: str) -> None:
@@ -124,8 +126,8 @@ class V1Client:
         self._response = response
         self._content_type = content_type
 
-    async def tell(self, event: Event) -> None:
-        """Raises ClientGone."""
+    async def send_event(self, event: Event) -> None:
+        """Write an event to the stream. Raises ClientGone."""
         try:
             await self._response.write(to_record(encoded(event, self._content_type)))
         except ConnectionError as error:

@@ -17,7 +17,7 @@ FORMAT: Final = 1
 
 
 class BadClusterFile(Exception):
-    """The file is invalid; the text names file and problem."""
+    """The cluster file is invalid. The message names the file and the problem."""
 
 
 def default_folder() -> Path:
@@ -31,9 +31,10 @@ TASK_PORTS: Final = 1_000
 
 @dataclass(frozen=True, slots=True)
 class Master:
-    """
+    """A master of a local cluster.
+
     Attributes:
-        http, grpc, raft: `host:port` each.
+        http, grpc, raft: addresses, as `host:port`.
         process: None before it is started.
     """
 
@@ -46,10 +47,11 @@ class Master:
 
 @dataclass(frozen=True, slots=True)
 class Agent:
-    """
+    """An agent of a local cluster.
+
     Attributes:
-        id: name in this cluster; its id at the masters is `agent_id`.
-        resources: as text; "" for an equal part of the machine.
+        id: its name in this cluster. The masters know it by `agent_id`.
+        resources: a resource string, or "" for an equal share of the machine.
     """
 
     id: str
@@ -64,14 +66,14 @@ Member = Master | Agent
 
 @dataclass(frozen=True, slots=True)
 class ClusterFile:
-    """A local cluster, whether it runs or not."""
+    """A local cluster, running or stopped."""
 
     folder: Path
     name: str
     masters: tuple[Master, ...]
     agents: tuple[Agent, ...]
     allow_users: tuple[str, ...] = ()
-    """Users who may use it besides root and its owner."""
+    """Unix users who may use the cluster, besides root and its owner."""
 
     @property
     def members(self) -> tuple[Member, ...]:
@@ -87,11 +89,11 @@ class ClusterFile:
 
     @property
     def http_addresses(self) -> dict[str, str]:
-        """Of the masters, by id."""
+        """The HTTP addresses of the masters, by id."""
         return {master.id: master.http for master in self.masters}
 
     def task_ports(self, agent: Agent) -> str:
-        """Ports for the tasks of this agent, like 31000-31332: all agents share one machine."""
+        """Return this agent's share of the machine's task ports, such as 31000-31332."""
         number = [each.id for each in self.agents].index(agent.id)
         count = TASK_PORTS // len(self.agents)
         first = FIRST_TASK_PORT + number * count
@@ -101,15 +103,15 @@ class ClusterFile:
         return next((member for member in self.members if member.id == member_id), None)
 
     def replaced(self, new: Member) -> "ClusterFile":
-        """A copy in which `new` replaces the member with the same id."""
+        """Return a copy in which `new` replaces the member with the same id."""
         if isinstance(new, Master):
             masters = tuple(new if old.id == new.id else old for old in self.masters)
             return replace(self, masters=masters)
         agents = tuple(new if old.id == new.id else old for old in self.agents)
         return replace(self, agents=agents)
 
-    def as_printed(self) -> dict[str, Any]:
-        """The output of `trimast up --json`, which scripts rely on."""
+    def to_json_output(self) -> dict[str, Any]:
+        """Return the output of `trimast up --json`, which scripts rely on."""
         return {
             "dir": str(self.folder),
             "masters": [
@@ -122,7 +124,7 @@ class ClusterFile:
 
 
 def load(folder: Path) -> ClusterFile | None:
-    """Returns None if there is no cluster.
+    """Read the cluster file, or return None if there is none.
 
     Raises:
         BadClusterFile: the file cannot be read.
@@ -155,7 +157,7 @@ def load(folder: Path) -> ClusterFile | None:
 
 
 def save(cluster: ClusterFile) -> None:
-    """Atomic: a crash leaves the old file or the new one."""
+    """Write the cluster file atomically: a crash leaves either the old file or the new one."""
     document = {
         "data_format": FORMAT,
         "name": cluster.name,
@@ -163,11 +165,11 @@ def save(cluster: ClusterFile) -> None:
         "masters": [asdict(master) for master in cluster.masters],
         "agents": [asdict(agent) for agent in cluster.agents],
     }
-    write_whole(cluster.folder / FILE_NAME, json.dumps(document, indent=2) + "\n")
-    write_whole(cluster.folder / TARGETS_NAME, json.dumps(_targets(cluster), indent=2) + "\n")
+    write_atomically(cluster.folder / FILE_NAME, json.dumps(document, indent=2) + "\n")
+    write_atomically(cluster.folder / TARGETS_NAME, json.dumps(_targets(cluster), indent=2) + "\n")
 
 
-def write_whole(path: Path, text: str) -> None:
+def write_atomically(path: Path, text: str) -> None:
     draft = path.with_name(f".{path.name}.{uuid.uuid4().hex}")
     with draft.open("w", encoding="utf-8") as file:
         file.write(text)
@@ -176,14 +178,14 @@ def write_whole(path: Path, text: str) -> None:
     draft.replace(path)
 
 
-def planned(
+def plan_cluster(
     folder: Path,
     ports: Sequence[int],
     masters: int,
     agents: int,
     resources: str,
 ) -> ClusterFile:
-    """A new cluster, not started yet. Needs three ports for each master, one for each agent."""
+    """Describe a new cluster. It needs three ports per master and one per agent."""
     left = iter(f"127.0.0.1:{port}" for port in ports)
     return ClusterFile(
         folder=folder,
@@ -202,10 +204,10 @@ def planned(
 def with_agents(
     cluster: ClusterFile, ports: Sequence[int], count: int, resources: str
 ) -> ClusterFile:
-    """The cluster with other agents, to be started again. Those that stay keep their data.
+    """Return the cluster resized to `count` agents. The remaining agents keep their data.
 
     Args:
-        ports: for the additional agents.
+        ports: one for each additional agent.
     """
     kept = [replace(agent, resources=resources) for agent in cluster.agents[:count]]
     new = (

@@ -13,11 +13,12 @@ from trimast.edge.clock import wall_ms
 
 @dataclass(frozen=True, slots=True)
 class Failover:
-    """
+    """The measurements of one failover.
+
     Attributes:
         killed, leader: ids of the old and the new leader.
-        killed_ms: wall clock at the kill.
-        leader_s, commit_s: from the kill until the election was won, and until the first commit.
+        killed_ms: the wall-clock time of the kill.
+        leader_s, commit_s: the time from the kill until the election, and until the first commit.
     """
 
     killed: str
@@ -28,11 +29,11 @@ class Failover:
 
 
 async def fail_over(cluster: ClusterFile, leader: Master) -> Failover:
-    """Raises StartFailed: the master that was to tell of the failover has ended, too."""
+    """Kill the leader and measure the failover. Raises StartFailed if the observer exits."""
     witness = next(master for master in cluster.masters if master != leader)
     url = f"http://{witness.http}/watch?only=status"
     async with aiohttp.ClientSession() as session, session.ws_connect(url) as socket:
-        await socket.receive()  # Older failovers.
+        await socket.receive()  # Skip earlier failovers.
         killed_ms = wall_ms()
         kill_member(cluster, leader.id)
         async for message in socket:
@@ -40,7 +41,7 @@ async def fail_over(cluster: ClusterFile, leader: Master) -> Failover:
             if content["type"] != "failover" or content["failover"]["old_leader"] != leader.id:
                 continue
             report = content["failover"]
-            # Its times count from the last heartbeat. All clocks here are the same.
+            # The report counts from the last heartbeat. All processes share one clock.
             heartbeat_ago_ms = killed_ms - report["began_at_ms"]
             return Failover(
                 killed=leader.id,
@@ -49,4 +50,4 @@ async def fail_over(cluster: ClusterFile, leader: Master) -> Failover:
                 leader_s=(report["elected_ms"] - heartbeat_ago_ms) / 1000,
                 commit_s=(report["committed_ms"] - heartbeat_ago_ms) / 1000,
             )
-    raise StartFailed(f"{witness.id} ended during the failover of {leader.id}")
+    raise StartFailed(f"{witness.id} exited during the failover of {leader.id}")

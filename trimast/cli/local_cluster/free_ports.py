@@ -11,7 +11,7 @@ from trimast.model.browser_ports import REFUSED_BY_BROWSERS
 
 HOST: Final = "127.0.0.1"
 _LOWEST: Final = 10_000
-_EPHEMERAL_USUALLY: Final = (32_768, 60_999)
+_EPHEMERAL_DEFAULT: Final = (32_768, 60_999)
 
 
 class NoFreePort(Exception):
@@ -19,11 +19,10 @@ class NoFreePort(Exception):
 
 
 def free_ports(count: int, random: Random, taken: Iterable[int] = ()) -> list[int]:
-    """`count` different ports.
+    """Return `count` distinct free ports below the ephemeral range and the task ports.
 
-    They are below the ephemeral range. The kernel could give a port of that range to an outgoing
-    connection while a killed master is down, which then could not restart on its port. For the same
-    reason, they are below the ports that agents give to tasks.
+    Otherwise an outgoing connection or a task could take the port of a killed master, which then
+    could not restart.
 
     Raises:
         NoFreePort: too few ports are free.
@@ -37,17 +36,16 @@ def free_ports(count: int, random: Random, taken: Iterable[int] = ()) -> list[in
         if port not in refused and is_free(port):
             found.append(port)
     if len(found) < count:
-        raise NoFreePort(f"{count} free ports were wanted, {len(found)} found")
+        raise NoFreePort(f"{count} free ports are needed, but only {len(found)} were found")
     return found
 
 
-def usual_ports(masters: int, agents: int) -> list[int] | None:
-    """The same ones each time, so that bookmarks and scrape configurations stay valid: for m1 5050
-    (HTTP), 5052 (gRPC) and 5053 (Raft), for a1 5051, and for each further one 100 higher. Ten
-    higher would be 5060 and 5061, from which browsers open no page.
+def default_ports(masters: int, agents: int) -> list[int] | None:
+    """Return the default ports, or None if any of them is in use.
 
-    Returns:
-        In the order of `free_ports`; None if one of them is in use.
+    Fixed ports keep bookmarks and scrape configurations valid. m1 gets 5050 (HTTP), 5052 (gRPC) and
+    5053 (Raft), a1 gets 5051, and each further member adds 100. A step of 10 would reach 5060 and
+    5061, which browsers block. The order is the one that `plan_cluster` expects.
     """
     ports = [port + 100 * number for number in range(masters) for port in (5050, 5052, 5053)]
     ports += [5051 + 100 * number for number in range(agents)]
@@ -55,7 +53,7 @@ def usual_ports(masters: int, agents: int) -> list[int] | None:
 
 
 def is_free(port: int) -> bool:
-    """Whether a server can listen there, and browsers open its pages."""
+    """Return whether a server can listen on the port, and browsers allow it."""
     if port in REFUSED_BY_BROWSERS:
         return False
     with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as probe:
@@ -72,5 +70,5 @@ def _ephemeral_first() -> int:
     try:
         text = Path("/proc/sys/net/ipv4/ip_local_port_range").read_text(encoding="ascii")
     except OSError:
-        return _EPHEMERAL_USUALLY[0]
+        return _EPHEMERAL_DEFAULT[0]
     return int(text.split()[0])

@@ -7,10 +7,7 @@ from trimast.edge.leader_finder import LeaderFinder
 
 
 async def leader_of(cluster: ClusterFile, timeout_s: float) -> Master:
-    """
-    Raises:
-        NoLeader: no master leads within the timeout.
-    """
+    """Return the leader. Raises NoLeader if none is found within the timeout."""
     finder = LeaderFinder(cluster.master_addresses, random=Random())
     try:
         leader = await finder.find(timeout_s)

@@ -16,11 +16,11 @@ from trimast.cli.local_cluster.cluster_file import (
     Member,
     default_folder,
     load,
-    planned,
+    plan_cluster,
     save,
     with_agents,
 )
-from trimast.cli.local_cluster.free_ports import free_ports, is_free, usual_ports
+from trimast.cli.local_cluster.free_ports import default_ports, free_ports, is_free
 from trimast.cli.local_cluster.processes import (
     is_alive,
     keepers_under,
@@ -31,25 +31,22 @@ from trimast.cli.local_cluster.processes import (
     tasks_left_under,
     wait_gone,
 )
-from trimast.cli.local_cluster.starting import StartFailed, start_member, wait_until_it_serves
+from trimast.cli.local_cluster.starting import StartFailed, start_member, wait_until_serving
 
 MEMBERS_DEFAULT: Final = 3
 START_TIMEOUT_S: Final = 60.0
 GRACE_S: Final = 10.0
 KILL_WAIT_S: Final = 5.0
 OWN_FILES: Final = re.compile(r"cluster\.(json|lock)|targets\.json|logs|[ma]\d+(\.ready)?")
-"""Names of all files and folders in the folder of a cluster, apart from those of its user."""
+"""Matches the entries of a cluster's directory that Trimast created, as opposed to the user."""
 
 
 class WrongState(Exception):
-    """The cluster's state does not allow the request; the text contains the remedy."""
+    """The cluster's state does not allow the request. The message contains the remedy."""
 
 
 def cluster_in(folder: Path) -> ClusterFile:
-    """
-    Raises:
-        WrongState: there is no cluster.
-    """
+    """Load the cluster in a directory. Raises WrongState if there is none."""
     cluster = load(folder.absolute())
     if cluster is None:
         raise WrongState(f"there is no cluster in {folder}; start one: trimast up --dir {folder}")
@@ -65,43 +62,43 @@ async def bring_up(
     allow_users: tuple[str, ...] | None = None,
     timeout_s: float = START_TIMEOUT_S,
 ) -> ClusterFile:
-    """Start a new cluster, or restart a stopped one with its data. Returns when it is ready.
+    """Start a new cluster, or restart a stopped one with its data, and wait until it is ready.
 
     Args:
-        masters, agents, resources: None keeps the cluster's; for a new one 3, 3 and an equal part
-            of the machine for each agent.
-        allow_users: besides root and the owner; None keeps the cluster's setting.
+        masters, agents, resources: None keeps the current value. A new cluster defaults to 3
+            masters and 3 agents, each agent with an equal share of the machine.
+        allow_users: Unix users besides root and the owner; None keeps the current value.
 
     Raises:
-        WrongState: it is running already, or has another number of masters.
-        StartFailed: it did not become ready, and was stopped again.
+        WrongState: the cluster is already running, or has a different number of masters.
+        StartFailed: the cluster did not become ready, and was stopped again.
     """
     load(folder)  # Refuses a directory of another format before the lock file is written.
-    with _alone(_made(folder)):
-        cluster = _prepared(folder, masters, agents, resources)
+    with _lock(_ensure_directory(folder)):
+        cluster = _prepare_cluster(folder, masters, agents, resources)
         if allow_users is not None:
             cluster = dataclasses.replace(cluster, allow_users=allow_users)
         save(cluster)
         try:
             for member in cluster.members:
                 cluster = start_member(cluster, member)
-            return await wait_until_it_serves(cluster, timeout_s)
+            return await wait_until_serving(cluster, timeout_s)
         except BaseException:
             _stop_all(cluster, GRACE_S)
             raise
 
 
 def bring_down(folder: Path, *, grace_s: float = GRACE_S, delete: bool = False) -> int:
-    """Stop all processes of the cluster, agents and tasks first. Returns their number.
+    """Stop all processes, agents and tasks first, and return how many members were running.
 
     Args:
-        delete: its data and logs, too, but no other files in the folder.
+        delete: also delete the data and logs, but no other files in the directory.
 
     Raises:
         WrongState: there is no cluster.
     """
     cluster = cluster_in(folder)
-    with _alone(cluster.folder):
+    with _lock(cluster.folder):
         cluster = cluster_in(folder)
         alive = len(cluster.alive)
         cluster = _clean_up_after_killed_agents(cluster, grace_s)
@@ -115,7 +112,7 @@ def bring_down(folder: Path, *, grace_s: float = GRACE_S, delete: bool = False) 
 
 
 def _clean_up_after_killed_agents(cluster: ClusterFile, grace_s: float) -> ClusterFile:
-    """Only an agent can end the containers of its tasks, and release their addresses and ports."""
+    """Run killed agents in cleanup mode: only they can release containers, addresses and ports."""
     killed = [each for each in cluster.agents if each.process and not is_alive(each.process)]
     for agent in killed:
         cluster = start_member(cluster, agent, "--recover", "cleanup")
@@ -137,7 +134,7 @@ def _delete(folder: Path) -> None:
 
 
 def kill_member(cluster: ClusterFile, member_id: str) -> Member:
-    """Kill a process (kill -9) and wait for its end.
+    """Kill a process (kill -9) and wait for it to exit.
 
     Raises:
         WrongState: no such member, or it is not running.
@@ -169,32 +166,32 @@ async def revive(folder: Path, *, timeout_s: float = START_TIMEOUT_S) -> list[Me
         StartFailed: it did not become ready; running processes are left running.
     """
     cluster = cluster_in(folder)
-    with _alone(cluster.folder):
+    with _lock(cluster.folder):
         cluster = cluster_in(folder)
         dead = [member for member in cluster.members if not is_alive(member.process)]
         for member in dead:
             cluster = start_member(cluster, member)
-        await wait_until_it_serves(cluster, timeout_s)
+        await wait_until_serving(cluster, timeout_s)
         return dead
 
 
 def _stop_all(cluster: ClusterFile, grace_s: float) -> None:
-    # SIGTERM makes an agent leave its tasks running; this signal ends them too.
+    # An agent leaves its tasks running on SIGTERM, but kills them on SIGUSR1.
     for members, number in ((cluster.agents, signal.SIGUSR1), (cluster.masters, signal.SIGTERM)):
         stop([m.process for m in members if m.process is not None], grace_s, number)
-    # What a failed start could not record, and launchers and tasks of killed agents. Tasks last,
-    # since the others could start more of them.
+    # Kill processes that a failed start did not record, and the launchers and tasks of killed
+    # agents. Tasks come last, since the others could start more of them.
     for find_left in (servers_under, launchers_under, tasks_left_under):
         left = list(find_left(cluster.folder))
         for process in left:
             send(process, signal.SIGKILL)
         wait_gone(left, KILL_WAIT_S)
-    # Processes that a task left behind in another session can keep a keeper from ending.
+    # Processes that a task left behind in another session can prevent a keeper from exiting.
     for keeper in wait_gone(keepers_under(cluster.folder), KILL_WAIT_S):
         send(keeper, signal.SIGKILL)
 
 
-def _prepared(
+def _prepare_cluster(
     folder: Path,
     masters: int | None,
     agents: int | None,
@@ -203,21 +200,21 @@ def _prepared(
     folder = folder.absolute()
     cluster = load(folder)
     if cluster is not None:
-        _check_fits(cluster, masters)
+        _check_restartable(cluster, masters)
         return _on_free_ports(_with_agents(cluster, agents, resources))
     masters = MEMBERS_DEFAULT if masters is None else masters
     agents = MEMBERS_DEFAULT if agents is None else agents
-    usual = usual_ports(masters, agents) if folder == default_folder() else None
+    usual = default_ports(masters, agents) if folder == default_folder() else None
     ports = usual or free_ports(3 * masters + agents, Random())
-    return planned(folder, ports, masters, agents, resources or "")
+    return plan_cluster(folder, ports, masters, agents, resources or "")
 
 
-def _made(folder: Path) -> Path:
+def _ensure_directory(folder: Path) -> Path:
     folder.mkdir(parents=True, exist_ok=True)
     return folder
 
 
-def _check_fits(cluster: ClusterFile, masters: int | None) -> None:
+def _check_restartable(cluster: ClusterFile, masters: int | None) -> None:
     where = f"the cluster in {cluster.folder}"
     if cluster.alive:
         dead = [member.id for member in cluster.members if member not in cluster.alive]
@@ -229,7 +226,7 @@ def _check_fits(cluster: ClusterFile, masters: int | None) -> None:
 
 
 def _with_agents(cluster: ClusterFile, agents: int | None, resources: str | None) -> ClusterFile:
-    """None keeps what the cluster has."""
+    """Change the number and resources of the agents. None keeps the current value."""
     has = len(cluster.agents)
     count = has if agents is None else agents
     if resources is None:
@@ -239,7 +236,7 @@ def _with_agents(cluster: ClusterFile, agents: int | None, resources: str | None
 
 
 def _on_free_ports(cluster: ClusterFile) -> ClusterFile:
-    """Keep the ports of the cluster, except those that others use or that browsers refuse."""
+    """Reassign the ports that are in use or that browsers block, and keep all others."""
     masters = [address for m in cluster.masters for address in (m.http, m.grpc, m.raft)]
     addresses = [*masters, *(agent.http for agent in cluster.agents)]
     lost = [address for address in addresses if not is_free(_port(address))]
@@ -276,7 +273,7 @@ def _member(cluster: ClusterFile, member_id: str) -> Member:
 
 
 @contextlib.contextmanager
-def _alone(folder: Path) -> Iterator[None]:
+def _lock(folder: Path) -> Iterator[None]:
     """Lock the folder, so that two commands do not start and stop processes at the same time."""
     with (folder / "cluster.lock").open("w") as lock:
         try:

@@ -1,6 +1,6 @@
 """Starts, signals and finds processes of a local cluster, identified by pid and start time.
 
-Most commands only ask whether masters run, so `ctypes` is imported by those that do more.
+Most commands only check whether masters are running, so `ctypes` is imported lazily.
 """
 
 import contextlib
@@ -18,7 +18,7 @@ from trimast.edge.own_modules import child_environment, module_command
 SERVER_MODULES: Final = ("master", "agent")
 LAUNCHER_MODULE: Final = "agent.launcher"
 KEEPER_MODULE: Final = "agent.launcher.keeper"
-"""It forks the launcher, which has the same arguments then, but another name."""
+"""The keeper forks the launcher, which therefore has the same arguments but another name."""
 LAUNCHER_NAME: Final = "launcher"
 _POLL_S: Final = 0.02
 _GONE_STATES: Final = frozenset(b"ZXx")
@@ -26,7 +26,8 @@ _GONE_STATES: Final = frozenset(b"ZXx")
 
 @dataclass(frozen=True, slots=True)
 class ProcessMark:
-    """
+    """Identifies a process even if its pid is reused.
+
     Attributes:
         start_ticks: start time in clock ticks since boot.
     """
@@ -36,7 +37,7 @@ class ProcessMark:
 
 
 def mark_of(pid: int) -> ProcessMark | None:
-    """None if there is no such process, or only a zombie."""
+    """Return the mark of a process, or None if it does not exist or is a zombie."""
     try:
         text = Path(f"/proc/{pid}/stat").read_bytes()
     except OSError:
@@ -53,7 +54,7 @@ def is_alive(process: ProcessMark | None) -> bool:
 
 
 def environment_of_children() -> dict[str, str]:
-    """Our environment without TRIMAST_* settings, which are not meant for child processes."""
+    """Return this environment without the TRIMAST_* settings, which children must not inherit."""
     kept = {name: text for name, text in os.environ.items() if not name.startswith("TRIMAST_")}
     return child_environment(kept)
 
@@ -61,7 +62,7 @@ def environment_of_children() -> dict[str, str]:
 def start_detached(module: str, arguments: Sequence[str], log: Path) -> ProcessMark:
     """Run `python -m module` in a new session, with its output appended to `log`.
 
-    It keeps running when this process ends, and Ctrl-C does not reach it.
+    It keeps running after this process exits, and Ctrl-C does not reach it.
     """
     from trimast.edge.system_calls import spawn_session
 
@@ -77,12 +78,12 @@ def start_detached(module: str, arguments: Sequence[str], log: Path) -> ProcessM
     finally:
         os.close(out)
         os.close(nothing)
-    # It has ended already: 0 is a start time that no process has.
+    # If it has already exited, use a start time that no process has.
     return mark_of(pid) or ProcessMark(pid, -1)
 
 
 def send(process: ProcessMark, number: signal.Signals) -> bool:
-    """Signal a process. Returns False if it has ended, also when another one has its pid now."""
+    """Signal a process. Return False if it has exited, even if its pid was reused."""
     from trimast.edge.system_calls import pidfd_open, pidfd_send_signal
 
     try:
@@ -102,7 +103,7 @@ def send(process: ProcessMark, number: signal.Signals) -> bool:
 
 
 def wait_gone(processes: Iterable[ProcessMark], timeout_s: float) -> list[ProcessMark]:
-    """Wait for the end of processes. Returns those still running at the timeout."""
+    """Wait for processes to exit, and return those still running at the timeout."""
     end_s = time.monotonic() + timeout_s
     waiting = list(processes)
     while True:
@@ -118,18 +119,18 @@ def stop(
     processes: Iterable[ProcessMark], grace_s: float, number: signal.Signals = signal.SIGTERM
 ) -> None:
     """Send SIGTERM to all, and SIGKILL to those still running after `grace_s`."""
-    asked = [process for process in processes if send(process, number)]
+    signalled = [process for process in processes if send(process, number)]
     # A stopped process handles SIGTERM only after SIGCONT.
-    for process in asked:
+    for process in signalled:
         send(process, signal.SIGCONT)
-    stubborn = wait_gone(asked, grace_s)
-    for process in stubborn:
+    survivors = wait_gone(signalled, grace_s)
+    for process in survivors:
         send(process, signal.SIGKILL)
-    wait_gone(stubborn, grace_s)
+    wait_gone(survivors, grace_s)
 
 
 def tasks_left_under(folder: Path) -> Iterator[ProcessMark]:
-    """Tasks without an agent, found by a sandbox in `folder` in their environment."""
+    """Yield the processes whose environment names a sandbox in this directory."""
     wanted = f"MESOS_SANDBOX={folder}/".encode()
     for entry in Path("/proc").iterdir():
         if not entry.name.isdigit():
@@ -142,19 +143,19 @@ def tasks_left_under(folder: Path) -> Iterator[ProcessMark]:
 
 
 def servers_under(folder: Path) -> Iterator[ProcessMark]:
-    """Masters and agents whose directories are in `folder`."""
+    """Yield the masters and agents whose data is in this directory."""
     for module in SERVER_MODULES:
         yield from _running(module, folder)
 
 
 def launchers_under(folder: Path) -> Iterator[ProcessMark]:
-    """Launchers of agents whose directories are in `folder`."""
+    """Yield the launchers of the agents whose data is in this directory."""
     yield from _running(LAUNCHER_MODULE, folder)  # Started without a keeper, or by an older agent.
     yield from (each for each in _running(KEEPER_MODULE, folder) if _is_launcher(each.pid))
 
 
 def keepers_under(folder: Path) -> Iterator[ProcessMark]:
-    """The parents of launchers. Each ends by itself after its launcher and their last task."""
+    """Return the parents of launchers. Each exits after its launcher and the last task."""
     return (each for each in _running(KEEPER_MODULE, folder) if not _is_launcher(each.pid))
 
 
@@ -165,7 +166,7 @@ def _is_launcher(pid: int) -> bool:
 
 
 def _running(module: str, folder: Path) -> Iterator[ProcessMark]:
-    """Processes of `python -m module` with a path in `folder` among their arguments."""
+    """Yield the `python -m module` processes with an argument inside this directory."""
     names = {module.encode(), f"trimast.{module}".encode()}
     wanted = f"{folder}/".encode()
     for entry in Path("/proc").iterdir():

@@ -16,14 +16,14 @@ from trimast.cli.portions import portions
 from trimast.edge.gpus import gpus_found
 from trimast.edge.leader_finder import LeaderFinder
 
-AGENT_SERVES: Final = {"active", "short_of_space"}
+SERVING_STATES: Final = {"active", "short_of_space"}
 LOG_LINES_SHOWN: Final = 8
 SETTINGS_NAME: Final = "settings.toml"
 _POLL_S: Final = 0.02
 
 
 class StartFailed(Exception):
-    """A process failed to start; the text names it and contains the end of its log."""
+    """A process failed to start. The message names it and contains the tail of its log."""
 
 
 def log_of(cluster: ClusterFile, member: Member) -> Path:
@@ -31,10 +31,10 @@ def log_of(cluster: ClusterFile, member: Member) -> Path:
 
 
 def start_member(cluster: ClusterFile, member: Member, *more: str) -> ClusterFile:
-    """Start one process on its ports and data, and save its pid. Does not wait for it.
+    """Start one process with its ports and data, and save its pid, without waiting for it.
 
     Args:
-        more: arguments for this start only.
+        more: extra arguments for this start only.
     """
     log = log_of(cluster, member)
     log.parent.mkdir(parents=True, exist_ok=True)
@@ -77,27 +77,27 @@ def agent_arguments(cluster: ClusterFile, agent: Agent) -> list[str]:
 
 
 def _gpus_of(cluster: ClusterFile, agent: Agent) -> str:
-    """The agents of a cluster share the GPUs of the machine."""
+    """Return this agent's share of the machine's GPUs."""
     place = [each.id for each in cluster.agents].index(agent.id)
     return ",".join(gpus_found()[place :: len(cluster.agents)]) or "none"
 
 
 def _allow_users(cluster: ClusterFile) -> list[str]:
-    """No argument if there are none, so that the settings file applies."""
+    """Return the --allow-users arguments, or none so that the settings file applies."""
     return ["--allow-users", ",".join(cluster.allow_users)] if cluster.allow_users else []
 
 
 def _settings_of(cluster: ClusterFile) -> list[str]:
-    """The optional settings file in the cluster's folder, for all its processes."""
+    """Return the --config arguments if the cluster's directory has a settings file."""
     path = cluster.folder / SETTINGS_NAME
     return ["--config", str(path)] if path.exists() else []
 
 
-async def wait_until_it_serves(cluster: ClusterFile, timeout_s: float) -> ClusterFile:
+async def wait_until_serving(cluster: ClusterFile, timeout_s: float) -> ClusterFile:
     """Wait until all masters know the leader and all agents are registered.
 
     Raises:
-        StartFailed: a process ended, or the timeout passed.
+        StartFailed: a process exited, or the timeout expired.
     """
     missing = "all processes to listen"
     finder = LeaderFinder(cluster.master_addresses, random=Random())
@@ -105,7 +105,7 @@ async def wait_until_it_serves(cluster: ClusterFile, timeout_s: float) -> Cluste
         async with asyncio.timeout(timeout_s):
             cluster = await _wait_until_ready(cluster)
             while missing := await _missing(cluster, finder):
-                _fail_if_ended(cluster)
+                _check_alive(cluster)
                 await asyncio.sleep(_POLL_S)
     except TimeoutError:
         raise StartFailed(
@@ -123,7 +123,7 @@ async def _wait_until_ready(cluster: ClusterFile) -> ClusterFile:
         member = waiting[0]
         ready = _read_ready(cluster, member)
         if ready is None:
-            _fail_if_ended(cluster)
+            _check_alive(cluster)
             await asyncio.sleep(_POLL_S)
             continue
         waiting.pop(0)
@@ -134,7 +134,7 @@ async def _wait_until_ready(cluster: ClusterFile) -> ClusterFile:
 
 
 async def _missing(cluster: ClusterFile, finder: LeaderFinder) -> str:
-    """The next thing to wait for; "" if the cluster is ready."""
+    """Describe the next thing to wait for, or return "" if the cluster is ready."""
     asked = [_who_leads(finder, master) for master in cluster.masters]
     replies = await asyncio.gather(*asked)
     leader = next((reply for reply in replies if reply is not None and reply.leading), None)
@@ -165,9 +165,9 @@ async def _missing_agent(
         call = stub.ListAgents(cluster_pb2.ListAgentsRequest())
         replies = [reply async for reply in portions(call, idle_timeout_s=1)]
     except grpc.aio.AioRpcError:
-        return "the leader to answer"
+        return "the leader to respond"
     rows = (row for reply in replies for row in reply.agents)
-    serving = {row.http for row in rows if row.state in AGENT_SERVES}
+    serving = {row.http for row in rows if row.state in SERVING_STATES}
     for agent in cluster.agents:
         if agent.http not in serving:
             return f"agent {agent.id} to be registered"
@@ -182,14 +182,14 @@ async def _who_leads(finder: LeaderFinder, master: Master) -> cluster_pb2.WhoLea
         return None
 
 
-def _fail_if_ended(cluster: ClusterFile) -> None:
+def _check_alive(cluster: ClusterFile) -> None:
     for member in cluster.members:
         if not is_alive(member.process):
             log = log_of(cluster, member)
-            raise StartFailed(f"{member.id} exited; the end of {log}:\n{_end_of(log)}")
+            raise StartFailed(f"{member.id} exited; the end of {log}:\n{_log_tail(log)}")
 
 
-def _end_of(log: Path) -> str:
+def _log_tail(log: Path) -> str:
     try:
         lines = log.read_text(encoding="utf-8", errors="replace").splitlines()
     except OSError:
@@ -198,7 +198,7 @@ def _end_of(log: Path) -> str:
 
 
 def _read_ready(cluster: ClusterFile, member: Member) -> dict[str, Any] | None:
-    """None until this process is ready; an agent is ready when it has an id."""
+    """Return the ready file of this process, or None until it is ready and has an id."""
     try:
         text = _ready_file(cluster, member).read_text(encoding="utf-8")
     except FileNotFoundError:

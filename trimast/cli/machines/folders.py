@@ -1,4 +1,4 @@
-"""Names the folders of the processes that `trimast init` and `trimast join` set up."""
+"""The directory layout of the processes that `trimast init` and `trimast join` set up."""
 
 import json
 import os
@@ -23,13 +23,13 @@ folder_option = click.option(
     "--dir",
     "folder",
     type=click.Path(path_type=Path, file_okay=False),
-    help="Folder for data, certificates and settings.  [default: /var/lib/trimast, or"
-    " ~/.local/share/trimast for users other than root]",
+    help="Directory for data, certificates and settings.  [default: /var/lib/trimast, or "
+    "~/.local/share/trimast for users other than root]",
 )
 address_option = click.option(
     "--address",
     metavar="IP",
-    help="Address at which the other machines reach this one.  [default: found by itself]",
+    help="Address to advertise to other machines.  [default: detected]",
 )
 start_option = click.option(
     "--start/--no-start", "starts", default=True, help="Start the process.  [default: start]"
@@ -38,10 +38,11 @@ start_option = click.option(
 
 @dataclass(frozen=True, slots=True)
 class Machine:
-    """
+    """The files of one process on this machine.
+
     Attributes:
-        folder: of the process; `machine` chooses it.
-        kind: "master" or "agent". A machine may be both.
+        folder: the directory of the process, chosen by `machine`.
+        kind: "master" or "agent". A machine may run both.
     """
 
     folder: Path
@@ -49,7 +50,7 @@ class Machine:
 
     @property
     def identity(self) -> Path:
-        """Beside the data: a master with an emptied disk comes back by itself."""
+        """The identity directory. It is outside the data, so that a wiped master can rejoin."""
         return self.folder / "identity"
 
     @property
@@ -69,13 +70,13 @@ class Machine:
         return self.folder / "ready"
 
     def write_settings(self, settings: Mapping[str, str | int | Sequence[str]]) -> None:
-        """Raises OSError."""
-        # JSON texts, numbers and lists are valid TOML.
+        """Write the settings file. Raises OSError."""
+        # JSON strings, numbers and lists are valid TOML.
         lines = [f"{name} = {json.dumps(value)}\n" for name, value in settings.items()]
         write_private(self.settings, "".join(lines).encode())
 
     def write_master_settings(self, cluster: str, name: str, masters: Addresses) -> None:
-        """Raises OSError."""
+        """Write the settings file of a master. Raises OSError."""
         peers = [f"{each}={a['raft']}/{a['grpc']}/{a['http']}" for each, a in masters.items()]
         self.write_settings(
             {
@@ -91,27 +92,24 @@ class Machine:
 
 
 def addresses_at(host: str) -> dict[str, str]:
-    """Of a master on the usual ports."""
+    """Return the addresses of a master that uses the default ports."""
     ports = {"raft": RAFT_PORT, "grpc": GRPC_PORT, "http": HTTP_PORT}
     return {name: f"{host}:{port}" for name, port in ports.items()}
 
 
 def machine(folder: Path | None, kind: str) -> Machine:
-    """
-    Args:
-        folder: of all processes on this machine.
-    """
+    """Return the layout of a process, below the directory of all processes on this machine."""
     if folder is None:
         is_root = os.geteuid() == 0
         folder = Path("/var/lib/trimast" if is_root else Path.home() / ".local/share/trimast")
     return Machine(folder.absolute() / kind, kind)
 
 
-def own_address(towards: str | None = None) -> str:
-    """The address of this machine in its network.
+def detect_address(towards: str | None = None) -> str:
+    """Return the address of this machine in its network.
 
     Args:
-        towards: another machine there.
+        towards: another machine in that network.
     """
     if towards is not None:
         family = socket.AF_INET6 if ":" in towards else socket.AF_INET
@@ -122,6 +120,4 @@ def own_address(towards: str | None = None) -> str:
         for each in addresses:
             if each.family is socket.AF_INET and not each.address.startswith("127."):
                 return each.address
-    raise InvalidUsage(
-        "this machine has no address that others could reach; name one with --address"
-    )
+    raise InvalidUsage("cannot detect a reachable address for this machine; pass --address")

@@ -1,4 +1,4 @@
-"""Reads join tokens from where other users cannot see them."""
+"""Reads join tokens without exposing them to other Unix users."""
 
 import sys
 from pathlib import Path
@@ -11,16 +11,14 @@ from trimast.model.join_token import BadToken, JoinToken, token_from_text
 STANDARD_INPUT = "-"
 
 token_argument = click.argument("given", metavar="[-|FILE]", default=STANDARD_INPUT)
-"""It may also be the token itself, but then it is on a command line that others can read."""
+"""The argument may also be the token itself, but other Unix users can read command lines."""
 
 
 def read_token(given: str) -> JoinToken:
-    """
-    Args:
-        given: as in `token_argument`. Without it, a terminal asks for the token.
+    """Read the token that `token_argument` names, prompting for it on a terminal.
 
     Raises:
-        InvalidUsage
+        InvalidUsage: the token is unreadable or malformed.
     """
     if "@" in given:
         text = given
@@ -28,7 +26,7 @@ def read_token(given: str) -> JoinToken:
         try:
             text = Path(given).read_text(encoding="utf-8")
         except (OSError, ValueError) as error:
-            raise InvalidUsage(f"{given} has no token: {error}") from error
+            raise InvalidUsage(f"cannot read a token from {given}: {error}") from error
     elif sys.stdin.isatty():
         text = click.prompt("Token", hide_input=True, err=True)
     else:
@@ -39,6 +37,6 @@ def read_token(given: str) -> JoinToken:
         raise InvalidUsage(str(error)) from error
 
 
-def safe_use(token: object, command: str) -> str:
-    """A line for a shell that passes the token on unseen: `echo` is no process of its own."""
+def format_token_command(token: object, command: str) -> str:
+    """Return a shell command that keeps the token out of `ps`, since `echo` is a builtin."""
     return f"echo {token} | trimast {command} -"

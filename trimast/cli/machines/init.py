@@ -14,12 +14,12 @@ from trimast.cli.failing import InvalidUsage, run_async
 from trimast.cli.machines.folders import (
     address_option,
     addresses_at,
+    detect_address,
     folder_option,
     machine,
-    own_address,
 )
-from trimast.cli.machines.given_token import safe_use
-from trimast.cli.machines.starting import how_to_start, start
+from trimast.cli.machines.given_token import format_token_command
+from trimast.cli.machines.starting import start, start_command
 from trimast.edge.tls.files import CERTIFICATE_FILE
 from trimast.edge.tls.founding import found
 from trimast.edge.tls.known_clusters import clusters_folder
@@ -40,13 +40,15 @@ def init(cluster: str, address: str | None, folder: Path | None) -> None:
     It prints the commands with which other machines join.
     """
     if not is_name(cluster):
-        raise InvalidUsage(f"{cluster!r} is no valid name: use letters, digits, '.', '_' and '-'")
+        raise InvalidUsage(
+            f"{cluster!r} is not a valid name: use letters, digits, '.', '_' and '-'"
+        )
     here = machine(folder, "master")
     if (here.identity / CERTIFICATE_FILE).exists():
-        raise InvalidUsage(f"this machine has a master already; start it: {how_to_start(here)}")
-    host = address or own_address()
+        raise InvalidUsage(f"this machine has a master already; start it: {start_command(here)}")
+    host = address or detect_address()
     where = addresses_at(host)
-    # Fails before this user gets an identity of a cluster that does not exist.
+    # Fail here, before this user gets an identity for a cluster that does not exist.
     here.identity.mkdir(mode=0o700, parents=True, exist_ok=True)
     found(
         cluster,
@@ -56,20 +58,20 @@ def init(cluster: str, address: str | None, folder: Path | None) -> None:
     here.write_master_settings(cluster, FIRST_MASTER, {FIRST_MASTER: where})
     start(here)
     masters = Masters((where["grpc"],), TIMEOUT_DEFAULT_S)
-    run_async(lambda: _wait_until_founded(masters))
+    run_async(lambda: _wait_until_bootstrapped(masters))
     click.echo(f"{FIRST_MASTER} leads the cluster {cluster} at {host}. You administer it.")
     run_async(lambda: _print_joins(masters))
 
 
 def own_name() -> str:
-    """The user's name, or one made of the uid: in containers, many users have no name."""
+    """Return the Unix user's name, or one based on the uid, as containers often have no names."""
     try:
         return getpass.getuser()
     except (KeyError, OSError):  # OSError since Python 3.13.
         return f"uid-{os.geteuid()}"
 
 
-async def _wait_until_founded(masters: Masters) -> None:
+async def _wait_until_bootstrapped(masters: Masters) -> None:
     async with asyncio.timeout(masters.timeout_s):
         while True:
             if (await show_access(masters)).authorities_pem:
@@ -82,8 +84,8 @@ async def _print_joins(masters: Masters) -> None:
     for_agents = await new_token(masters, IdentityKind.AGENT, uses=1000)
     print(f"""
 On two more machines, so that the cluster survives the loss of a master:
-    {safe_use(for_masters, "join")}
-On each machine that is to run tasks:
-    {safe_use(for_agents, "join")}
+    {format_token_command(for_masters, "join")}
+On each machine that should run tasks:
+    {format_token_command(for_agents, "join")}
 
-These tokens work for 24 hours. Create new ones with `trimast token`, also for other people.""")
+These tokens expire in 24 hours. Use `trimast token` to create more, or to add users.""")

@@ -11,14 +11,14 @@ from trimast.cli.machines.folders import (
     Machine,
     address_option,
     addresses_at,
+    detect_address,
     folder_option,
     machine,
-    own_address,
     start_option,
 )
 from trimast.cli.machines.given_token import read_token, token_argument
 from trimast.cli.machines.more_masters import admit_masters
-from trimast.cli.machines.starting import how_to_start, start
+from trimast.cli.machines.starting import start, start_command
 from trimast.edge.tls.enrolling import CannotEnroll, Enrolled, kept_key
 from trimast.edge.tls.enrolling import join as enroll
 from trimast.edge.tls.files import AUTHORITY_FILE, CERTIFICATE_FILE, SEAL_FILE
@@ -28,7 +28,7 @@ from trimast.model.identity import IdentityKind
 from trimast.model.join_token import JoinToken
 
 SANDBOX_BYTES_MAX: Final = 10 * 1024**3
-"""People who share a machine should not fill its disk by accident."""
+"""The sandbox size limit, so that users of a shared machine do not fill its disk by accident."""
 
 
 @click.command()
@@ -41,25 +41,27 @@ SANDBOX_BYTES_MAX: Final = 10 * 1024**3
     "replaced",
     metavar="ID",
     default="",
-    help="Take the place of a master whose machine or disk is lost, such as m3.",
+    help="Replace a master whose machine or disk is lost, such as m3.",
 )
 def join(given: str, address: str | None, folder: Path | None, starts: bool, replaced: str) -> None:
-    """Make this machine a master or an agent, as the token says.
+    """Add this machine to a cluster as a master or an agent, depending on the token.
 
-    The token is read from standard input or a file. On a terminal, you are asked for it.
+    The token is read from standard input or a file. On a terminal, you are prompted for it.
     """
     token = read_token(given)
     if token.kind is IdentityKind.USER:
-        raise InvalidUsage("this token is for a person: use trimast login")
+        raise InvalidUsage("this token is for a user: use trimast login")
     if replaced and (token.kind is not IdentityKind.MASTER or not starts):
-        raise InvalidUsage("--replace needs a token for masters, and starts the new one")
+        raise InvalidUsage(
+            "--replace needs a token for masters, and cannot be used with --no-start"
+        )
     here = machine(folder, token.kind)
-    host = address or own_address(token.addresses[0].rpartition(":")[0].strip("[]"))
+    host = address or detect_address(token.addresses[0].rpartition(":")[0].strip("[]"))
     if not (here.identity / CERTIFICATE_FILE).exists():
         _enroll(here, token, host)
     own = OwnIdentity(here.identity)
     if not starts:
-        click.echo(f"{own.identity.name} has its certificate; start it: {how_to_start(here)}")
+        click.echo(f"{own.identity.name} has its certificate; start it: {start_command(here)}")
         return
     start(here)
     if token.kind is IdentityKind.AGENT:

@@ -1,4 +1,4 @@
-"""`trimast login`: lets this user command a cluster from this machine."""
+"""`trimast login`: gets a certificate with which this user can access a cluster."""
 
 import click
 
@@ -16,10 +16,10 @@ from trimast.model.identity import IdentityKind
 @click.command()
 @token_argument
 def login(given: str) -> None:
-    """Get a certificate for a cluster. Commands and frameworks of this user then use it.
+    """Get a certificate for a cluster, which your commands and frameworks then use.
 
-    An administrator creates the token: trimast token user NAME --level developer. It is read from
-    standard input or a file. On a terminal, you are asked for it.
+    An administrator creates the token: trimast token client NAME --level developer. It is read from
+    standard input or a file. On a terminal, you are prompted for it.
     """
     token = read_token(given)
     if token.kind is not IdentityKind.USER:

@@ -1,4 +1,4 @@
-"""Gives new masters a vote, two at a time: an even number of masters survives no more failures."""
+"""Promotes new masters in pairs, because an even number of voters tolerates no more failures."""
 
 import asyncio
 from random import Random
@@ -18,15 +18,15 @@ from trimast.edge.tls.identity_folder import masters_in
 from trimast.edge.tls.own_identity import OwnIdentity
 from trimast.model.identity import IdentityKind
 
-PATIENCE_S: Final = 120.0
-ANSWER_S: Final = 2.0
+CHANGE_TIMEOUT_S: Final = 120.0
+RESPONSE_TIMEOUT_S: Final = 2.0
 
 
 async def admit_masters(own: OwnIdentity, replaced: str = "") -> None:
-    """Add all masters that wait for a vote, if that makes their number odd.
+    """Promote all waiting masters, if that makes the number of voters odd.
 
     Args:
-        replaced: id of a lost master. It leaves the cluster, and its certificate is revoked.
+        replaced: the id of a lost master, which is removed and whose certificate is revoked.
     """
     addresses = tuple(master["grpc"] for master in masters_in(own.folder).values())
     masters = Masters(addresses, TIMEOUT_DEFAULT_S, own)
@@ -35,7 +35,7 @@ async def admit_masters(own: OwnIdentity, replaced: str = "") -> None:
     if replaced and replaced not in voting:
         raise InvalidUsage(f"{replaced} is not one of the masters {', '.join(sorted(voting))}")
     if name in voting:
-        click.echo(f"{name} is a master already")
+        click.echo(f"{name} is already a master")
     elif replaced:
         new = [member for member in waiting if member.id == name]
         await _change(masters, cluster_pb2.ChangeMembersRequest(add=new, remove=[replaced]))
@@ -52,11 +52,11 @@ async def admit_masters(own: OwnIdentity, replaced: str = "") -> None:
 
 
 async def admit_waiting(masters: Masters) -> None:
-    """After a master was removed, others that wait may fit."""
+    """Promote waiting masters after a removal, if that makes the number of voters odd."""
     try:
         voting, waiting = await _voting_and_waiting(masters)
     except grpc.aio.AioRpcError:
-        return  # Only administrators may see who waits. The removal itself is done.
+        return  # Only administrators may list waiting masters. The removal has succeeded.
     if waiting and (len(voting) + len(waiting)) % 2:
         await _change(masters, cluster_pb2.ChangeMembersRequest(add=waiting))
 
@@ -75,25 +75,27 @@ async def _voting_and_waiting(masters: Masters) -> tuple[set[str], list[cluster_
     ]
     finder = LeaderFinder(masters.addresses, random=Random(), identity=masters.own_identity())
     try:
-        are_waiting = await asyncio.gather(*(_waits(finder, other) for other in others))
+        are_waiting = await asyncio.gather(*(_is_waiting(finder, other) for other in others))
     finally:
         await finder.close()
     return voting, [other for other, waits in zip(others, are_waiting, strict=True) if waits]
 
 
-async def _waits(finder: LeaderFinder, member: cluster_pb2.Member) -> bool:
-    """Whether this master runs, and has no data of the cluster yet. Lost and removed ones also have
-    an identity, but must not be counted."""
+async def _is_waiting(finder: LeaderFinder, member: cluster_pb2.Member) -> bool:
+    """Return whether this master is running and has no cluster data yet.
+
+    Lost and removed masters also have an identity, but must not be counted.
+    """
     stub = cluster_pb2_grpc.ClusterStub(finder.channel(member.grpc))
     try:
-        told = await stub.WhoLeads(cluster_pb2.WhoLeadsRequest(), timeout=ANSWER_S)
+        reply = await stub.WhoLeads(cluster_pb2.WhoLeadsRequest(), timeout=RESPONSE_TIMEOUT_S)
     except grpc.aio.AioRpcError:
         return False
-    return told.master_id == member.id and told.epoch == 0
+    return reply.master_id == member.id and reply.epoch == 0
 
 
 async def _change(masters: Masters, request: cluster_pb2.ChangeMembersRequest) -> None:
-    done = await change_membership(request, masters, PATIENCE_S)
+    done = await change_membership(request, masters, CHANGE_TIMEOUT_S)
     names = ", ".join(member.id for member in done.members)
     may_fail = (len(done.members) - 1) // 2
     click.echo(f"the masters are {names}: {may_fail} of them may fail")

@@ -1,4 +1,4 @@
-"""Starts a master or an agent: by systemd where its unit is installed, else in the background."""
+"""Starts a master or an agent with systemd if its unit is installed, or else in the background."""
 
 import json
 import shutil
@@ -21,14 +21,14 @@ _POLL_S: Final = 0.02
 
 
 def start(machine: Machine) -> dict[str, Any]:
-    """Returns what the process has written into its ready file. Raises Failed."""
+    """Start the process and return the contents of its ready file. Raises Failed."""
     machine.ready_file.unlink(missing_ok=True)
     unit = f"trimast-{machine.kind}"
     process = None
     if _has_unit(unit):
         variables = f"TRIMAST_CONFIG={machine.settings}\n"
         write_private(SETTINGS_OF_UNITS / f"{machine.kind}.env", variables.encode())
-        _give_to_user_of(unit, machine)
+        _chown_to_unit_user(unit, machine)
         subprocess.run(["systemctl", "enable", "--now", unit], check=True)
     else:
         process = start_detached(machine.kind, ["--config", str(machine.settings)], machine.log)
@@ -38,15 +38,19 @@ def start(machine: Machine) -> dict[str, Any]:
         if ready is not None:
             return ready
         if process is not None and not is_alive(process):
-            raise Failed(f"the {machine.kind} has ended; its log says:\n{_end_of(machine.log)}")
+            raise Failed(
+                f"the {machine.kind} exited; the end of its log:\n{_log_tail(machine.log)}"
+            )
         if time.monotonic() >= end_s:
             where = f"journalctl -u {unit}" if process is None else str(machine.log)
-            raise Failed(f"the {machine.kind} is not ready in {START_TIMEOUT_S:g} s; see {where}")
+            raise Failed(
+                f"the {machine.kind} was not ready after {START_TIMEOUT_S:g} s; see {where}"
+            )
         time.sleep(_POLL_S)
 
 
-def how_to_start(machine: Machine) -> str:
-    """The command that starts the process by hand."""
+def start_command(machine: Machine) -> str:
+    """Return the command that starts the process manually."""
     return f"{Path(sys.argv[0]).name} {machine.kind} --config {machine.settings}"
 
 
@@ -57,8 +61,8 @@ def _has_unit(unit: str) -> bool:
     return found.returncode == 0
 
 
-def _give_to_user_of(unit: str, machine: Machine) -> None:
-    """Masters do not run as root, and renew their certificates themselves."""
+def _chown_to_unit_user(unit: str, machine: Machine) -> None:
+    """Give the files to the unit's Unix user: masters are not root, and renew certificates."""
     shown = subprocess.run(
         ["systemctl", "show", "--property=User", "--value", unit],
         capture_output=True,
@@ -79,6 +83,6 @@ def _ready(machine: Machine) -> dict[str, Any] | None:
     return ready if ready["id"] else None
 
 
-def _end_of(log: Path) -> str:
+def _log_tail(log: Path) -> str:
     lines = log.read_text(encoding="utf-8", errors="replace").splitlines()[-LOG_LINES_SHOWN:]
     return "\n".join(f"  {line}" for line in lines)

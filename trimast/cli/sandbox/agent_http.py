@@ -1,4 +1,4 @@
-"""HTTP requests to agents, with errors for the user."""
+"""HTTP requests to agents, with user-facing errors."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -16,20 +16,20 @@ class AgentUnreachable(Failed):
     pass
 
 
-def fetched(agent: HttpPeer, path: str, /, **query: str | int) -> Answer:
-    """Like `asked`, for small answers: it needs little time to import."""
+def fetch_from_agent(agent: HttpPeer, path: str, /, **query: str | int) -> Answer:
+    """Fetch a small response, avoiding the slow imports of `open_from_agent`."""
     try:
         with agent.connect(HTTP_TIMEOUT_S) as connection:
-            answer = connection.ask("GET", f"{path}?{urlencode(query)}", timeout_s=HTTP_TIMEOUT_S)
+            response = connection.ask("GET", f"{path}?{urlencode(query)}", timeout_s=HTTP_TIMEOUT_S)
     except (OSError, ValueError) as error:
         raise AgentUnreachable(f"the agent at {agent} cannot be reached: {error}") from error
-    if answer.status != 200:
-        raise Failed(f"the agent answered {answer.status}: {detail_in(answer.body)}")
-    return answer
+    if response.status != 200:
+        raise Failed(f"the agent returned {response.status}: {detail_in(response.body)}")
+    return response
 
 
 @contextmanager
-def asked(agent: HttpPeer, path: str, /, **query: str | int) -> Iterator[Any]:
+def open_from_agent(agent: HttpPeer, path: str, /, **query: str | int) -> Iterator[Any]:
     """Send a GET request and return the open response. Raises Failed, AgentUnreachable.
 
     Args:
@@ -39,13 +39,13 @@ def asked(agent: HttpPeer, path: str, /, **query: str | int) -> Iterator[Any]:
     from urllib.error import HTTPError, URLError
     from urllib.request import Request
 
-    place = str(agent.url(f"{path}?{urlencode(query)}" if query else path))
+    url = str(agent.url(f"{path}?{urlencode(query)}" if query else path))
     opener = agent.opener()
     try:
-        with opener.open(Request(place), timeout=HTTP_TIMEOUT_S) as response:
+        with opener.open(Request(url), timeout=HTTP_TIMEOUT_S) as response:
             yield response
     except HTTPError as error:
-        raise Failed(f"the agent answered {error.code}: {detail_of(error)}") from error
+        raise Failed(f"the agent returned {error.code}: {detail_of(error)}") from error
     except (URLError, HTTPException, OSError) as error:
         reason = getattr(error, "reason", error)
         raise AgentUnreachable(f"the agent at {agent} cannot be reached: {reason}") from error

@@ -8,7 +8,7 @@ import click
 from trimast.cli.completion import complete_task
 from trimast.cli.connecting import masters_options, resolve_masters
 from trimast.cli.failing import run_async
-from trimast.cli.sandbox.finding import framework_option, place_of_task
+from trimast.cli.sandbox.finding import framework_option, locate_task
 from trimast.cli.sandbox.terminal import use_terminal
 
 
@@ -21,10 +21,10 @@ def attach(
 ) -> None:
     """Connect to the terminal of a running task. Ctrl-P Ctrl-Q detaches.
 
-    Only for tasks that were started with a terminal (`tty_info`). For others, see `trimast task
-    logs`, or run a shell beside them with `trimast task exec --tty`.
+    The task must have been started with a terminal (`tty_info`). For other tasks, use `trimast task
+    logs`, or open a shell with `trimast task exec --tty`.
     """
     masters = resolve_masters(master, folder, timeout_s)
-    row, agent = place_of_task(masters, task_id, framework_id)
+    row, agent = locate_task(masters, task_id, framework_id)
     path = f"/attach/{quote(row['framework_id'], safe='')}/{quote(row['id'], safe='')}"
     run_async(lambda: use_terminal(agent, path))

@@ -14,7 +14,7 @@ import click
 
 from trimast.cli.connecting import masters_options, resolve_masters
 from trimast.cli.failing import Failed, cli_errors, run_async
-from trimast.cli.sandbox.finding import framework_option, place_of_task
+from trimast.cli.sandbox.finding import framework_option, locate_task
 from trimast.cli.sandbox.terminal import use_terminal
 from trimast.edge.http_peer import HttpPeer
 from trimast.jobs.description import check_description
@@ -43,15 +43,15 @@ def execute(
 ) -> None:
     """Run a command in a running task, and return its exit code.
 
-    It runs in the task's sandbox, cgroup and namespaces, with its user and environment, and ends
-    when this command ends. The agent must allow it with --allow-exec. For a shell, use --tty:
+    It runs in the task's sandbox, cgroup and namespaces, with its user and environment, and is killed
+    when trimast exits. The agent must allow it with --allow-exec. For a shell, use --tty:
 
         trimast task exec --tty TASK -- bash
     """
     with cli_errors():
         check_description({"command": command})
     masters = resolve_masters(master, folder, timeout_s)
-    row, agent = place_of_task(masters, task_id, framework_id)
+    row, agent = locate_task(masters, task_id, framework_id)
     path = f"/exec/{quote(row['framework_id'], safe='')}/{quote(row['id'], safe='')}"
     try:
         if has_terminal:
@@ -72,7 +72,7 @@ async def _run(agent: HttpPeer, path: str, command: tuple[str, ...], has_stdin: 
             session.post(agent.url(path), data=body, **agent.options) as response,
         ):
             if response.status != 200:
-                raise Failed(f"the agent answered {response.status}: {await _detail(response)}")
+                raise Failed(f"the agent returned {response.status}: {await _detail(response)}")
             async for line in response.content:
                 code = _print(json.loads(line))
                 if code is not None:
@@ -99,7 +99,7 @@ async def _body(command: tuple[str, ...], has_stdin: bool) -> AsyncIterator[byte
 
 
 def _print(document: dict[str, Any]) -> int | None:
-    """Print output. Returns the exit code if the message contains it."""
+    """Print the output in a message, or return the exit code if the message contains one."""
     if "exit_code" in document:
         return int(document["exit_code"])
     if "signal" in document:

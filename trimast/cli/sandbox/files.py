@@ -11,8 +11,8 @@ import click
 from trimast.cli.connecting import masters_options, resolve_masters
 from trimast.cli.failing import Failed
 from trimast.cli.listing import Row, json_option, print_rows
-from trimast.cli.sandbox.agent_http import asked
-from trimast.cli.sandbox.finding import framework_option, place_of_task
+from trimast.cli.sandbox.agent_http import open_from_agent
+from trimast.cli.sandbox.finding import framework_option, locate_task
 from trimast.edge.http_peer import HttpPeer
 
 COLUMNS: Final = ("mode", "uid", "gid", "size", "mtime", "name")
@@ -47,20 +47,20 @@ def files(
     PATH is relative to the sandbox; default: the sandbox itself.
     """
     masters = resolve_masters(master, folder, timeout_s)
-    row, agent = place_of_task(masters, task_id, framework_id)
+    row, agent = locate_task(masters, task_id, framework_id)
     sandbox = f"/frameworks/{row['framework_id']}/executors/{row['id']}/latest"
-    whole = f"{sandbox}/{path}" if path else sandbox
+    full_path = f"{sandbox}/{path}" if path else sandbox
     launch = {"fence": row["fence"]} if row["fence"] else {}
     if target is not None:
-        _download(agent, target, path=whole, **launch)
+        _download(agent, target, path=full_path, **launch)
         return
-    with asked(agent, "/files/browse", path=f"{whole}/", **launch) as response:
+    with open_from_agent(agent, "/files/browse", path=f"{full_path}/", **launch) as response:
         entries: list[dict[str, Any]] = json.load(response)
         left_off = response.headers.get(LEFT_OFF_HEADER)
     rows = [_row(entry, as_json) for entry in entries]
     print_rows(rows, COLUMNS, as_json=as_json, empty_message="empty directory")
     if left_off is not None:
-        click.echo(f"trimast: {left_off} more are not listed", err=True)
+        click.echo(f"trimast: {left_off} more entries are not listed", err=True)
 
 
 def _row(entry: dict[str, Any], as_json: bool) -> Row:
@@ -70,7 +70,7 @@ def _row(entry: dict[str, Any], as_json: bool) -> Row:
 
 
 def _download(agent: HttpPeer, target: Path, **query: str | int) -> None:
-    with asked(agent, "/files/download", **query) as response:
+    with open_from_agent(agent, "/files/download", **query) as response:
         size = int(response.headers["Content-Length"])
         if str(target) == "-":
             shutil.copyfileobj(response, sys.stdout.buffer)

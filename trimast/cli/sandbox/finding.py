@@ -25,7 +25,7 @@ from trimast.model.job_choices import COUNT_MAX
 from trimast.model.task_lifecycle import TERMINAL_STATES
 
 _INSTANCE: Final = re.compile(r"(.+?)\.(\d+)(?:\.(\d+))?", re.ASCII)
-"""A job, the number of an instance, and maybe that of an attempt."""
+"""Matches a job name, an instance number and an optional attempt number."""
 
 framework_option = click.option(
     "--framework",
@@ -37,7 +37,7 @@ framework_option = click.option(
 
 
 class NotStarted(Failed):
-    """An instance of a job that waits for its first start."""
+    """A job instance has not started for the first time yet."""
 
     def __init__(self, job: str, number: int) -> None:
         super().__init__(f"{job}.{number} has not started yet; see: trimast explain job {job}")
@@ -45,24 +45,24 @@ class NotStarted(Failed):
         self.number = number
 
 
-def place_of_task(masters: Masters, task_id: str, framework_id: str) -> tuple[Row, HttpPeer]:
-    """The task's last launch and its agent. Raises Failed, NotStarted.
+def locate_task(masters: Masters, task_id: str, framework_id: str) -> tuple[Row, HttpPeer]:
+    """Return the task's latest launch and its agent. Raises Failed or NotStarted.
 
     Args:
-        task_id: or an instance of a job, such as `sweep.3`: its newest task.
+        task_id: a task id, or a job instance such as `sweep.3`, meaning its latest task.
     """
     try:
-        launches = found_tasks(masters, task_id, framework_id)
+        launches = find_launches(masters, task_id, framework_id)
     except Failed:
-        place = _place_of_instance(masters, task_id) if framework_id in {"", JOBS} else None
-        if place is None:
+        location = _locate_instance(masters, task_id) if framework_id in {"", JOBS} else None
+        if location is None:
             raise
-        return place
+        return location
     row = launches[0]
     if len({each["framework_id"] for each in launches}) > 1:
         click.echo(
             f"trimast: several frameworks have a task {task_id}; showing the latest. "
-            f"Choose another with --framework: {whose(launches[1:])}",
+            f"Choose another with --framework: {format_framework_ids(launches[1:])}",
             err=True,
         )
     agents = run_async(lambda: agent_rows(masters, row["agent_id"]))
@@ -71,17 +71,17 @@ def place_of_task(masters: Masters, task_id: str, framework_id: str) -> tuple[Ro
     return row, masters.agent_at(agents[0]["http"])
 
 
-def _place_of_instance(masters: Masters, text: str) -> tuple[Row, HttpPeer] | None:
-    """Of the newest task of an instance, or of the one with this attempt.
+def _locate_instance(masters: Masters, text: str) -> tuple[Row, HttpPeer] | None:
+    """Locate the latest task of an instance, or the task of the attempt that `text` names.
 
     Raises:
-        NotStarted: it has never run.
+        NotStarted: the instance has never run.
     """
-    whole = _INSTANCE.fullmatch(text)
-    if whole is None or int(whole[2]) >= COUNT_MAX:
+    parsed = _INSTANCE.fullmatch(text)
+    if parsed is None or int(parsed[2]) >= COUNT_MAX:
         return None
-    number, attempt = int(whole[2]), whole[3]
-    shown = run_async(lambda: _shown(masters, whole[1], number))
+    number, attempt = int(parsed[2]), parsed[3]
+    shown = run_async(lambda: _show_instance(masters, parsed[1], number))
     newest = newest_task(shown)
     if newest is not None and (attempt is None or newest.task_id.endswith(f".{attempt}")):
         return _row(newest.task_id), masters.agent_at(newest.agent_http)
@@ -101,15 +101,12 @@ def _place_of_instance(masters: Masters, text: str) -> tuple[Row, HttpPeer] | No
 
 
 def _row(task_id: str, fence: int = 0) -> Row:
-    """
-    Args:
-        fence: 0 for the newest launch with this id.
-    """
+    """Return the row of a job's task. Fence 0 selects the latest launch with this id."""
     return {"id": task_id, "framework_id": JOBS, "fence": fence}
 
 
-async def _shown(masters: Masters, name: str, number: int) -> ShowJobReply:
-    """If the masters have forgotten the job, its files are those of the name."""
+async def _show_instance(masters: Masters, name: str, number: int) -> ShowJobReply:
+    """Show an instance, or return only the job's name if the masters have removed the job."""
     async with job_client(masters) as client:
         try:
             return await client.show(name, number)
@@ -120,7 +117,7 @@ async def _shown(masters: Masters, name: str, number: int) -> ShowJobReply:
 
 
 def wait_for_start(masters: Masters, instance: NotStarted) -> None:
-    """Return when it has started, or will not start any more. Asks only for this instance."""
+    """Poll this instance until it has started or will never start."""
 
     async def wait() -> None:
         poll_s = POLL_FIRST_S
@@ -136,13 +133,13 @@ def wait_for_start(masters: Masters, instance: NotStarted) -> None:
 
 
 def has_ended(masters: Masters, task_id: str, framework_id: str) -> bool:
-    """The masters list only the newest ended tasks of a job, so one that is missing has ended."""
+    """Return whether a task has terminated. A task that the masters no longer list has."""
     rows = run_async(lambda: task_rows(masters, framework_id, False, task_id))
     return all(row["state"] in TERMINAL_STATES for row in rows)
 
 
-def found_tasks(masters: Masters, task_id: str, framework_id: str) -> list[Row]:
-    """All launches with this task id, latest first. Ids can be reused, also by other frameworks."""
+def find_launches(masters: Masters, task_id: str, framework_id: str) -> list[Row]:
+    """Return all launches with this task id, latest first. Any framework can reuse an id."""
     found = run_async(lambda: task_rows(masters, framework_id, True, task_id))
     if not found:
         where = f" in framework {framework_id}" if framework_id else ""
@@ -150,5 +147,5 @@ def found_tasks(masters: Masters, task_id: str, framework_id: str) -> list[Row]:
     return sorted(found, key=lambda row: int(row["fence"]), reverse=True)
 
 
-def whose(rows: list[Row]) -> str:
+def format_framework_ids(rows: list[Row]) -> str:
     return ", ".join(dict.fromkeys(row["framework_id"] for row in rows))

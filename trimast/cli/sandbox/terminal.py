@@ -25,12 +25,16 @@ DETACH_KEYS: Final = b"\x10\x11"
 async def use_terminal(
     server: HttpPeer, path: str, command: tuple[str, ...] | None = None
 ) -> dict[str, Any]:
-    """Runs until the other side ends, or the user detaches. Returns the agent's last message.
+    """Relay the terminal until the agent closes it or the user detaches.
 
     Args:
-        command: to run there; None to attach to what runs.
+        command: the command to run, or None to attach to the running task.
 
-    Raises Failed.
+    Returns:
+        The agent's last message.
+
+    Raises:
+        Failed: the connection was lost, or the agent refused the request.
     """
     if not (sys.stdin.isatty() and sys.stdout.isatty()):
         raise InvalidUsage("stdin and stdout must be a terminal")
@@ -41,13 +45,13 @@ async def use_terminal(
             session.ws_connect(server.url(path), max_msg_size=0, **server.options) as agent,
         ):
             first = {} if command is None else {"command": command}
-            with _raw_mode():  # Before the other side can ask for keys.
+            with _raw_mode():  # Enter raw mode before the other side can prompt for input.
                 await agent.send_str(json.dumps(first | _size()))
                 last = await _connect(agent)
     except (aiohttp.ClientError, OSError) as error:
         raise Failed(f"lost the connection to the agent at {server}: {error}") from error
     if "error" in last:
-        raise Failed(f"the agent refuses: {last['error']}")
+        raise Failed(f"the agent refused: {last['error']}")
     return last
 
 
@@ -61,8 +65,8 @@ async def _connect(agent: aiohttp.ClientWebSocketResponse) -> dict[str, Any]:
         task.add_done_callback(resizing.discard)
 
     loop.add_signal_handler(signal.SIGWINCH, on_resized)
-    showing = asyncio.create_task(_show(agent))
-    typing = asyncio.create_task(_type(agent))
+    showing = asyncio.create_task(_forward_output(agent))
+    typing = asyncio.create_task(_forward_input(agent))
     try:
         await asyncio.wait({showing, typing}, return_when=asyncio.FIRST_COMPLETED)
         return showing.result() if showing.done() else {}
@@ -73,7 +77,7 @@ async def _connect(agent: aiohttp.ClientWebSocketResponse) -> dict[str, Any]:
         await asyncio.gather(showing, typing, return_exceptions=True)
 
 
-async def _show(agent: aiohttp.ClientWebSocketResponse) -> dict[str, Any]:
+async def _forward_output(agent: aiohttp.ClientWebSocketResponse) -> dict[str, Any]:
     last: dict[str, Any] = {}
     async for message in agent:
         if message.type is aiohttp.WSMsgType.BINARY:
@@ -84,8 +88,8 @@ async def _show(agent: aiohttp.ClientWebSocketResponse) -> dict[str, Any]:
     return last
 
 
-async def _type(agent: aiohttp.ClientWebSocketResponse) -> None:
-    """Returns when the user detaches."""
+async def _forward_input(agent: aiohttp.ClientWebSocketResponse) -> None:
+    """Forward keystrokes until the user detaches."""
     keys: asyncio.Queue[bytes] = asyncio.Queue()
     loop, stdin = asyncio.get_running_loop(), sys.stdin.fileno()
     loop.add_reader(stdin, lambda: keys.put_nowait(os.read(stdin, PIECE_BYTES)))
@@ -95,7 +99,7 @@ async def _type(agent: aiohttp.ClientWebSocketResponse) -> None:
             data = kept + data
             if DETACH_KEYS in data:
                 return
-            # The second key may follow.
+            # Hold back the first detach key, since the second may follow.
             kept = data[-1:] if data.endswith(DETACH_KEYS[:1]) else b""
             if typed := data.removesuffix(kept):
                 await agent.send_bytes(typed)
@@ -110,7 +114,7 @@ def _size() -> dict[str, int]:
 
 @contextlib.contextmanager
 def _raw_mode() -> Iterator[None]:
-    """Keys go to the other side as they are typed, also Ctrl-C."""
+    """Put the terminal in raw mode, so that all keys, including Ctrl-C, are forwarded."""
     before = termios.tcgetattr(sys.stdin)
     tty.setraw(sys.stdin)
     try:

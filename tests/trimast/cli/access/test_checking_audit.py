@@ -36,7 +36,7 @@ def test_changes_differences_and_silence_are_bad() -> None:
     changed = {"m1": reply(1, 9, b"d", "line 3: it has no digest"), "m2": None}
     assert verdict(changed, None, {}).bad == (
         "m1: CHANGED: line 3: it has no digest",
-        "m2: NOT CHECKED, since it does not answer",
+        "m2: NOT CHECKED: no response",
     )
     replies = {"m1": reply(digest=b"x"), "m2": reply(), "m3": reply()}
     [different] = verdict(replies, (1, 9), replies).bad

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from trimast.cli.drilling.task_ledger import SCRIPT, Touched, read_ledger, touched_tasks
+from trimast.cli.drilling.task_ledger import SCRIPT, AffectedTasks, find_affected_tasks, read_ledger
 from trimast.cli.local_cluster.processes import ProcessMark, is_alive
 
 
@@ -46,7 +46,7 @@ def tasks(tmp_path: Path) -> Iterator[Tasks]:
 def test_a_task_records_its_own_process(tasks: Tasks) -> None:
     process = tasks.start("t1")
     assert is_alive(process)
-    assert touched_tasks({"t1": process}, read_ledger(tasks.path)) == Touched()
+    assert find_affected_tasks({"t1": process}, read_ledger(tasks.path)) == AffectedTasks()
 
 
 def test_lost_doubled_and_restarted_tasks_are_counted_separately(tasks: Tasks) -> None:
@@ -55,7 +55,7 @@ def test_lost_doubled_and_restarted_tasks_are_counted_separately(tasks: Tasks) -
     tasks.kill(first["restarted"])
     tasks.start("restarted")
     tasks.start("doubled")
-    assert touched_tasks(first, read_ledger(tasks.path)) == Touched(
+    assert find_affected_tasks(first, read_ledger(tasks.path)) == AffectedTasks(
         lost=frozenset({"lost"}),
         doubled=frozenset({"doubled"}),
         restarted=frozenset({"restarted"}),

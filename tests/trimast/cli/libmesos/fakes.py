@@ -49,7 +49,7 @@ class FakeDriver:
         self.is_gone = False
         self.told: asyncio.Queue[Event] = asyncio.Queue()
 
-    async def tell(self, event: Event) -> None:
+    async def send_event(self, event: Event) -> None:
         if self.is_gone:
             raise ClientGone("refused")
         self.told.put_nowait(event)

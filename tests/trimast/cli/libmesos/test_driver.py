@@ -29,13 +29,13 @@ def test_messages_for_executors_come_here_instead_of_to_the_agent() -> None:
         async with aiohttp.ClientSession() as session:
             address = DriverAddress.parse(f"scheduler(1)@{server.address}")
             driver = Driver(session, address, ("10.0.0.1", 5080))
-            await driver.tell(offers("o1"))
+            await driver.send_event(offers("o1"))
             stopped = DriverAddress("scheduler(2)", server.address)
             with pytest.raises(ClientGone, match="runs without it"):
-                await Driver(session, stopped, ("10.0.0.1", 5080)).tell(offers("o1"))
+                await Driver(session, stopped, ("10.0.0.1", 5080)).send_event(offers("o1"))
             await server.stop()
             with pytest.raises(ClientGone):
-                await driver.tell(offers("o2"))
+                await driver.send_event(offers("o2"))
         [(path, sender, event)] = told
         assert (path, sender) == ("/scheduler(1)/mesos.scheduler.Event", "master@10.0.0.1:5080")
         address_of_agent = event.offers.offers[0].url.address

@@ -6,12 +6,18 @@ from pathlib import Path
 
 import pytest
 
-from trimast.cli.local_cluster.cluster_file import BadClusterFile, ClusterFile, load, planned, save
+from trimast.cli.local_cluster.cluster_file import (
+    BadClusterFile,
+    ClusterFile,
+    load,
+    plan_cluster,
+    save,
+)
 from trimast.cli.local_cluster.processes import ProcessMark
 
 
 def a_cluster(folder: Path) -> ClusterFile:
-    cluster = planned(folder, range(1, 12), masters=3, agents=2, resources="cpus:1")
+    cluster = plan_cluster(folder, range(1, 12), masters=3, agents=2, resources="cpus:1")
     [first, *_] = cluster.agents
     started = dataclasses.replace(first, process=ProcessMark(7, 8), agent_id="S1")
     return dataclasses.replace(cluster.replaced(started), allow_users=("bob", "carol"))
@@ -40,7 +46,7 @@ def test_the_file_for_prometheus_lists_all_processes(tmp_path: Path) -> None:
 
 
 def test_the_json_output_lists_all_processes(tmp_path: Path) -> None:
-    printed = a_cluster(tmp_path).as_printed()
+    printed = a_cluster(tmp_path).to_json_output()
     assert printed["dir"] == str(tmp_path)
     assert printed["masters"][1] == {
         "id": "m2",

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from trimast.cli.local_cluster import processes, starting
-from trimast.cli.local_cluster.cluster_file import ClusterFile, planned, save
+from trimast.cli.local_cluster.cluster_file import ClusterFile, plan_cluster, save
 from trimast.cli.local_cluster.lifecycle import (
     StartFailed,
     WrongState,
@@ -23,7 +23,7 @@ from trimast.cli.local_cluster.processes import ProcessMark, is_alive, mark_of
 
 
 def a_cluster(folder: Path, *, runs: bool) -> ClusterFile:
-    cluster = planned(folder, range(20_001, 20_005), masters=1, agents=1, resources="cpus:1")
+    cluster = plan_cluster(folder, range(20_001, 20_005), masters=1, agents=1, resources="cpus:1")
     if runs:
         myself = dataclasses.replace(cluster.masters[0], process=mark_of(os.getpid()))
         cluster = cluster.replaced(myself)
@@ -54,7 +54,7 @@ def test_a_stopped_cluster_can_get_other_agents(tmp_path: Path) -> None:
 
 
 def test_three_agents_do_not_offer_the_whole_machine_three_times(tmp_path: Path) -> None:
-    cluster = planned(tmp_path, range(20_001, 20_007), masters=1, agents=3, resources="")
+    cluster = plan_cluster(tmp_path, range(20_001, 20_007), masters=1, agents=3, resources="")
     arguments = starting.agent_arguments(cluster, cluster.agents[0])
     assert arguments[arguments.index("--agents-on-machine") + 1] == "3"
 

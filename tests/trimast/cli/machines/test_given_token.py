@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from trimast.cli.failing import InvalidUsage
-from trimast.cli.machines.given_token import read_token, safe_use
+from trimast.cli.machines.given_token import format_token_command, read_token
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import DIGEST_BYTES, SECRET_BYTES, JoinToken
 
@@ -29,4 +29,4 @@ def test_a_file_without_a_token_is_named(tmp_path: Path) -> None:
 
 
 def test_the_line_to_copy_shows_the_token_to_no_process() -> None:
-    assert safe_use(TOKEN, "join") == f"echo {TOKEN} | trimast join -"
+    assert format_token_command(TOKEN, "join") == f"echo {TOKEN} | trimast join -"

@@ -8,7 +8,7 @@ import pytest
 from protos.trimast.v1 import cluster_pb2, jobs_pb2, jobs_pb2_grpc
 from tests.trimast.framework.fake_master import FakeMaster, run
 from trimast.cli.connecting import Masters
-from trimast.cli.sandbox.finding import NotStarted, has_ended, place_of_task, wait_for_start
+from trimast.cli.sandbox.finding import NotStarted, has_ended, locate_task, wait_for_start
 
 NEW = jobs_pb2.InstanceRow(number=3, state="waiting")
 RUNNING = jobs_pb2.InstanceRow(number=3, state="running", task_id="job.3.0", agent_http="a:1")
@@ -37,9 +37,9 @@ def test_a_waiting_instance_costs_one_question_at_a_time() -> None:
         async with master:
             masters = Masters((master.address,), timeout_s=10)
             with pytest.raises(NotStarted, match=r"job\.3 has not started") as waiting:
-                await asyncio.to_thread(place_of_task, masters, "job.3", "")
+                await asyncio.to_thread(locate_task, masters, "job.3", "")
             await asyncio.to_thread(wait_for_start, masters, waiting.value)
-            row, agent = await asyncio.to_thread(place_of_task, masters, "job.3", "")
+            row, agent = await asyncio.to_thread(locate_task, masters, "job.3", "")
         assert (row["id"], agent.address, jobs.rows) == ("job.3.0", "a:1", [])
         # Once before and once after the wait; never all tasks, and no agents.
         assert master.cluster.asked_for_leader == ["tasks job.3", "tasks job.3"]
@@ -56,7 +56,7 @@ def test_a_task_and_its_agent_are_asked_for_by_their_ids() -> None:
                     cluster_pb2.TaskRow(id=f"t{name}", state="running", agent_id=f"a{name}")
                 )
             masters = Masters((master.address,), timeout_s=10)
-            row, agent = await asyncio.to_thread(place_of_task, masters, "t2", "")
+            row, agent = await asyncio.to_thread(locate_task, masters, "t2", "")
             assert (row["id"], agent.address) == ("t2", "a2:1")
             assert not await asyncio.to_thread(has_ended, masters, "t2", "")
         assert master.cluster.asked_for_leader == ["tasks t2", "agents a2", "tasks t2"]
