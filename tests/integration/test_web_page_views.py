@@ -19,7 +19,7 @@ from trimast.cli.local_cluster.leader import leader_of
 from trimast.cli.local_cluster.lifecycle import bring_down
 from trimast.cli.local_cluster.processes import send
 from trimast.jobs import submit
-from trimast.jobs.blocking import ask
+from trimast.jobs.blocking import call_cluster
 
 LOG_BYTES = 256 * 1024**2
 PIECE_CHARS_MAX = 64 * 1024
@@ -102,7 +102,7 @@ def test_each_run_of_a_task_has_its_own_page(shared_cluster: ClusterFile) -> Non
     masters = tuple(shared_cluster.master_addresses)
     for word in ("first", "second"):
         submit(["echo", word], name="again", masters=masters).wait()
-        ask(masters, lambda client: client.order("again", "forget"))
+        call_cluster(masters, lambda client: client.order("again", "forget"))
     with a_page(shared_cluster.masters[0].http) as page:
         page.goto(f"http://{shared_cluster.masters[0].http}/#/task/again.0.0?framework=jobs")
         page.locator("pre", has_text="second").wait_for()

@@ -26,8 +26,8 @@ def _check_value(ctx: click.Context, parameter: click.Parameter, value: Any) -> 
         if isinstance(each, int | float) and not abs(each) <= NUMBER_MAX:  # Also rejects NaN.
             raise click.BadParameter(f"{each} is not a number up to {NUMBER_MAX}", ctx, parameter)
         if parameter.type is click.STRING and each is not None and not each.isascii():
-            from trimast.jobs.description import fault_of_text
+            from trimast.jobs.description import validate_utf8
 
-            if fault := fault_of_text(each):
+            if fault := validate_utf8(each):
                 raise click.BadParameter(fault, ctx, parameter)
     return value

@@ -22,8 +22,8 @@ from trimast.jobs.masters import (
     ADDRESS_DEFAULT,
     MASTERS_VARIABLE,
     FoundCluster,
-    addresses_in,
-    usual_cluster,
+    find_default_cluster,
+    parse_addresses,
 )
 from trimast.model.identity import IdentityKind
 
@@ -119,7 +119,11 @@ def resolve_masters(master: str | None, folder: Path | None, timeout_s: float) -
         raise click.UsageError("--master and --dir are mutually exclusive")
     try:
         if folder is None:
-            found = FoundCluster(addresses_in(master, "--master")) if master else usual_cluster()
+            found = (
+                FoundCluster(parse_addresses(master, "--master"))
+                if master
+                else find_default_cluster()
+            )
             is_guess = not master and not os.environ.get(MASTERS_VARIABLE)
             if (
                 is_guess

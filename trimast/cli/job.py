@@ -22,7 +22,7 @@ from trimast.edge.http_peer import HttpPeer
 from trimast.jobs.client import JobClient
 from trimast.jobs.errors import JobFailed
 from trimast.jobs.fetching import fetch_files
-from trimast.jobs.outputs import collect_outputs, why_cut
+from trimast.jobs.outputs import collect_outputs, validate_untruncated
 from trimast.model.job_choices import COUNT_MAX
 from trimast.model.printable import printable
 
@@ -130,7 +130,7 @@ def logs(
             sys.stderr.buffer.write(data)
     if outputs.missing:
         raise Failed("the output is incomplete")
-    if error := why_cut(found, outputs.dropped):
+    if error := validate_untruncated(found, outputs.dropped):
         raise Failed(error)
 
 

@@ -13,7 +13,7 @@ from trimast.cli.quick_jobs import HttpJobClient
 from trimast.cli.sandbox.agent_http import AgentUnreachable
 from trimast.cli.sandbox.task_output import TaskOutput
 from trimast.jobs.errors import remedy_for
-from trimast.jobs.polling import Pauses
+from trimast.jobs.polling import PollBackoff
 from trimast.model.ids import JOBS
 from trimast.model.printable import printable, printable_lines
 
@@ -66,7 +66,7 @@ class JobWatch:
         return _exit_code(self.ended)
 
     def _wait(self) -> Row:
-        pauses, explained_s = Pauses(), time.monotonic()
+        pauses, explained_s = PollBackoff(), time.monotonic()
         while True:
             shown = self._client.show(self._name, pauses.next_s())
             self._name = shown["job"]["name"]  # `last` may be another job later.

@@ -15,7 +15,7 @@ from trimast.cli.failing import Failed
 from trimast.cli.listing import message_to_dict
 from trimast.edge.short_http import ShortConnection
 from trimast.edge.tls.identity_folder import are_fresh, masters_in
-from trimast.jobs.at_home import for_masters
+from trimast.jobs.at_home import resolve_client_fields
 from trimast.jobs.description import check_description
 
 if TYPE_CHECKING:
@@ -60,7 +60,7 @@ class HttpJobClient:
         check_description(fields)
         lost: Sequence[str] = ()
         if not fields.get("files"):
-            description = json.dumps(for_masters(fields, is_local=self._masters.is_local))
+            description = json.dumps(resolve_client_fields(fields, is_local=self._masters.is_local))
             try:
                 submitted: Fields = self._http.request("POST", "/jobs", description.encode())
                 return {"has_ended": False, **submitted}  # Older masters omit this field.

@@ -11,7 +11,7 @@ from trimast.cli.connecting import masters_options, resolve_masters
 from trimast.cli.failing import InvalidUsage, cli_errors
 from trimast.cli.job_option_table import JOB_OPTIONS
 from trimast.cli.quick_jobs import HttpJobClient
-from trimast.jobs.description import FOR_FILES, fault_of_text, new_name
+from trimast.jobs.description import FILE_NAME_HINT, new_name, validate_utf8
 from trimast.model.job_names import fault_of_job_name
 from trimast.model.printable import printable
 
@@ -105,8 +105,8 @@ def _read_lines(file: BinaryIO) -> list[str]:
     ended = (line.removesuffix(b"\r") for line in data.removesuffix(b"\n").split(b"\n"))
     lines = [line.decode(errors="surrogateescape") for line in ended]
     for number, line in enumerate(lines, 1):
-        if error := fault_of_text(line):
-            raise InvalidUsage(f"line {number} of {file.name}: {error}; {FOR_FILES}")
+        if error := validate_utf8(line):
+            raise InvalidUsage(f"line {number} of {file.name}: {error}; {FILE_NAME_HINT}")
     return lines
 
 

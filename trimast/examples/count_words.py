@@ -1,9 +1,9 @@
-"""Counts the words of the Python files in one directory. Knows nothing of clusters.
+"""Counts the words of the Python files in one directory. It is an ordinary script.
 
 python count_words.py DIRECTORY LEDGER NAME
 
-Appends one line to LEDGER at the start, and one with the count at the end. The file shows which
-ran, how often, when, and their results, independently of the cluster.
+Appends one line to LEDGER at the start, and one with the count at the end. The ledger shows which
+tasks ran, how often, when, and with what result, independently of the cluster.
 """
 
 import sys
@@ -12,20 +12,20 @@ from pathlib import Path
 
 
 def words_in(directory: Path) -> int:
-    """Number of words in all `*.py` files of `directory`, without subdirectories."""
+    """Return the number of words in the `*.py` files of `directory`, without subdirectories."""
     return sum(len(path.read_bytes().split()) for path in sorted(directory.glob("*.py")))
 
 
-def note(ledger: Path, line: str) -> None:
-    """Appends with a single write, so that lines of different processes do not mix."""
+def append_line(ledger: Path, line: str) -> None:
+    """Append a line with a single write, so that lines of different processes do not interleave."""
     with ledger.open("ab", buffering=0) as file:
         file.write(f"{line}\n".encode())
 
 
 def main() -> None:
     directory, ledger, name = Path(sys.argv[1]), Path(sys.argv[2]), sys.argv[3]
-    note(ledger, f"began {name} {time.time():.3f}")
-    note(ledger, f"ended {name} {words_in(directory)}")
+    append_line(ledger, f"began {name} {time.time():.3f}")
+    append_line(ledger, f"ended {name} {words_in(directory)}")
 
 
 if __name__ == "__main__":

@@ -30,7 +30,7 @@ from trimast.framework import (
 ROLE = "keep-count"
 VOLUME = "count"
 DISK_MIB = 8
-PATIENCE_S = 3.0
+OFFER_TIMEOUT_S = 3.0
 """How long to wait for an offer of an agent that already has the volume."""
 COUNT = "n=$(($(cat data/n 2>/dev/null || echo 0) + 1)); echo $n > data/n; exit $n"
 
@@ -83,17 +83,19 @@ class KeepCount(Scheduler):
 
 async def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--master", default="127.0.0.1:5052", help="any masters: host:port,...")
-    parser.add_argument("--destroy", action="store_true", help="the volume, and all that is in it")
+    parser.add_argument(
+        "--master", default="127.0.0.1:5052", help="master addresses: host:port,..."
+    )
+    parser.add_argument("--destroy", action="store_true", help="destroy the volume and its data")
     options = parser.parse_args()
     scheduler = KeepCount(destroys=options.destroy)
     framework = FrameworkInfo("keep-count", roles=(ROLE,))
     async with SchedulerDriver(scheduler, framework, options.master) as driver:
         try:
-            await asyncio.wait_for(driver.stopped(), PATIENCE_S)
+            await asyncio.wait_for(driver.stopped(), OFFER_TIMEOUT_S)
         except TimeoutError:
             scheduler.make(driver)
-            await asyncio.wait_for(driver.stopped(), 10 * PATIENCE_S)
+            await asyncio.wait_for(driver.stopped(), 10 * OFFER_TIMEOUT_S)
     print(scheduler.count)
     return 0
 

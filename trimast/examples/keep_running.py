@@ -1,4 +1,4 @@
-"""Keeps several copies of a command running, and replaces those that end.
+"""Keeps several copies of a command running, and replaces those that exit.
 
 python -m trimast.examples.keep_running --master 127.0.0.1:5052 --copies 3 -- sleep 10
 python -m trimast.examples.keep_running --ports 1 -- sh -c 'python3 -m http.server $PORT'
@@ -22,13 +22,13 @@ from trimast.framework import (
 
 
 class KeepRunning(Scheduler):
-    """Launches a copy for each one that is missing.
+    """Launches a replacement for each missing copy.
 
-    Failovers need no special code: the driver sends launches that were lost to the next leader, and
-    reports those that have no room any more as tasks that have ended.
+    Failovers need no special code: the driver resends lost launches to the next leader, and reports
+    those that no longer fit as terminated tasks.
 
     Args:
-        ports: how many each copy gets, in PORT, PORT1, ...
+        ports: the number of ports per copy, passed in PORT, PORT1, ...
     """
 
     def __init__(self, command: list[str], copies: int, ports: int = 0) -> None:
@@ -57,7 +57,7 @@ class KeepRunning(Scheduler):
             else:
                 driver.decline(offer)
         if len(driver.open_tasks) >= self._copies:
-            driver.suppress()  # No offers are needed until a task ends.
+            driver.suppress()  # No offers are needed until a task exits.
 
     def status_update(self, driver: SchedulerDriver, update: StatusUpdate) -> None:
         print(f"{update.task_id} {update.state} {update.message}", file=sys.stderr)
@@ -67,10 +67,12 @@ class KeepRunning(Scheduler):
 
 async def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--master", default="127.0.0.1:5052", help="any masters: host:port,...")
+    parser.add_argument(
+        "--master", default="127.0.0.1:5052", help="master addresses: host:port,..."
+    )
     parser.add_argument("--copies", type=int, default=3)
-    parser.add_argument("--ports", type=int, default=0, help="for each copy, in PORT, PORT1, ...")
-    parser.add_argument("command", nargs="+", help="what to run, after --")
+    parser.add_argument("--ports", type=int, default=0, help="ports per copy, in PORT, PORT1, ...")
+    parser.add_argument("command", nargs="+", help="the command to run, after --")
     options = parser.parse_args()
     scheduler = KeepRunning(options.command, options.copies, options.ports)
     async with SchedulerDriver(scheduler, "keep-running", options.master) as driver:

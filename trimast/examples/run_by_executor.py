@@ -1,4 +1,4 @@
-"""Runs tasks by a custom executor, and prints the messages of the executor.
+"""Runs tasks with a custom executor, and prints the messages of the executor.
 
 python -m trimast.examples.run_by_executor --master 127.0.0.1:5052 -- one two three
 """
@@ -56,8 +56,10 @@ class RunByExecutor(Scheduler):
 
 async def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--master", default="127.0.0.1:5052", help="any masters: host:port,...")
-    parser.add_argument("text", nargs="+", help="for each a task, after --")
+    parser.add_argument(
+        "--master", default="127.0.0.1:5052", help="master addresses: host:port,..."
+    )
+    parser.add_argument("text", nargs="+", help="the data of one task each, after --")
     options = parser.parse_args()
     scheduler = RunByExecutor(options.text)
     await SchedulerDriver(scheduler, "run-by-executor", options.master).run()

@@ -44,8 +44,10 @@ class RunOnce(Scheduler):
 
 async def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--master", default="127.0.0.1:5052", help="any masters: host:port,...")
-    parser.add_argument("command", nargs="+", help="what to run, after --")
+    parser.add_argument(
+        "--master", default="127.0.0.1:5052", help="master addresses: host:port,..."
+    )
+    parser.add_argument("command", nargs="+", help="the command to run, after --")
     options = parser.parse_args()
     scheduler = RunOnce(options.command)
     await SchedulerDriver(scheduler, "run-once", options.master).run()

@@ -6,7 +6,7 @@
     async with SchedulerDriver(Mine(), "mine", "127.0.0.1:5052") as driver:
         ...
 
-`trimast/examples/` has two to start from.
+`trimast/examples/` has examples to start from.
 """
 
 from trimast.edge.leader_finder import NoLeader

@@ -9,18 +9,19 @@ from trimast.model.operation_update import OperationUpdate
 from trimast.model.status_update import StatusUpdate
 
 Done = Awaitable[None] | None
-"""A callback is a function or a coroutine function."""
+"""The result of a callback, which may be a function or a coroutine function."""
 
 
-async def done(waiting: Done) -> None:
-    if waiting is not None:
-        await waiting
+async def maybe_await(result: Done) -> None:
+    if result is not None:
+        await result
 
 
 class Callbacks(Protocol):
-    """`Scheduler` describes them. Its annotations name the driver, so the driver cannot import it.
+    """The callbacks that `Scheduler` documents.
 
-    The type of `driver` is `SchedulerDriver`.
+    `Scheduler` imports the driver for its annotations, so the driver cannot import it. The type of
+    `driver` is `SchedulerDriver`.
     """
 
     def subscribed(self, driver: Any, framework_id: FrameworkId) -> Done: ...

@@ -19,7 +19,7 @@ from trimast.model.status_update import StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 
 RECONCILE_TASKS_MAX: Final = 1_000
-"""Maximum in one call, which keeps it far below the size limit of messages."""
+"""The maximum number of tasks per call, which keeps it far below the message size limit."""
 
 _MS_IN_NS: Final = 1_000_000
 
@@ -85,10 +85,10 @@ def acknowledge(framework_id: FrameworkId, update: StatusUpdate) -> Call:
 
 
 def reconcile(framework_id: FrameworkId, tasks: Sequence[TaskId]) -> Iterator[Call]:
-    """Splits many tasks over several calls. Without tasks, one call asks for the state of all.
+    """Yield calls that reconcile these tasks in batches, or all tasks if none are given.
 
-    The calls name no agent: for an unknown task the answer is then UNKNOWN, which means that it
-    never ran. With an agent it would be GONE, as with Mesos, which does not exclude that it ran.
+    The calls name no agent, so an unknown task is reported as UNKNOWN, which means that it never
+    ran. With an agent it would be GONE, as in Mesos, which does not rule out that it ran.
     """
     for first in range(0, max(1, len(tasks)), RECONCILE_TASKS_MAX):
         call = _call(framework_id, Call.RECONCILE)
@@ -99,7 +99,7 @@ def reconcile(framework_id: FrameworkId, tasks: Sequence[TaskId]) -> Iterator[Ca
 
 
 def check(number: int, state: TaskState, task_ids: Iterable[TaskId]) -> StateCheck:
-    """Requests an update for each task whose state differs from `state`."""
+    """Return a check that requests an update for each task whose state differs from `state`."""
     return StateCheck(number=number, state=task_state_to_proto(state), task_ids=task_ids)
 
 
@@ -114,7 +114,7 @@ def acknowledge_operation(framework_id: FrameworkId, update: OperationUpdate) ->
 def reconcile_operations(
     framework_id: FrameworkId, operations: Sequence[OperationId]
 ) -> Iterator[Call]:
-    """Like `reconcile`, for operations."""
+    """Yield calls that reconcile operations, like `reconcile`."""
     for first in range(0, max(1, len(operations)), RECONCILE_TASKS_MAX):
         call = _call(framework_id, Call.RECONCILE_OPERATIONS)
         call.reconcile_operations.SetInParent()
@@ -144,8 +144,8 @@ def teardown(framework_id: FrameworkId) -> Call:
     return _call(framework_id, Call.TEARDOWN)
 
 
-def checked(text: str) -> str:
-    """For texts that are kept for later calls. Raises ValueError: it is not valid UTF-8."""
+def require_utf8(text: str) -> str:
+    """Return a string that is stored for later calls. Raises ValueError if it is not UTF-8."""
     text.encode()
     return text
 

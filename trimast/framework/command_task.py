@@ -33,18 +33,18 @@ def command_task(
     ports: Sequence[int] = (),
     discovery: DiscoveryInfo | None = None,
 ) -> TaskInfo:
-    """A task that runs a command. Its agent is set when it is launched on an offer.
+    """Return a task that runs a command. Its agent is set when it is launched on an offer.
 
     Args:
         command: a string is a shell command; a list is a program and its arguments.
-        name: shown in listings; default: the id.
-        cpus_limit, mem_limit_mib: how much it may use at most; `math.inf` is unlimited. Default:
-            idle CPU time beyond `cpus`, but no more memory than `mem_mib`.
-        uris: fetched into its sandbox before it starts.
+        name: shown in listings; defaults to the id.
+        cpus_limit, mem_limit_mib: the most that the task may use; `math.inf` is unlimited. By
+            default it may use idle CPU time beyond `cpus`, but no more memory than `mem_mib`.
+        uris: fetched into the sandbox before the task starts.
         container: if it has an image, the command runs in that image.
-        ports: of the agent, out of `ports_in(offer.resources)`. The command finds them in PORT,
-            PORT1, PORT2, …
-        discovery: tells others what the task serves, such as Mesos-DNS.
+        ports: agent ports, chosen from `ports_in(offer.resources)`. They are passed to the command
+            in PORT, PORT1, PORT2, …
+        discovery: describes the task to service discovery systems such as Mesos-DNS.
     """
     own = {variable_of(position): str(port) for position, port in enumerate(ports)}
     variables = tuple({**own, **(environment or {})}.items())

@@ -17,14 +17,14 @@ from trimast.edge.leader_finder import LeaderAddress, LeaderFinder
 from trimast.edge.next_leader import next_leader
 from trimast.framework import calls
 from trimast.framework.callbacks import Callbacks
-from trimast.framework.delivery import Delivery, EventCame, LeaderMissing, Notice, StreamBroke
+from trimast.framework.delivery import Delivery, EventReceived, LeaderMissing, Notice, StreamClosed
 from trimast.framework.driver_settings import DriverSettings, framework_info
-from trimast.framework.ended_leaders import EndedLeaders
+from trimast.framework.ended_leaders import LeaderCrashDetector
 from trimast.framework.inbox import Inbox
 from trimast.framework.known_operations import KnownOperations
 from trimast.framework.known_tasks import KnownTasks
 from trimast.framework.launch import Launch
-from trimast.framework.launching import Launching
+from trimast.framework.launching import LaunchSender
 from trimast.framework.leader_search import search_leader
 from trimast.framework.subscription import Subscription
 from trimast.framework.subscription_state import SubscriptionState
@@ -40,24 +40,24 @@ from trimast.model.status_update import StatusUpdate
 from trimast.model.task import TaskInfo
 
 RECONNECT_FIRST_MS: Final = 20
-RECONNECT_MOST_MS: Final = 2_000
+RECONNECT_MAX_MS: Final = 2_000
 CLOSING_TIMEOUT_S: Final = 1.0
 
 
 class SchedulerDriver:
-    """Runs one framework. Use it with `async with`, which ends the framework, or await `run`.
+    """Runs one framework. Await `run`, or use `async with`, which tears it down on exit.
 
-    Calls return at once, also while no master leads. Launches, kills and acknowledgements are
-    repeated to each new leader until they have taken effect. Offers of an earlier leader are
-    `rescinded`, and can still be used by `launch`.
+    Calls never block, even while there is no leader. Launches, kills and acknowledgements are
+    retried with each new leader until they take effect. Offers of a previous leader are
+    `rescinded`, but can still be used by `launch`.
 
     Args:
         scheduler: an instance of your subclass of `Scheduler`.
-        framework: its description; a name alone gets a failover timeout of ten minutes.
-        masters: gRPC addresses, `host:port`, of any masters: a list, or a string with commas.
+        framework: a FrameworkInfo, or just a name, which gets a failover timeout of ten minutes.
+        masters: gRPC addresses (`host:port`) of any masters, as a list or a comma-separated string.
         framework_id: takes over the framework of another process, with its tasks.
-        acknowledge: False if you call `acknowledge` for each update with a uuid yourself.
-        random: randomises the delays of retries.
+        acknowledge: False if you call `acknowledge` yourself for each update that has a uuid.
+        random: the source of retry jitter.
     """
 
     def __init__(
@@ -80,8 +80,8 @@ class SchedulerDriver:
         )
         self._operations = KnownOperations(self._settings.updates_remembered_max)
         self._inbox: Inbox[Notice] = Inbox(self._settings.events_waiting_max)
-        # The driver chooses the id, so that a repeated subscription does not create a second
-        # framework if the first answer was lost.
+        # The driver chooses the id, so that a retried subscription does not create a second
+        # framework if the first response was lost.
         self._state = SubscriptionState(
             FrameworkId(framework_id or _new_id(self._info.name)),
             self._tasks,
@@ -89,7 +89,7 @@ class SchedulerDriver:
             self._random,
         )
         self._state.asks_for_all = framework_id is not None
-        self._launching = Launching(
+        self._launch_sender = LaunchSender(
             self._info,
             self._state,
             self._tasks,
@@ -103,12 +103,12 @@ class SchedulerDriver:
             self._state,
             self._tasks,
             self._operations,
-            self._launching,
+            self._launch_sender,
             acknowledges=acknowledge,
         )
         self._streams = 0
-        self._ended_leaders = EndedLeaders()
-        self._stop_asked = asyncio.Event()
+        self._crash_detector = LeaderCrashDetector()
+        self._stop_requested = asyncio.Event()
         self._keeps_tasks = False
         self._group: asyncio.TaskGroup | None = None
         self._running: asyncio.Task[None] | None = None
@@ -136,36 +136,40 @@ class SchedulerDriver:
         group: str | ExecutorInfo | None = None,
         operations: Iterable[Operation] = (),
     ) -> None:
-        """Launch `tasks` on offers of one agent. Resources that they do not use are declined.
+        """Launch `tasks` on offers of one agent, and decline the unused resources.
 
-        They run if the agent has room, also if an offer has expired, was rescinded, or came from an
-        earlier leader. The launch waits up to `DriverSettings.launch_wait_ms` for a leader, and is
-        sent again if that fails before it is committed. Tasks without room end as DROPPED, by a
-        status update with the reason.
+        The tasks run if the agent has capacity, even if an offer has expired, was rescinded, or
+        came from a previous leader. The launch waits up to `DriverSettings.launch_wait_ms` for a
+        leader, and is resent if the leader fails before committing it. Tasks that do not fit get a
+        DROPPED status update with the reason.
 
         Args:
-            tasks: get the offers' agent if they name none.
-            refuse_ms: for how long the declined resources are not offered again.
-            group: a name launches all tasks or none, and kills the others when one fails; they
-                share a directory, `group` in their sandboxes. Or an executor of the framework,
-                which receives all tasks at once.
-            operations: applied before the launch, see `reserve` and `create_volume`. Invalid ones
-                are skipped. Results show in the next offers; `tracked` ones also get updates. If a
-                failover loses the launch, its tasks end as UNKNOWN, since nothing is applied twice.
+            tasks: a task that names no agent gets the agent of the offers.
+            refuse_ms: how long the declined resources are not offered again.
+            group: a name launches the tasks atomically, and kills all when one fails; they share
+                the directory `group` in their sandboxes. A custom executor receives all tasks at
+                once.
+            operations: applied before the launch; see `reserve` and `create_volume`. Invalid
+                operations are skipped. Results appear in the next offers, and `tracked` operations
+                also get updates. Operations are never applied twice, so if a failover loses such a
+                launch, its tasks become UNKNOWN.
 
         Raises:
-            ValueError: no offer, offers of several agents, or a text that is not valid UTF-8.
+            ValueError: there is no offer, the offers are from several agents, or a string is not
+                valid UTF-8.
         """
         offers = (offers,) if isinstance(offers, Offer) else tuple(offers)
         agents = {offer.agent_id for offer in offers}
         if len(agents) != 1:
-            raise ValueError(f"launch on one or more offers of one agent, not of {len(agents)}")
+            raise ValueError(
+                f"a launch needs offers from exactly one agent, not from {len(agents)}"
+            )
         [agent_id] = agents
         placed = (task if task.agent_id else replace(task, agent_id=agent_id) for task in tasks)
         if isinstance(group, str):
             group = ExecutorInfo(ExecutorId(group), ExecutorKind.DEFAULT)
         offer_ids = tuple(dict.fromkeys(offer.offer_id for offer in offers))
-        self._launching.launch(
+        self._launch_sender.launch(
             Launch(offer_ids, agent_id, tuple(placed), refuse_ms, group, tuple(operations))
         )
 
@@ -175,7 +179,7 @@ class SchedulerDriver:
         """Decline offers. The same resources are not offered again for `refuse_ms`."""
         offers = (offers,) if isinstance(offers, Offer) else offers
         held = [o.offer_id for o in offers if self._state.offers.pop(o.offer_id, None)]
-        self._state.give_back(held, refuse_ms)
+        self._state.decline(held, refuse_ms)
 
     def revive(self) -> None:
         """Request offers again, including resources that were declined."""
@@ -183,44 +187,44 @@ class SchedulerDriver:
         self._state.send(calls.revive(self.framework_id))
 
     def suppress(self) -> None:
-        """Receive no more offers until `revive`, also from later leaders."""
+        """Stop receiving offers, even from later leaders, until `revive` is called."""
         self._state.is_suppressed = True
         self._state.send(calls.suppress(self.framework_id))
 
     def kill(self, task_id: str, *, grace_ms: int | None = None) -> None:
-        """Kill a task. Repeated to each new leader until the task has ended."""
-        called = calls.kill(self.framework_id, TaskId(task_id), grace_ms)
+        """Kill a task. The kill is retried with each new leader until the task terminates."""
+        encoded = calls.kill(self.framework_id, TaskId(task_id), grace_ms)
         self._tasks.kill(TaskId(task_id), grace_ms)
-        self._state.send(called)
+        self._state.send(encoded)
 
     def send_message(self, agent_id: AgentId, executor_id: str, data: bytes) -> None:
         """Send a message to an executor. Delivery is not guaranteed."""
-        called = calls.message(self.framework_id, agent_id, ExecutorId(executor_id), data)
-        self._state.send(called)
+        encoded = calls.message(self.framework_id, agent_id, ExecutorId(executor_id), data)
+        self._state.send(encoded)
 
     def shut_executor_down(self, agent_id: AgentId, executor_id: str) -> None:
-        """Shut down an executor with all its tasks. Not repeated if the request is lost."""
-        called = calls.shutdown(self.framework_id, agent_id, ExecutorId(executor_id))
-        self._state.send(called)
+        """Shut down an executor and all its tasks. A lost request is not retried."""
+        encoded = calls.shutdown(self.framework_id, agent_id, ExecutorId(executor_id))
+        self._state.send(encoded)
 
     def reconcile(self, task_ids: Iterable[str] = ()) -> None:
-        """Request status updates of these tasks; without arguments, of all tasks.
+        """Request status updates for these tasks, or for all tasks if none are given.
 
-        The driver does this by itself after each reconnect.
+        The driver does this automatically after each reconnect.
         """
-        wanted = [TaskId(calls.checked(task_id)) for task_id in task_ids]
+        wanted = [TaskId(calls.require_utf8(task_id)) for task_id in task_ids]
         self._tasks.asked_for(wanted)
         if not wanted:
-            self._state.ask_for_all()
+            self._state.reconcile_all()
         elif self.is_subscribed:
-            self._state.ask(wanted)
+            self._state.reconcile(wanted)
 
     def reconcile_operations(self, operation_ids: Iterable[str] = ()) -> None:
-        """Request updates of these operations; without arguments, of all unacknowledged ones.
+        """Request updates for these operations, or for all unacknowledged ones if none are given.
 
-        The driver does this by itself after each reconnect, for operations that it started.
+        The driver does this automatically after each reconnect, for operations that it started.
         """
-        wanted = [OperationId(calls.checked(operation_id)) for operation_id in operation_ids]
+        wanted = [OperationId(calls.require_utf8(operation_id)) for operation_id in operation_ids]
         self._operations.asked_for(wanted)
         if not wanted:
             self._operations.asked_for_all()
@@ -228,7 +232,7 @@ class SchedulerDriver:
             self._state.send(call)
 
     def acknowledge_operation(self, update: OperationUpdate) -> None:
-        """Like `acknowledge`, for an operation."""
+        """Acknowledge an operation update. Only needed with `acknowledge=False`."""
         if update.uuid:
             self._operations.acknowledged(update.uuid)
             self._state.send(calls.acknowledge_operation(self.framework_id, update))
@@ -248,35 +252,35 @@ class SchedulerDriver:
                 framework and its tasks are removed.
         """
         self._keeps_tasks = failover
-        self._stop_asked.set()
+        self._stop_requested.set()
         self._inbox.close()
 
     async def stopped(self) -> None:
         """Wait until `stop` is called."""
-        await self._stop_asked.wait()
+        await self._stop_requested.wait()
 
     async def run(self) -> None:
         """Run the framework until `stop` is called.
 
         Raises:
             FrameworkRefused: the leader rejects this framework permanently.
-            NoLeader: no master led within `DriverSettings.leader_timeout_ms`, or long enough to
+            NoLeader: no leader was found within `DriverSettings.leader_timeout_ms`, or in time to
                 receive the teardown.
-            Unanswered: no leader has answered the teardown.
+            Unanswered: no leader responded to the teardown.
         """
-        assert not self._streams, "a driver runs once"
+        assert not self._streams, "a driver can run only once"
         finder = LeaderFinder(self._addresses, random=self._random)
         try:
             async with asyncio.TaskGroup() as group:
                 following = group.create_task(self._stay_subscribed(finder))
                 while (notice := await self._inbox.take()) is not None:
                     await self._delivery.deliver(notice)
-                await self._say_goodbye(finder)
+                await self._unsubscribe(finder)
                 following.cancel()
         except BaseExceptionGroup as failures:
             raise failures.exceptions[0] from None
         finally:
-            self._launching.close()
+            self._launch_sender.close()
             self._state.lose()
             await finder.close()
 
@@ -295,9 +299,9 @@ class SchedulerDriver:
         """Tear down the framework, unless `stop(failover=True)` was called."""
         assert self._group is not None
         assert self._running is not None
-        if not self._stop_asked.is_set():
+        if not self._stop_requested.is_set():
             self.stop()
-        # Also after a cancellation, as by Ctrl-C: no task should keep running.
+        # Wait even after a cancellation such as Ctrl-C, so that no task is left running.
         await asyncio.wait([self._running])
         is_own = isinstance(error, Exception)
         try:
@@ -307,10 +311,10 @@ class SchedulerDriver:
                 raise failures.exceptions[0] from None
 
     async def _stay_subscribed(self, finder: LeaderFinder) -> None:
-        """Subscribe to one leader after the other."""
+        """Subscribe to each successive leader."""
         failures = epoch_min = 0
         lost_ms = monotonic_ms()
-        while not self._stop_asked.is_set():
+        while not self._stop_requested.is_set():
             leader = await search_leader(
                 finder, self._settings, lost_ms, epoch_min, self._leader_missing
             )
@@ -320,10 +324,10 @@ class SchedulerDriver:
             else:
                 failures += 1
             delay_ms = retry_delay_ms(
-                max(failures, self._ended_leaders.count),
+                max(failures, self._crash_detector.count),
                 self._random,
                 first_ms=RECONNECT_FIRST_MS,
-                most_ms=RECONNECT_MOST_MS,
+                most_ms=RECONNECT_MAX_MS,
             )
             await asyncio.sleep(delay_ms / 1000)
 
@@ -331,7 +335,7 @@ class SchedulerDriver:
         self._inbox.put_own(LeaderMissing(why))
 
     async def _follow(self, finder: LeaderFinder, leader: LeaderAddress) -> bool:
-        """Serve one stream until it ends. Returns False if no event was received."""
+        """Serve one stream until it closes. Return False if no event was received."""
         self._streams += 1
         subscribe = calls.subscribe(
             self.framework_id, self._info, suppressed=self._state.is_suppressed
@@ -344,23 +348,23 @@ class SchedulerDriver:
                 if watching is None:
                     leaving = _leave_for_next_leader(stream, finder, leader)
                     watching = group.create_task(leaving)
-                await self._inbox.put(EventCame(stream, event))
+                await self._inbox.put(EventReceived(stream, event))
             if watching is not None:
                 watching.cancel()
-        self._ended_leaders.judge(leader, stream)
-        await self._inbox.put(StreamBroke(stream))
+        self._crash_detector.record(leader, stream)
+        await self._inbox.put(StreamClosed(stream))
         return watching is not None
 
-    async def _say_goodbye(self, finder: LeaderFinder) -> None:
+    async def _unsubscribe(self, finder: LeaderFinder) -> None:
         stream = self._state.live
         if self._keeps_tasks:
             if stream is not None:
-                await _at_most(stream.all_sent())
+                await _wait_briefly(stream.all_sent())
             return
         if not self._streams:
             return  # It never subscribed, so there is nothing to tear down.
         if stream is not None and self._state.send(calls.teardown(self.framework_id)):
-            await _at_most(stream.ended())
+            await _wait_briefly(stream.ended())
             if stream.end is not None and stream.end.closed:
                 return
         await tear_down(finder, self.framework_id, self._settings.teardown_timeout_ms)
@@ -370,10 +374,10 @@ async def _leave_for_next_leader(
     stream: Subscription, finder: LeaderFinder, leader: LeaderAddress
 ) -> None:
     later = await next_leader(finder, stream.heartbeats, leader)
-    stream.close(f"{later.master_id} leads by now")
+    stream.close(f"{later.master_id} is now the leader")
 
 
-async def _at_most(waiting: Awaitable[object]) -> None:
+async def _wait_briefly(waiting: Awaitable[object]) -> None:
     with contextlib.suppress(TimeoutError):
         await asyncio.wait_for(waiting, CLOSING_TIMEOUT_S)
 

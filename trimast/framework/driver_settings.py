@@ -11,35 +11,43 @@ FAILOVER_TIMEOUT_DEFAULT_MS: Final = 10 * 60 * 1000
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DriverSettings:
     leader_timeout_ms: int | None = None
-    """How long to search for a leader, at the start and after each loss. None: without limit."""
+    """How long to search for a leader, initially and after each loss. None means no limit."""
     launch_wait_ms: int = 120_000
-    """How long a launch waits while no master leads. After that, its tasks end as DROPPED, or as
-    UNKNOWN if an earlier leader has received them."""
+    """How long a launch waits while there is no leader.
+
+    After that, its tasks become DROPPED, or UNKNOWN if a previous leader received them.
+    """
     launches_kept_max: int = 50_000
-    """Number of tasks without an update whose launches are kept, to send them again if the leader
-    fails. Beyond it, the oldest are not kept: if they are lost, they end as UNKNOWN."""
+    """Maximum number of tasks without an update whose launches are kept for resending.
+
+    Beyond it, the oldest are evicted, and become UNKNOWN if a failover loses them.
+    """
     leader_missing_ms: int = 5_000
     """How long to search for a leader before `Scheduler.not_subscribed` is called."""
     teardown_timeout_ms: int = 10_000
     """How long to try to send the teardown to a leader."""
-    silent_intervals_max: int = 3
+    missed_heartbeats_max: int = 3
     """Missed heartbeats after which the driver looks for another leader. At least 2."""
     first_event_timeout_ms: int = 10_000
-    """Timeout for the leader's answer to a subscription."""
+    """Timeout for the leader's response to a subscription."""
     reconcile_first_ms: int = 1_000
-    """Delay before unanswered reconciliation requests are repeated; doubles each time."""
-    reconcile_most_ms: int = 30_000
+    """Initial delay of the exponential backoff for unanswered reconciliation requests."""
+    reconcile_max_ms: int = 30_000
     events_waiting_max: int = 1_000
     """Events buffered for the callbacks. Beyond it, the driver stops reading from the leader."""
     calls_waiting_max: int = 50_000
-    """Unsent calls, beyond which the driver drops the connection and looks for a leader. While no
-    master leads, the tasks of further launches end as DROPPED."""
+    """Maximum number of unsent calls, beyond which the driver reconnects.
+
+    While there is no leader, the tasks of launches beyond this limit become DROPPED.
+    """
     updates_remembered_max: int = 65_536
-    """Number of status updates and ended tasks that are remembered, to detect duplicates."""
+    """Number of status updates and terminated tasks that are remembered to detect duplicates."""
 
     def __post_init__(self) -> None:
-        if self.silent_intervals_max < 2:
-            raise ValueError("silent_intervals_max must be at least 2: a heartbeat may be late")
+        if self.missed_heartbeats_max < 2:
+            raise ValueError(
+                "missed_heartbeats_max must be at least 2, because a heartbeat may be late"
+            )
         for name in (
             "launches_kept_max",
             "events_waiting_max",
@@ -51,10 +59,10 @@ class DriverSettings:
 
 
 def framework_info(framework: FrameworkInfo | str) -> FrameworkInfo:
-    """Defaults for a framework of which only the name is given.
+    """Return the FrameworkInfo, using defaults if only a name is given.
 
-    Its failover timeout is ten minutes. Tasks on unreachable agents are reported as UNREACHABLE
-    and not as LOST.
+    The default failover timeout is ten minutes, and tasks on unreachable agents are reported as
+    UNREACHABLE instead of LOST.
     """
     if isinstance(framework, FrameworkInfo):
         return framework

@@ -1,36 +1,40 @@
-"""Ends a framework whose calls may be the reason why leaders end."""
+"""Stops a framework whose calls may be crashing the leaders."""
 
 from typing import Final
 
 from trimast.edge.leader_finder import LeaderAddress
 from trimast.framework.subscription import StreamEnd, Subscription
 
-ENDED_MAX: Final = 5
-"""More than for a single request: a driver cannot tell its own calls from those of others, which
-may end the same leaders. The growing delays between subscriptions keep the others apart from it."""
+LEADER_CRASHES_MAX: Final = 5
+"""Consecutive leader failures after which the driver gives up.
+
+This is higher than the limit for a single request, because the calls of other frameworks may be the
+cause. Exponential backoff between subscriptions separates their effects.
+"""
 
 
-class EndedLeaders:
-    """Leaders that have ended one after the other before they had handled the repeated calls."""
+class LeaderCrashDetector:
+    """Counts consecutive leaders that failed before handling the retried calls."""
 
     def __init__(self) -> None:
         self._ids: dict[int, str] = {}
-        """By epoch: a leader that only lost the connection counts once."""
+        """Leader ids by epoch, so that a leader that only lost the connection counts once."""
 
     @property
     def count(self) -> int:
         return len(self._ids)
 
-    def judge(self, leader: LeaderAddress, stream: Subscription) -> None:
-        """Make the end of `stream` a refusal if the calls must not be repeated again."""
+    def record(self, leader: LeaderAddress, stream: Subscription) -> None:
+        """Record a closed stream, and mark it as refused if the calls must not be retried again."""
         assert stream.end is not None
         if stream.has_settled:
             self._ids.clear()
         elif stream.end.lost:
             self._ids[leader.epoch] = leader.master_id
-        if self.count >= ENDED_MAX:
+        if self.count >= LEADER_CRASHES_MAX:
             stream.end = StreamEnd(
-                f"{self.count} leaders ended as soon as they got the calls of this framework"
-                f" ({', '.join(self._ids.values())}); look into their logs for the reason",
+                f"{self.count} leaders failed as soon as they received the calls of this "
+                f"framework ({', '.join(self._ids.values())}); check their logs for the "
+                "cause",
                 refused=True,
             )

@@ -1,4 +1,4 @@
-"""Keeps an executor subscribed to its agent, and repeats unacknowledged statuses."""
+"""Keeps an executor subscribed to its agent, and retries unacknowledged status updates."""
 
 import asyncio
 import contextlib
@@ -19,41 +19,41 @@ from trimast.edge.mesos.json_writing import message_to_json
 from trimast.edge.mesos.recordio import RecordReader
 from trimast.edge.wire.status_codec import task_state_to_proto
 from trimast.edge.wire.task_codec import task_info_from_proto
-from trimast.framework.callbacks import Done, done
+from trimast.framework.callbacks import Done, maybe_await
 from trimast.model.ids import ExecutorId, FrameworkId, TaskId
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
 
 PATH: Final = "/api/v1/executor"
 RETRY_S: Final = 0.25
-AGENT_AWAY_MS: Final = 15 * 60 * 1000
+AGENT_RECOVERY_TIMEOUT_MS: Final = 15 * 60 * 1000
 """How long executors wait for a stopped agent before they exit."""
 LAST_STATUSES_MS: Final = 5_000
 """How long an executor waits for acknowledgements of its last statuses before it exits."""
 
-AGENT_ENDS_MAX: Final = 2
-"""A request may be the reason why the agent ended. After so many, it is not sent again."""
+AGENT_CRASHES_MAX: Final = 2
+"""Agent crashes after which a request is no longer retried, since it may be their cause."""
 
 _MS_IN_NS: Final = 1_000_000
 
 
 class NoAgent(Exception):
-    """The agent refuses this executor, did not come back in time, or ends at each of its calls."""
+    """The agent rejected this executor, did not return in time, or crashes on each of its calls."""
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class ExecutorEnvironment:
     """The variables that the agent sets in the executor's environment."""
 
     url: str
     framework_id: FrameworkId
     executor_id: ExecutorId
     token: str
-    is_lasting: bool
+    is_checkpointed: bool
 
     @classmethod
     def of(cls, environment: Mapping[str, str]) -> "Surroundings":
-        """Raises NoAgent: it was not started by an agent."""
+        """Parse the environment. Raises NoAgent if no agent started this process."""
         try:
             return cls(
                 f"http://{environment['MESOS_AGENT_ENDPOINT']}{PATH}",
@@ -63,14 +63,16 @@ class Surroundings:
                 environment.get("MESOS_CHECKPOINT") == "1",
             )
         except KeyError as error:
-            raise NoAgent(f"an agent starts executors, and it sets {error.args[0]}") from None
+            raise NoAgent(
+                f"{error.args[0]} is not set; executors must be started by an agent"
+            ) from None
 
 
 class Executor:
-    """Override the callbacks that you need. They are called one at a time, in the order of events.
+    """The base class of executors. Override the callbacks that you need.
 
-    Start an asyncio task for long work: a callback delays those after it. An exception in a
-    callback ends `ExecutorDriver.run`, which raises it.
+    Callbacks run one at a time, in event order, so start an asyncio task for long work. An
+    exception in a callback propagates out of `ExecutorDriver.run`.
     """
 
     def launch(self, driver: "ExecutorDriver", task: TaskInfo) -> Done:
@@ -78,19 +80,19 @@ class Executor:
         return None
 
     def kill(self, driver: "ExecutorDriver", task_id: TaskId, grace_ms: int | None) -> Done:
-        """End the task and report it KILLED. May be called repeatedly, also after its end.
+        """Stop the task and report it KILLED. May be called repeatedly, even after it has exited.
 
         Args:
-            grace_ms: time to end; None: as in the task's own kill policy.
+            grace_ms: the grace period, or None to use the task's own kill policy.
         """
         return None
 
     def message(self, driver: "ExecutorDriver", data: bytes) -> Done:
-        """A message from the framework."""
+        """Handle a message from the framework."""
         return None
 
     def shutdown(self, driver: "ExecutorDriver") -> Done:
-        """End all tasks. `run` returns next; the agent kills a process that does not exit."""
+        """Stop all tasks. `run` then returns, and the agent kills a process that does not exit."""
         return None
 
 
@@ -103,7 +105,9 @@ class ExecutorDriver:
 
     def __init__(self, executor: Executor, environment: Mapping[str, str] | None = None) -> None:
         self._executor = executor
-        self._where = Surroundings.of(os.environ if environment is None else environment)
+        self._environment = ExecutorEnvironment.of(
+            os.environ if environment is None else environment
+        )
         self._unacknowledged: dict[bytes, mesos_pb2.TaskStatus] = {}
         self._unsent: dict[bytes, None] = {}
         self._tasks: dict[str, mesos_pb2.TaskInfo] = {}
@@ -113,15 +117,15 @@ class ExecutorDriver:
         self._settled.set()
         self._is_stopping = asyncio.Event()
         self._is_subscribed = False
-        self._agent_ends = 0
+        self._agent_crashes = 0
 
     @property
     def framework_id(self) -> FrameworkId:
-        return self._where.framework_id
+        return self._environment.framework_id
 
     @property
     def executor_id(self) -> ExecutorId:
-        return self._where.executor_id
+        return self._environment.executor_id
 
     def update(
         self,
@@ -132,8 +136,10 @@ class ExecutorDriver:
         data: bytes = b"",
         healthy: bool | None = None,
     ) -> None:
-        """Report the state of a task. Repeated, in order, until a master has committed it, also
-        over restarts of the agent."""
+        """Report the state of a task.
+
+        Updates are retried in order, even across agent restarts, until a master commits them.
+        """
         status = mesos_pb2.TaskStatus(
             task_id=mesos_pb2.TaskID(value=task_id),
             state=task_state_to_proto(state),
@@ -163,16 +169,17 @@ class ExecutorDriver:
         self._is_stopping.set()
 
     async def run(self) -> None:
-        """
+        """Run the executor until it is stopped.
+
         Raises:
-            NoAgent: the agent refuses this executor, or did not come back in time.
+            NoAgent: the agent rejected this executor, or did not return in time.
         """
         try:
             async with aiohttp.ClientSession() as session, asyncio.TaskGroup() as group:
                 following = group.create_task(self._stay_subscribed(session))
                 sending = group.create_task(self._keep_sending(session))
                 await self._is_stopping.wait()
-                # The agent detects the end of tasks whose last status was not acknowledged.
+                # The agent detects the exit of tasks whose last status was not acknowledged.
                 with contextlib.suppress(TimeoutError):
                     await asyncio.wait_for(self._settled.wait(), LAST_STATUSES_MS / 1000)
                 following.cancel()
@@ -203,28 +210,30 @@ class ExecutorDriver:
                 lost_ms = monotonic_ms()
             except (aiohttp.ClientError, ConnectionError, TimeoutError) as error:
                 if not self._is_subscribed:
-                    self._unanswered(error)
+                    self._on_no_response(error)
             was_subscribed, self._is_subscribed = self._is_subscribed, False
             if was_subscribed:
                 lost_ms = monotonic_ms()
-            if monotonic_ms() - lost_ms > (AGENT_AWAY_MS if self._where.is_lasting else 0):
+            if monotonic_ms() - lost_ms > (
+                AGENT_RECOVERY_TIMEOUT_MS if self._environment.is_checkpointed else 0
+            ):
                 raise NoAgent("the agent did not come back in time")
             await asyncio.sleep(RETRY_S)
 
     async def _follow(self, session: aiohttp.ClientSession) -> None:
-        """Serve one stream until it ends."""
+        """Serve one stream until it closes."""
         call = self._call(Call.SUBSCRIBE)
         call.subscribe.SetInParent()
         call.subscribe.unacknowledged_tasks.extend(self._tasks.values())
         for status in self._unacknowledged.values():
             call.subscribe.unacknowledged_updates.add().status.CopyFrom(status)
-        said_already = list(self._unacknowledged)
-        no_end = aiohttp.ClientTimeout(total=None, sock_connect=5)
-        async with self._post(session, call, no_end) as response:
+        resent = list(self._unacknowledged)
+        no_timeout = aiohttp.ClientTimeout(total=None, sock_connect=5)
+        async with self._post(session, call, no_timeout) as response:
             if response.status != 200:
                 await self._raise_if_refused(response)
                 return
-            for number in said_already:
+            for number in resent:
                 self._unsent.pop(number, None)
             records = RecordReader()
             async for data in response.content.iter_any():
@@ -235,7 +244,7 @@ class ExecutorDriver:
         match event.type:
             case Event.SUBSCRIBED:
                 self._is_subscribed = True
-                self._agent_ends = 0
+                self._agent_crashes = 0
                 self._to_send.set()
             case Event.LAUNCH:
                 await self._launch(event.launch.task)
@@ -247,9 +256,9 @@ class ExecutorDriver:
             case Event.ACKNOWLEDGED:
                 self._acknowledged(event.acknowledged)
             case Event.MESSAGE:
-                await done(self._executor.message(self, event.message.data))
+                await maybe_await(self._executor.message(self, event.message.data))
             case Event.SHUTDOWN:
-                await done(self._executor.shutdown(self))
+                await maybe_await(self._executor.shutdown(self))
                 self.stop()
             case Event.ERROR:
                 raise NoAgent(event.error.message)
@@ -258,13 +267,13 @@ class ExecutorDriver:
 
     async def _launch(self, task: mesos_pb2.TaskInfo) -> None:
         self._tasks[task.task_id.value] = task
-        await done(self._executor.launch(self, task_info_from_proto(task)))
+        await maybe_await(self._executor.launch(self, task_info_from_proto(task)))
 
     async def _kill(self, kill: Event.Kill) -> None:
         policy = kill.kill_policy
         has_grace = policy.HasField("grace_period")
         grace_ms = policy.grace_period.nanoseconds // _MS_IN_NS if has_grace else None
-        await done(self._executor.kill(self, TaskId(kill.task_id.value), grace_ms))
+        await maybe_await(self._executor.kill(self, TaskId(kill.task_id.value), grace_ms))
 
     def _acknowledged(self, acknowledged: Event.Acknowledged) -> None:
         self._tasks.pop(acknowledged.task_id.value, None)
@@ -282,7 +291,7 @@ class ExecutorDriver:
                     await asyncio.sleep(RETRY_S)
 
     async def _send_next(self, session: aiohttp.ClientSession) -> bool:
-        """Returns False if it did not arrive. Statuses go first and are kept until acknowledged."""
+        """Send one status, or else one message. Return False if it was not accepted."""
         if self._unsent:
             number = next(iter(self._unsent))
             call = self._call(Call.UPDATE)
@@ -297,27 +306,29 @@ class ExecutorDriver:
                     await self._raise_if_refused(response)
                     return False
         except (aiohttp.ClientError, ConnectionError, TimeoutError) as error:
-            self._unanswered(error)
+            self._on_no_response(error)
             return False
-        self._agent_ends = 0
+        self._agent_crashes = 0
         if number is not None:
             self._unsent.pop(number, None)
         return True
 
-    def _unanswered(self, error: Exception) -> None:
-        """Raises NoAgent if the agent has ended repeatedly while it handled a call, which may have
-        been the reason. Statuses are part of the next subscription."""
+    def _on_no_response(self, error: Exception) -> None:
+        """Raise NoAgent if the agent has repeatedly crashed while handling a call.
+
+        Unacknowledged statuses are part of the next subscription.
+        """
         if isinstance(error, aiohttp.ClientConnectorError | TimeoutError):
             return  # It was not sent, or the agent is only slow.
-        self._agent_ends += 1
-        if self._agent_ends >= AGENT_ENDS_MAX:
+        self._agent_crashes += 1
+        if self._agent_crashes >= AGENT_CRASHES_MAX:
             raise NoAgent(
-                f"the agent has ended {self._agent_ends} times while it handled a call of this"
-                " executor; look into its log for the reason"
+                f"the agent crashed {self._agent_crashes} times while handling a call of "
+                "this executor; check its log for the cause"
             )
 
     async def _raise_if_refused(self, response: aiohttp.ClientResponse) -> None:
-        """A restarting agent may not know this executor yet, which is no refusal."""
+        """Raise NoAgent, unless the status means that the agent is still restarting."""
         if response.status in {403, 503}:
             return
         raise NoAgent(f"{response.status}: {await response.text()}")
@@ -326,10 +337,10 @@ class ExecutorDriver:
         self, session: aiohttp.ClientSession, call: Call, timeout: aiohttp.ClientTimeout
     ) -> "aiohttp.client._RequestContextManager":
         headers = {"Content-Type": "application/json", "Accept": "application/json"}
-        if self._where.token:
-            headers["Authorization"] = f"Bearer {self._where.token}"
+        if self._environment.token:
+            headers["Authorization"] = f"Bearer {self._environment.token}"
         body = message_to_json(call)
-        return session.post(self._where.url, data=body, headers=headers, timeout=timeout)
+        return session.post(self._environment.url, data=body, headers=headers, timeout=timeout)
 
     def _call(self, kind: "Call.Type.ValueType") -> Call:
         return Call(

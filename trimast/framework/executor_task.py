@@ -17,7 +17,7 @@ def executor(
     mem_mib: float = 32,
     environment: Mapping[str, str] | None = None,
 ) -> ExecutorInfo:
-    """A custom executor. Use an identical one for all tasks that it should run.
+    """Return a custom executor. All tasks that it should run must use an identical one.
 
     Args:
         command: a string is a shell command; a list is a program and its arguments.
@@ -41,7 +41,7 @@ def executor_task(
     mem_mib: float = 32,
     name: str = "",
 ) -> TaskInfo:
-    """A task for a custom executor. Its agent is set when it is launched on an offer.
+    """Return a task for a custom executor. Its agent is set when it is launched on an offer.
 
     Args:
         data: passed to the executor.

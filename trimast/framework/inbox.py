@@ -1,4 +1,4 @@
-"""Queue of events for the scheduler's callbacks: bounded for those of the leader only."""
+"""The event queue of the scheduler's callbacks. Only the leader's events are bounded."""
 
 import asyncio
 from collections import deque
@@ -18,7 +18,7 @@ class Inbox(Generic[ItemT]):
         self._is_closed = False
 
     async def put(self, item: ItemT) -> None:
-        """Add an event of the leader; waits while the queue is full."""
+        """Add an event from the leader, waiting while the queue is full."""
         while len(self._items) >= self._items_max and not self._is_closed:
             self._has_room.clear()
             await self._has_room.wait()
@@ -31,7 +31,7 @@ class Inbox(Generic[ItemT]):
         self._changed.set()
 
     async def take(self) -> ItemT | None:
-        """The next event; None after `close`, also if events are left."""
+        """Return the next event, or None after `close`, even if events remain."""
         while not self._is_closed:
             if self._own:
                 return self._own.popleft()

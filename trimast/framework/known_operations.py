@@ -1,4 +1,4 @@
-"""Tracks operations, so that the scheduler receives the end of each exactly once."""
+"""Tracks operations, so that the scheduler receives each terminal update exactly once."""
 
 from collections.abc import Iterable
 
@@ -8,14 +8,15 @@ from trimast.model.operation_update import OperationState, OperationUpdate
 
 
 class KnownOperations:
-    """
+    """The open operations of a framework, and their recent updates.
+
     Args:
-        heard_max: number of remembered updates, to detect duplicates.
+        remembered_max: the number of updates that are remembered to detect duplicates.
     """
 
-    def __init__(self, heard_max: int) -> None:
-        self._heard_max = heard_max
-        self._heard: dict[bytes, bool] = {}
+    def __init__(self, remembered_max: int) -> None:
+        self._remembered_max = remembered_max
+        self._seen: dict[bytes, bool] = {}
         """Whether each update was acknowledged."""
         self._open: dict[OperationId, None] = {}
         self._asks_for_all = False
@@ -37,32 +38,32 @@ class KnownOperations:
         self._asks_for_all = True
 
     def take(self, update: OperationUpdate) -> bool:
-        """Record an update. Returns whether the scheduler should receive it."""
+        """Record an update, and return whether the scheduler should receive it."""
         if update.uuid:
-            is_news = update.uuid not in self._heard
+            is_new = update.uuid not in self._seen
             self._remember(update.uuid, is_acknowledged=self.is_acknowledged(update.uuid))
         else:
-            is_news = update.operation_id in self._open or self._asks_for_all
+            is_new = update.operation_id in self._open or self._asks_for_all
         if update.state.is_terminal:
             self._open.pop(update.operation_id, None)
-        return is_news
+        return is_new
 
     def acknowledged(self, uuid: bytes) -> None:
         self._remember(uuid, is_acknowledged=True)
 
     def is_acknowledged(self, uuid: bytes) -> bool:
-        return self._heard.get(uuid, False)
+        return self._seen.get(uuid, False)
 
     def _remember(self, uuid: bytes, *, is_acknowledged: bool) -> None:
-        self._heard[uuid] = is_acknowledged
-        while len(self._heard) > self._heard_max:
-            del self._heard[next(iter(self._heard))]
+        self._seen[uuid] = is_acknowledged
+        while len(self._seen) > self._remembered_max:
+            del self._seen[next(iter(self._seen))]
 
 
-def dropped(
+def make_dropped_updates(
     framework_id: FrameworkId, agent_id: AgentId, operations: Iterable[Operation], why: str
 ) -> list[OperationUpdate]:
-    """Updates for operations that no leader has received."""
+    """Return DROPPED updates for operations that no leader has received."""
     return [
         OperationUpdate(framework_id, operation.operation_id, agent_id, OperationState.DROPPED, why)
         for operation in operations

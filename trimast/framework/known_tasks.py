@@ -14,8 +14,10 @@ from trimast.model.status_update import StatusReason, StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 
 LOSSES_MAX: Final = 20
-"""Leaders that may end while they have the launch of a task. Perhaps they end because of it, so the
-scheduler decides what to do next."""
+"""How often a launch may be lost with a leader before the scheduler is told.
+
+The launch may be what crashes the leaders, so the scheduler decides what to do next.
+"""
 MAY_RETURN: Final = frozenset({TaskState.LOST, TaskState.GONE, TaskState.UNKNOWN})
 """Terminal states that a master infers itself. The task may still turn out to be running."""
 
@@ -26,7 +28,7 @@ class Verdict(Enum):
     DELIVER = auto()
     KNOWN = auto()
     """Not passed to the scheduler, but acknowledged if it has a uuid."""
-    AGAIN = auto()
+    DUPLICATE = auto()
     """A duplicate: acknowledged again if the first one was acknowledged."""
     LAUNCH_LOST = auto()
     """No leader will ever start the task, unless its launch is sent again."""
@@ -34,10 +36,11 @@ class Verdict(Enum):
 
 @dataclass(slots=True)
 class _OpenTask:
-    """
+    """A task without a terminal update.
+
     Attributes:
-        stream: number of the stream on which it was launched; 0 if another process launched it,
-            or if no master leads.
+        stream: the number of the stream on which it was launched; 0 if another process launched it,
+            or if there was no leader.
         losses: how often its launch was lost.
     """
 
@@ -73,11 +76,12 @@ class _Recent(Generic[KeyT, ValueT]):
 
 
 class KnownTasks:
-    """
+    """The open and recently terminated tasks of a framework.
+
     Args:
-        remembered_max: number of updates and ended tasks that are remembered, to detect
+        remembered_max: the number of updates and terminated tasks that are remembered to detect
             duplicates.
-        launches_max: number of tasks without an update whose launches are kept.
+        launches_max: the number of tasks without an update whose launches are kept.
     """
 
     def __init__(self, remembered_max: int, launches_max: int) -> None:
@@ -96,14 +100,14 @@ class KnownTasks:
 
     @property
     def kills(self) -> dict[TaskId, int | None]:
-        """Kills to repeat, for tasks that have not ended: grace period in ms by task."""
+        """The kills to retry: the grace period in milliseconds for each task that is still open."""
         return dict(self._kills)
 
     def launched(self, launch: Launch, stream: int) -> None:
         for task_id in (task.task_id for task in launch.tasks):
             self._open[task_id] = _OpenTask(stream)
             self._ended.drop(task_id)
-            # A reconciliation answer about an earlier task of this id does not concern the new one.
+            # A reconciliation response about an earlier task with this id does not apply.
             self._unanswered.pop(task_id, None)
             self._asked_for.discard(task_id)
             self._kills.pop(task_id, None)
@@ -119,7 +123,7 @@ class KnownTasks:
                     self._launches.put(task.task_id, part)
 
     def launch_of(self, task_id: TaskId) -> Launch | None:
-        """What to send again if the launch of this task was lost."""
+        """Return the launch to resend if the launch of this task was lost."""
         return self._launches.get(task_id)
 
     def forget_launches(self) -> None:
@@ -134,18 +138,18 @@ class KnownTasks:
             self._kills[task_id] = grace_ms
 
     def asked_for(self, task_ids: Iterable[TaskId]) -> None:
-        """The scheduler requested these states, and receives them even if they have not changed."""
+        """Record that the scheduler requested these states, so it gets them even if unchanged."""
         self._asked_for.update(task_ids)
 
     def begin_reconciliation(self) -> None:
-        """After a reconnect, the state of every open task is unconfirmed until an update comes."""
+        """Mark every open task as unconfirmed after a reconnect, until it gets an update."""
         self._unanswered = dict.fromkeys([*self._open, *sorted(self._asked_for)])
 
     def unanswered(self) -> list[TaskId]:
         return list(self._unanswered)
 
-    def believed(self) -> dict[TaskState, list[TaskId]]:
-        """Unconfirmed tasks by their last state, without those that the scheduler asked for."""
+    def unconfirmed_by_state(self) -> dict[TaskState, list[TaskId]]:
+        """Group unconfirmed tasks by last known state, except those the scheduler requested."""
         by_state: dict[TaskState, list[TaskId]] = {}
         for task_id in self._unanswered:
             task = self._open.get(task_id)
@@ -154,9 +158,9 @@ class KnownTasks:
         return by_state
 
     def confirmed(self, task_ids: Iterable[TaskId]) -> None:
-        """The leader has sent all updates that were new for these tasks.
+        """Record that the leader has sent all new updates for these tasks.
 
-        About a launch that waits for its turn it says nothing, so it is asked for those again.
+        The leader reports nothing about a queued launch, so those tasks are reconciled again.
         """
         for task_id in task_ids:
             if task_id not in self._asked_for and self._launches.get(task_id) is None:
@@ -176,7 +180,7 @@ class KnownTasks:
         """
         if update.uuid:
             if self._acknowledged.get(update.uuid) is not None:
-                return Verdict.AGAIN
+                return Verdict.DUPLICATE
             self._acknowledged.put(update.uuid, False)
         task_id, task = update.task_id, self._open.get(update.task_id)
         if task is None:
@@ -184,57 +188,65 @@ class KnownTasks:
         is_wanted = task_id in self._asked_for
         if _is_unknown(update) and self._launches.get(task_id) is not None:
             if task.stream == stream:
-                return Verdict.KNOWN  # Answered before the leader received the launch.
+                return Verdict.KNOWN  # The response predates the leader's receipt of the launch.
             if task.losses < LOSSES_MAX:
                 task.losses += 1
                 return Verdict.LAUNCH_LOST
-        if _is_answer(update) and _ends(update) and task.stream == stream and not is_wanted:
-            # The answer to a query from before this launch, about an earlier task of this id.
+        if (
+            _is_reconciliation(update)
+            and _is_terminal(update)
+            and task.stream == stream
+            and not is_wanted
+        ):
+            # This responds to a query from before the launch, about an earlier task with this id.
             return Verdict.KNOWN
-        is_own_answer = task_id in self._unanswered and _is_answer(update)
-        is_news = is_wanted or not is_own_answer or update.state != task.state
+        is_own_reconciliation = task_id in self._unanswered and _is_reconciliation(update)
+        is_new = is_wanted or not is_own_reconciliation or update.state != task.state
         self._unanswered.pop(task_id, None)
         self._asked_for.discard(task_id)
         self._launches.drop(task_id)
-        if _ends(update):
-            self._end(update)
+        if _is_terminal(update):
+            self._mark_terminated(update)
         else:
             task.state = update.state
-        return Verdict.DELIVER if is_news else Verdict.KNOWN
+        return Verdict.DELIVER if is_new else Verdict.KNOWN
 
     def _take_unopened(self, update: StatusUpdate) -> Verdict:
-        """Handle an update of a task that has ended or that another process launched."""
+        """Handle an update of a task that has terminated or that another process launched."""
         end = self._ended.get(update.task_id)
         is_wanted = update.task_id in self._asked_for
         self._asked_for.discard(update.task_id)
         self._unanswered.pop(update.task_id, None)
-        if end is not None and (_ends(update) or end not in MAY_RETURN):
-            return Verdict.DELIVER if is_wanted and _is_answer(update) else Verdict.KNOWN
-        if _ends(update):
-            self._end(update)
+        if end is not None and (_is_terminal(update) or end not in MAY_RETURN):
+            return Verdict.DELIVER if is_wanted and _is_reconciliation(update) else Verdict.KNOWN
+        if _is_terminal(update):
+            self._mark_terminated(update)
         else:
             self._ended.drop(update.task_id)
             self._open[update.task_id] = _OpenTask(0, state=update.state)
         return Verdict.DELIVER
 
-    def _end(self, update: StatusUpdate) -> None:
+    def _mark_terminated(self, update: StatusUpdate) -> None:
         self._open.pop(update.task_id, None)
         self._kills.pop(update.task_id, None)
         self._ended.put(update.task_id, update.state)
 
 
-def _ends(update: StatusUpdate) -> bool:
+def _is_terminal(update: StatusUpdate) -> bool:
     return update.state.is_terminal or update.state is TaskState.UNKNOWN
 
 
-def _is_answer(update: StatusUpdate) -> bool:
+def _is_reconciliation(update: StatusUpdate) -> bool:
     return not update.uuid and update.reason is StatusReason.RECONCILIATION
 
 
 def _is_unknown(update: StatusUpdate) -> bool:
-    """Whether no master knows the task. For frameworks without PARTITION_AWARE, that is LOST. So is
-    a task on an unreachable agent, but then the agent is named."""
+    """Return whether no master knows the task.
+
+    Frameworks without PARTITION_AWARE see this as LOST. They also see a task on an unreachable
+    agent as LOST, but that update names the agent.
+    """
     is_unknown = update.state is TaskState.UNKNOWN
-    return _is_answer(update) and (
+    return _is_reconciliation(update) and (
         is_unknown or (update.state is TaskState.LOST and not update.agent_id)
     )

@@ -12,11 +12,11 @@ from trimast.model.task import TaskInfo
 
 @dataclass(frozen=True, slots=True)
 class Launch:
-    """All that an ACCEPT contains. See `SchedulerDriver.launch` for the fields.
+    """The contents of an ACCEPT call. See `SchedulerDriver.launch` for the fields.
 
     Attributes:
-        agent_id: of all offers.
-        group: the executor of a group of tasks; None if the tasks are independent.
+        agent_id: the agent of all offers.
+        group: the executor of a task group, or None if the tasks are independent.
     """
 
     offer_ids: tuple[OfferId, ...]
@@ -27,7 +27,7 @@ class Launch:
     operations: tuple[Operation, ...] = ()
 
     def parts(self) -> Iterator["Launch"]:
-        """What a leader commits or drops as a whole: one task, or a group."""
+        """Yield the units that a leader commits or drops atomically: single tasks, or a group."""
         if self.group is not None or len(self.tasks) == 1:
             yield self
             return

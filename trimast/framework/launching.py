@@ -1,11 +1,11 @@
-"""Sends launches: to the next leader if none leads, and again if a failover has lost them.
+"""Sends launches, queues them while there is no leader, and resends those lost in a failover.
 
 The rules:
 
-* A launch that no leader has received waits for the next one.
-* If a leader ends, only the next one knows which launches were committed. For each task that it
-  does not know, the launch is sent again. The task cannot start twice: what was not committed when
-  a leader began can no longer be committed.
+* A launch that no leader has received waits for the next leader.
+* If a leader fails, only its successor knows which launches were committed. The launch of each task
+  that it does not know is resent. The task cannot start twice: an entry that was not committed when
+  a leader took office can no longer be committed.
 * A launch with operations is sent only once. They may have been applied although the task was not
   launched, and must not be applied again.
 * A task that was killed meanwhile is not sent.
@@ -18,7 +18,7 @@ from dataclasses import replace
 from trimast.edge.clock import monotonic_ms, wall_ms
 from trimast.framework import calls
 from trimast.framework.driver_settings import DriverSettings
-from trimast.framework.known_operations import KnownOperations, dropped
+from trimast.framework.known_operations import KnownOperations, make_dropped_updates
 from trimast.framework.known_tasks import KnownTasks
 from trimast.framework.launch import Launch
 from trimast.framework.subscription_state import SubscriptionState
@@ -30,10 +30,11 @@ from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
 
 
-class Launching:
-    """
+class LaunchSender:
+    """Delivers each launch to a leader, or reports why it could not.
+
     Args:
-        report: receives the ends of tasks and operations that are not sent.
+        report: receives terminal updates for tasks and operations that are not sent.
     """
 
     def __init__(
@@ -56,19 +57,19 @@ class Launching:
         self._lost_ms = monotonic_ms()
 
     def launch(self, launch: Launch) -> None:
-        """Send a launch, also on offers that are gone: the leader knows whether there is room.
+        """Send a launch even if its offers are gone, since the leader decides whether it fits.
 
         Raises:
-            ValueError: a text is not valid UTF-8. Then nothing has changed.
+            ValueError: a string is not valid UTF-8. No state has changed.
         """
-        # Written first: a text that has no form in the message must not change any state.
-        called = calls.accept(self._state.framework_id, launch)
+        # Encode first, so that a string that cannot be encoded does not change any state.
+        call = calls.accept(self._state.framework_id, launch)
         self._operations.begun(launch.operations)
         for offer_id in launch.offer_ids:
             self._state.offers.pop(offer_id, None)
         stream = self._state.live
         self._tasks.launched(launch, stream.number if stream else 0)
-        if not self._state.send(called):
+        if not self._state.send(call):
             self._keep(launch)
 
     def leader_lost(self) -> None:
@@ -77,7 +78,7 @@ class Launching:
     def begin(self) -> None:
         """Send the launches that have waited for this leader."""
         if not self._state.is_subscribed:
-            return  # It has ended before the callbacks came to its first event.
+            return  # The stream closed before the callbacks reached its first event.
         if monotonic_ms() - self._lost_ms > self._settings.launch_wait_ms:
             self._tasks.forget_launches()
         waiting, self._waiting = self._waiting, {}
@@ -86,9 +87,9 @@ class Launching:
             self._send(launch)
 
     def send_again(self, task_id: TaskId) -> None:
-        """The leader does not know this task, so its launch was lost."""
+        """Resend the lost launch of a task that the leader does not know."""
         launch = self._tasks.launch_of(task_id)
-        if launch is not None and self._state.is_subscribed:  # Else the next leader is asked, too.
+        if launch is not None and self._state.is_subscribed:  # Else the next leader reconciles it.
             self._send(launch)
 
     def close(self) -> None:
@@ -108,7 +109,7 @@ class Launching:
             self._keep(left)
 
     def _keep(self, launch: Launch) -> None:
-        """Keep a launch until a master leads."""
+        """Queue a launch until there is a leader."""
         if not launch.tasks:
             self._drop(launch, "no master leads, and without a task it needs a valid offer")
             return
@@ -128,8 +129,8 @@ class Launching:
         state = TaskState.DROPPED if self._framework.is_partition_aware else TaskState.LOST
         reason = StatusReason.MASTER_DISCONNECTED
         for task in self._without_killed(launch).tasks:
-            self._report(self._end_of(task, state, reason, f"Task not launched: {why}"))
-        for update in dropped(
+            self._report(self._terminal_update(task, state, reason, f"Task not launched: {why}"))
+        for update in make_dropped_updates(
             self._state.framework_id,
             launch.agent_id,
             launch.operations,
@@ -140,7 +141,7 @@ class Launching:
     def _without_killed(self, launch: Launch) -> Launch:
         """Report the tasks that were killed before they were launched, and return the others.
 
-        A group ends as a whole, as if it had been running.
+        A group is killed as a whole, as if it had been running.
         """
         killed = {t.task_id for t in launch.tasks if self._tasks.is_killed(t.task_id)}
         if not killed:
@@ -150,10 +151,10 @@ class Launching:
         reason, why = StatusReason.TASK_KILLED_DURING_LAUNCH, "Killed before it was launched"
         for task in launch.tasks:
             if task.task_id in killed:
-                self._report(self._end_of(task, TaskState.KILLED, reason, why))
+                self._report(self._terminal_update(task, TaskState.KILLED, reason, why))
         return replace(launch, tasks=tuple(t for t in launch.tasks if t.task_id not in killed))
 
-    def _end_of(
+    def _terminal_update(
         self, task: TaskInfo, state: TaskState, reason: StatusReason, message: str
     ) -> StatusUpdate:
         return StatusUpdate(

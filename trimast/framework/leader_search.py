@@ -15,7 +15,8 @@ async def search_leader(
     epoch_min: int,
     report: Callable[[str], None],
 ) -> LeaderAddress:
-    """
+    """Find a leader with at least the epoch `epoch_min`.
+
     Args:
         lost_ms: when the last leader was lost.
         report: called once with the reason, after `settings.leader_missing_ms`.

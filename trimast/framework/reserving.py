@@ -19,8 +19,8 @@ def reserve(
     """Reserve resources of the offer's agent for frameworks of this role.
 
     Args:
-        role: of the framework.
-        principal: of the framework, if it has one.
+        role: the framework's role.
+        principal: the framework's principal, if it has one.
     """
     amounts = _amounts(cpus=cpus, mem=mem_mib, disk=disk_mib)
     kind = Kind("", role, principal)
@@ -74,12 +74,12 @@ def tracked(operation: Operation, operation_id: str) -> Operation:
 
 
 def reserved_in(resources: Resources) -> Resources:
-    """Reserved resources of an offer, without volumes."""
+    """Return the reserved resources of an offer, without volumes."""
     return selected(resources, lambda kind: bool(kind.role) and kind.volume is None)
 
 
 def volumes_in(resources: Resources, persistence_id: str | None = None) -> Resources:
-    """Persistent volumes of an offer, or the one with this id. Add them to a task's resources."""
+    """Return the persistent volumes of an offer, or the one with this id, to add to a task."""
     return selected(
         resources,
         lambda kind: (

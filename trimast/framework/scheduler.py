@@ -19,74 +19,73 @@ NEVER_RAN: Final = frozenset({TaskState.DROPPED, TaskState.UNKNOWN})
 
 
 class Scheduler:
-    """Override the callbacks that you need. They are called one at a time, in the order of events.
+    """The base class of schedulers. Override the callbacks that you need.
 
-    They may call all methods of the driver. An exception in a callback ends
-    `SchedulerDriver.run`, which raises it.
+    Callbacks run one at a time, in event order, and may call any method of the driver. An exception
+    in a callback propagates out of `SchedulerDriver.run`.
     """
 
     def subscribed(self, driver: SchedulerDriver, framework_id: FrameworkId) -> Done:
-        """The framework is registered; offers follow."""
+        """Called when the framework is registered. Offers follow."""
         return None
 
     def not_subscribed(self, driver: SchedulerDriver, why: str) -> Done:
-        """No leader was found for some time, or it refused the subscription. Logs a warning.
+        """Called when no leader was found for some time, or it refused the subscription.
 
-        The driver tries again.
+        The default implementation logs a warning. The driver retries.
 
         Args:
-            why: as in `RESOURCE_EXHAUSTED: m1 serves at most …` or `no master leads: …`.
+            why: the reason, such as `RESOURCE_EXHAUSTED: m1 serves at most …`.
         """
         log.warning("not subscribed, trying again: %s", why)
         return None
 
     def resubscribed(self, driver: SchedulerDriver) -> Done:
-        """Subscribed again after a disconnect, perhaps to another leader. Tasks kept running."""
+        """Called after a reconnect, possibly to another leader. Tasks have kept running."""
         return None
 
     def disconnected(self, driver: SchedulerDriver) -> Done:
-        """Connection lost; the driver looks for the leader. `rescinded` was called before."""
+        """Called when the connection is lost, after `rescinded`. The driver reconnects."""
         return None
 
     def offers(self, driver: SchedulerDriver, offers: Sequence[Offer]) -> Done:
-        """New offers. Their resources are kept for you until you launch, decline, or are told that
-        an offer is `rescinded`."""
+        """Called with new offers, which are yours until you launch, decline, or see `rescinded`."""
         return None
 
     def rescinded(self, driver: SchedulerDriver, offer_id: OfferId) -> Done:
-        """The resources of this offer are not kept for you any more. A launch on it still succeeds
-        if they are free."""
+        """Called when an offer is withdrawn. A launch on it still succeeds if it fits."""
         return None
 
     def status_update(self, driver: SchedulerDriver, update: StatusUpdate) -> Done:
-        """A new state of a task. Each task has exactly one terminal update.
+        """Called with a new state of a task. Each task has exactly one terminal update.
 
-        `UNKNOWN` is terminal too: no master knows the task, because its launch was lost in a
-        failover and could not be repeated. Launch it again if you like, also with the same id.
+        `UNKNOWN` is also terminal: no master knows the task, because its launch was lost in a
+        failover and could not be retried. You may launch it again, even with the same id.
         """
         return None
 
     def operation_update(self, driver: SchedulerDriver, update: OperationUpdate) -> Done:
-        """A new state of an operation with an id, see `tracked`. Each has one terminal update.
+        """Called with a new state of a `tracked` operation. Each has one terminal update.
 
-        `UNKNOWN` and `DROPPED` are terminal too: it was lost in a failover and not applied.
+        `UNKNOWN` and `DROPPED` are also terminal: the operation was lost in a failover and was not
+        applied.
         """
         return None
 
     def agent_lost(self, driver: SchedulerDriver, agent_id: AgentId) -> Done:
-        """An agent was removed. Status updates for its tasks follow."""
+        """Called when an agent was removed. Status updates for its tasks follow."""
         return None
 
     def executor_message(
         self, driver: SchedulerDriver, agent_id: AgentId, executor_id: ExecutorId, data: bytes
     ) -> Done:
-        """A message from an executor. Delivery is not guaranteed."""
+        """Called with a message from an executor. Delivery is not guaranteed."""
         return None
 
     def executor_lost(
         self, driver: SchedulerDriver, agent_id: AgentId, executor_id: ExecutorId, status: int
     ) -> Done:
-        """An executor has exited. Status updates for its tasks follow.
+        """Called when an executor has exited. Status updates for its tasks follow.
 
         Args:
             status: exit status as returned by wait(2); -1 if unknown.
@@ -94,5 +93,5 @@ class Scheduler:
         return None
 
     def error(self, driver: SchedulerDriver, message: str) -> Done:
-        """The framework was rejected; `SchedulerDriver.run` raises `FrameworkRefused` next."""
+        """Called when the framework is rejected, before `run` raises `FrameworkRefused`."""
         return None

@@ -1,4 +1,4 @@
-"""One stream to one leader. Missing heartbeats end it."""
+"""One stream to one leader, which is closed if heartbeats are missed."""
 
 import asyncio
 import math
@@ -30,11 +30,12 @@ SETTLED_S: Final = 1.0
 
 @dataclass(frozen=True, slots=True)
 class StreamEnd:
-    """
+    """Why a stream closed.
+
     Attributes:
         closed: the leader closed the stream without an error.
-        refused: the refusal is permanent.
-        lost: the leader or the connection has ended.
+        refused: the leader rejected the framework permanently.
+        lost: the leader or the connection failed.
     """
 
     detail: str
@@ -45,19 +46,20 @@ class StreamEnd:
 
 @dataclass(frozen=True, slots=True)
 class ChecksConfirmed:
-    """The leader has answered these state checks."""
+    """The leader has responded to these state checks."""
 
     numbers: tuple[int, ...]
 
 
 class Subscription:
-    """
+    """A bidirectional stream of calls and events.
+
     Args:
-        number: from 1, increasing with each stream of the driver.
+        number: counts the streams of the driver, from 1.
         subscribe: the first call.
 
     Attributes:
-        heartbeats: heartbeats of the leader.
+        heartbeats: tracks the heartbeats of the leader.
     """
 
     def __init__(
@@ -84,22 +86,23 @@ class Subscription:
 
     @property
     def has_settled(self) -> bool:
-        """Whether the leader has handled the calls that are repeated to each new one.
+        """Whether the leader has handled the calls that are retried with each new leader.
 
-        It confirms a state check after them. Older masters do not, but live on.
+        The leader confirms a state check after them. Older masters do not, so surviving for
+        SETTLED_S also counts.
         """
         return self._has_confirmed or self._now_s() - self._subscribed_s >= SETTLED_S
 
     def send(self, call: Call) -> None:
-        """Queue a call. If too many wait, the stream ends."""
+        """Queue a call, and close the stream if too many are queued."""
         self._unsent.append(call)
         self._has_unsent.set()
         self._is_all_sent.clear()
         if len(self._unsent) > self._settings.calls_waiting_max:
-            self._finish(StreamEnd("the leader takes no calls"))
+            self._finish(StreamEnd("the leader is not reading calls"))
 
     def check(self, check: StateCheck) -> None:
-        """Queue a state check; it is sent after the calls that wait."""
+        """Queue a state check, which is sent after the queued calls."""
         self._checks.append(check)
         self._has_unsent.set()
         self._is_all_sent.clear()
@@ -108,25 +111,25 @@ class Subscription:
         self._finish(StreamEnd(detail))
 
     async def all_sent(self) -> None:
-        """Wait until all calls are sent or the stream has ended."""
+        """Wait until all calls are sent or the stream has closed."""
         await self._is_all_sent.wait()
 
     async def ended(self) -> None:
         await self._has_ended.wait()
 
     async def events(self) -> AsyncGenerator[Event | ChecksConfirmed, None]:
-        """Events without heartbeats, until the stream ends."""
+        """Yield all events except heartbeats, until the stream closes."""
         writer = asyncio.create_task(self._write())
-        silence_s = self._settings.first_event_timeout_ms / 1000
+        idle_timeout_s = self._settings.first_event_timeout_ms / 1000
         try:
             while self.end is None:
-                events = await self._read(silence_s)
+                events = await self._read(idle_timeout_s)
                 if events is None:
                     return
                 for event in events.events:
                     if event.type == Event.SUBSCRIBED:
                         interval_s = event.subscribed.heartbeat_interval_seconds or 15.0
-                        silence_s = max(1.0, interval_s * self._settings.silent_intervals_max)
+                        idle_timeout_s = max(1.0, interval_s * self._settings.missed_heartbeats_max)
                         self.heartbeats.received(interval_s)
                         self._subscribed_s = self._now_s()
                     if event.type != Event.HEARTBEAT:
@@ -139,15 +142,15 @@ class Subscription:
             writer.cancel()
             await asyncio.wait([writer])
 
-    async def _read(self, silence_s: float) -> Events | None:
-        """Returns None when the stream has ended; the reason is in `end`."""
+    async def _read(self, idle_timeout_s: float) -> Events | None:
+        """Return the next events, or None if the stream has closed; `end` has the reason."""
         try:
-            async with asyncio.timeout(silence_s):
+            async with asyncio.timeout(idle_timeout_s):
                 events = await self._stream.read()
         except TimeoutError:
-            self._finish(StreamEnd(f"no heartbeat for {silence_s:.1f} s"))
+            self._finish(StreamEnd(f"no heartbeat for {idle_timeout_s:.1f} s"))
         except asyncio.CancelledError:
-            # If `_finish` cancelled the stream, it has ended; else the reader was cancelled.
+            # Either `_finish` cancelled the stream, or the reading task was cancelled.
             task = asyncio.current_task()
             if self.end is None or (task is not None and task.cancelling()):
                 raise

@@ -1,4 +1,4 @@
-"""State of a subscription: open stream, unanswered offers, and requests to repeat."""
+"""The state of a subscription: its open stream, outstanding offers, and requests to retry."""
 
 import asyncio
 from collections.abc import Iterable, Sequence
@@ -20,10 +20,11 @@ CHECK_ATTEMPTS: Final = 3
 
 
 class SubscriptionState:
-    """
+    """The state that a driver carries from one leader to the next.
+
     Attributes:
-        live: the open stream; None while there is no leader.
-        offers: unanswered offers of the open stream.
+        live: the open stream, or None while there is no leader.
+        offers: outstanding offers of the open stream.
         is_suppressed: whether offers are suppressed; sent to each new leader.
         asks_for_all: whether a requested reconciliation of all tasks is still incomplete.
     """
@@ -54,14 +55,14 @@ class SubscriptionState:
         return self.live is not None and self.live.end is None
 
     def send(self, call: Call) -> bool:
-        """Returns False if there is no leader."""
+        """Send a call, or return False if there is no leader."""
         if self.live is None or self.live.end is not None:
             return False
         self.live.send(call)
         return True
 
     def send_or_keep(self, acknowledgement: Call) -> None:
-        """A lost acknowledgement needs no retry: the leader repeats the update."""
+        """Send or queue an acknowledgement. If it is lost, the leader resends the update."""
         is_sent = self.send(acknowledgement)
         if not is_sent and len(self._kept) < self._settings.calls_waiting_max:
             self._kept[acknowledgement.acknowledge.uuid] = acknowledgement
@@ -76,64 +77,68 @@ class SubscriptionState:
         for task_id, grace_ms in self._tasks.kills.items():
             stream.send(calls.kill(framework_id, task_id, grace_ms))
         if self.asks_for_all:
-            self.ask_for_all()
+            self.reconcile_all()
         self._tasks.begin_reconciliation()
         self._checks.clear()
         self._check_states()
-        self._ask_until_answered(attempt=0)
+        self._reconcile_with_backoff(attempt=0)
 
     def lose(self) -> list[OfferId]:
-        """Close the state of a lost stream. Returns its offers, which are no longer valid."""
+        """Detach a lost stream, and return its offers, which are no longer valid."""
         if self._reconcile_timer is not None:
             self._reconcile_timer.cancel()
         lost, self.live = self.live, None
         for call in lost.unsent if lost else ():
             if call.type == Call.ACKNOWLEDGE:
                 self.send_or_keep(call)
-        void, self.offers = list(self.offers), {}
-        return void
+        invalidated, self.offers = list(self.offers), {}
+        return invalidated
 
-    def ask(self, tasks: Sequence[TaskId]) -> None:
-        """Request the states of these tasks; without arguments, of all."""
+    def reconcile(self, tasks: Sequence[TaskId]) -> None:
+        """Request the states of these tasks, or of all tasks if none are given."""
         for call in calls.reconcile(self.framework_id, tasks):
             self.send(call)
 
-    def ask_for_all(self) -> None:
-        """Request the states of all tasks. The check that follows marks the end of the answers."""
+    def reconcile_all(self) -> None:
+        """Request the states of all tasks, followed by a check that marks the last response."""
         self.asks_for_all = True
         if self.live is not None and self.is_subscribed:
-            self.ask([])
+            self.reconcile([])
             self._checks_made += 1
             self._last_of_all = self._checks_made
             self.live.check(calls.check(self._checks_made, TaskState.RUNNING, []))
 
-    def give_back(self, offer_ids: Iterable[OfferId], refuse_ms: int) -> None:
+    def decline(self, offer_ids: Iterable[OfferId], refuse_ms: int) -> None:
         ids = list(offer_ids)
         if ids:
             self.send(calls.decline(self.framework_id, ids, refuse_ms))
 
     def confirmed(self, number: int) -> None:
-        """The leader has answered a state check."""
+        """Record that the leader has responded to a state check."""
         if number == self._last_of_all:
             self.asks_for_all = False
         self._tasks.confirmed(self._checks.pop(number, ()))
 
     def _check_states(self) -> None:
-        """Send the last known states: the leader answers only for tasks that have changed.
+        """Send the last known states. The leader responds only for tasks that have changed.
 
-        It confirms also a check without tasks, so it has handled the calls before that.
+        It also confirms an empty check, which proves that it has handled the preceding calls.
         """
         assert self.live is not None
-        for state, task_ids in (self._tasks.believed() or {TaskState.RUNNING: []}).items():
+        for state, task_ids in (
+            self._tasks.unconfirmed_by_state() or {TaskState.RUNNING: []}
+        ).items():
             for first in range(0, max(1, len(task_ids)), CHECKED_TASKS_MAX):
                 self._checks_made += 1
                 part = task_ids[first : first + CHECKED_TASKS_MAX]
                 self._checks[self._checks_made] = part
                 self.live.check(calls.check(self._checks_made, state, part))
 
-    def _ask_until_answered(self, attempt: int) -> None:
-        """Request the states of tasks that no state check covers. The others follow if their check
-        is not answered for long, since older masters do not know state checks."""
+    def _reconcile_with_backoff(self, attempt: int) -> None:
+        """Reconcile, with backoff, the tasks that no state check covers.
+
+        After CHECK_ATTEMPTS, reconcile the others too, since older masters ignore state checks.
+        """
         unanswered = self._tasks.unanswered()
         if not unanswered or not self.is_subscribed:
             return
@@ -142,13 +147,13 @@ class SubscriptionState:
             checked = {task_id for task_ids in self._checks.values() for task_id in task_ids}
         wanted = [task_id for task_id in unanswered if task_id not in checked]
         if wanted:
-            self.ask(wanted)
+            self.reconcile(wanted)
         delay_ms = retry_delay_ms(
             attempt,
             self._random,
             first_ms=self._settings.reconcile_first_ms,
-            most_ms=self._settings.reconcile_most_ms,
+            most_ms=self._settings.reconcile_max_ms,
         )
         self._reconcile_timer = asyncio.get_running_loop().call_later(
-            delay_ms / 1000, self._ask_until_answered, attempt + 1
+            delay_ms / 1000, self._reconcile_with_backoff, attempt + 1
         )

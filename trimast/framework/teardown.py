@@ -11,7 +11,7 @@ from trimast.model.ids import FrameworkId
 
 
 async def tear_down(finder: LeaderFinder, framework_id: FrameworkId, timeout_ms: int) -> None:
-    """Idempotent: an unknown framework counts as torn down.
+    """Tear down a framework. This is idempotent: an unknown framework counts as torn down.
 
     Raises:
         NoLeader, Unanswered: no leader confirmed it in time.

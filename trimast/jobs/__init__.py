@@ -1,4 +1,4 @@
-"""Submit jobs from Python, and wait for their results. All of it works in notebooks, too.
+"""Submit jobs from Python, and wait for their results. This also works in notebooks.
 
     from trimast.jobs import submit
 
@@ -7,8 +7,8 @@
     for number, output in sorted(job.outputs().items()):
         print(number, output.decode())
 
-The cluster is that of the command line: TRIMAST_MASTERS, else the local cluster of `trimast up`,
-else that of your last `trimast login`. `masters=` names another one.
+The cluster is chosen as in the CLI: TRIMAST_MASTERS, else the local cluster of `trimast up`, else
+the cluster of your last `trimast login`. Pass `masters=` to use another one.
 """
 
 from typing import TYPE_CHECKING
@@ -27,7 +27,7 @@ else:
     }
 
     def __getattr__(name):
-        """Imports what is used: the command line needs little of this package, and starts fast."""
+        """Import public names lazily, so that the CLI starts fast."""
         from importlib import import_module
 
         for module, names in _MODULES.items():

@@ -1,7 +1,6 @@
-"""Lets the tasks of a job run as if their command were typed here.
+"""Lets the tasks of a job inherit the submitter's working directory and environment.
 
-On a local cluster, agents see the same files, so tasks can use the folder and the environment of
-the user who submits them.
+This applies to local clusters, whose agents see the same files as the user.
 """
 
 import os
@@ -9,39 +8,39 @@ from collections.abc import Mapping
 from shlex import quote
 from typing import Any, Final
 
-from trimast.jobs.description import fault_of_text
+from trimast.jobs.description import validate_utf8
 from trimast.model.arguments import fault_of_argument
 
-_OF_TERMINAL: Final = frozenset(
+_TERMINAL_VARIABLES: Final = frozenset(
     ("_", "COLUMNS", "DISPLAY", "LINES", "OLDPWD", "PWD", "SHLVL", "TERM", "WINDOWID")
 )
-"""Other terminals have other values, and submitting a job again from there must change nothing."""
-_NOT_PASSED_ON: Final = ("TRIMAST_", "MESOS_", "SSH_", "XDG_SESSION_")
+"""Variables that differ between terminals, and would make a resubmitted job look changed."""
+_EXCLUDED_PREFIXES: Final = ("TRIMAST_", "MESOS_", "SSH_", "XDG_SESSION_")
 
 
-def for_masters(fields: Mapping[str, Any], *, is_local: bool) -> Mapping[str, Any]:
-    """Only the fields that the masters know.
+def resolve_client_fields(fields: Mapping[str, Any], *, is_local: bool) -> Mapping[str, Any]:
+    """Return the job without its client-side fields.
 
     Args:
-        is_local: the job may run `at_home`.
+        is_local: the cluster is local, so `inherit_environment` may apply.
     """
     rest = {name: value for name, value in fields.items() if name not in {"files", "clean"}}
-    has_place = any(fields.get(name) for name in ("clean", "files", "image", "user"))
-    return at_home(rest) if is_local and not has_place else rest
+    is_isolated = any(fields.get(name) for name in ("clean", "files", "image", "user"))
+    return inherit_environment(rest) if is_local and not is_isolated else rest
 
 
-def at_home(fields: Mapping[str, Any]) -> Mapping[str, Any]:
-    """The description of a job that runs in the current folder, with the current environment.
+def inherit_environment(fields: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return a job that runs in the current directory, with the current environment.
 
-    Services and schedules get only PATH: they would be restarted if another variable has changed.
+    Services and cron jobs get only PATH, since a change to any other variable would restart them.
     """
     folder, command = os.getcwd(), fields["command"]
     if isinstance(command, str):
         command = f"cd {quote(folder)} || exit\n{command}"
     else:
         command = ["env", "-C", folder, *command]
-    lasts = fields.get("service") or fields.get("cron")
-    variables = {"PATH": os.environ.get("PATH", os.defpath)} if lasts else _environment()
+    is_long_lived = fields.get("service") or fields.get("cron")
+    variables = {"PATH": os.environ.get("PATH", os.defpath)} if is_long_lived else _environment()
     return {**fields, "command": command, "env": {**variables, **(fields.get("env") or {})}}
 
 
@@ -49,8 +48,8 @@ def _environment() -> dict[str, str]:
     return {
         name: value
         for name, value in os.environ.items()
-        if name not in _OF_TERMINAL
-        and not name.startswith(_NOT_PASSED_ON)
-        and not fault_of_text(name + value)
+        if name not in _TERMINAL_VARIABLES
+        and not name.startswith(_EXCLUDED_PREFIXES)
+        and not validate_utf8(name + value)
         and not fault_of_argument(f"{name}={value}")
     }

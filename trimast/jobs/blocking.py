@@ -1,6 +1,6 @@
-"""Runs coroutines for blocking functions, also where an event loop runs already, as in notebooks.
+"""Runs coroutines for blocking functions, even if an event loop is running, as in notebooks.
 
-One thread has an event loop for all of them.
+One background thread runs the event loop for all of them.
 """
 
 import asyncio
@@ -19,28 +19,28 @@ from trimast.edge.leader_finder import NoLeader
 from trimast.edge.next_leader import Unanswered
 from trimast.jobs.client import JobClient
 from trimast.jobs.errors import ClusterError, ClusterUnreachable
-from trimast.jobs.masters import FoundCluster, usual_cluster
+from trimast.jobs.masters import FoundCluster, find_default_cluster
 
 TIMEOUT_S: Final = 30.0
 _Result = TypeVar("_Result")
 
 
 class _Background:
-    """The loop, which runs as long as the process."""
+    """An event loop in a thread that lives as long as the process."""
 
     def __init__(self) -> None:
         self._starting = threading.Lock()
         self._loop: asyncio.AbstractEventLoop | None = None
 
     def run(self, work: Coroutine[Any, Any, _Result]) -> _Result:
-        future = asyncio.run_coroutine_threadsafe(work, self._started())
+        future = asyncio.run_coroutine_threadsafe(work, self._ensure_loop())
         try:
             return future.result()
         except BaseException:
             future.cancel()
             raise
 
-    def _started(self) -> asyncio.AbstractEventLoop:
+    def _ensure_loop(self) -> asyncio.AbstractEventLoop:
         with self._starting:
             if self._loop is None:
                 self._loop = asyncio.new_event_loop()
@@ -54,7 +54,7 @@ _background = _Background()
 
 
 def _after_fork() -> None:
-    """A forked process has none of the threads."""
+    """Reset the background loop, because a forked process does not inherit its thread."""
     global _background
     _background = _Background()
 
@@ -63,7 +63,7 @@ os.register_at_fork(after_in_child=_after_fork)
 
 
 def run(work: Coroutine[Any, Any, _Result]) -> _Result:
-    """Wait for the result. If that is interrupted, as by Ctrl-C, the work is cancelled."""
+    """Run a coroutine and return its result. An interruption such as Ctrl-C cancels it."""
     return _background.run(work)
 
 
@@ -73,19 +73,20 @@ class Connection:
     def __init__(self, client: JobClient) -> None:
         self._client = client
 
-    def ask(self, request: Callable[[JobClient], Awaitable[_Result]]) -> _Result:
-        """
+    def call(self, request: Callable[[JobClient], Awaitable[_Result]]) -> _Result:
+        """Send a request and return its result.
+
         Raises:
-            ValueError: the masters refuse the arguments.
-            ClusterUnreachable: no master answers.
+            ValueError: the masters reject the arguments.
+            ClusterUnreachable: no master responds.
             ClusterError: the request failed for another reason.
         """
 
-        async def answer() -> _Result:
+        async def send() -> _Result:
             return await request(self._client)
 
         try:
-            return run(answer())
+            return run(send())
         except (NoLeader, Unanswered) as error:
             raise ClusterUnreachable(str(error)) from None
         except ContentRefused as error:
@@ -98,30 +99,33 @@ class Connection:
 
 
 @contextmanager
-def connected(masters: tuple[str, ...]) -> Iterator[Connection]:
-    """
+def connect(masters: tuple[str, ...]) -> Iterator[Connection]:
+    """Open a connection to a cluster.
+
     Args:
-        masters: gRPC addresses; none for the cluster that the command line would use.
+        masters: gRPC addresses, or () for the cluster that the CLI would use.
 
     Raises:
         ClusterError: the file of the local cluster cannot be read.
     """
     try:
-        cluster = FoundCluster(masters) if masters else usual_cluster()
+        cluster = FoundCluster(masters) if masters else find_default_cluster()
     except BadClusterFile as error:
         raise ClusterError(str(error)) from None
 
-    async def opened() -> JobClient:
+    async def open_client() -> JobClient:
         return JobClient(cluster.masters, TIMEOUT_S, is_local=cluster.is_local)
 
-    client = run(opened())
+    client = run(open_client())
     try:
         yield Connection(client)
     finally:
         run(client.close())
 
 
-def ask(masters: tuple[str, ...], request: Callable[[JobClient], Awaitable[_Result]]) -> _Result:
-    """A single request: see `connected` and `Connection.ask`."""
-    with connected(masters) as cluster:
-        return cluster.ask(request)
+def call_cluster(
+    masters: tuple[str, ...], request: Callable[[JobClient], Awaitable[_Result]]
+) -> _Result:
+    """Send a single request; see `connect` and `Connection.call`."""
+    with connect(masters) as cluster:
+        return cluster.call(request)

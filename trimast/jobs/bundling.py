@@ -1,4 +1,4 @@
-"""Packs the files that a job brings along."""
+"""Packs the files that are uploaded with a job."""
 
 import gzip
 import io
@@ -11,34 +11,34 @@ from typing import Final
 from trimast.edge.content import CONTENT_BYTES_MAX
 from trimast.jobs.description import BadDescription
 
-_SOME_TIME_S: Final = 946_684_800
-"""Of all files in a bundle, so that equal contents make equal bundles."""
+_FIXED_MTIME_S: Final = 946_684_800
+"""The mtime of all files in a bundle, so that equal contents produce equal bundles."""
 
 
 def bundle(paths: Iterable[str | os.PathLike[str]]) -> bytes:
-    """A tar archive of files, and of folders with all that they contain.
+    """Return a compressed tar archive of files and directory trees.
 
-    Paths below the current folder stay as they are, so that a command can use them; others are
-    shortened to their last part.
+    Paths below the current directory are preserved, so that a command can use them. Other paths are
+    shortened to their base name.
 
     Raises:
-        BadDescription: a file cannot be read, or all of them are too large.
+        BadDescription: a file cannot be read, or the total size is too large.
     """
     archive = io.BytesIO()
     left = CONTENT_BYTES_MAX
 
-    def plain(facts: tarfile.TarInfo) -> tarfile.TarInfo:
+    def normalize(info: tarfile.TarInfo) -> tarfile.TarInfo:
         nonlocal left
-        left -= facts.size
+        left -= info.size
         if left < 0:
             raise BadDescription(
-                f"files: have more than {CONTENT_BYTES_MAX >> 20} MiB in all; put large ones into a"
-                " folder that the agents share, or name them with `uris`"
+                f"files: the total size is more than {CONTENT_BYTES_MAX >> 20} MiB; put "
+                "large files in a directory that the agents share, or list them in `uris`"
             )
-        facts.uid = facts.gid = 0
-        facts.uname = facts.gname = ""
-        facts.mtime = _SOME_TIME_S
-        return facts
+        info.uid = info.gid = 0
+        info.uname = info.gname = ""
+        info.mtime = _FIXED_MTIME_S
+        return info
 
     try:
         with (
@@ -46,7 +46,7 @@ def bundle(paths: Iterable[str | os.PathLike[str]]) -> bytes:
             tarfile.open(fileobj=packed, mode="w", dereference=True) as tar,
         ):
             for path in sorted({os.path.abspath(path) for path in paths}):
-                tar.add(path, _name_of(path), filter=plain)
+                tar.add(path, _name_of(path), filter=normalize)
     except OSError as error:
         raise BadDescription(f"files: {error.filename}: {error.strerror}") from None
     return archive.getvalue()

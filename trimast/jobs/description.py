@@ -7,29 +7,29 @@ from pathlib import Path
 from typing import Any, Final
 
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
-_BYTE: Final = 0xDC00
-"""Python reads a byte that is not UTF-8 as the character with this number more."""
+_SURROGATE_OFFSET: Final = 0xDC00
+"""The offset of the surrogates with which Python represents bytes that are not UTF-8."""
 _CHARS_SHOWN: Final = 40
-FOR_FILES: Final = (
+FILE_NAME_HINT: Final = (
     "if it is the name of a file, let a shell on the agent find it: sh -c 'cat caf?.txt'"
 )
 
 
 class BadDescription(ValueError):
-    """The text names the field and the remedy."""
+    """A job description is invalid. The message names the field and the remedy."""
 
 
 class NewName(str):
-    """The name of a job that no other job has had."""
+    """A generated job name, which no other job has had."""
 
     __slots__ = ()
 
 
 def new_name(command: str | Sequence[str]) -> NewName:
-    """The client chooses the name, so that a repeated submission does not create a second job.
+    """Generate a job name, so that a retried submission does not create a second job.
 
     Raises:
-        BadDescription: there is no program.
+        BadDescription: the command names no program.
     """
     words = command.split() if isinstance(command, str) else command
     if not isinstance(words, Sequence) or not words or not isinstance(words[0], str):
@@ -42,10 +42,9 @@ def new_name(command: str | Sequence[str]) -> NewName:
 
 
 def check_description(fields: Mapping[str, Any]) -> None:
-    """Refuse what has no form in JSON, or no text in UTF-8. The masters check everything else.
+    """Raise BadDescription for values that JSON or UTF-8 cannot encode.
 
-    Raises:
-        BadDescription
+    The masters validate everything else.
     """
     for name, value in fields.items():
         _check(name, value)
@@ -54,8 +53,8 @@ def check_description(fields: Mapping[str, Any]) -> None:
 def _check(field: str, value: Any) -> None:
     match value:
         case str():
-            if fault := fault_of_text(value):
-                raise BadDescription(f"{field}: {fault}; {FOR_FILES}")
+            if error := validate_utf8(value):
+                raise BadDescription(f"{field}: {error}; {FILE_NAME_HINT}")
         case dict():
             for name, each in value.items():
                 _check(field, name)
@@ -71,8 +70,8 @@ def _check(field: str, value: Any) -> None:
             )
 
 
-def fault_of_text(text: str) -> str | None:
-    """Files may have names that are not UTF-8, and a command line contains them as they are."""
+def validate_utf8(text: str) -> str | None:
+    """Return an error if a string is not valid UTF-8, as file names in arguments may not be."""
     found = _SURROGATE.search(text)
     if found is None:
         return None
@@ -82,4 +81,8 @@ def fault_of_text(text: str) -> str | None:
 
 def _escaped(found: re.Match[str]) -> str:
     number = ord(found[0])
-    return f"\\x{number - _BYTE:02x}" if 0x80 <= number - _BYTE <= 0xFF else f"\\u{number:04x}"
+    return (
+        f"\\x{number - _SURROGATE_OFFSET:02x}"
+        if 0x80 <= number - _SURROGATE_OFFSET <= 0xFF
+        else f"\\u{number:04x}"
+    )

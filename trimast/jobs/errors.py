@@ -1,4 +1,4 @@
-"""Errors that `trimast.jobs` raises, besides ValueError for arguments that are wrong."""
+"""Errors that `trimast.jobs` raises, besides ValueError for invalid arguments."""
 
 import warnings
 from typing import TYPE_CHECKING, Final
@@ -7,23 +7,23 @@ if TYPE_CHECKING:
     from protos.trimast.v1.jobs_pb2 import SubmitJobReply
 
 COMMAND_NOT_FOUND: Final = 127
-"""The exit code of shells."""
+"""The exit code of a shell that cannot find a command."""
 
 
 class JobFailed(Exception):
-    """The job has ended without success; the text contains the reason."""
+    """The job finished unsuccessfully. The message contains the reason."""
 
 
 class ClusterError(Exception):
-    """The cluster cannot be reached, or refuses a request; the text says why, and what to do."""
+    """The cluster is unreachable or rejected a request. The message gives the remedy."""
 
 
 class ClusterUnreachable(ClusterError):
-    """No master answers."""
+    """No master responds."""
 
 
 class NeverStarts(UserWarning):
-    """No agent can ever run the submitted job; the text says why."""
+    """No agent can ever run the submitted job. The message gives the reason."""
 
 
 def warn_about(submission: "SubmitJobReply") -> None:
@@ -34,11 +34,11 @@ def warn_about(submission: "SubmitJobReply") -> None:
 
 
 def remedy_for(message: str, exit_code: int) -> str:
-    """The remedy for a failed task; "" if none is known."""
+    """Return the remedy for a failed task, or "" if none is known."""
     if message.startswith("Disk usage"):
         return f"{message}: ask for more, as in --resources disk:20000"
     if exit_code != COMMAND_NOT_FOUND and "No such file or directory" not in message:
         return ""
     return (
-        "agents run only programs that they have; `files` in Python, or --file, sends others along"
+        "the program must be installed on the agents; upload it with --file, or `files` in Python"
     )

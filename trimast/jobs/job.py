@@ -8,13 +8,13 @@ from typing import Any, TypeVar
 
 from protos.trimast.v1 import jobs_pb2
 from trimast.edge.http_peer import HttpPeer
-from trimast.jobs.blocking import ask
+from trimast.jobs.blocking import call_cluster
 from trimast.jobs.client import JobClient
 from trimast.jobs.description import new_name
 from trimast.jobs.errors import JobFailed, remedy_for, warn_about
 from trimast.jobs.fetching import fetch_files
-from trimast.jobs.masters import addresses_in
-from trimast.jobs.outputs import Outputs, collect_outputs, why_cut, why_incomplete
+from trimast.jobs.masters import parse_addresses
+from trimast.jobs.outputs import Outputs, collect_outputs, validate_complete, validate_untruncated
 from trimast.model.job_spec import ClientJobSpec
 from trimast.model.specs import fields_of
 
@@ -23,11 +23,11 @@ _Result = TypeVar("_Result")
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """Numbers of instances.
+    """The state of a job, and the number of its instances in each state.
 
     Attributes:
-        state: of the job: waiting, running, done, failed or cancelled.
-        unreachable: on agents that the masters cannot reach. They may be running.
+        state: waiting, running, done, failed or cancelled.
+        unreachable: instances on agents that the masters cannot reach. They may be running.
     """
 
     state: str
@@ -41,11 +41,11 @@ class Progress:
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """An attempt that has failed.
+    """A failed attempt.
 
     Attributes:
-        number: of the instance.
-        exit_code: None if the task did not end by itself.
+        number: the instance number.
+        exit_code: None if the task did not exit by itself.
     """
 
     number: int
@@ -56,20 +56,20 @@ class Failure:
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """A submitted job: `Job("sweep")` is the one of that name, whoever has submitted it.
+    """A submitted job. `Job("sweep")` refers to the job of that name, whoever submitted it.
+
+    All methods raise ClusterError if there is no such job, or the cluster is unreachable.
 
     Attributes:
-        masters: gRPC addresses; none for the cluster that the command line would use.
-
-    All methods raise ClusterError if there is no such job, or the cluster cannot be reached.
+        masters: gRPC addresses, or () for the cluster that the CLI would use.
     """
 
     name: str
     masters: tuple[str, ...] = ()
 
     def wait(self) -> None:
-        """Block until the job has ended. Raises JobFailed."""
-        shown = self._ask(lambda client: client.wait(self.name))
+        """Block until the job has finished. Raises JobFailed unless it succeeded."""
+        shown = self._call(lambda client: client.wait(self.name))
         if shown.job.state != "done":
             failures = [f"{row.task_id}: {row.message}" for row in shown.failures[-3:]]
             remedies = {remedy_for(row.message, row.exit_code) for row in shown.failures}
@@ -85,7 +85,7 @@ class Job:
 
     @property
     def failures(self) -> list[Failure]:
-        """The newest ones, oldest first."""
+        """The most recent failures, oldest first."""
         return [
             Failure(
                 row.number,
@@ -103,18 +103,19 @@ class Job:
         return Instance(self, number)
 
     def files(self, path: str) -> dict[int, bytes]:
-        """The contents of a file in the sandbox of each instance that has written it, by number.
+        """Return the contents of a sandbox file, by the number of each instance that wrote it.
 
             tables = {number: np.load(BytesIO(data)) for number, data in job.files("a.npy").items()}
 
         Raises:
-            JobFailed: no instance has written it, or an agent does not answer.
+            JobFailed: no instance has written it, or an agent does not respond.
         """
-        found = self._whole(path)
+        found = self._read_complete(path)
         if not found:
             raise JobFailed(
-                f"no sandbox of {self.name} has a file {path}; on a local cluster, tasks run in"
-                " your folder: let them write to $MESOS_SANDBOX, or submit them with `clean`"
+                f"no sandbox of {self.name} has a file {path}; on a local cluster, tasks "
+                "run in your directory: let them write to $MESOS_SANDBOX, or submit them "
+                "with `clean`"
             )
         return found
 
@@ -126,40 +127,40 @@ class Job:
             pattern: such as `*.npy`; `*` also stands for `/`.
 
         Raises:
-            JobFailed: an agent does not answer.
+            JobFailed: an agent does not respond.
         """
         row = self._show().job
         return fetch_files(self._agents(), row, pattern, Path(folder or row.name))
 
     def outputs(self, file: str = "stdout") -> dict[int, bytes]:
-        """What each instance has written to stdout or stderr, by its number.
+        """Return the stdout or stderr of each instance, by instance number.
 
         Raises:
-            JobFailed: an agent does not answer, or has removed sandboxes or a part of very long
-                output to free its disk.
+            JobFailed: an agent does not respond, or has deleted sandboxes or part of a very long
+                output to free disk space.
         """
-        return self._whole(file)
+        return self._read_complete(file)
 
     def cancel(self) -> None:
-        self._ask(lambda client: client.order(self.name, "cancel"))
+        self._call(lambda client: client.order(self.name, "cancel"))
 
-    def _whole(self, file: str) -> dict[int, bytes]:
+    def _read_complete(self, file: str) -> dict[int, bytes]:
         row = self._show().job
         found = collect_outputs(self._agents(), row, file)
-        if fault := why_incomplete(found, row.done):
-            raise JobFailed(fault)
-        if fault := why_cut(self.name, found.dropped):
-            raise JobFailed(fault)
+        if error := validate_complete(found, row.done):
+            raise JobFailed(error)
+        if error := validate_untruncated(self.name, found.dropped):
+            raise JobFailed(error)
         return found.by_number
 
     def _agents(self) -> list[HttpPeer]:
-        return self._ask(lambda client: client.agents())
+        return self._call(lambda client: client.agents())
 
     def _show(self) -> jobs_pb2.ShowJobReply:
-        return self._ask(lambda client: client.show(self.name))
+        return self._call(lambda client: client.show(self.name))
 
-    def _ask(self, request: Callable[[JobClient], Awaitable[_Result]]) -> _Result:
-        return ask(self.masters, request)
+    def _call(self, request: Callable[[JobClient], Awaitable[_Result]]) -> _Result:
+        return call_cluster(self.masters, request)
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,12 +172,12 @@ class Instance:
 
     @property
     def logs(self) -> str:
-        """What its last attempt has written so far: first stdout, then stderr.
+        """The output of the latest attempt so far: first stdout, then stderr.
 
-        If agents have deleted a part of it, a line says so.
+        If an agent has deleted part of the output, a line says so.
         """
-        shown = self.job._ask(lambda client: client.show(self.job.name, self.number))
-        agents = self.job._ask(lambda client: client.agents_of(shown))
+        shown = self.job._call(lambda client: client.show(self.job.name, self.number))
+        agents = self.job._call(lambda client: client.agents_of(shown))
         return "".join(
             self._log(collect_outputs(agents, shown.job, file, {self.number}), file)
             for file in ("stdout", "stderr")
@@ -195,7 +196,7 @@ def submit(
     masters: str | Sequence[str] = "",
     **fields: Any,
 ) -> Job:
-    """Submit a job, and return at once. Warns with NeverStarts if no agent can ever run it.
+    """Submit a job without waiting. Warns with NeverStarts if no agent can ever run it.
 
     Args:
         command: a string is a shell command; a list is a program and its arguments.
@@ -204,13 +205,13 @@ def submit(
         fields: as in docs/jobs.md: `count`, `cpus`, `memory`, `retries`, `items`, ...
 
     Raises:
-        ValueError: names the field that is wrong.
+        ValueError: names the invalid field.
         ClusterError: the cluster cannot be reached, or refuses the job.
     """
     if isinstance(masters, str):
-        masters = addresses_in(masters, "masters") if masters else ()
+        masters = parse_addresses(masters, "masters") if masters else ()
     described = description(command, name=name, **fields)
-    warn_about(ask(tuple(masters), lambda client: client.submission(described)))
+    warn_about(call_cluster(tuple(masters), lambda client: client.submission(described)))
     return Job(described["name"], tuple(masters))
 
 
@@ -231,14 +232,14 @@ submit.__signature__ = _derive_signature()  # type: ignore[attr-defined]
 def description(
     command: str | Sequence[str], *, name: str = "", **fields: Any
 ) -> Mapping[str, Any]:
-    """The fields of a job, with a new name if there is none."""
+    """Return the fields of a job, generating a name if there is none."""
     name = name or new_name(command)
     what = command if isinstance(command, str) else list(command)
     if fields.get("items") is not None:
-        fields["items"] = [_plain(item) for item in fields["items"]]
+        fields["items"] = [_to_builtin(item) for item in fields["items"]]
     return {"name": name, "command": what, **fields}
 
 
-def _plain(item: Any) -> Any:
-    """Numbers of numpy and pandas are no numbers for JSON."""
+def _to_builtin(item: Any) -> Any:
+    """Convert numpy and pandas scalars, which JSON cannot encode, to Python values."""
     return item.item() if hasattr(item, "item") else item

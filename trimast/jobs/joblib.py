@@ -13,14 +13,15 @@ from typing import Any
 from joblib import register_parallel_backend
 from joblib._parallel_backends import ParallelBackendBase
 
-from trimast.jobs.blocking import ask
+from trimast.jobs.blocking import call_cluster
 from trimast.jobs.calls.executor import Executor
 
 
 class TrimastBackend(ParallelBackendBase):  # type: ignore[misc]
-    """
+    """A joblib backend that runs calls on the cluster.
+
     Args:
-        options: as of `trimast.jobs.map`.
+        options: see `trimast.jobs.map`.
     """
 
     supports_retrieve_callback = True
@@ -31,16 +32,16 @@ class TrimastBackend(ParallelBackendBase):  # type: ignore[misc]
         self._executor = Executor(**options)
 
     def configure(self, n_jobs: int = 1, parallel: Any = None, **options: Any) -> int:
-        # All calls at once become one job, and its processes get many of them each.
+        # Dispatch all calls at once, so that they become one job with many calls per process.
         parallel.pre_dispatch = "all"
         workers: int = super().configure(n_jobs, parallel, **options)
         return workers
 
     def effective_n_jobs(self, n_jobs: int | None) -> int:
-        """As many as the cluster has processors, if the caller does not want fewer."""
+        """Return `n_jobs` if it is positive, or else the number of workers that fit the cluster."""
         if n_jobs is not None and n_jobs > 0:
             return n_jobs
-        cpus = ask(tuple(self._options.get("masters", ())), lambda client: client.cpus())
+        cpus = call_cluster(tuple(self._options.get("masters", ())), lambda client: client.cpus())
         return max(1, int(cpus / self._options.get("cpus", 1)))
 
     def submit(

@@ -16,11 +16,12 @@ ADDRESS_DEFAULT: Final = "127.0.0.1:5052"
 
 @dataclass(frozen=True, slots=True)
 class FoundCluster:
-    """
+    """The addresses of a cluster.
+
     Attributes:
         masters: gRPC addresses.
-        is_local: `trimast up` has started it, so its agents see the files of this machine.
-        http: HTTP addresses of a local cluster, by id of the master.
+        is_local: `trimast up` started it, so its agents see the files of this machine.
+        http: the HTTP addresses of a local cluster, by master id.
     """
 
     masters: tuple[str, ...]
@@ -28,15 +29,15 @@ class FoundCluster:
     http: Mapping[str, str] = field(default_factory=dict)
 
 
-def usual_cluster() -> FoundCluster:
-    """The cluster of TRIMAST_MASTERS, else the local one, else that of the last login.
+def find_default_cluster() -> FoundCluster:
+    """Return the cluster of TRIMAST_MASTERS, else the local one, else that of the last login.
 
     Raises:
         ValueError: the variable is not a list of addresses.
         BadClusterFile: the file of the local cluster cannot be read.
     """
     if variable := os.environ.get(MASTERS_VARIABLE):
-        return FoundCluster(addresses_in(variable, MASTERS_VARIABLE))
+        return FoundCluster(parse_addresses(variable, MASTERS_VARIABLE))
     try:
         cluster = load(default_folder().absolute())
     except BadClusterFile as error:
@@ -47,16 +48,17 @@ def usual_cluster() -> FoundCluster:
         return FoundCluster(
             tuple(cluster.master_addresses), is_local=True, http=cluster.http_addresses
         )
-    return FoundCluster(_of_last_login() or (ADDRESS_DEFAULT,))
+    return FoundCluster(_last_login_masters() or (ADDRESS_DEFAULT,))
 
 
-def addresses_in(text: str, where: str) -> tuple[str, ...]:
-    """
+def parse_addresses(text: str, where: str) -> tuple[str, ...]:
+    """Parse a comma-separated list of `host:port` addresses.
+
     Args:
-        where: the setting that contains the text, for the error.
+        where: the name of the setting, for the error message.
 
     Raises:
-        ValueError: names the address that is wrong.
+        ValueError: an address is invalid, or there is none.
     """
     addresses = tuple(filter(None, (part.strip() for part in text.split(","))))
     for address in addresses:
@@ -70,7 +72,7 @@ def addresses_in(text: str, where: str) -> tuple[str, ...]:
     return addresses
 
 
-def _of_last_login() -> tuple[str, ...]:
+def _last_login_masters() -> tuple[str, ...]:
     """Return the masters of TRIMAST_IDENTITY or of the last login, or () if there is neither."""
     named = os.environ.get(IDENTITY_VARIABLE)
     for folder in [Path(named)] if named else known_clusters():

@@ -14,21 +14,21 @@ from urllib.parse import quote, urlencode
 from protos.trimast.v1.jobs_pb2 import JobRow
 from trimast.edge.http_peer import HttpPeer, detail_of
 
-AGENTS_AT_ONCE: Final = 16
-NUMBERS_AT_ONCE: Final = 500
-"""Instances in one request: a URL must not be too long."""
+PARALLEL_AGENTS_MAX: Final = 16
+INSTANCES_PER_REQUEST: Final = 500
+"""The number of instances per request, which bounds the length of the URL."""
 PIECE_BYTES: Final = 1024 * 1024
 TIMEOUT_S: Final = 30.0
-_Answer = TypeVar("_Answer")
+_Response = TypeVar("_Answer")
 
 
 @dataclass(frozen=True, slots=True)
 class JobFile:
-    """A file in the sandbox of the newest attempt of an instance.
+    """A file in the sandbox of the latest attempt of an instance.
 
     Attributes:
-        fence: grows with each start, also of later jobs with the same name.
-        path: in the sandbox.
+        fence: increases with each launch, even across jobs with the same name.
+        path: relative to the sandbox.
         dropped: how many bytes of a long stdout or stderr the agent has deleted.
     """
 
@@ -43,12 +43,13 @@ class JobFile:
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """
+    """The files of a job on all agents.
+
     Attributes:
-        files: by instance, then by path.
-        numbers: of all instances whose sandbox still exists.
-        missing: agents that did not answer, with the reason.
-        refused: why an agent shows this client no files of the job; "" if none refuses.
+        files: sorted by instance, then by path.
+        numbers: the instances whose sandbox still exists.
+        missing: the error of each agent that did not respond.
+        refused: why an agent denied this user access, or "" if none did.
     """
 
     files: list[JobFile]
@@ -59,13 +60,14 @@ class Listing:
 
 @dataclass(frozen=True, slots=True)
 class Outputs:
-    """
+    """The contents of one file of each instance.
+
     Attributes:
-        by_number: contents of a file of the newest attempt of each instance.
-        dropped: how many bytes are missing in these, by number.
-        numbers: of all instances whose sandbox still exists.
-        missing: agents that did not answer, with the reason.
-        refused: why an agent shows this client no output of the job; "" if none refuses.
+        by_number: the contents from the latest attempt of each instance.
+        dropped: how many bytes are missing from the contents, by instance.
+        numbers: the instances whose sandbox still exists.
+        missing: the error of each agent that did not respond.
+        refused: why an agent denied this user access, or "" if none did.
     """
 
     by_number: dict[int, bytes]
@@ -76,25 +78,25 @@ class Outputs:
 
 
 class FilesRefused(ConnectionError):
-    """An agent has files of the job, but not for this client; the text says why."""
+    """An agent denied this user access to the job's files. The message gives the reason."""
 
 
-def why_incomplete(found: Listing | Outputs, done: int) -> str | None:
-    """Why sandboxes are missing; None if there is one for each of the `done` instances."""
+def validate_complete(found: Listing | Outputs, done: int) -> str | None:
+    """Return an error if there are fewer sandboxes than the `done` instances, or else None."""
     if found.refused and not found.numbers:
         return found.refused
     if len(found.numbers) >= done:
         return None
     if found.missing:
-        return f"some agents do not answer: {found.missing}"
+        return f"some agents do not respond: {found.missing}"
     return (
         f"{done} instances are done, but agents that can be reached have the sandboxes of only"
         f" {len(found.numbers)}: see their --sandboxes-max"
     )
 
 
-def why_cut(job: str, dropped: dict[int, int]) -> str | None:
-    """Which outputs are not whole; None if all are."""
+def validate_untruncated(job: str, dropped: dict[int, int]) -> str | None:
+    """Return an error that names the truncated outputs, or None if all are complete."""
     if not dropped:
         return None
     lines = [f"{job}.{number} lacks {count:,} bytes" for number, count in dropped.items()]
@@ -111,23 +113,24 @@ def list_files(
     pattern: str,
     numbers: Collection[int] | None = None,
 ) -> Listing:
-    """
+    """List the matching files of a job on all agents.
+
     Args:
-        pattern: such as `*.npy`; `*` also stands for `/`.
-        numbers: only of these instances; None for all.
+        pattern: such as `*.npy`; `*` also matches `/`.
+        numbers: the instances to list, or None for all.
     """
     query: dict[str, str | int] = {"pattern": pattern, "list": 1}
-    if numbers is not None and len(numbers) <= NUMBERS_AT_ONCE:
+    if numbers is not None and len(numbers) <= INSTANCES_PER_REQUEST:
         query["numbers"] = ",".join(map(str, numbers))
     newest: dict[int, tuple[int, HttpPeer]] = {}
     found: list[JobFile] = []
 
     def heads(agent: HttpPeer) -> list[dict[str, Any]]:
-        with _opened(agent, job, **query) as answer, _told():
-            return [json.loads(line) for line in answer]
+        with _open_files(agent, job, **query) as response, _connection_errors():
+            return [json.loads(line) for line in response]
 
-    answers, missing, refused = _ask_all(agents, heads)
-    for agent, listed in answers:
+    responses, missing, refused = _query_all(agents, heads)
+    for agent, listed in responses:
         for head in listed:
             file = JobFile(
                 head["number"],
@@ -148,10 +151,10 @@ def list_files(
 
 
 def read_files(files: Sequence[JobFile], job: JobRow) -> Iterator[tuple[JobFile, Iterator[bytes]]]:
-    """The files with their contents, which must be read before the next file.
+    """Yield each file with its contents, which must be consumed before the next file.
 
     Raises:
-        ConnectionError: an agent does not answer, or not completely.
+        ConnectionError: an agent does not respond, or its response is incomplete.
     """
     for agent, of_agent in _by_agent(files).items():
         by_path: defaultdict[str, dict[int, JobFile]] = defaultdict(dict)
@@ -159,10 +162,12 @@ def read_files(files: Sequence[JobFile], job: JobRow) -> Iterator[tuple[JobFile,
             by_path[file.path][file.number] = file
         for path, by_number in by_path.items():
             numbers = list(by_number)
-            for begin in range(0, len(numbers), NUMBERS_AT_ONCE):
-                wanted = ",".join(map(str, numbers[begin : begin + NUMBERS_AT_ONCE]))
-                with _opened(agent, job, pattern=_literal(path), numbers=wanted) as answer:
-                    for head, data in _frames(answer):
+            for begin in range(0, len(numbers), INSTANCES_PER_REQUEST):
+                wanted = ",".join(map(str, numbers[begin : begin + INSTANCES_PER_REQUEST]))
+                with _open_files(
+                    agent, job, pattern=_escape_pattern(path), numbers=wanted
+                ) as response:
+                    for head, data in _frames(response):
                         file = by_number[head["number"]]
                         yield replace(file, size=head["bytes"], dropped=head["dropped"]), data
 
@@ -180,12 +185,13 @@ def collect_outputs(
     file: str = "stdout",
     numbers: Collection[int] | None = None,
 ) -> Outputs:
-    """
+    """Read one file from the sandbox of each instance.
+
     Args:
-        file: path of one file in the sandboxes.
-        numbers: only of these instances; None for all.
+        file: the path of the file in the sandboxes.
+        numbers: the instances to read, or None for all.
     """
-    listing = list_files(agents, job, _literal(file), numbers)
+    listing = list_files(agents, job, _escape_pattern(file), numbers)
     by_agent = _by_agent(
         each for each in listing.files if numbers is None or each.number in numbers
     )
@@ -193,9 +199,9 @@ def collect_outputs(
     def read(agent: HttpPeer) -> list[tuple[JobFile, bytes]]:
         return [(each, b"".join(data)) for each, data in read_files(by_agent[agent], job)]
 
-    answers, missing, _ = _ask_all(by_agent, read)
+    responses, missing, _ = _query_all(by_agent, read)
     found = sorted(
-        ((each.number, each.dropped, data) for _, part in answers for each, data in part)
+        ((each.number, each.dropped, data) for _, part in responses for each, data in part)
     )
     return Outputs(
         {number: data for number, _, data in found},
@@ -206,38 +212,38 @@ def collect_outputs(
     )
 
 
-def _ask_all(
-    agents: Iterable[HttpPeer], ask: Callable[[HttpPeer], _Answer]
-) -> tuple[list[tuple[HttpPeer, _Answer]], dict[str, str], str]:
-    """The answers, why others are missing, and why one was refused."""
+def _query_all(
+    agents: Iterable[HttpPeer], query: Callable[[HttpPeer], _Response]
+) -> tuple[list[tuple[HttpPeer, _Response]], dict[str, str], str]:
+    """Query all agents. Return the responses, the errors by address, and the first denial."""
     missing, refused = dict[str, str](), list[str]()
 
-    def answer(agent: HttpPeer) -> tuple[HttpPeer, _Answer | None]:
+    def query_one(agent: HttpPeer) -> tuple[HttpPeer, _Response | None]:
         try:
-            return agent, ask(agent)
+            return agent, query(agent)
         except FilesRefused as error:
             refused.append(str(error))
         except ConnectionError as error:
             missing[agent.address] = str(error)
         return agent, None
 
-    with ThreadPoolExecutor(AGENTS_AT_ONCE) as pool:
-        answers = list(pool.map(answer, agents))
-    found = [(agent, answer) for agent, answer in answers if answer is not None]
+    with ThreadPoolExecutor(PARALLEL_AGENTS_MAX) as pool:
+        responses = list(pool.map(query_one, agents))
+    found = [(agent, response) for agent, response in responses if response is not None]
     return found, missing, next(iter(refused), "")
 
 
-def _opened(agent: HttpPeer, job: JobRow, **query: str | int) -> IO[bytes]:
+def _open_files(agent: HttpPeer, job: JobRow, **query: str | int) -> IO[bytes]:
     query["since"] = job.index
     url = str(agent.url(f"/jobs/{quote(job.name, safe='')}/files?{urlencode(query)}"))
-    with _told():
+    with _connection_errors():
         opened: IO[bytes] = agent.opener().open(url, timeout=TIMEOUT_S)
     return opened
 
 
 @contextmanager
-def _told() -> Iterator[None]:
-    """Whatever is wrong with an answer is a ConnectionError."""
+def _connection_errors() -> Iterator[None]:
+    """Convert any error in a request or response to ConnectionError."""
     try:
         yield
     except HTTPError as error:
@@ -247,14 +253,14 @@ def _told() -> Iterator[None]:
         raise ConnectionError(str(error)) from None
 
 
-def _literal(path: str) -> str:
-    """A pattern for exactly this path."""
+def _escape_pattern(path: str) -> str:
+    """Return a pattern that matches exactly this path."""
     return "".join(f"[{c}]" if c in "*?[" else c for c in path)
 
 
 def _frames(response: IO[bytes]) -> Iterator[tuple[dict[str, Any], Iterator[bytes]]]:
     while True:
-        with _told():
+        with _connection_errors():
             line = response.readline()
             if not line:
                 return
@@ -264,9 +270,9 @@ def _frames(response: IO[bytes]) -> Iterator[tuple[dict[str, Any], Iterator[byte
 
 def _pieces(response: IO[bytes], left: int) -> Iterator[bytes]:
     while left:
-        with _told():
+        with _connection_errors():
             data = response.read(min(left, PIECE_BYTES))
         if not data:
-            raise ConnectionError("the answer was cut off")
+            raise ConnectionError("the response was truncated")
         left -= len(data)
         yield data

@@ -19,7 +19,7 @@ from trimast.framework import (
     command_task,
 )
 
-QUICK = DriverSettings(reconcile_first_ms=20, reconcile_most_ms=40)
+QUICK = DriverSettings(reconcile_first_ms=20, reconcile_max_ms=40)
 
 
 class Recorder(Scheduler):

@@ -7,7 +7,7 @@ from tests.trimast.framework.fake_master import FakeMaster, run
 from tests.trimast.framework.recorder import Recorder, driver_of, subscribe
 from trimast.edge.leader_finder import LeaderAddress
 from trimast.framework import FrameworkRefused
-from trimast.framework.ended_leaders import ENDED_MAX, EndedLeaders
+from trimast.framework.ended_leaders import LEADER_CRASHES_MAX, LeaderCrashDetector
 from trimast.model.ids import MasterId
 
 ENDED = grpc.StatusCode.UNAVAILABLE, "Socket closed"
@@ -19,7 +19,7 @@ def test_leaders_that_end_at_once_end_the_framework_after_some() -> None:
             master.ends_with = ENDED
             with pytest.raises(FrameworkRefused, match=r"5 leaders ended as soon as they got"):
                 await driver_of(Recorder(), master).run()
-            assert master.epoch == 1 + ENDED_MAX
+            assert master.epoch == 1 + LEADER_CRASHES_MAX
 
     run(story())
 
@@ -40,7 +40,7 @@ def test_a_leader_that_has_handled_the_calls_is_proof_that_they_are_harmless() -
                 await scheduler.hears("offer o2")
                 assert (had_settled, live.has_settled) == (False, True)
                 live.close()
-                ended = EndedLeaders()
+                ended = LeaderCrashDetector()
                 ended._ids = {1: "m1", 2: "m2"}
                 ended.judge(LeaderAddress(MasterId("m3"), "", "", epoch=3), live)
                 assert ended.count == 0

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from trimast.framework.known_operations import KnownOperations, dropped
+from trimast.framework.known_operations import KnownOperations, make_dropped_updates
 from trimast.framework.reserving import reserve, tracked
 from trimast.model.ids import AgentId, FrameworkId, OperationId
 from trimast.model.operation_update import OperationState, OperationUpdate
@@ -55,6 +55,8 @@ def test_the_memory_is_limited() -> None:
 
 
 def test_operations_without_a_leader_are_dropped_if_they_have_an_id() -> None:
-    [update] = dropped(FRAMEWORK, AGENT, [reserve("db", cpus=1), RESERVE], "no master leads")
+    [update] = make_dropped_updates(
+        FRAMEWORK, AGENT, [reserve("db", cpus=1), RESERVE], "no master leads"
+    )
     assert (update.operation_id, update.state) == (OPERATION, OperationState.DROPPED)
     assert update.message == "no master leads"

@@ -127,5 +127,5 @@ def test_the_memory_of_updates_is_limited() -> None:
     tasks = launched(T1, remembered_max=2)
     for number in (1, 2, 3):
         tasks.take(an_update(T1, TaskState.RUNNING, uuid(number)), 1)
-    assert tasks.take(an_update(T1, TaskState.RUNNING, uuid(3)), 1) is Verdict.AGAIN
+    assert tasks.take(an_update(T1, TaskState.RUNNING, uuid(3)), 1) is Verdict.DUPLICATE
     assert tasks.take(an_update(T1, TaskState.RUNNING, uuid(1)), 1) is Verdict.DELIVER

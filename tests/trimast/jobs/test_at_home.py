@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from trimast.jobs.at_home import at_home
+from trimast.jobs.at_home import inherit_environment
 
 
 @pytest.fixture(autouse=True)
@@ -17,8 +17,14 @@ def _a_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_the_command_runs_in_the_current_folder(tmp_path: Path) -> None:
     folder = f"{tmp_path}/my work"
-    assert at_home({"command": ["./run", "1"]})["command"] == ["env", "-C", folder, "./run", "1"]
-    assert at_home({"command": "./run"})["command"] == f"cd '{folder}' || exit\n./run"
+    assert inherit_environment({"command": ["./run", "1"]})["command"] == [
+        "env",
+        "-C",
+        folder,
+        "./run",
+        "1",
+    ]
+    assert inherit_environment({"command": "./run"})["command"] == f"cd '{folder}' || exit\n./run"
 
 
 def test_tasks_get_the_environment_but_nothing_of_the_terminal(
@@ -27,10 +33,10 @@ def test_tasks_get_the_environment_but_nothing_of_the_terminal(
     monkeypatch.setenv("TRIMAST_MASTERS", "a:1")
     monkeypatch.setenv("SHLVL", "3")
     monkeypatch.setenv("NAME", "caf\udce9")
-    variables = at_home({"command": "run", "env": {"MINE": "no"}})["env"]
+    variables = inherit_environment({"command": "run", "env": {"MINE": "no"}})["env"]
     assert (variables["PATH"], variables["MINE"]) == ("/my/bin", "no")
     assert not {"TRIMAST_MASTERS", "SHLVL", "NAME"} & set(variables)
 
 
 def test_a_service_does_not_change_with_the_environment() -> None:
-    assert at_home({"command": "run", "service": True})["env"] == {"PATH": "/my/bin"}
+    assert inherit_environment({"command": "run", "service": True})["env"] == {"PATH": "/my/bin"}

@@ -3,15 +3,15 @@ whole order."""
 
 import pytest
 
-from trimast.jobs.masters import FoundCluster, addresses_in, usual_cluster
+from trimast.jobs.masters import FoundCluster, find_default_cluster, parse_addresses
 
 
 def test_the_variable_names_the_masters(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TRIMAST_MASTERS", "b:1, c:2")
-    assert usual_cluster() == FoundCluster(("b:1", "c:2"))
+    assert find_default_cluster() == FoundCluster(("b:1", "c:2"))
 
 
 @pytest.mark.parametrize("text", ["", "host", "host:x", "host:70000"])
 def test_a_wrong_address_is_refused_with_its_setting(text: str) -> None:
     with pytest.raises(ValueError, match=r"^masters "):
-        addresses_in(text, "masters")
+        parse_addresses(text, "masters")

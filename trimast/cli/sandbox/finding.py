@@ -18,7 +18,7 @@ from trimast.cli.tasks import task_rows
 from trimast.edge.http_peer import HttpPeer
 from trimast.jobs.client import newest_task
 from trimast.jobs.outputs import list_files
-from trimast.jobs.polling import POLL_FIRST_S, longer
+from trimast.jobs.polling import POLL_FIRST_S, next_interval_s
 from trimast.model.ids import JobName
 from trimast.model.job import JOBS, task_id_of
 from trimast.model.job_choices import COUNT_MAX
@@ -127,7 +127,7 @@ def wait_for_start(masters: Masters, instance: NotStarted) -> None:
                 for row in (await client.show(instance.job, instance.number)).instances
             ):
                 await asyncio.sleep(poll_s)
-                poll_s = longer(poll_s)
+                poll_s = next_interval_s(poll_s)
 
     run_async(wait)
 

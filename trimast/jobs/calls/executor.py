@@ -24,7 +24,7 @@ class Executor(concurrent.futures.Executor):
             print(list(executor.map(simulate, range(100))))
 
     Args:
-        options: as of `trimast.jobs.map`.
+        options: see `trimast.jobs.map`.
     """
 
     def __init__(self, **options: Any) -> None:
@@ -59,7 +59,7 @@ class Executor(concurrent.futures.Executor):
                 batch.join()
 
     def _run(self) -> None:
-        """Submit what is waiting in a moment, and wait for its end."""
+        """Gather calls for a moment, submit them as one job, and resolve their futures."""
         time.sleep(GATHER_S)
         with self._changed:
             waiting, self._waiting = self._waiting, []
@@ -72,7 +72,7 @@ class Executor(concurrent.futures.Executor):
                     future.set_result(call.result())
                 except Exception as error:
                     future.set_exception(error)
-        except Exception as error:  # Whoever waits for the futures gets it.
+        except Exception as error:  # Deliver it to those who wait for the futures.
             for future in left.values():
                 future.set_exception(error)
 

@@ -1,12 +1,12 @@
-"""Calls a function with many items on the cluster, as the built-in `map` does here."""
+"""Applies a function to many items on the cluster, like the built-in `map`."""
 
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Any
 
-from trimast.jobs.blocking import connected
-from trimast.jobs.calls.packing import START, chunks_of, packed
+from trimast.jobs.blocking import connect
+from trimast.jobs.calls.packing import START, chunks_of, pack_calls
 from trimast.jobs.calls.progress import Progress
 from trimast.jobs.calls.receiving import Call, Receiver
 from trimast.jobs.description import new_name
@@ -34,7 +34,7 @@ def map(  # noqa: A001 - It does what the built-in one does.
 
     Raises:
         Exception: what a call has raised; its cause is the traceback on the agent.
-        JobFailed: a process has ended without a result, for example since it had too little memory.
+        JobFailed: a process exited without a result, for example because it ran out of memory.
     """
     items = list(items)
     results: list[Any] = [None] * len(items)
@@ -50,7 +50,7 @@ def as_completed(
     return_exceptions: bool = False,
     **options: Any,
 ) -> Iterator[tuple[Any, Any]]:
-    """Like `map`, but yields each item with its result as soon as it is known."""
+    """Like `map`, but yield each item with its result as soon as it is available."""
     items = list(items)
     for index, call in completed(function, items, **options):
         yield items[index], _result(call, return_exceptions)
@@ -79,27 +79,27 @@ def completed(
     masters: Sequence[str] = (),
     **fields: Any,
 ) -> Iterator[tuple[int, Call]]:
-    """Submit a job, and yield the indexes of items with their calls, in the order of their ends.
+    """Submit a job, and yield each item's index with its call, in order of completion.
 
-    If this is interrupted or closed, the job is cancelled.
+    If the generator is interrupted or closed, the job is cancelled.
 
     Args:
-        cpus, memory: for each process.
-        retries: how often a call that has raised, or whose process has ended, is repeated.
-        chunk: how many items a process gets; default: as many as keep all processors busy.
-        progress: show a bar in terminals and notebooks.
-        python: on the agents. It needs cloudpickle and the packages of the function.
-        name: of the job.
-        fields: further ones of the job, as in docs/jobs.md.
+        cpus, memory: the resources of each process.
+        retries: how often a call is retried after an exception or a process crash.
+        chunk: the number of items per process; by default, chosen to keep all CPUs busy.
+        progress: show a progress bar in terminals and notebooks.
+        python: the interpreter on the agents. It needs cloudpickle and the function's packages.
+        name: the name of the job.
+        fields: other job fields, as in docs/jobs.md.
     """
     if not items:
         return
     name = name or new_name([getattr(function, "__name__", type(function).__name__)])
-    with connected(tuple(masters)) as cluster:
-        slots = int(cluster.ask(lambda client: client.cpus()) / cpus)
+    with connect(tuple(masters)) as cluster:
+        slots = int(cluster.call(lambda client: client.cpus()) / cpus)
         chunks = chunks_of(items, slots, chunk)
-        data = packed(function, chunks, retries)
-        uri = cluster.ask(lambda client: client.store(data))
+        data = pack_calls(function, chunks, retries)
+        uri = cluster.call(lambda client: client.store(data))
         job = {
             **fields,
             "name": name,
@@ -113,7 +113,7 @@ def completed(
                 {"value": uri, "output_file": "calls", "cache": True},
             ],
         }
-        warn_about(cluster.ask(lambda client: client.submission(job)))
+        warn_about(cluster.call(lambda client: client.submission(job)))
         shown = Progress(name, len(items), is_shown=progress)
         has_ended = False
         try:
@@ -128,19 +128,19 @@ def completed(
             shown.close()
             if not has_ended:
                 with suppress(ClusterError):
-                    cluster.ask(lambda client: client.order(name, "cancel"))
+                    cluster.call(lambda client: client.order(name, "cancel"))
 
 
 def results(name: str, *, masters: Sequence[str] = ()) -> list[Any]:
-    """The results of an earlier `map`, also of one whose notebook was closed. Waits for its end.
+    """Wait for an earlier `map` and return its results, even if its notebook was closed.
 
-    This unpickles what the job has written, which can run any code: name only jobs that you trust.
+    This unpickles what the job wrote, which can run any code, so name only jobs that you trust.
 
     Args:
-        name: of the job, as its progress bar has shown it.
+        name: the name of the job, as shown in its progress bar.
     """
-    with connected(tuple(masters)) as cluster:
-        count = cluster.ask(lambda client: client.show(name)).job.count
+    with connect(tuple(masters)) as cluster:
+        count = cluster.call(lambda client: client.show(name)).job.count
         calls = sorted(
             Receiver(cluster, name, count).calls(), key=lambda call: (call.place, call.number)
         )

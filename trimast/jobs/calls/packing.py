@@ -16,9 +16,11 @@ from trimast.edge.content import CONTENT_BYTES_MAX
 from trimast.jobs.calls import worker
 from trimast.jobs.calls.worker import Outcome
 
-CHUNKS_A_SLOT: Final = 2
-"""Processes that a processor gets one after the other. With more of them, all processors are busy
-until the end; with fewer, less time goes into starting Python."""
+CHUNKS_PER_SLOT: Final = 2
+"""The number of processes that run in sequence on each CPU.
+
+More keep all CPUs busy until the end; fewer spend less time starting Python.
+"""
 
 
 START: Final = (
@@ -36,21 +38,23 @@ class RemoteTraceback(Exception):
 
 
 def chunks_of(items: Sequence[Any], slots: int, size: int | None) -> list[Sequence[Any]]:
-    """Neighbours are in different chunks, since their calls often take equally long.
+    """Split items round-robin into chunks, since adjacent items often take similarly long.
 
     Args:
         slots: how many processes can run at a time.
-        size: of a chunk; None to choose it.
+        size: the chunk size, or None to choose it automatically.
     """
-    count = -(-len(items) // size) if size else min(len(items), CHUNKS_A_SLOT * max(1, slots))
+    count = -(-len(items) // size) if size else min(len(items), CHUNKS_PER_SLOT * max(1, slots))
     return [items[number::count] for number in range(count)]
 
 
-def packed(function: Callable[[Any], Any], chunks: Sequence[Sequence[Any]], retries: int) -> bytes:
-    """A zip file with the worker and all that it needs: see `START`.
+def pack_calls(
+    function: Callable[[Any], Any], chunks: Sequence[Sequence[Any]], retries: int
+) -> bytes:
+    """Return a zip file with the worker and its inputs; see `START`.
 
     Raises:
-        ValueError: it is too large.
+        ValueError: the archive is too large.
     """
     calls = {
         "python": ".".join(map(str, sys.version_info[:2])),
@@ -73,14 +77,14 @@ def packed(function: Callable[[Any], Any], chunks: Sequence[Sequence[Any]], retr
     return data
 
 
-def unpacked(data: bytes) -> list[Outcome]:
-    """This runs code that the agent sends: see the package."""
+def unpack_outcomes(data: bytes) -> list[Outcome]:
+    """Unpickle outcomes. This runs code that the agent sends; see the package docstring."""
     outcomes: list[Outcome] = pickle.loads(data)
     return outcomes
 
 
 def result_of(outcome: Outcome) -> Any:
-    """Raises what the call has raised."""
+    """Return the result of a call, or raise its exception."""
     is_result, data, text = outcome
     if is_result:
         return pickle.loads(data)
@@ -94,7 +98,7 @@ def result_of(outcome: Outcome) -> Any:
 
 
 def _with_source(frame: re.Match[str]) -> str:
-    """Agents do not know the files, or the cells, in which the functions of this program are."""
+    """Add the source line to a traceback frame, since agents lack this program's source."""
     number, name = int(frame[1]), frame[2]
     code = getattr(getattr(sys.modules["__main__"], name, None), "__code__", None)
     if code is None:

@@ -6,11 +6,12 @@ from typing import Any
 
 
 class Progress:
-    """
+    """A progress bar, which is shown only in a terminal or a notebook.
+
     Args:
-        name: of the job.
-        total: number of calls.
-        is_shown: False for nothing at all. Without a terminal or a notebook, nothing is shown.
+        name: the name of the job.
+        total: the number of calls.
+        is_shown: False disables the bar.
     """
 
     def __init__(self, name: str, total: int, *, is_shown: bool) -> None:
@@ -21,7 +22,7 @@ class Progress:
         self._bar: Any = None
         if is_shown and _is_notebook():
             display: Any = sys.modules["IPython"].display.display
-            self._cell = display(self._shown(), raw=True, display_id=True)
+            self._cell = display(self._render(), raw=True, display_id=True)
         elif is_shown and sys.stderr.isatty():
             from rich.console import Console
             from rich.progress import BarColumn, MofNCompleteColumn, TextColumn, TimeElapsedColumn
@@ -36,7 +37,7 @@ class Progress:
     def add(self, calls: int) -> None:
         self._done += calls
         if self._cell is not None:
-            self._cell.update(self._shown(), raw=True)
+            self._cell.update(self._render(), raw=True)
         if self._bar is not None:
             self._bar.advance(self._bar.task_ids[0], calls)
 
@@ -44,14 +45,14 @@ class Progress:
         if self._bar is not None:
             self._bar.stop()
 
-    def _shown(self) -> dict[str, str]:
+    def _render(self) -> dict[str, str]:
         text = f"{self._name}: {self._done} of {self._total}"
         bar = f'<progress max="{self._total}" value="{self._done}"></progress>'
         return {"text/plain": text, "text/html": f"{bar} {html.escape(text)}"}
 
 
 def _is_notebook() -> bool:
-    """Only a process that has loaded IPython can be one."""
+    """Return whether this process is a notebook kernel, without importing IPython."""
     ipython = sys.modules.get("IPython")
     shell = None if ipython is None else ipython.get_ipython()
     return shell is not None and hasattr(shell, "kernel")

@@ -1,6 +1,6 @@
-"""Calls a function with some items on an agent, and writes the results to its sandbox.
+"""Applies a function to some items on an agent, and writes the results to its sandbox.
 
-It is sent together with them, in a zip file that Python can run: agents need cloudpickle, but not
+This module is shipped with them in an executable zip file, so agents need cloudpickle but not
 Trimast.
 """
 
@@ -14,7 +14,7 @@ from zipfile import ZipFile
 
 WRITE_EVERY_S = 1.0
 Outcome = tuple[bool, bytes, str]
-"""Whether the call has succeeded; its pickled result or exception; and the traceback."""
+"""Whether the call succeeded, its pickled result or exception, and the traceback."""
 
 
 def main() -> None:
@@ -34,26 +34,27 @@ def main() -> None:
         function = cloudpickle.loads(calls["function"])
         items = cloudpickle.loads(calls["items"][int(os.environ["TRIMAST_TASK_NUMBER"])])
     except ImportError as error:
-        sys.exit(why_missing(error, calls["path"]))
+        sys.exit(explain_import_error(error, calls["path"]))
     outcomes: list[Outcome] = []
     written_s = time.monotonic()
     for done, item in enumerate(items, 1):
-        outcomes.append(called(function, item, calls["retries"]))
+        outcomes.append(call_with_retries(function, item, calls["retries"]))
         if done == len(items) or time.monotonic() - written_s > WRITE_EVERY_S:
             write(sandbox, done - len(outcomes), outcomes, is_last=done == len(items))
             outcomes, written_s = [], time.monotonic()
 
 
-def why_missing(error: ImportError, paths: list[str]) -> str:
-    """
+def explain_import_error(error: ImportError, paths: list[str]) -> str:
+    """Return an error message for a failed import.
+
     Args:
-        paths: where the program that has sent the function finds its modules.
+        paths: the `sys.path` of the submitting program.
     """
     for path in paths:
         if path.startswith(("/tmp/", "/var/tmp/")) and not os.path.exists(path):
             return (
                 f"{error}. Tasks have a /tmp of their own, so they cannot see {path}: keep your"
-                " packages and programs in another folder"
+                " packages and programs in another directory"
             )
     if error.name == "cloudpickle":
         return f"{sys.executable} has no cloudpickle: install it, or choose another `python`"
@@ -61,14 +62,14 @@ def why_missing(error: ImportError, paths: list[str]) -> str:
 
 
 def write(sandbox: str, begin: int, outcomes: list[Outcome], *, is_last: bool) -> None:
-    """To a file named after the place of the first one, and complete from the beginning."""
+    """Write outcomes atomically to a file named after the position of the first one."""
     draft = os.path.join(sandbox, ".draft")
     with open(draft, "wb") as file:
         pickle.dump(outcomes, file)
     os.replace(draft, os.path.join(sandbox, f"results.{begin}{'.last' if is_last else ''}"))
 
 
-def called(function: Any, item: Any, retries: int) -> Outcome:
+def call_with_retries(function: Any, item: Any, retries: int) -> Outcome:
     import cloudpickle
 
     while True:

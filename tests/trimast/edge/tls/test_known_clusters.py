@@ -10,7 +10,7 @@ from protos.trimast.v1 import cluster_pb2
 from trimast.edge.tls.files import MASTERS_FILE
 from trimast.edge.tls.identity_folder import are_fresh
 from trimast.edge.tls.known_clusters import keep_masters
-from trimast.jobs.masters import MASTERS_VARIABLE, usual_cluster
+from trimast.jobs.masters import MASTERS_VARIABLE, find_default_cluster
 
 
 def test_addresses_of_masters_are_fresh_once_a_leader_has_confirmed_them(tmp_path: Path) -> None:
@@ -34,4 +34,4 @@ def test_the_home_of_another_user_has_no_clusters_for_this_one(
     monkeypatch.delenv(MASTERS_VARIABLE, raising=False)
     monkeypatch.setattr(Path, "glob", refuse)
     monkeypatch.setattr(Path, "read_text", refuse)
-    assert usual_cluster().masters == ("127.0.0.1:5052",)
+    assert find_default_cluster().masters == ("127.0.0.1:5052",)

@@ -14,9 +14,9 @@ from trimast.jobs.calls.packing import (
     START,
     RemoteTraceback,
     chunks_of,
-    packed,
+    pack_calls,
     result_of,
-    unpacked,
+    unpack_outcomes,
 )
 
 
@@ -24,11 +24,11 @@ def called(
     sandbox: Path, function: Callable[[Any], Any], items: Sequence[Any], retries: int = 0
 ) -> list[Any]:
     """The results of a process, or the exceptions."""
-    (sandbox / "calls").write_bytes(packed(function, [items], retries))
+    (sandbox / "calls").write_bytes(pack_calls(function, [items], retries))
     variables = {"MESOS_SANDBOX": str(sandbox), "TRIMAST_TASK_NUMBER": "0"}
     subprocess.run([sys.executable, "-c", START], env=variables, cwd=sandbox, check=True)
     results: list[Any] = []
-    for outcome in unpacked((sandbox / "results.0.last").read_bytes()):
+    for outcome in unpack_outcomes((sandbox / "results.0.last").read_bytes()):
         try:
             results.append(result_of(outcome))
         except Exception as error:
@@ -84,4 +84,4 @@ def test_large_functions_are_refused_with_the_remedy(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(packing, "CONTENT_BYTES_MAX", 1000)
     data = os.urandom(1000)
     with pytest.raises(ValueError, match="write large data to a file"):
-        packed(lambda _item: data, [[1]], 0)
+        pack_calls(lambda _item: data, [[1]], 0)

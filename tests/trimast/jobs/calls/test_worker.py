@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from trimast.jobs.calls.worker import why_missing
+from trimast.jobs.calls.worker import explain_import_error
 
 
 @pytest.mark.parametrize(
@@ -17,4 +17,4 @@ from trimast.jobs.calls.worker import why_missing
 )
 def test_the_remedy_is_named(name: str, paths: list[str], told: str) -> None:
     error = ModuleNotFoundError(f"No module named {name!r}", name=name)
-    assert told in why_missing(error, paths)
+    assert told in explain_import_error(error, paths)
