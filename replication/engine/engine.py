@@ -84,8 +84,8 @@ class Engine:
             jobs=self._jobs,
             observer=observer,
             now_s=now_s,
-            needed_from=lambda: self._instance.leading.sending.needed_from(),
-            being_sent=lambda: self._instance.leading.sending.being_sent,
+            needed_from=lambda: self._instance.replicator.snapshot_sender.needed_from(),
+            being_sent=lambda: self._instance.replicator.snapshot_sender.being_sent,
         )
         self._proposals = Proposals(config, now_s=now_s, observer=observer)
         self._applier = Applier(
@@ -149,13 +149,13 @@ class Engine:
     def transfer_leadership(self, to: str | None, on_outcome: TransferListener) -> None:
         if self._has_stopped:
             return
-        self._instance.transferring.begin(to, on_outcome, is_leading=self.is_leading)
+        self._instance.transfer.begin(to, on_outcome, is_leading=self.is_leading)
         self._wake()
 
     def change_members(self, change: MembershipChange, on_outcome: ChangeListener) -> None:
         if self._has_stopped:
             return
-        self._instance.changing.begin(change, on_outcome, is_leading=self.is_leading)
+        self._instance.member_changer.begin(change, on_outcome, is_leading=self.is_leading)
         self._wake()
 
     def membership(self) -> MembershipStatus:
@@ -183,7 +183,7 @@ class Engine:
             not self._has_stopped
             and self._notifier.term is not None
             and self._instance.core.is_leader
-            and self._instance.leading.has_quorum()
+            and self._instance.replicator.has_quorum()
         )
 
     @property
@@ -203,7 +203,7 @@ class Engine:
 
     def follower(self, peer: str) -> Progress | None:
         """Return the leader's progress record of a peer, or None unless this replica leads."""
-        return self._instance.leading.follower(peer) if self._instance.core.is_leader else None
+        return self._instance.replicator.follower(peer) if self._instance.core.is_leader else None
 
     # Called by the driver.
 
@@ -311,8 +311,8 @@ class Engine:
             self._notifier.step_down()
             self._proposals.report_refusals()
             self._instance.reads.abandon_all()
-            self._instance.transferring.abandon()
-            self._instance.changing.abandon()
+            self._instance.transfer.abandon()
+            self._instance.member_changer.abandon()
         self._is_stopped = True
 
     @property
@@ -333,8 +333,8 @@ class Engine:
         self._notifier.update()
         self._proposals.report_refusals()
         self._proposals.expire()
-        self._instance.transferring.transfer_if_low_on_space(is_leading=self.is_leading)
-        self._instance.transferring.run(applied_index=self._applier.applied_index)
+        self._instance.transfer.transfer_if_low_on_space(is_leading=self.is_leading)
+        self._instance.transfer.run(applied_index=self._applier.applied_index)
         commit_index, last_index = self._instance.core.commit_index, self._wal.last_index
         self._tick()
         self._seal()
@@ -343,7 +343,7 @@ class Engine:
             # Commits have made room for waiting proposals, or their callbacks have proposed more.
             self._tick()
         if commit_index < self._instance.core.commit_index and last_index == self._wal.last_index:
-            self._instance.leading.commit_advanced()
+            self._instance.replicator.commit_advanced()
         self._compactor.run(self._applier.applied_index)
         self._notifier.update()
         self._instance.reads.run(applied_index=self._applier.applied_index)
@@ -360,7 +360,7 @@ class Engine:
             core.append(payload)
         first_new = self._wal.last_index + 1
         core.tick()
-        self._instance.leading.ticked()
+        self._instance.replicator.ticked()
         if core.is_leader and self._wal.last_index >= first_new:
             core.send()
         for index in range(first_new, self._wal.last_index + 1):
@@ -381,7 +381,7 @@ class Engine:
 
     def _entry_applied(self, index: int, size_bytes: int) -> None:
         self._compactor.applied(size_bytes)
-        self._instance.digesting.applied(index)
+        self._instance.digester.applied(index)
 
     def _install(self, snapshot: SnapshotInfo, restoration: Restoration) -> None:
         """Install a leader's durable snapshot, unless the local state is newer (S4f)."""
@@ -398,10 +398,10 @@ class Engine:
         self._compactor.compact_before(snapshot)
 
     def _seal(self) -> None:
-        changing = self._instance.changing
-        configuration = changing.run(is_leading=self.is_leading)
+        member_changer = self._instance.member_changer
+        configuration = member_changer.run(is_leading=self.is_leading)
         if configuration is not None:
             self._instance.core.append(entry.pack_seal(configuration))
             self._tick()
-        changing.deliver_outcomes()
+        member_changer.deliver_outcomes()
         self._participation.update_learners()

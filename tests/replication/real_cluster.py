@@ -102,10 +102,10 @@ class RealCluster:
         log._engine._is_stopped = True
         log._space.stop()
         await log._net.close()
-        await log._flushing.stop()
+        await log._flusher.stop()
         await log._job_thread.stop()
         log._fail_stop.disarm()
-        log._cancel_alarm()
+        log._cancel_timer()
         log._wal.close()
         log._directory.release()
 

@@ -76,7 +76,7 @@ class MembershipChanger:
     membership: MembershipStore
     core: RaftCore
     wal: Wal
-    leading: Replicator
+    replicator: Replicator
     peer_infos: Mapping[str, ReplicaInfo]
     now_s: Callable[[], float]
     _change: _Change | None = None
@@ -109,14 +109,16 @@ class MembershipChanger:
     @property
     def lacking(self) -> dict[str, int | None]:
         """The lag of each replica that is catching up. See `lag_of`."""
-        returning = [n for n in self.membership.configuration.members if self.leading.is_learner(n)]
+        returning = [
+            n for n in self.membership.configuration.members if self.replicator.is_learner(n)
+        ]
         return {name: self.lag_of(name) for name in sorted({*self.learners, *returning})}
 
     def lag_of(self, peer: str) -> int | None:
         """Return the number of entries that a peer lacks, or None if it is not connected."""
         if peer not in self.peer_infos:
             return None
-        return max(0, self.wal.last_index - self.leading.follower(peer).matched_index)
+        return max(0, self.wal.last_index - self.replicator.follower(peer).matched_index)
 
     def begin(
         self, change: MembershipChange, on_outcome: ChangeListener, *, is_leading: bool
@@ -231,7 +233,7 @@ class MembershipChanger:
         self._begin(frozenset(members), {}, _log_outcome)
 
     def _has_caught_up_again(self, name: str) -> bool:
-        lacks = self.lag_of(name) if self.leading.is_learner(name) else None
+        lacks = self.lag_of(name) if self.replicator.is_learner(name) else None
         return lacks is not None and lacks <= _LAG_MAX
 
     def _excess_lag(self, change: _Change) -> float:

@@ -69,7 +69,7 @@ class Participation:
             self._membership.configuration,
             self._membership.disk_id,
             self.instance.may_campaign(),
-            self.instance.changing.lacking,
+            self.instance.member_changer.lacking,
             self._command_versions(),
         )
 
@@ -156,7 +156,7 @@ class Participation:
         self._led_before = led
         self._before_end()
         self.instance.end()
-        self.instance.changing.sealed(configuration)
+        self.instance.member_changer.sealed(configuration)
         self._wake()
 
     def session_opened(self, peer: str, info: ReplicaInfo) -> None:
@@ -194,7 +194,7 @@ class Participation:
 
     def update_learners(self) -> None:
         """Connect to the replicas that a membership change is adding."""
-        learners = self.instance.changing.learners
+        learners = self.instance.member_changer.learners
         if learners == self._learners:
             return
         self._learners = dict(learners)
@@ -237,7 +237,7 @@ class Participation:
         instance = self.instance
         if instance.has_session(peer):
             return
-        if peer in instance.voters or peer in instance.changing.learners:
+        if peer in instance.voters or peer in instance.member_changer.learners:
             instance.session_opened(peer, is_learner=self._handshake.is_learner(peer))
 
     def _restart_session(self, peer: str) -> None:

@@ -100,7 +100,7 @@ class RaftInstance:
             now_s=now_s,
             ack_interval_s=config.heartbeat_ms / 2000,
         )
-        self.leading: Final = Replicator(
+        self.replicator: Final = Replicator(
             config,
             voters=self.voters,
             core=self.core,
@@ -110,20 +110,20 @@ class RaftInstance:
             now_s=now_s,
         )
         self.core.set_senders(
-            leader=self.leading, follower=self._follower, candidate=self.elections
+            leader=self.replicator, follower=self._follower, candidate=self.elections
         )
         self._snapshot_receiver = SnapshotReceiver(
             core=self.core,
             wal=wal,
             outbox=outbox,
-            following=self._follower,
+            follower=self._follower,
             store=store,
             state_machine=parts.state_machine,
             jobs=parts.jobs,
             observer=parts.observer,
             install=parts.install,
         )
-        self.digesting: Final = Digester(
+        self.digester: Final = Digester(
             config,
             peers=self.voters,
             core=self.core,
@@ -133,23 +133,23 @@ class RaftInstance:
             jobs=parts.jobs,
             observer=parts.observer,
         )
-        self.transferring: Final = LeadershipTransfer(
+        self.transfer: Final = LeadershipTransfer(
             config,
             voters=self.voters,
             core=self.core,
             wal=wal,
             outbox=outbox,
             elections=self.elections,
-            leading=self.leading,
+            replicator=self.replicator,
             now_s=now_s,
         )
-        self.reads: Final = Reads(config, core=self.core, leading=self.leading, now_s=now_s)
-        self.changing: Final = MembershipChanger(
+        self.reads: Final = Reads(config, core=self.core, replicator=self.replicator, now_s=now_s)
+        self.member_changer: Final = MembershipChanger(
             config,
             membership=parts.membership,
             core=self.core,
             wal=wal,
-            leading=self.leading,
+            replicator=self.replicator,
             peer_infos=peer_infos,
             now_s=now_s,
         )
@@ -179,20 +179,20 @@ class RaftInstance:
         """Whether there is work for which no event will trigger another step."""
         return (
             self.reads.has_pending_work
-            or self.transferring.has_pending_work
-            or self.changing.has_pending_work
+            or self.transfer.has_pending_work
+            or self.member_changer.has_pending_work
         )
 
     @property
     def is_holding(self) -> bool:
         """Whether appending to the log is suspended."""
-        return self.transferring.is_holding or self.changing.is_holding
+        return self.transfer.is_holding or self.member_changer.is_holding
 
     @property
     def is_short_of_space(self) -> bool:
         """Whether this replica, or a majority of the replicas, is too low on disk space to append."""
-        transferring = self.transferring
-        return transferring.is_short_of_space or not transferring.has_quorum_with_space
+        transfer = self.transfer
+        return transfer.is_short_of_space or not transfer.has_quorum_with_space
 
     @property
     def is_idle_leader(self) -> bool:
@@ -200,10 +200,10 @@ class RaftInstance:
         return (
             self.core.is_leader
             and bool(self.voters)
-            and not self.leading.has_work
+            and not self.replicator.has_work
             and not self.reads.is_in_progress
-            and not self.transferring.is_in_progress
-            and not self.changing.is_in_progress
+            and not self.transfer.is_in_progress
+            and not self.member_changer.is_in_progress
         )
 
     def needs_no_step(self, body: msg.Body) -> bool:
@@ -221,43 +221,43 @@ class RaftInstance:
         return self.core.commit_index if leads else self._follower.leader_commit_index
 
     def next_deadline_s(self) -> float:
-        timers = self.leading if self.core.is_leader else self.elections
-        others = (self.transferring.deadline_s, self.reads.next_deadline_s())
-        return min(timers.deadline_s, *others, self.changing.deadline_s)
+        timers = self.replicator if self.core.is_leader else self.elections
+        others = (self.transfer.deadline_s, self.reads.next_deadline_s())
+        return min(timers.deadline_s, *others, self.member_changer.deadline_s)
 
     def is_seal_replicated(self, configuration: Configuration) -> bool:
         """Return whether a majority of the configuration's members has its base entry."""
         index = configuration.base_index
         have = sum(
             name == self._membership.replica_id
-            or self.leading.follower(name).matched_index >= index
+            or self.replicator.follower(name).matched_index >= index
             for name in configuration.members
         )
         return is_majority(have, len(configuration.members))
 
     def run_timers(self) -> None:
-        self.leading.run_timer()
+        self.replicator.run_timer()
         self.elections.run_timer()
 
     def space_changed(self, *, is_short: bool) -> None:
         self._outbox.space_changed(is_short=is_short)
         self._follower.is_short_of_space = is_short
         self.elections.is_short_of_space = is_short
-        self.transferring.is_short_of_space = is_short
+        self.transfer.is_short_of_space = is_short
 
     def log_became_durable(self) -> None:
         self._follower.log_became_durable()
-        self.leading.log_became_durable()
+        self.replicator.log_became_durable()
 
     def has_session(self, peer: str) -> bool:
         return peer in self._outbox.open_sessions
 
     def session_opened(self, peer: str, *, is_learner: bool) -> None:
         self._outbox.open_sessions.add(peer)
-        self.leading.session_opened(peer, is_learner=is_learner)
+        self.replicator.session_opened(peer, is_learner=is_learner)
         if peer in self.voters:
             self.core.connected(peer)
-            self.digesting.session_opened(peer)
+            self.digester.session_opened(peer)
         else:
             assert is_learner, "only members vote"
             self.core.add_learner(peer)
@@ -266,7 +266,7 @@ class RaftInstance:
         if not self.has_session(peer):
             return
         self._outbox.open_sessions.discard(peer)
-        self.leading.session_closed(peer)
+        self.replicator.session_closed(peer)
         self._follower.session_closed(peer)
         self.elections.session_closed(peer, by_peer=by_peer)
         if peer in self.voters:
@@ -278,16 +278,16 @@ class RaftInstance:
         """Stop sending and accepting messages. Leadership must already have been given up."""
         self._outbox.open_sessions.clear()
         self._snapshot_receiver.abandon()
-        self.leading.sending.end_all()
+        self.replicator.snapshot_sender.end_all()
         self.reads.abandon_all()
-        self.transferring.abandon()
+        self.transfer.abandon()
 
     def received(self, peer: str, envelope: msg.Envelope) -> None:
         if not self.has_session(peer):
             return
         term, body = envelope.term, envelope.body
-        self.transferring.record_disk_space(peer, is_short=envelope.is_short_of_space)
-        if self.leading.is_learner(peer) and not isinstance(body, _FROM_LEARNERS):
+        self.transfer.record_disk_space(peer, is_short=envelope.is_short_of_space)
+        if self.replicator.is_learner(peer) and not isinstance(body, _FROM_LEARNERS):
             return
         match body:
             case msg.Append():
@@ -311,7 +311,7 @@ class RaftInstance:
             case msg.TimeoutNow():
                 self.elections.on_timeout_now(peer, term)
             case msg.StateDigest():
-                self.digesting.on_digest(peer, body)
+                self.digester.on_digest(peer, body)
             case _:
                 assert_never(body)
 
@@ -325,10 +325,10 @@ class RaftInstance:
             return
         match envelope.body:
             case msg.Matched(matched_below):
-                self.leading.on_matched(peer, envelope.echo, matched_below)
+                self.replicator.on_matched(peer, envelope.echo, matched_below)
             case msg.Retry(retry_from):
-                self.leading.on_retry(peer, envelope.echo, retry_from)
+                self.replicator.on_retry(peer, envelope.echo, retry_from)
             case msg.SnapshotProgress() as progress:
-                self.leading.on_snapshot_progress(peer, envelope.echo, progress)
+                self.replicator.on_snapshot_progress(peer, envelope.echo, progress)
             case _:
-                self.leading.on_heartbeat_response(peer, envelope.echo)
+                self.replicator.on_heartbeat_response(peer, envelope.echo)

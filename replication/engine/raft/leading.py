@@ -68,7 +68,7 @@ class Replicator:
         self._last_append: Append | None = None
         self.has_work = True
         """Whether a response or a sync has made progress that the next tick must process."""
-        self.sending: Final = SnapshotSender(
+        self.snapshot_sender: Final = SnapshotSender(
             config, store=store, outbox=outbox, now_s=now_s, next_sequence=self._next_sequence
         )
 
@@ -90,7 +90,7 @@ class Replicator:
     def on_elected(self) -> None:
         """Reset all progress after an election, which proves recent contact with a majority."""
         now_s = self._now_s()
-        self.sending.end_all()
+        self.snapshot_sender.end_all()
         for peer, old in self._followers.items():
             if old.is_paused:
                 self._core.connected(peer)
@@ -149,7 +149,7 @@ class Replicator:
 
     def run_timer(self) -> None:
         if not self._core.is_leader:
-            self.sending.end_all()
+            self.snapshot_sender.end_all()
             for peer, follower in self._followers.items():
                 if follower.is_paused:
                     self._resume(peer, follower)
@@ -172,7 +172,7 @@ class Replicator:
         for peer, follower in self._followers.items():
             if follower.is_paused:
                 self._outbox.send(peer, Heartbeat(self._next_sequence()))
-        self.sending.run_timer()
+        self.snapshot_sender.run_timer()
 
     def _send_commit_index(self) -> None:
         commit_index = self._core.commit_index
@@ -193,7 +193,7 @@ class Replicator:
         follower.resumes_s = float("inf")
         self._core.disconnected(peer)
         if peer in self._outbox.open_sessions:
-            self.sending.begin(peer)
+            self.snapshot_sender.begin(peer)
 
     def send_append(
         self,
@@ -245,12 +245,12 @@ class Replicator:
         follower.matched_index = max(follower.matched_index, matched_index)
         while follower.inflight and follower.inflight[0][0] <= follower.matched_index:
             follower.inflight_bytes -= follower.inflight.popleft()[1]
-        if self.sending.is_done(peer, follower.matched_index):
-            self.sending.end(peer)
+        if self.snapshot_sender.is_done(peer, follower.matched_index):
+            self.snapshot_sender.end(peer)
             follower.forget_session()
             self._core.receive_retry(peer, follower.matched_index + 1)
             self._resume(peer, follower)
-        elif self.sending.is_sending_to(peer):
+        elif self.snapshot_sender.is_sending_to(peer):
             pass
         elif follower.is_paused:
             self._resume_if_possible(peer, follower)
@@ -263,7 +263,7 @@ class Replicator:
     def on_retry(self, peer: str, echo: int, retry_from: int) -> None:
         follower = self._followers[peer]
         self._record_contact(follower, echo)
-        if self.sending.is_sending_to(peer):
+        if self.snapshot_sender.is_sending_to(peer):
             # This responds to an append from before the snapshot transfer.
             self._core.receive_alive(peer)
             return
@@ -285,7 +285,7 @@ class Replicator:
     def on_snapshot_progress(self, peer: str, echo: int, progress: SnapshotProgress) -> None:
         # N19: a follower that receives a snapshot sends no other responses for a long time.
         self.on_heartbeat_response(peer, echo)
-        self.sending.on_progress(peer, echo, progress)
+        self.snapshot_sender.on_progress(peer, echo, progress)
 
     def log_became_durable(self) -> None:
         if not self._core.is_leader:
@@ -299,7 +299,7 @@ class Replicator:
         follower.forget_session()
         follower.is_paused = False
         follower.resumes_s = float("inf")
-        self.sending.end(peer)
+        self.snapshot_sender.end(peer)
         if peer in self._learners and peer not in self._voters:
             del self._followers[peer]
         self._learners.discard(peer)

@@ -49,13 +49,13 @@ class Reads:
         config: ReplicationConfig,
         *,
         core: RaftCore,
-        leading: Replicator,
+        replicator: Replicator,
         now_s: Callable[[], float],
     ) -> None:
         self._reads_max: Final = config.pending_proposals_max
         self._timeout_s: Final = config.proposal_deadline_ms / 1000
         self._core = core
-        self._leading = leading
+        self._replicator = replicator
         self._now_s = now_s
         self._refused: deque[tuple[ReadListener, ReadRefusalCause]] = deque()
         self._waiting: list[ReadListener] = []
@@ -90,7 +90,7 @@ class Reads:
         current = self._round
         if current is None:
             return
-        current.is_confirmed = current.is_confirmed or self._leading.has_quorum_acked(
+        current.is_confirmed = current.is_confirmed or self._replicator.has_quorum_acked(
             current.sequence
         )
         if current.is_confirmed and applied_index >= current.read_index:
@@ -111,7 +111,7 @@ class Reads:
     def _begin_round(self) -> None:
         reads, self._waiting = self._waiting, []
         self._round = _Round(
-            sequence=self._leading.send_heartbeats(),
+            sequence=self._replicator.send_heartbeats(),
             read_index=self._core.commit_index,
             reads=reads,
             deadline_s=self._now_s() + self._timeout_s,

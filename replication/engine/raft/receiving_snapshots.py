@@ -64,7 +64,7 @@ class SnapshotReceiver:
         core: RaftCore,
         wal: Wal,
         outbox: Outbox,
-        following: Follower,
+        follower: Follower,
         store: SnapshotStore,
         state_machine: StateMachine,
         jobs: JobQueue,
@@ -74,7 +74,7 @@ class SnapshotReceiver:
         self._core = core
         self._wal = wal
         self._outbox = outbox
-        self._follower = following
+        self._follower = follower
         self._store = store
         self._state_machine = state_machine
         self._jobs = jobs

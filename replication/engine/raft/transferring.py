@@ -60,7 +60,7 @@ class LeadershipTransfer:
         wal: Wal,
         outbox: Outbox,
         elections: Elections,
-        leading: Replicator,
+        replicator: Replicator,
         now_s: Callable[[], float],
     ) -> None:
         self._replica_id = config.replica_id
@@ -70,7 +70,7 @@ class LeadershipTransfer:
         self._wal = wal
         self._outbox = outbox
         self._elections = elections
-        self._leading = leading
+        self._replicator = replicator
         self._now_s = now_s
         self._transfer: _Transfer | None = None
         self._outcomes: deque[tuple[TransferListener, TransferOutcome]] = deque()
@@ -129,7 +129,7 @@ class LeadershipTransfer:
         target = self._most_advanced()
         # A follower with a matched index has responded to this leader, and so reported its disk
         # space.
-        if target is None or self._leading.follower(target).matched_index == 0:
+        if target is None or self._replicator.follower(target).matched_index == 0:
             return
         if self._now_s() >= self._next_yield_s:
             self._next_yield_s = self._now_s() + _YIELD_EVERY_S
@@ -198,7 +198,7 @@ class LeadershipTransfer:
         entry that is not applied here before this replica steps down has an unknown outcome.
         """
         last_index = self._wal.last_index
-        return applied_index == last_index == self._leading.follower(target).matched_index
+        return applied_index == last_index == self._replicator.follower(target).matched_index
 
     def _leads_in(self, term: int) -> bool:
         return self._core.is_leader and self._core.term == term
@@ -213,13 +213,13 @@ class LeadershipTransfer:
             for peer in self._peers
             if peer in self._outbox.open_sessions
             and peer not in self._short_peers
-            and not self._leading.is_learner(peer)
+            and not self._replicator.is_learner(peer)
         ]
         return max(
             connected,
             key=lambda peer: (
-                self._leading.follower(peer).matched_index,
-                self._leading.follower(peer).contact_s,
+                self._replicator.follower(peer).matched_index,
+                self._replicator.follower(peer).contact_s,
             ),
             default=None,
         )

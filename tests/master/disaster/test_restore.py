@@ -85,7 +85,7 @@ def test_a_damaged_backup_is_not_restored(tmp_path: Path, backup: Path) -> None:
     assert refused.code == 1
     assert "is damaged" in refused.err
     backup.write_bytes(data[:100])
-    assert "it ends too early" in run("restore", backup, *flags).err
+    assert "it is truncated" in run("restore", backup, *flags).err
     assert not (tmp_path / "m1").exists()
 
 

@@ -44,8 +44,8 @@ def test_nothing_is_synced_on_the_loop_while_a_job_writes_much(
             leader = await cluster.wait_for_leader()
             follower = cluster.logs[min(n for n, log in cluster.logs.items() if log is not leader)]
             # As if its disk had been fast so far.
-            monkeypatch.setattr(type(follower._flushing._placement), "is_fast", True)
-            monkeypatch.setattr(follower._flushing, "_is_busy", lambda: is_busy)
+            monkeypatch.setattr(type(follower._flusher._placement), "is_fast", True)
+            monkeypatch.setattr(follower._flusher, "_is_busy", lambda: is_busy)
             # A sync that began before may still be under way in the thread.
             await until(
                 lambda: follower._wal.is_flushed and len(follower._engine.open_sessions) == 2

@@ -77,15 +77,15 @@ def test_an_answer_from_an_older_term_acknowledges_nothing() -> None:
 
 def test_answers_without_their_term_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without the defence, the same sequence acknowledges an entry that is then lost."""
-    received = RaftInstance._received_answer
+    received = RaftInstance._received_response
 
     def without_term(self: RaftInstance, peer: str, envelope: Envelope) -> None:
         if isinstance(envelope.body, Matched) and self.core.is_leader:
-            self.leading.on_matched(peer, envelope.echo, envelope.body.matched_below)
+            self.replicator.on_matched(peer, envelope.echo, envelope.body.matched_below)
         else:
             received(self, peer, envelope)
 
-    monkeypatch.setattr(RaftInstance, "_received_answer", without_term)
+    monkeypatch.setattr(RaftInstance, "_received_response", without_term)
     with simulated(1, "abcde", inflight_entries_max=64) as world:
         assert [type(outcome) for outcome in told_too_late(world)] == [Committed]
         with suppress(Violation):  # R5: another command is applied where this one was.

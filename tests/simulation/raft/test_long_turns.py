@@ -43,8 +43,8 @@ def test_timeouts_that_ignore_unread_messages_are_noticed(monkeypatch: pytest.Mo
     """Without the clock, a leader steps down and followers start elections before reading."""
 
     def real_s(self: ListeningClock) -> float:
-        self._looked_s = self._now_s()
-        return self._looked_s
+        self._polled_s = self._now_s()
+        return self._polled_s
 
     monkeypatch.setattr(ListeningClock, "__call__", real_s)
     assert all(len(leaderships(seed)) > 1 for seed in range(5))

@@ -156,7 +156,7 @@ def test_a_change_that_would_stop_writes_is_refused() -> None:
 
 @pytest.mark.parametrize(
     ("add", "remove", "names"),
-    [("", "x", "x is no member; members are a, b, c"), ("", "abc", "no member would be left")],
+    [("", "x", "x is not a member; members are a, b, c"), ("", "abc", "no member would be left")],
 )
 def test_an_invalid_change_is_refused(add: str, remove: str, names: str) -> None:
     with simulated(6, "abc") as world:

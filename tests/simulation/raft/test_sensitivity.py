@@ -144,9 +144,9 @@ def test_a_snapshot_that_moves_a_replica_backwards_is_noticed(
 
     def offers_too(self: Replicator, peer: str, **words: Any) -> None:
         send_append(self, peer, **words)
-        newest = self.sending._store.newest
+        newest = self.snapshot_sender._store.newest
         if newest is not None:
-            self.sending.begin(peer)
+            self.snapshot_sender.begin(peer)
 
     begin = SnapshotSender.begin
 
@@ -156,7 +156,7 @@ def test_a_snapshot_that_moves_a_replica_backwards_is_noticed(
 
     def install(self: Engine, snapshot: SnapshotInfo, restoration: Restoration) -> None:
         restoration.install()
-        self._applying.applied_index = snapshot.index
+        self._applier.applied_index = snapshot.index
 
     monkeypatch.setattr(SnapshotSender, "begin", begin_once)
     monkeypatch.setattr(Replicator, "send_append", offers_too)
@@ -193,7 +193,7 @@ def test_a_snapshot_that_is_used_unchecked_is_noticed(monkeypatch: pytest.Monkey
 
 def test_reads_without_a_majority_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """C2: a leader that only trusts a lease serves old state after a transfer of leadership."""
-    monkeypatch.setattr(Replicator, "quorum_answered", lambda self, sequence: True)
+    monkeypatch.setattr(Replicator, "has_quorum_acked", lambda self, sequence: True)
     assert is_noticed(PROFILES["links"])
 
 

@@ -59,11 +59,11 @@ def test_a_candidate_without_disk_space_is_noticed(
     """Without the defence, only the growth of the log stops."""
 
     def only_stop_growing(self: RaftInstance, *, is_short: bool) -> None:
-        self._following.is_short_of_space = is_short
-        self.transferring.is_short_of_space = is_short
+        self._follower.is_short_of_space = is_short
+        self.transfer.is_short_of_space = is_short
 
     monkeypatch.setattr(RaftInstance, "space_changed", only_stop_growing)
-    monkeypatch.setattr(LeadershipTransfer, "yield_if_short", lambda self, is_leading: None)
+    monkeypatch.setattr(LeadershipTransfer, "transfer_if_low_on_space", lambda self, is_leading: None)
     assert all(restarts_survived(seed) < 12 for seed in range(3))
 
 

@@ -171,7 +171,7 @@ class World:
         if leader != replica.name:
             raise Violation(f"{leader} and {replica.name} both lead in term {term}")
         # `engine.status()` has all three, but this is called after every event.
-        applied_index = replica.engine._applying.applied_index
+        applied_index = replica.engine._applier.applied_index
         commit_index = replica.engine._instance.core.commit_index
         if not applied_index <= commit_index <= replica.wal.last_index:
             raise Violation(f"out of order: {replica.engine.status()}")

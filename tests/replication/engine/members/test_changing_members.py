@@ -53,7 +53,7 @@ class Leader:
         config = ReplicationConfig(
             cluster_id="blue", replica_id="a", data_directory=Path("nowhere")
         )
-        self.changing = MembershipChanger(
+        self.member_changer = MembershipChanger(
             config,
             membership=membership,
             core=core,
@@ -76,11 +76,11 @@ class Leader:
     def ask(self, add: str = "", remove: str = "", *, is_leading: bool = True) -> None:
         added = {name: NewMember(WHERE[name]) for name in add}
         change = MembershipChange(added, frozenset(remove))
-        self.changing.begin(change, self.outcomes.append, is_leading=is_leading)
+        self.member_changer.begin(change, self.outcomes.append, is_leading=is_leading)
 
     def run(self) -> Configuration | None:
-        sealed = self.changing.run(is_leading=True)
-        self.changing.answer()
+        sealed = self.member_changer.run(is_leading=True)
+        self.member_changer.deliver_outcomes()
         return sealed
 
     def refusal(self) -> ChangeRefused:
@@ -97,7 +97,7 @@ def names_of(configuration: Configuration | None) -> str:
 @pytest.mark.parametrize(
     ("names", "add", "remove", "detail"),
     [
-        ("abc", "", "x", "x is no member; members are a, b, c"),
+        ("abc", "", "x", "x is not a member; members are a, b, c"),
         ("abc", "", "abc", "no member would be left"),
         ("abc", "def", "abc", "only 0 of 3 members would stay; at least half must: first add"),
         ("abc", "de", "bc", "only 1 of 3 members would stay"),
@@ -144,9 +144,9 @@ def test_any_member_may_be_removed_and_is_notified(remove: str) -> None:
     assert sealed.number == 5
     assert names_of(sealed) == "abc".replace(remove, "")
     assert list(sealed.departed) == [remove]
-    assert leader.changing.is_holding
+    assert leader.member_changer.is_holding
     assert leader.run() is None, "once"
-    leader.changing.sealed(sealed)
+    leader.member_changer.sealed(sealed)
     assert leader.outcomes == [MembershipChanged(sealed)]
 
 
@@ -154,10 +154,10 @@ def test_a_new_member_is_brought_up_to_date_before_the_seal() -> None:
     leader = Leader()
     leader.ask(add="d")
     assert leader.run() is None
-    assert leader.changing.lacking == {"d": None}
+    assert leader.member_changer.lacking == {"d": None}
     leader.meet("d", lacks=65)
     assert leader.run() is None
-    assert leader.changing.lacking == {"d": 65}
+    assert leader.member_changer.lacking == {"d": 65}
     leader.meet("d", lacks=64)
     sealed = leader.run()
     assert sealed is not None
@@ -174,13 +174,13 @@ def test_a_change_fails_without_progress() -> None:
     leader.now_s = 59.8
     assert leader.run() is None
     assert leader.outcomes == []
-    assert leader.changing.deadline_s == pytest.approx(59.9)
+    assert leader.member_changer.deadline_s == pytest.approx(59.9)
     leader.now_s = 59.9
     leader.run()
     assert leader.refusal() == ChangeRefused(
         ChangeRefusalCause.UNREADY, "d still lacks 900 entries"
     )
-    assert leader.changing.learners == {}
+    assert leader.member_changer.learners == {}
 
 
 def test_an_unreachable_new_member_is_named_with_its_address() -> None:
@@ -220,7 +220,7 @@ def test_a_change_has_an_unknown_outcome_if_another_one_was_made_first() -> None
     leader.ask(remove="c")
     leader.run()
     members = leader.membership.configuration.members
-    leader.changing.sealed(Configuration(5, {name: members[name] for name in "ac"}))
+    leader.member_changer.sealed(Configuration(5, {name: members[name] for name in "ac"}))
     assert leader.refusal() == ChangeRefused(
         ChangeRefusalCause.UNKNOWN, "another change came first"
     )
@@ -229,7 +229,7 @@ def test_a_change_has_an_unknown_outcome_if_another_one_was_made_first() -> None
 def test_pending_changes_are_answered_when_the_replica_stops() -> None:
     leader = Leader()
     leader.ask(add="d")
-    leader.changing.abandon()
+    leader.member_changer.abandon()
     assert leader.refusal().cause is ChangeRefusalCause.UNKNOWN
 
 
@@ -237,7 +237,7 @@ def test_a_member_moves_with_its_disk() -> None:
     leader = Leader()
     moved = NewMember(PeerAddress("elsewhere", 1), "note")
     change = MembershipChange({"b": moved})
-    leader.changing.begin(change, leader.outcomes.append, is_leading=True)
+    leader.member_changer.begin(change, leader.outcomes.append, is_leading=True)
     sealed = leader.run()
     assert sealed is not None
     assert sealed.members["b"] == Member("b1", moved.address, "note")
@@ -246,7 +246,7 @@ def test_a_member_moves_with_its_disk() -> None:
 
 def test_a_leader_keeps_its_own_disk_when_it_is_moved() -> None:
     leader = Leader("a")
-    leader.changing.begin(
+    leader.member_changer.begin(
         MembershipChange({"a": NewMember(PeerAddress("elsewhere", 1))}),
         leader.outcomes.append,
         is_leading=True,
@@ -261,7 +261,7 @@ def test_a_member_with_another_disk_is_readmitted_automatically() -> None:
     leader.meet("c", lacks=65, disk=2)
     leader.healing.add("c")
     assert leader.run() is None
-    assert leader.changing.lacking == {"c": 65}
+    assert leader.member_changer.lacking == {"c": 65}
     leader.meet("c", lacks=3, disk=2)
     assert leader.run() is None, "it begins"
     sealed = leader.run()

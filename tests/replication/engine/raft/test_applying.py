@@ -114,7 +114,7 @@ def test_a_seal_of_the_current_configuration_is_skipped() -> None:
 
 
 def test_no_configuration_is_skipped() -> None:
-    with pytest.raises(AssertionError, match="left out"):
+    with pytest.raises(AssertionError, match="skipped"):
         Log(seal(4)).run(2, number=2)
 
 

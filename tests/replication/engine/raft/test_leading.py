@@ -53,7 +53,7 @@ def test_without_the_defence_the_old_answer_counts(monkeypatch: pytest.MonkeyPat
     """Shows that pysyncobj has S1."""
     monkeypatch.setattr(
         RaftInstance,
-        "_received_answer",
+        "_received_response",
         lambda self, peer, envelope: self.leading.on_matched(
             peer, envelope.echo, envelope.body.matched_below
         ),
@@ -242,7 +242,7 @@ def test_a_follower_far_behind_is_not_flooded() -> None:
 
         def note(sender: str, receiver: str, frame: bytes) -> None:
             if (sender, receiver) == ("a", "c"):
-                in_flight.append(a.engine._instance.leading._followers["c"].inflight_bytes)
+                in_flight.append(a.engine._instance.replicator._followers["c"].inflight_bytes)
 
         world.network.on_send = note
         world.replicas["c"].start()
@@ -265,7 +265,7 @@ def test_a_follower_that_lacks_many_small_entries_gets_them_in_small_portions_on
             body = envelope_of(frame).body
             if (sender, receiver) == ("a", "c") and isinstance(body, Append):
                 portions.append(len(body.entries))
-                inflight = a.engine._instance.leading._followers["c"].inflight
+                inflight = a.engine._instance.replicator._followers["c"].inflight
                 in_flight.append(len(inflight) * 500)
 
         c = world.replicas["c"]

@@ -138,7 +138,7 @@ def test_a_receiver_may_discard_everything_after_a_new_session_has_begun() -> No
     with one_left_behind() as (world, a, c):
         c.sync_s = 0.05
         c.start()
-        receiving = c.engine._instance._receiving
+        receiving = c.engine._instance._snapshot_receiver
         size_bytes = a.store.newest.size_bytes  # type: ignore[union-attr]
 
         def is_written() -> bool:
