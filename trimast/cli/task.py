@@ -190,7 +190,8 @@ def _find_active_task(masters: Masters, task_id: str, framework_id: str) -> Row:
         raise Failed(f"{task_id} has already terminated: {launches[0]['state']}")
     if len(alive) > 1:
         raise InvalidUsage(
-            f"several frameworks have a task {task_id}; choose one with --framework {format_framework_ids(alive)}"
+            f"several frameworks have a task {task_id}; choose one with --framework "
+            f"{format_framework_ids(alive)}"
         )
     return alive[0]
 

@@ -29,7 +29,7 @@ class RaftFrame(_message.Message):
     WELCOME_FIELD_NUMBER: _builtins.int
     REFUSAL_FIELD_NUMBER: _builtins.int
     ENVELOPE_FIELD_NUMBER: _builtins.int
-    CONFIGURATION_NEWS_FIELD_NUMBER: _builtins.int
+    NEWER_CONFIGURATION_FIELD_NUMBER: _builtins.int
     STALE_DISK_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def hello(self) -> Global___RaftHello: ...
@@ -40,7 +40,7 @@ class RaftFrame(_message.Message):
     @_builtins.property
     def envelope(self) -> Global___RaftEnvelope: ...
     @_builtins.property
-    def configuration_news(self) -> Global___RaftConfigurationNews: ...
+    def newer_configuration(self) -> Global___RaftNewerConfiguration: ...
     @_builtins.property
     def stale_disk(self) -> Global___RaftStaleDisk: ...
     def __init__(
@@ -50,21 +50,21 @@ class RaftFrame(_message.Message):
         welcome: Global___RaftWelcome | None = ...,
         refusal: Global___RaftRefusal | None = ...,
         envelope: Global___RaftEnvelope | None = ...,
-        configuration_news: Global___RaftConfigurationNews | None = ...,
+        newer_configuration: Global___RaftNewerConfiguration | None = ...,
         stale_disk: Global___RaftStaleDisk | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["configuration_news", b"configuration_news", "content", b"content", "envelope", b"envelope", "hello", b"hello", "refusal", b"refusal", "stale_disk", b"stale_disk", "welcome", b"welcome"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["content", b"content", "envelope", b"envelope", "hello", b"hello", "newer_configuration", b"newer_configuration", "refusal", b"refusal", "stale_disk", b"stale_disk", "welcome", b"welcome"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["configuration_news", b"configuration_news", "content", b"content", "envelope", b"envelope", "hello", b"hello", "refusal", b"refusal", "stale_disk", b"stale_disk", "welcome", b"welcome"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["content", b"content", "envelope", b"envelope", "hello", b"hello", "newer_configuration", b"newer_configuration", "refusal", b"refusal", "stale_disk", b"stale_disk", "welcome", b"welcome"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["hello", "welcome", "refusal", "envelope", "configuration_news", "stale_disk"]  # noqa: Y015
+    _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["hello", "welcome", "refusal", "envelope", "newer_configuration", "stale_disk"]  # noqa: Y015
     _WhichOneofArgType_content: _TypeAlias = _typing.Literal["content", b"content"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_content) -> _WhichOneofReturnType_content | None: ...
 
 Global___RaftFrame: _TypeAlias = RaftFrame  # noqa: Y015
 
 @_typing.final
-class RaftStanding(_message.Message):
+class RaftReplicaInfo(_message.Message):
     """The state of a replica at the start of a session."""
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -78,15 +78,15 @@ class RaftStanding(_message.Message):
     LAST_INDEX_FIELD_NUMBER: _builtins.int
     COMMAND_VERSION_FIELD_NUMBER: _builtins.int
     configuration: _builtins.int
-    """Number of its newest configuration; 0 for none."""
+    """The number of its newest configuration, or 0 for none."""
     disk_id: _builtins.str
-    """Of its data directory."""
+    """The id of its data directory."""
     starts: _builtins.int
-    """Number of starts from this directory."""
+    """The number of times that it was started from this directory."""
     incarnation: _builtins.int
-    """Random, chosen at each start."""
+    """A random number that identifies this start."""
     term: _builtins.int
-    """What its disk has recorded. Peers compare it with what they remember."""
+    """Its durable term, vote and last index. Peers compare them with what they remember."""
     voted_for: _builtins.str
     last_index: _builtins.int
     command_version: _builtins.int
@@ -109,10 +109,10 @@ class RaftStanding(_message.Message):
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___RaftStanding: _TypeAlias = RaftStanding  # noqa: Y015
+Global___RaftReplicaInfo: _TypeAlias = RaftReplicaInfo  # noqa: Y015
 
 @_typing.final
-class RaftConfigurationNews(_message.Message):
+class RaftNewerConfiguration(_message.Message):
     """Sent to a replica with an older configuration, or none."""
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -131,11 +131,11 @@ class RaftConfigurationNews(_message.Message):
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___RaftConfigurationNews: _TypeAlias = RaftConfigurationNews  # noqa: Y015
+Global___RaftNewerConfiguration: _TypeAlias = RaftNewerConfiguration  # noqa: Y015
 
 @_typing.final
 class RaftStaleDisk(_message.Message):
-    """Sent to a replica that runs from an old copy of its disk."""
+    """Sent to a replica that runs from a stale copy of its disk."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -169,18 +169,18 @@ class RaftHello(_message.Message):
     TO_REPLICA_ID_FIELD_NUMBER: _builtins.int
     INCARNATION_FIELD_NUMBER: _builtins.int
     SESSION_FIELD_NUMBER: _builtins.int
-    STANDING_FIELD_NUMBER: _builtins.int
+    INFO_FIELD_NUMBER: _builtins.int
     protocol_version: _builtins.int
     cluster_id: _builtins.str
     replica_id: _builtins.str
     to_replica_id: _builtins.str
     """The replica that is expected at this address."""
     incarnation: _builtins.int
-    """Random, chosen when the process starts."""
+    """A random number that identifies this start of the process."""
     session: _builtins.int
     """Number of the session since the process started. A higher one replaces a lower one."""
     @_builtins.property
-    def standing(self) -> Global___RaftStanding: ...
+    def info(self) -> Global___RaftReplicaInfo: ...
     def __init__(
         self,
         *,
@@ -190,11 +190,11 @@ class RaftHello(_message.Message):
         to_replica_id: _builtins.str = ...,
         incarnation: _builtins.int = ...,
         session: _builtins.int = ...,
-        standing: Global___RaftStanding | None = ...,
+        info: Global___RaftReplicaInfo | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["standing", b"standing"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["info", b"info"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "incarnation", b"incarnation", "protocol_version", b"protocol_version", "replica_id", b"replica_id", "session", b"session", "standing", b"standing", "to_replica_id", b"to_replica_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "incarnation", b"incarnation", "info", b"info", "protocol_version", b"protocol_version", "replica_id", b"replica_id", "session", b"session", "to_replica_id", b"to_replica_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -202,24 +202,24 @@ Global___RaftHello: _TypeAlias = RaftHello  # noqa: Y015
 
 @_typing.final
 class RaftWelcome(_message.Message):
-    """Answers an accepted hello. The session is open."""
+    """The response to an accepted hello. The session is open."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     REPLICA_ID_FIELD_NUMBER: _builtins.int
-    STANDING_FIELD_NUMBER: _builtins.int
+    INFO_FIELD_NUMBER: _builtins.int
     replica_id: _builtins.str
     @_builtins.property
-    def standing(self) -> Global___RaftStanding: ...
+    def info(self) -> Global___RaftReplicaInfo: ...
     def __init__(
         self,
         *,
         replica_id: _builtins.str = ...,
-        standing: Global___RaftStanding | None = ...,
+        info: Global___RaftReplicaInfo | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["standing", b"standing"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["info", b"info"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["replica_id", b"replica_id", "standing", b"standing"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["info", b"info", "replica_id", b"replica_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -227,7 +227,7 @@ Global___RaftWelcome: _TypeAlias = RaftWelcome  # noqa: Y015
 
 @_typing.final
 class RaftRefusal(_message.Message):
-    """Answers a refused hello. Then the connection is closed."""
+    """The response to a refused hello. Then the connection is closed."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -241,7 +241,7 @@ class RaftRefusal(_message.Message):
         OTHER_CLUSTER: RaftRefusal._Cause.ValueType  # 1
         UNKNOWN_REPLICA: RaftRefusal._Cause.ValueType  # 2
         OTHER_PROTOCOL: RaftRefusal._Cause.ValueType  # 3
-        NOT_ME: RaftRefusal._Cause.ValueType  # 4
+        WRONG_RECIPIENT: RaftRefusal._Cause.ValueType  # 4
         OLD_SESSION: RaftRefusal._Cause.ValueType  # 5
 
     class Cause(_Cause, metaclass=_CauseEnumTypeWrapper): ...
@@ -249,7 +249,7 @@ class RaftRefusal(_message.Message):
     OTHER_CLUSTER: RaftRefusal.Cause.ValueType  # 1
     UNKNOWN_REPLICA: RaftRefusal.Cause.ValueType  # 2
     OTHER_PROTOCOL: RaftRefusal.Cause.ValueType  # 3
-    NOT_ME: RaftRefusal.Cause.ValueType  # 4
+    WRONG_RECIPIENT: RaftRefusal.Cause.ValueType  # 4
     OLD_SESSION: RaftRefusal.Cause.ValueType  # 5
 
     CAUSE_FIELD_NUMBER: _builtins.int
@@ -277,9 +277,9 @@ class RaftEnvelope(_message.Message):
     TERM_FIELD_NUMBER: _builtins.int
     ECHO_FIELD_NUMBER: _builtins.int
     APPEND_FIELD_NUMBER: _builtins.int
-    APPEND_ANSWER_FIELD_NUMBER: _builtins.int
+    APPEND_RESPONSE_FIELD_NUMBER: _builtins.int
     HEARTBEAT_FIELD_NUMBER: _builtins.int
-    HEARTBEAT_ANSWER_FIELD_NUMBER: _builtins.int
+    HEARTBEAT_RESPONSE_FIELD_NUMBER: _builtins.int
     VOTE_REQUEST_FIELD_NUMBER: _builtins.int
     VOTE_FIELD_NUMBER: _builtins.int
     PRE_VOTE_REQUEST_FIELD_NUMBER: _builtins.int
@@ -293,17 +293,17 @@ class RaftEnvelope(_message.Message):
     term: _builtins.int
     """The sender's current term, which was on its disk before this was sent."""
     echo: _builtins.int
-    """In answers: the sequence number of the request; 0 for none."""
+    """In responses: the sequence number of the request; 0 for none."""
     short_of_space: _builtins.bool
     """The sender's disk is nearly full, so it should not lead."""
     @_builtins.property
     def append(self) -> Global___RaftAppend: ...
     @_builtins.property
-    def append_answer(self) -> Global___RaftAppendAnswer: ...
+    def append_response(self) -> Global___RaftAppendResponse: ...
     @_builtins.property
     def heartbeat(self) -> Global___RaftHeartbeat: ...
     @_builtins.property
-    def heartbeat_answer(self) -> Global___RaftHeartbeatAnswer: ...
+    def heartbeat_response(self) -> Global___RaftHeartbeatResponse: ...
     @_builtins.property
     def vote_request(self) -> Global___RaftVoteRequest: ...
     @_builtins.property
@@ -328,9 +328,9 @@ class RaftEnvelope(_message.Message):
         term: _builtins.int = ...,
         echo: _builtins.int = ...,
         append: Global___RaftAppend | None = ...,
-        append_answer: Global___RaftAppendAnswer | None = ...,
+        append_response: Global___RaftAppendResponse | None = ...,
         heartbeat: Global___RaftHeartbeat | None = ...,
-        heartbeat_answer: Global___RaftHeartbeatAnswer | None = ...,
+        heartbeat_response: Global___RaftHeartbeatResponse | None = ...,
         vote_request: Global___RaftVoteRequest | None = ...,
         vote: Global___RaftVote | None = ...,
         pre_vote_request: Global___RaftPreVoteRequest | None = ...,
@@ -342,11 +342,11 @@ class RaftEnvelope(_message.Message):
         state_digest: Global___RaftStateDigest | None = ...,
         short_of_space: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["append", b"append", "append_answer", b"append_answer", "body", b"body", "heartbeat", b"heartbeat", "heartbeat_answer", b"heartbeat_answer", "pre_vote", b"pre_vote", "pre_vote_request", b"pre_vote_request", "snapshot_part", b"snapshot_part", "snapshot_progress", b"snapshot_progress", "stale", b"stale", "state_digest", b"state_digest", "timeout_now", b"timeout_now", "vote", b"vote", "vote_request", b"vote_request"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["append", b"append", "append_response", b"append_response", "body", b"body", "heartbeat", b"heartbeat", "heartbeat_response", b"heartbeat_response", "pre_vote", b"pre_vote", "pre_vote_request", b"pre_vote_request", "snapshot_part", b"snapshot_part", "snapshot_progress", b"snapshot_progress", "stale", b"stale", "state_digest", b"state_digest", "timeout_now", b"timeout_now", "vote", b"vote", "vote_request", b"vote_request"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["append", b"append", "append_answer", b"append_answer", "body", b"body", "echo", b"echo", "heartbeat", b"heartbeat", "heartbeat_answer", b"heartbeat_answer", "pre_vote", b"pre_vote", "pre_vote_request", b"pre_vote_request", "short_of_space", b"short_of_space", "snapshot_part", b"snapshot_part", "snapshot_progress", b"snapshot_progress", "stale", b"stale", "state_digest", b"state_digest", "term", b"term", "timeout_now", b"timeout_now", "vote", b"vote", "vote_request", b"vote_request"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["append", b"append", "append_response", b"append_response", "body", b"body", "echo", b"echo", "heartbeat", b"heartbeat", "heartbeat_response", b"heartbeat_response", "pre_vote", b"pre_vote", "pre_vote_request", b"pre_vote_request", "short_of_space", b"short_of_space", "snapshot_part", b"snapshot_part", "snapshot_progress", b"snapshot_progress", "stale", b"stale", "state_digest", b"state_digest", "term", b"term", "timeout_now", b"timeout_now", "vote", b"vote", "vote_request", b"vote_request"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_body: _TypeAlias = _typing.Literal["append", "append_answer", "heartbeat", "heartbeat_answer", "vote_request", "vote", "pre_vote_request", "pre_vote", "stale", "snapshot_part", "snapshot_progress", "timeout_now", "state_digest"]  # noqa: Y015
+    _WhichOneofReturnType_body: _TypeAlias = _typing.Literal["append", "append_response", "heartbeat", "heartbeat_response", "vote_request", "vote", "pre_vote_request", "pre_vote", "stale", "snapshot_part", "snapshot_progress", "timeout_now", "state_digest"]  # noqa: Y015
     _WhichOneofArgType_body: _TypeAlias = _typing.Literal["body", b"body"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_body) -> _WhichOneofReturnType_body | None: ...
 
@@ -409,7 +409,7 @@ class RaftEntry(_message.Message):
 Global___RaftEntry: _TypeAlias = RaftEntry  # noqa: Y015
 
 @_typing.final
-class RaftAppendAnswer(_message.Message):
+class RaftAppendResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     MATCHED_BELOW_FIELD_NUMBER: _builtins.int
@@ -424,15 +424,15 @@ class RaftAppendAnswer(_message.Message):
         matched_below: _builtins.int = ...,
         retry_from: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["answer", b"answer", "matched_below", b"matched_below", "retry_from", b"retry_from"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["matched_below", b"matched_below", "result", b"result", "retry_from", b"retry_from"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["answer", b"answer", "matched_below", b"matched_below", "retry_from", b"retry_from"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["matched_below", b"matched_below", "result", b"result", "retry_from", b"retry_from"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_answer: _TypeAlias = _typing.Literal["matched_below", "retry_from"]  # noqa: Y015
-    _WhichOneofArgType_answer: _TypeAlias = _typing.Literal["answer", b"answer"]  # noqa: Y015
-    def WhichOneof(self, oneof_group: _WhichOneofArgType_answer) -> _WhichOneofReturnType_answer | None: ...
+    _WhichOneofReturnType_result: _TypeAlias = _typing.Literal["matched_below", "retry_from"]  # noqa: Y015
+    _WhichOneofArgType_result: _TypeAlias = _typing.Literal["result", b"result"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType_result) -> _WhichOneofReturnType_result | None: ...
 
-Global___RaftAppendAnswer: _TypeAlias = RaftAppendAnswer  # noqa: Y015
+Global___RaftAppendResponse: _TypeAlias = RaftAppendResponse  # noqa: Y015
 
 @_typing.final
 class RaftHeartbeat(_message.Message):
@@ -456,7 +456,7 @@ class RaftHeartbeat(_message.Message):
 Global___RaftHeartbeat: _TypeAlias = RaftHeartbeat  # noqa: Y015
 
 @_typing.final
-class RaftHeartbeatAnswer(_message.Message):
+class RaftHeartbeatResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     def __init__(
@@ -468,7 +468,7 @@ class RaftHeartbeatAnswer(_message.Message):
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___RaftHeartbeatAnswer: _TypeAlias = RaftHeartbeatAnswer  # noqa: Y015
+Global___RaftHeartbeatResponse: _TypeAlias = RaftHeartbeatResponse  # noqa: Y015
 
 @_typing.final
 class RaftVoteRequest(_message.Message):
@@ -476,21 +476,21 @@ class RaftVoteRequest(_message.Message):
 
     LAST_INDEX_FIELD_NUMBER: _builtins.int
     LAST_TERM_FIELD_NUMBER: _builtins.int
-    LEADER_AGREES_FIELD_NUMBER: _builtins.int
+    IS_TRANSFER_FIELD_NUMBER: _builtins.int
     last_index: _builtins.int
     last_term: _builtins.int
-    leader_agrees: _builtins.bool
+    is_transfer: _builtins.bool
     """The leader has transferred leadership to the sender, so followers vote despite a live leader."""
     def __init__(
         self,
         *,
         last_index: _builtins.int = ...,
         last_term: _builtins.int = ...,
-        leader_agrees: _builtins.bool = ...,
+        is_transfer: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["last_index", b"last_index", "last_term", b"last_term", "leader_agrees", b"leader_agrees"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_transfer", b"is_transfer", "last_index", b"last_index", "last_term", b"last_term"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -560,7 +560,7 @@ Global___RaftPreVote: _TypeAlias = RaftPreVote  # noqa: Y015
 
 @_typing.final
 class RaftStale(_message.Message):
-    """Answers a message of an earlier term. The envelope has the current term."""
+    """The response to a message of an earlier term. The envelope has the current term."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -592,7 +592,7 @@ class RaftSnapshotPart(_message.Message):
     DATA_FIELD_NUMBER: _builtins.int
     sequence: _builtins.int
     index: _builtins.int
-    """Of the last entry in the snapshot."""
+    """The position of the last entry in the snapshot."""
     term: _builtins.int
     size_bytes: _builtins.int
     checksum: _builtins.int
@@ -624,22 +624,22 @@ class RaftSnapshotProgress(_message.Message):
 
     CHECKSUM_FIELD_NUMBER: _builtins.int
     RECEIVED_BYTES_FIELD_NUMBER: _builtins.int
-    GO_ON_HERE_FIELD_NUMBER: _builtins.int
+    RESUME_FIELD_NUMBER: _builtins.int
     checksum: _builtins.int
     received_bytes: _builtins.int
     """Number of received bytes from the start of the file."""
-    go_on_here: _builtins.bool
-    """The last part did not follow: continue after the received bytes."""
+    resume: _builtins.bool
+    """Asks the leader to continue after the received bytes."""
     def __init__(
         self,
         *,
         checksum: _builtins.int = ...,
         received_bytes: _builtins.int = ...,
-        go_on_here: _builtins.bool = ...,
+        resume: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["checksum", b"checksum", "go_on_here", b"go_on_here", "received_bytes", b"received_bytes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["checksum", b"checksum", "received_bytes", b"received_bytes", "resume", b"resume"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -648,7 +648,7 @@ Global___RaftSnapshotProgress: _TypeAlias = RaftSnapshotProgress  # noqa: Y015
 @_typing.final
 class RaftTimeoutNow(_message.Message):
     """From the leader, to transfer leadership: the receiver has all entries, and must start an election
-    at once.
+    immediately.
     """
 
     DESCRIPTOR: _descriptor.Descriptor

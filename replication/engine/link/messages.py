@@ -150,7 +150,7 @@ class SnapshotProgress:
 
     checksum: int
     received_bytes: int
-    go_on_here: bool
+    resume: bool
 
 
 @dataclass(frozen=True, slots=True)

@@ -28,7 +28,7 @@ PROTOCOL_VERSION: Final = 1
 HANDSHAKES_MAX: Final = 64
 OTHER_USER: Final = "other_user"
 _MEMBER_REFUSALS: Final = frozenset(
-    {pb.RaftRefusal.NOT_ME, pb.RaftRefusal.UNKNOWN_REPLICA, pb.RaftRefusal.OLD_SESSION}
+    {pb.RaftRefusal.WRONG_RECIPIENT, pb.RaftRefusal.UNKNOWN_REPLICA, pb.RaftRefusal.OLD_SESSION}
 )
 """The reasons for refusing a replica that claims to belong to this cluster."""
 _CLOSE_TIMEOUT_S: Final = 2.0
@@ -170,7 +170,7 @@ class Network:
                 to_replica_id=session.dialed,
                 incarnation=info.incarnation,
                 session=self._sessions_dialed,
-                standing=put_info(info),
+                info=put_info(info),
             )
             session.send(pb.RaftFrame(hello=hello).SerializeToString())
 
@@ -223,7 +223,7 @@ class Network:
                 # of a connection only after the other side has accepted it, so check now.
                 if self._reject_other_user(session):
                     return
-                self._opened(session, session.dialed, get_info(frame.welcome.standing))
+                self._opened(session, session.dialed, get_info(frame.welcome.info))
             case "refusal" if session.dialed is not None:
                 cause = pb.RaftRefusal.Cause.Name(frame.refusal.cause)
                 self._log_refusal(session.dialed, f"{cause}: {frame.refusal.detail}")
@@ -245,10 +245,10 @@ class Network:
             is_ours = refused.cause in _MEMBER_REFUSALS
             self._refuse(session, refused, "not_a_member" if is_ours else "peer_refused")
             return
-        info = get_info(hello.standing)
+        info = get_info(hello.info)
         self._newest_hello[hello.replica_id] = (hello.incarnation, hello.session)
         welcome = pb.RaftWelcome(
-            replica_id=self._config.replica_id, standing=put_info(self._link_listener.info)
+            replica_id=self._config.replica_id, info=put_info(self._link_listener.info)
         )
         session.send(pb.RaftFrame(welcome=welcome).SerializeToString())
         self._opened(session, hello.replica_id, info)
@@ -298,7 +298,7 @@ class Network:
             return refused(cause=refused.OTHER_CLUSTER, detail=detail)
         if hello.to_replica_id != ours.replica_id:
             detail = f"it wants {hello.to_replica_id!r}, but this is {ours.replica_id!r}"
-            return refused(cause=refused.NOT_ME, detail=detail)
+            return refused(cause=refused.WRONG_RECIPIENT, detail=detail)
         if hello.replica_id not in self._contacts or hello.replica_id >= ours.replica_id:
             detail = f"{hello.replica_id!r} is not a peer that connects to {ours.replica_id!r}"
             return refused(cause=refused.UNKNOWN_REPLICA, detail=detail)

@@ -43,9 +43,9 @@ def decode(data: bytes) -> msg.Envelope | msg.NewerConfiguration | msg.StaleDisk
     match frame.WhichOneof("content"):
         case "envelope":
             return open_envelope(frame.envelope)
-        case "configuration_news":
+        case "newer_configuration":
             try:
-                news = configuration_codec.decode(frame.configuration_news.configuration)
+                news = configuration_codec.decode(frame.newer_configuration.configuration)
             except configuration_codec.ConfigurationUnreadable as error:
                 raise MalformedFrame(str(error)) from error
             return msg.NewerConfiguration(news)
@@ -62,15 +62,15 @@ def encode_notice(news: msg.NewerConfiguration | msg.StaleDisk) -> bytes:
     frame = pb.RaftFrame()
     if isinstance(news, msg.NewerConfiguration):
         text = configuration_codec.encode(news.configuration)
-        frame.configuration_news.configuration = text
+        frame.newer_configuration.configuration = text
     else:
         frame.stale_disk.disk_id = news.disk_id
         frame.stale_disk.starts = news.starts
     return frame.SerializeToString()
 
 
-def put_info(info: msg.ReplicaInfo) -> pb.RaftStanding:
-    return pb.RaftStanding(
+def put_info(info: msg.ReplicaInfo) -> pb.RaftReplicaInfo:
+    return pb.RaftReplicaInfo(
         configuration=info.configuration,
         disk_id=info.disk_id,
         starts=info.starts,
@@ -82,7 +82,7 @@ def put_info(info: msg.ReplicaInfo) -> pb.RaftStanding:
     )
 
 
-def get_info(wire: pb.RaftStanding) -> msg.ReplicaInfo:
+def get_info(wire: pb.RaftReplicaInfo) -> msg.ReplicaInfo:
     return msg.ReplicaInfo(
         _check_number(wire.configuration, 0),
         wire.disk_id,
@@ -112,17 +112,17 @@ def _put_body(wire: pb.RaftEnvelope, body: msg.Body) -> None:
             for command, _, term in body.entries:
                 append.entries.add(term=term, payload=command[1:])
         case msg.Matched():
-            wire.append_answer.matched_below = body.matched_below
+            wire.append_response.matched_below = body.matched_below
         case msg.Retry():
-            wire.append_answer.retry_from = body.retry_from
+            wire.append_response.retry_from = body.retry_from
         case msg.Heartbeat():
             wire.heartbeat.sequence = body.sequence
         case msg.HeartbeatResponse():
-            wire.heartbeat_answer.SetInParent()
+            wire.heartbeat_response.SetInParent()
         case msg.VoteRequest():
             wire.vote_request.last_index = body.last_index
             wire.vote_request.last_term = body.last_term
-            wire.vote_request.leader_agrees = body.is_transfer
+            wire.vote_request.is_transfer = body.is_transfer
         case msg.Vote():
             wire.vote.SetInParent()
         case msg.PreVoteRequest():
@@ -145,7 +145,7 @@ def _put_body(wire: pb.RaftEnvelope, body: msg.Body) -> None:
         case msg.SnapshotProgress():
             wire.snapshot_progress.checksum = body.checksum
             wire.snapshot_progress.received_bytes = body.received_bytes
-            wire.snapshot_progress.go_on_here = body.go_on_here
+            wire.snapshot_progress.resume = body.resume
         case msg.TimeoutNow():
             wire.timeout_now.SetInParent()
         case msg.StateDigest():
@@ -160,18 +160,18 @@ def _get_body(wire: pb.RaftEnvelope) -> msg.Body:
     match wire.WhichOneof("body"):
         case "append":
             return _get_append(wire.append, wire.term)
-        case "append_answer":
-            return _get_answer(wire.append_answer)
+        case "append_response":
+            return _get_answer(wire.append_response)
         case "heartbeat":
             return msg.Heartbeat(_check_number(wire.heartbeat.sequence, 1))
-        case "heartbeat_answer":
+        case "heartbeat_response":
             return msg.HeartbeatResponse()
         case "vote_request":
             request = wire.vote_request
             return msg.VoteRequest(
                 _check_number(request.last_index, 1),
                 _check_number(request.last_term, 0),
-                request.leader_agrees,
+                request.is_transfer,
             )
         case "vote":
             return msg.Vote()
@@ -193,7 +193,7 @@ def _get_body(wire: pb.RaftEnvelope) -> msg.Body:
             return msg.SnapshotProgress(
                 progress.checksum,
                 _check_number(progress.received_bytes, 0),
-                progress.go_on_here,
+                progress.resume,
             )
         case "timeout_now":
             return msg.TimeoutNow()
@@ -242,8 +242,8 @@ def _get_state_digest(wire: pb.RaftStateDigest) -> msg.StateDigest:
     return msg.StateDigest(_check_number(wire.index, 2), wire.digest, wire.state_format)
 
 
-def _get_answer(answer: pb.RaftAppendAnswer) -> msg.Matched | msg.Retry:
-    match answer.WhichOneof("answer"):
+def _get_answer(answer: pb.RaftAppendResponse) -> msg.Matched | msg.Retry:
+    match answer.WhichOneof("result"):
         case "matched_below":
             return msg.Matched(_check_number(answer.matched_below, 1))
         case "retry_from":

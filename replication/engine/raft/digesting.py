@@ -114,7 +114,9 @@ class Digester:
         self._check_divergence(index)
 
     def _check_divergence(self, index: int) -> None:
-        """Check the digests. Both sides see a mismatch, but only a majority decides who is wrong."""
+        """Check the digests. Both sides see a mismatch, but only a majority decides who is
+        wrong.
+        """
         for replica_id, is_wrong in self._digests.judged_at(index).items():
             self._observer.digest_judged(replica_id, is_wrong)
         self._digests.check(index, self._core.leader_id)

@@ -98,7 +98,7 @@ class SnapshotReceiver:
         unwritten_bytes = incoming.received_bytes - incoming.written_bytes
         follows = part.start == incoming.received_bytes and unwritten_bytes < _UNWRITTEN_BYTES_MAX
         if not part.data or not follows:
-            self._send_progress(incoming, incoming.received_bytes, go_on_here=True)
+            self._send_progress(incoming, incoming.received_bytes, resume=True)
             return
         incoming.received_bytes += len(part.data)
         incoming.unwritten.append(part.data)
@@ -138,7 +138,7 @@ class SnapshotReceiver:
                 return
             if incoming.unwritten:
                 self._write(incoming)
-            self._send_progress(incoming, incoming.written_bytes, go_on_here=False)
+            self._send_progress(incoming, incoming.written_bytes, resume=False)
             if incoming.written_bytes == incoming.snapshot.size_bytes:
                 self._check_and_install(incoming)
 
@@ -174,8 +174,8 @@ class SnapshotReceiver:
         self._observer.snapshot_failed()
         if incoming is self._incoming:
             self._incoming = None
-            self._send_progress(incoming, 0, go_on_here=True)
+            self._send_progress(incoming, 0, resume=True)
 
-    def _send_progress(self, incoming: _Incoming, received_bytes: int, *, go_on_here: bool) -> None:
-        progress = SnapshotProgress(incoming.snapshot.checksum, received_bytes, go_on_here)
+    def _send_progress(self, incoming: _Incoming, received_bytes: int, *, resume: bool) -> None:
+        progress = SnapshotProgress(incoming.snapshot.checksum, received_bytes, resume)
         self._outbox.send(incoming.leader, progress, echo=incoming.echo)

@@ -101,7 +101,7 @@ class SnapshotSender:
             return
         transfer.contact_s = self._now_s()
         received_bytes = min(progress.received_bytes, transfer.snapshot.size_bytes)
-        if not progress.go_on_here:
+        if not progress.resume:
             transfer.written_bytes = max(transfer.written_bytes, received_bytes)
         elif echo >= transfer.counts_from:
             if received_bytes < transfer.written_bytes or received_bytes == 0 < transfer.sent_bytes:

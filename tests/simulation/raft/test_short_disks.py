@@ -63,7 +63,9 @@ def test_a_candidate_without_disk_space_is_noticed(
         self.transfer.is_short_of_space = is_short
 
     monkeypatch.setattr(RaftInstance, "space_changed", only_stop_growing)
-    monkeypatch.setattr(LeadershipTransfer, "transfer_if_low_on_space", lambda self, is_leading: None)
+    monkeypatch.setattr(
+        LeadershipTransfer, "transfer_if_low_on_space", lambda self, is_leading: None
+    )
     assert all(restarts_survived(seed) < 12 for seed in range(3))
 
 

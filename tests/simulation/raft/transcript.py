@@ -163,7 +163,7 @@ class Transcript:
                 return (
                     f"{'part of ' if data else ''}a snapshot up to {snapshot.index}/{snapshot.term}"
                 )
-            case msg.SnapshotProgress(_, received_bytes, go_on_here) if go_on_here:
+            case msg.SnapshotProgress(_, received_bytes, resume) if resume:
                 return f"send the snapshot from byte {received_bytes}"
         return ""
 

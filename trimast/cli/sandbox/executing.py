@@ -43,8 +43,8 @@ def execute(
 ) -> None:
     """Run a command in a running task, and return its exit code.
 
-    It runs in the task's sandbox, cgroup and namespaces, with its user and environment, and is killed
-    when trimast exits. The agent must allow it with --allow-exec. For a shell, use --tty:
+    It runs in the task's sandbox, cgroup and namespaces, with its user and environment, and is
+    killed when trimast exits. The agent must allow it with --allow-exec. For a shell, use --tty:
 
         trimast task exec --tty TASK -- bash
     """

@@ -93,7 +93,7 @@ class Client:
             "to_replica_id": "b",
             "incarnation": 7,
             "session": 1,
-            "standing": pb.RaftStanding(configuration=1, disk_id="disk", starts=1),
+            "info": pb.RaftReplicaInfo(configuration=1, disk_id="disk", starts=1),
             **fields,
         }
         self.send(pb.RaftFrame(hello=pb.RaftHello(**hello)).SerializeToString())
@@ -175,7 +175,7 @@ def test_frames_may_arrive_in_any_pieces() -> None:
     [
         ({"cluster_id": "red"}, "OTHER_CLUSTER", "cluster 'red', not 'blue'"),
         ({"protocol_version": 2}, "OTHER_PROTOCOL", "protocol 2"),
-        ({"to_replica_id": "c"}, "NOT_ME", "it wants 'c'"),
+        ({"to_replica_id": "c"}, "WRONG_RECIPIENT", "it wants 'c'"),
         ({"replica_id": "x"}, "UNKNOWN_REPLICA", "'x'"),
         ({"replica_id": "c"}, "UNKNOWN_REPLICA", "'c'"),
     ],
@@ -191,7 +191,7 @@ def test_a_hello_of_an_unknown_replica_is_refused_with_the_reason(
         assert words in refusal.detail
         assert await client.is_closed()
         assert user.events == []
-        is_ours = cause in {"NOT_ME", "UNKNOWN_REPLICA"}
+        is_ours = cause in {"WRONG_RECIPIENT", "UNKNOWN_REPLICA"}
         assert user.rejected == ["not_a_member" if is_ours else "peer_refused"]
 
     run(story)

@@ -64,7 +64,7 @@ def test_no_session_opens_with_another_user_who_took_the_port_of_a_dead_replica(
     start: "Callable[..., subprocess.Popen[str]]", settings: dict[str, tuple[str]], event: str
 ) -> None:
     info = put_info(ReplicaInfo(1, "disk", starts=1, incarnation=1))
-    welcome = pb.RaftFrame(welcome=pb.RaftWelcome(replica_id="b", standing=info))
+    welcome = pb.RaftFrame(welcome=pb.RaftWelcome(replica_id="b", info=info))
     frame = welcome.SerializeToString()
 
     async def main() -> None:

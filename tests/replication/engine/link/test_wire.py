@@ -166,7 +166,7 @@ peer_infos = st.builds(
 @given(peer_infos)
 def test_replica_info_survives_encoding_and_decoding(info: msg.ReplicaInfo) -> None:
     data = put_info(info).SerializeToString()
-    assert get_info(pb.RaftStanding.FromString(data)) == info
+    assert get_info(pb.RaftReplicaInfo.FromString(data)) == info
 
 
 @pytest.mark.parametrize(
@@ -174,7 +174,7 @@ def test_replica_info_survives_encoding_and_decoding(info: msg.ReplicaInfo) -> N
 )
 def test_invalid_replica_info_is_malformed(fields: dict[str, int]) -> None:
     with pytest.raises(MalformedFrame):
-        get_info(pb.RaftStanding(**{"starts": 1, **fields}))  # type: ignore[arg-type]
+        get_info(pb.RaftReplicaInfo(**{"starts": 1, **fields}))  # type: ignore[arg-type]
 
 
 @given(configurations)
@@ -193,9 +193,9 @@ def test_disk_notices_survive_encoding_and_decoding(disk_id: str, starts: int) -
     "frame",
     [
         pb.RaftFrame(stale_disk=pb.RaftStaleDisk(disk_id="d")),
-        pb.RaftFrame(configuration_news=pb.RaftConfigurationNews()),
-        pb.RaftFrame(configuration_news=pb.RaftConfigurationNews(configuration=b"{}")),
-        pb.RaftFrame(configuration_news=pb.RaftConfigurationNews(configuration=b"\xff")),
+        pb.RaftFrame(newer_configuration=pb.RaftNewerConfiguration()),
+        pb.RaftFrame(newer_configuration=pb.RaftNewerConfiguration(configuration=b"{}")),
+        pb.RaftFrame(newer_configuration=pb.RaftNewerConfiguration(configuration=b"\xff")),
     ],
 )
 def test_invalid_notices_are_refused(frame: pb.RaftFrame) -> None:

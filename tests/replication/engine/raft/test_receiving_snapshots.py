@@ -123,7 +123,7 @@ def test_a_damaged_snapshot_is_not_used_and_requested_again() -> None:
         leader.send_all()
         assert b.replica.state == []
         assert not any(isinstance(body, msg.Matched) for body in b.sent_to("a"))
-        assert b.sent_to("a")[-1] == msg.SnapshotProgress(leader.info.checksum, 0, go_on_here=True)
+        assert b.sent_to("a")[-1] == msg.SnapshotProgress(leader.info.checksum, 0, resume=True)
         leader.data = whole
         leader.send_all()
         assert b.replica.state == STATE
@@ -136,7 +136,7 @@ def test_a_part_out_of_order_is_ignored() -> None:
         leader.send(200, 300)
         b.run(0.1)
         here = [body for body in b.sent_to("a") if isinstance(body, msg.SnapshotProgress)]
-        assert [body.received_bytes for body in here if body.go_on_here] == [100]
+        assert [body.received_bytes for body in here if body.resume] == [100]
 
 
 def test_received_parts_are_kept_when_the_session_breaks() -> None:
@@ -146,7 +146,7 @@ def test_received_parts_are_kept_when_the_session_breaks() -> None:
         b.replica.session_closed("a", by_peer=False)
         b.replica.session_opened("a", info_of("a"))
         leader.send(0, 0)
-        progress = msg.SnapshotProgress(leader.info.checksum, 5000, go_on_here=True)
+        progress = msg.SnapshotProgress(leader.info.checksum, 5000, resume=True)
         assert b.sent_to("a")[-1] == progress
         leader.send(5000, len(leader.data))
         b.run(0.3)
