@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from master.disaster.edge.failing import Failed
-from replication.engine.disk.data_directory import MAY_BE_THERE, check_data_format, is_in_use
+from replication.engine.disk.data_directory import IGNORED_FILES, check_data_format, is_in_use
 from replication.engine.disk.files import OsDirectory
 from replication.engine.disk.identity import DataFormatUnsupported
 from replication.engine.rescue.inspecting import Findings, inspect
@@ -40,7 +40,7 @@ def look_at(path: Path) -> Found:
     if not is_directory:
         what = "is not a directory" if path.exists() else "does not exist"
         raise Failed(f"{path} {what}; name a master's data directory")
-    if not any(name not in MAY_BE_THERE for name in names):
+    if not any(name not in IGNORED_FILES for name in names):
         raise Failed(f"{path} is empty; name a master's data directory")
     try:
         check_data_format(path)

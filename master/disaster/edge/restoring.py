@@ -20,7 +20,7 @@ from master.registry.counting import counts_as_text
 from master.registry.state import RegistryState
 from replication.config import ID_PATTERN, PeerAddress
 from replication.engine.disk.configuration_codec import MEMBERS_MAX, encode
-from replication.engine.disk.data_directory import MAY_BE_THERE, locked
+from replication.engine.disk.data_directory import IGNORED_FILES, locked
 from replication.engine.disk.files import OsDirectory
 from replication.engine.disk.identity import DataDirectoryRefused, Identity
 from replication.engine.rescue.backup_file import BackupFile, BackupInfo, BackupRefused
@@ -142,7 +142,7 @@ def _masters(peers: str, own_id: str) -> dict[MasterId, MasterAddress]:
 
 def _check_empty(data_dir: Path) -> None:
     try:
-        names = [name for name in os.listdir(data_dir) if name not in MAY_BE_THERE]
+        names = [name for name in os.listdir(data_dir) if name not in IGNORED_FILES]
     except FileNotFoundError:
         return
     except OSError as error:

@@ -1,4 +1,4 @@
-"""Reads and writes small files of JSON with a checksum."""
+"""Reads and writes small JSON files with a checksum."""
 
 import zlib
 from collections.abc import Mapping
@@ -16,7 +16,7 @@ class CheckedFileDamaged(Exception):
 
 
 def write_checked(directory: Directory, name: str, fields: Mapping[str, Any]) -> None:
-    """Replace the file atomically. Durable on return."""
+    """Replace the file atomically, and sync it."""
     data = json.format(json.encode(fields, order="deterministic"), indent=1) + b"\n"
     new_name = name + _NEW_SUFFIX
     if new_name in directory.names():
@@ -27,10 +27,7 @@ def write_checked(directory: Directory, name: str, fields: Mapping[str, Any]) ->
 
 
 def read_checked(directory: Directory, name: str) -> dict[str, Any]:
-    """
-    Raises:
-        CheckedFileDamaged: the text names the file.
-    """
+    """Return the file's verified contents. Raises `CheckedFileDamaged`, which names the file."""
     data = directory.read(name)
     # The checksum is the last line: 8 digits and a line end.
     body, checksum = data[:-9], data[-9:]

@@ -21,9 +21,9 @@ from replication.engine.disk.identity import (
 from replication.engine.disk.term_file import COPIES
 
 SMALL_FILES: Final = (IDENTITY_FILE, CONFIGURATION_FILE, STARTS_FILE, *COPIES)
-"""Everything in a data directory except the log and its snapshots."""
-MAY_BE_THERE: Final = frozenset({LOCK_FILE, "lost+found"})
-"""A directory with no other files counts as empty."""
+"""The files in a data directory other than the log and its snapshots."""
+IGNORED_FILES: Final = frozenset({LOCK_FILE, "lost+found"})
+"""The files that an empty data directory may contain."""
 
 
 class DataDirectoryInUse(DataDirectoryRefused):
@@ -43,11 +43,11 @@ def check_data_format(path: Path) -> None:
 
 
 def take_lock(path: Path) -> int:
-    """The descriptor that holds the lock until it is closed.
+    """Lock the directory, and return the descriptor that holds the lock until it is closed.
 
     Raises:
-        DataDirectoryInUse: another process holds it.
-        DataDirectoryRefused: the directory cannot be used.
+        DataDirectoryInUse: Another process holds the lock.
+        DataDirectoryRefused: The directory cannot be used.
     """
     check_data_format(path)
     try:
@@ -63,7 +63,7 @@ def take_lock(path: Path) -> int:
 
 
 class DataDirectory:
-    """Holds the lock until `release`."""
+    """A data directory that is locked until `release`."""
 
     def __init__(self, path: Path, lock_descriptor: int) -> None:
         # The lock file is the only one that every reader of the directory ignores.
@@ -85,7 +85,7 @@ class DataDirectory:
         return cls(path, take_lock(path))
 
     def open_identity(self, cluster_id: str, replica_id: str) -> IdentityFile:
-        """See `IdentityFile.open`; what it raises names this directory."""
+        """Call `IdentityFile.open`, and add this directory's path to its errors."""
         try:
             return IdentityFile.open(self.files, cluster_id, replica_id)
         except DataDirectoryRefused as error:
@@ -96,7 +96,7 @@ class DataDirectory:
 
 
 def is_in_use(path: Path) -> bool | None:
-    """Whether a process uses this data directory; None if it cannot be found out."""
+    """Return whether a process uses this data directory, or None if that cannot be determined."""
     try:
         descriptor = os.open(path / LOCK_FILE, os.O_RDONLY | os.O_CLOEXEC)
     except FileNotFoundError:
@@ -104,7 +104,7 @@ def is_in_use(path: Path) -> bool | None:
     except OSError:
         return None
     try:
-        # Released at once, because a master that starts at this moment would be refused.
+        # Release the lock immediately, since it would keep a master from starting.
         fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except BlockingIOError:
         return True

@@ -21,16 +21,16 @@ from replication.engine.disk.term_file import COPIES, TermFile
 IDENTITY_FILE: Final = "identity"
 LOCK_FILE: Final = "lock"
 STARTS_FILE: Final = "peers"
-"""How often each peer's disk was started when it was last seen."""
+"""The file with each peer's number of starts when it was last seen."""
 
 DATA_FORMAT: Final = 1
 """The format of the whole data directory. The identity file records it."""
-_REMAINS: Final = frozenset({LOCK_FILE, *COPIES, IDENTITY_FILE + ".new", "lost+found"})
+_LEFTOVER_FILES: Final = frozenset({LOCK_FILE, *COPIES, IDENTITY_FILE + ".new", "lost+found"})
 """Files that a first start leaves when it is killed."""
 
 
 class DataDirectoryRefused(Exception):
-    """This process must not use this data directory. The text has the reason and the remedy."""
+    """This process must not use the data directory. The message has the reason and the remedy."""
 
 
 class DataFormatUnsupported(DataDirectoryRefused):
@@ -80,15 +80,14 @@ class IdentityFile:
             else:
                 _prepare(directory)
                 identity = Identity(cluster_id, replica_id, new_disk_id(), 1)
-            begun = cls(directory, identity)
-            begun._store()
+            opened = cls(directory, identity)
+            opened._store()
         except OSError as error:
             raise DataDirectoryRefused(f"the data directory cannot be used: {error}") from error
-        return begun
+        return opened
 
     def replace_disk_id(self, new_disk_id: str) -> None:
-        """Give the disk a new id, so that it does not vote until it is up to date. Durable on
-        return."""
+        """Durably give the disk a new id, so that it does not vote until it has caught up."""
         self.identity = replace(self.identity, disk_id=new_disk_id, starts=1)
         self._store()
 
@@ -97,7 +96,7 @@ class IdentityFile:
 
 
 def store_identity(directory: Directory, identity: Identity) -> None:
-    """Durable on return."""
+    """Write and sync the identity file."""
     write_checked(directory, IDENTITY_FILE, {"data_format": DATA_FORMAT, **asdict(identity)})
 
 
@@ -165,9 +164,8 @@ def _check_format(fields: dict[str, Any]) -> None:
 
 
 def _prepare(directory: Directory) -> None:
-    """Prepare a new directory. The identity is written last: without it a directory counts as
-    empty."""
-    foreign = [name for name in directory.names() if name not in _REMAINS]
+    """Prepare a new directory, which counts as empty until the identity is written."""
+    foreign = [name for name in directory.names() if name not in _LEFTOVER_FILES]
     if foreign:
         raise DataDirectoryRefused(
             f"the data directory holds {foreign[0]!r} but no {IDENTITY_FILE!r}: it belongs to "

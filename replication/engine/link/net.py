@@ -15,7 +15,7 @@ from replication.engine.link.listener import Listener
 from replication.engine.link.messages import ReplicaInfo
 from replication.engine.link.session import Session
 from replication.engine.link.tls_channel import TlsFailure
-from replication.engine.link.wire import MalformedFrame, get_info, parse_frame, put_info
+from replication.engine.link.wire import MalformedFrame, info_from_proto, info_to_proto, parse_frame
 from replication.observer import LogObserver
 from trimast.edge.local_users import LocalUsers
 
@@ -170,7 +170,7 @@ class Network:
                 to_replica_id=session.dialed,
                 incarnation=info.incarnation,
                 session=self._sessions_dialed,
-                info=put_info(info),
+                info=info_to_proto(info),
             )
             session.send(pb.RaftFrame(hello=hello).SerializeToString())
 
@@ -223,7 +223,7 @@ class Network:
                 # of a connection only after the other side has accepted it, so check now.
                 if self._reject_other_user(session):
                     return
-                self._opened(session, session.dialed, get_info(frame.welcome.info))
+                self._opened(session, session.dialed, info_from_proto(frame.welcome.info))
             case "refusal" if session.dialed is not None:
                 cause = pb.RaftRefusal.Cause.Name(frame.refusal.cause)
                 self._log_refusal(session.dialed, f"{cause}: {frame.refusal.detail}")
@@ -245,10 +245,10 @@ class Network:
             is_ours = refused.cause in _MEMBER_REFUSALS
             self._refuse(session, refused, "not_a_member" if is_ours else "peer_refused")
             return
-        info = get_info(hello.info)
+        info = info_from_proto(hello.info)
         self._newest_hello[hello.replica_id] = (hello.incarnation, hello.session)
         welcome = pb.RaftWelcome(
-            replica_id=self._config.replica_id, info=put_info(self._link_listener.info)
+            replica_id=self._config.replica_id, info=info_to_proto(self._link_listener.info)
         )
         session.send(pb.RaftFrame(welcome=welcome).SerializeToString())
         self._opened(session, hello.replica_id, info)

@@ -18,7 +18,7 @@ _TYPE_BYTE: Final = bytes((pinned.NO_OP,))
 
 
 class MalformedFrame(Exception):
-    """No replica that speaks this protocol sends such a frame."""
+    """The frame violates the protocol."""
 
 
 def parse_frame(data: bytes) -> pb.RaftFrame:
@@ -29,7 +29,7 @@ def parse_frame(data: bytes) -> pb.RaftFrame:
 
 
 def encode(envelope: msg.Envelope) -> bytes:
-    """The bytes of one frame, without its length."""
+    """Return one frame, without its length prefix."""
     frame = pb.RaftFrame()
     frame.envelope.term = envelope.term
     frame.envelope.echo = envelope.echo
@@ -45,10 +45,10 @@ def decode(data: bytes) -> msg.Envelope | msg.NewerConfiguration | msg.StaleDisk
             return open_envelope(frame.envelope)
         case "newer_configuration":
             try:
-                news = configuration_codec.decode(frame.newer_configuration.configuration)
+                notice = configuration_codec.decode(frame.newer_configuration.configuration)
             except configuration_codec.ConfigurationUnreadable as error:
                 raise MalformedFrame(str(error)) from error
-            return msg.NewerConfiguration(news)
+            return msg.NewerConfiguration(notice)
         case "stale_disk":
             return msg.StaleDisk(
                 frame.stale_disk.disk_id, _check_number(frame.stale_disk.starts, 1)
@@ -57,19 +57,19 @@ def decode(data: bytes) -> msg.Envelope | msg.NewerConfiguration | msg.StaleDisk
             raise MalformedFrame(f"{other} in an open session")
 
 
-def encode_notice(news: msg.NewerConfiguration | msg.StaleDisk) -> bytes:
-    """The bytes of one frame, without its length."""
+def encode_notice(notice: msg.NewerConfiguration | msg.StaleDisk) -> bytes:
+    """Return the frame of a notice, without its length prefix."""
     frame = pb.RaftFrame()
-    if isinstance(news, msg.NewerConfiguration):
-        text = configuration_codec.encode(news.configuration)
+    if isinstance(notice, msg.NewerConfiguration):
+        text = configuration_codec.encode(notice.configuration)
         frame.newer_configuration.configuration = text
     else:
-        frame.stale_disk.disk_id = news.disk_id
-        frame.stale_disk.starts = news.starts
+        frame.stale_disk.disk_id = notice.disk_id
+        frame.stale_disk.starts = notice.starts
     return frame.SerializeToString()
 
 
-def put_info(info: msg.ReplicaInfo) -> pb.RaftReplicaInfo:
+def info_to_proto(info: msg.ReplicaInfo) -> pb.RaftReplicaInfo:
     return pb.RaftReplicaInfo(
         configuration=info.configuration,
         disk_id=info.disk_id,
@@ -82,7 +82,7 @@ def put_info(info: msg.ReplicaInfo) -> pb.RaftReplicaInfo:
     )
 
 
-def get_info(wire: pb.RaftReplicaInfo) -> msg.ReplicaInfo:
+def info_from_proto(wire: pb.RaftReplicaInfo) -> msg.ReplicaInfo:
     return msg.ReplicaInfo(
         _check_number(wire.configuration, 0),
         wire.disk_id,
@@ -161,7 +161,7 @@ def _get_body(wire: pb.RaftEnvelope) -> msg.Body:
         case "append":
             return _get_append(wire.append, wire.term)
         case "append_response":
-            return _get_answer(wire.append_response)
+            return _get_append_response(wire.append_response)
         case "heartbeat":
             return msg.Heartbeat(_check_number(wire.heartbeat.sequence, 1))
         case "heartbeat_response":
@@ -176,11 +176,11 @@ def _get_body(wire: pb.RaftEnvelope) -> msg.Body:
         case "vote":
             return msg.Vote()
         case "pre_vote_request":
-            asked = wire.pre_vote_request
+            pre_vote = wire.pre_vote_request
             return msg.PreVoteRequest(
-                _check_number(asked.proposed_term, 1),
-                _check_number(asked.last_index, 1),
-                _check_number(asked.last_term, 0),
+                _check_number(pre_vote.proposed_term, 1),
+                _check_number(pre_vote.last_index, 1),
+                _check_number(pre_vote.last_term, 0),
             )
         case "pre_vote":
             return msg.PreVote(_check_number(wire.pre_vote.proposed_term, 1))
@@ -242,14 +242,14 @@ def _get_state_digest(wire: pb.RaftStateDigest) -> msg.StateDigest:
     return msg.StateDigest(_check_number(wire.index, 2), wire.digest, wire.state_format)
 
 
-def _get_answer(answer: pb.RaftAppendResponse) -> msg.Matched | msg.Retry:
-    match answer.WhichOneof("result"):
+def _get_append_response(response: pb.RaftAppendResponse) -> msg.Matched | msg.Retry:
+    match response.WhichOneof("result"):
         case "matched_below":
-            return msg.Matched(_check_number(answer.matched_below, 1))
+            return msg.Matched(_check_number(response.matched_below, 1))
         case "retry_from":
-            return msg.Retry(_check_number(answer.retry_from, 1))
+            return msg.Retry(_check_number(response.retry_from, 1))
         case other:
-            raise MalformedFrame(f"answer {other}")
+            raise MalformedFrame(f"unknown append result {other}")
 
 
 def _check_number(number: int, least: int) -> int:

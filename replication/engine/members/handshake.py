@@ -49,7 +49,7 @@ class Handshake:
         if info.configuration < ours.number:
             return NewerConfiguration(ours)
         if info.configuration == ours.number:
-            self._membership.note_start(peer, info)
+            self._membership.record_start(peer, info)
             self.rollbacks.note_info(peer, info)
         return None
 

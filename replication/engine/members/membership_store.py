@@ -14,19 +14,17 @@ log = structlog.get_logger(__name__)
 
 
 class MembershipStore:
-    """
+    """The durable membership state of one replica.
+
     Args:
-        incarnation: random, of this start.
+        incarnation: A random number that identifies this start.
 
     Attributes:
-        configuration: the newest one that this replica knows; `BLANK` if it knows none.
+        configuration: The newest configuration that this replica knows, or `BLANK`.
     """
 
     def __init__(self, directory: Directory, identity: IdentityFile, *, incarnation: int) -> None:
-        """
-        Raises:
-            CheckedFileDamaged, ConfigurationUnreadable: the file is damaged.
-        """
+        """Load the state. Raises `CheckedFileDamaged` or `ConfigurationUnreadable`."""
         self._directory = directory
         self._identity = identity
         self._incarnation = incarnation
@@ -43,8 +41,7 @@ class MembershipStore:
 
     @property
     def is_voter(self) -> bool:
-        """Whether the configuration names this disk. To vote, it also needs the log: see
-        `RaftInstance.may_campaign`."""
+        """Whether the configuration names this disk. See also `RaftInstance.may_campaign`."""
         return self.configuration.is_voter(self.replica_id, self.disk_id)
 
     @property
@@ -54,27 +51,25 @@ class MembershipStore:
         return ReplicaInfo(number, identity.disk_id, identity.starts, self._incarnation)
 
     def adopt(self, configuration: Configuration) -> None:
-        """Store a newer configuration. Durable on return."""
+        """Store a newer configuration durably."""
         assert configuration.number > self.configuration.number
         store_configuration(self._directory, configuration)
         self.configuration = configuration
 
     def replace_disk_id(self, new_disk_id: str) -> None:
-        """Give the disk a new id, with which it does not vote. Durable on return."""
+        """Durably give the disk a new id, with which it does not vote."""
         self._identity.replace_disk_id(new_disk_id)
 
     def newest_start_seen(self, peer: str, info: ReplicaInfo) -> int | None:
-        """The number of starts with which this disk was seen before, if the peer now runs from an
-        older state of it, or from a copy; else None."""
+        """Return the disk's last known number of starts if the peer runs from a stale copy."""
         disk_id, starts, incarnation = self._starts_seen.get(peer, ("", 0, 0))
         if info.disk_id != disk_id:
             return None
         is_copy = info.starts == starts and info.incarnation != incarnation
         return starts if info.starts < starts or is_copy else None
 
-    def note_start(self, peer: str, info: ReplicaInfo) -> None:
-        """Must be called before any vote or acknowledgement of the peer is counted. Durable on
-        return."""
+    def record_start(self, peer: str, info: ReplicaInfo) -> None:
+        """Durably record a peer's start, before any of its votes or acknowledgements count."""
         seen = (info.disk_id, info.starts, info.incarnation)
         if self._starts_seen.get(peer) == seen:
             return
@@ -90,6 +85,6 @@ def _read_starts_seen(directory: Directory) -> dict[str, tuple[str, int, int]]:
         seen = read_checked(directory, STARTS_FILE)["seen"]
         return convert(seen, dict[str, tuple[str, int, int]])
     except (CheckedFileDamaged, KeyError, ValueError) as error:
-        # It only helps to detect old copies, so the replica works without it.
+        # The file only helps to detect stale copies, so the replica works without it.
         log.error("starts_seen_unreadable", error=str(error))
         return {}

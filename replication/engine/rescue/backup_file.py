@@ -39,22 +39,23 @@ _FORMAT: Final = 1
 _CHECKED_FROM: Final = 8
 _HEADER_BYTES_MAX: Final = 1024 * 1024
 _HASHED_BYTES: Final = 1024 * 1024
-_REST_S: Final = 0.0001
-"""Pause after each chunk, so that the event loop gets the interpreter."""
+_PAUSE_S: Final = 0.0001
+"""The pause after each chunk, which lets the event loop take the GIL."""
 
 
 class BackupRefused(Exception):
-    """The file cannot be used as a backup. The text names it and the reason."""
+    """The file cannot be used as a backup. The message names the file and the reason."""
 
 
 class BackupHeader(Struct, frozen=True):
-    """
+    """The metadata at the start of a backup.
+
     Attributes:
-        configuration: the newest one when the backup was made.
-        index, term: of the last entry that it includes.
-        made_at_ms: wall clock, for operators.
-        made_by: id of the replica whose state it is.
-        contents: a summary by the user of the log, which does not interpret it.
+        configuration: The newest configuration when the backup was made.
+        index, term: The position of the last entry that the backup includes.
+        made_at_ms: The wall-clock time of the backup.
+        made_by: The id of the replica whose state was saved.
+        contents: An opaque summary from the application.
     """
 
     cluster_id: str
@@ -68,10 +69,10 @@ class BackupHeader(Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class BackupInfo:
-    """One intact backup.
+    """One verified backup.
 
     Attributes:
-        sha256: of the whole file, in hexadecimal digits.
+        sha256: The hexadecimal digest of the whole file.
     """
 
     header: BackupHeader
@@ -81,18 +82,17 @@ class BackupInfo:
 
 
 def backup_parts(header: BackupHeader, chunks: Iterator[bytes]) -> Iterator[bytes]:
-    """The bytes of a backup, about a MiB at a time. To be run in a thread: it sleeps after each
-    chunk."""
+    """Yield a backup's bytes, about 1 MiB at a time. Run it in a thread, since it sleeps."""
     yield _encode(header)
-    collected = _Collected()
-    writer = SnapshotWriter(collected, header.index, header.term)
+    buffer = _Buffer()
+    writer = SnapshotWriter(buffer, header.index, header.term)
     for chunk in chunks:
         writer.append(chunk)
-        time.sleep(_REST_S)
-        if collected.data:
-            yield collected.take()
+        time.sleep(_PAUSE_S)
+        if buffer.data:
+            yield buffer.take()
     writer.finish()
-    yield collected.take()
+    yield buffer.take()
 
 
 class BackupFile:
@@ -116,16 +116,16 @@ class BackupFile:
             raise self._damaged(str(error).partition(" is damaged: ")[2]) from error
         assert reader.info is not None
         if (reader.info.index, reader.info.term) != (header.index, header.term):
-            raise self._damaged("its header is of another snapshot")
+            raise self._damaged("its header belongs to another snapshot")
         return BackupInfo(header, reader.info, size_bytes, digest)
 
     def chunks(self) -> Iterator[bytes]:
-        """The chunks of the state. Call `check` before."""
+        """Yield the chunks of the state. Call `check` first."""
         self._read_header()
         yield from SnapshotReader(self, self._path.name).chunks()
 
     def read_part(self, name: str, start: int, size_bytes: int) -> bytes:
-        """Implements `ChunkReader` for the snapshot in the file."""
+        """Implement `ChunkReader` for the snapshot in the file."""
         with self._path.open("rb") as file:
             return os.pread(file.fileno(), size_bytes, self._start + start)
 
@@ -138,20 +138,22 @@ class BackupFile:
                     "cannot be converted. Restore it with that build"
                 )
             if prefix[:4] != _MAGIC:
-                raise BackupRefused(f"{self._path} is not a backup: it does not begin as one")
+                raise BackupRefused(
+                    f"{self._path} is not a backup: it does not start with a backup header"
+                )
             if len(prefix) < _PREFIX.size:
-                raise self._damaged("it ends too early")
+                raise self._damaged("it is truncated")
             _, crc, file_format, length = _PREFIX.unpack(prefix)
             if length > _HEADER_BYTES_MAX:
                 raise self._damaged(f"a header of {length} bytes")
             body = file.read(length)
         if len(body) < length:
-            raise self._damaged("it ends too early")
+            raise self._damaged("it is truncated")
         if zlib.crc32(prefix[_CHECKED_FROM:] + body) != crc:
-            raise self._damaged("its header is not what was written")
+            raise self._damaged("its header has a wrong checksum")
         if file_format != _FORMAT:
             raise BackupRefused(
-                f"{self._path} has format {file_format}, not {_FORMAT}: a newer program wrote it"
+                f"{self._path} has format {file_format}, not {_FORMAT}: a newer release wrote it"
             )
         self._start = _PREFIX.size + length
         return self._header(body)
@@ -162,7 +164,7 @@ class BackupFile:
             configuration = from_fields(fields["configuration"])
             header = convert(fields | {"configuration": configuration}, BackupHeader)
         except (ValueError, LookupError, TypeError, ConfigurationUnreadable) as error:
-            raise self._damaged(f"its header makes no sense: {error!r}") from error
+            raise self._damaged(f"its header is invalid: {error!r}") from error
         if not ID_PATTERN.fullmatch(header.cluster_id):
             raise self._damaged(f"its header names the cluster {header.cluster_id!r}")
         return header
@@ -177,7 +179,7 @@ class BackupFile:
         return digest.hexdigest(), size_bytes
 
     def _damaged(self, why: str) -> BackupRefused:
-        return BackupRefused(f"{self._path} is damaged: {why}; nothing of it may be used")
+        return BackupRefused(f"{self._path} is damaged: {why}; no part of it may be used")
 
 
 def write_backup(
@@ -193,7 +195,7 @@ def write_backup(
         OSError: it cannot be written; a partial file is removed.
     """
     if path.exists() and not overwrite:
-        raise BackupRefused(f"{path} exists already; name another file, or use --force")
+        raise BackupRefused(f"{path} already exists; name another file, or use --force")
     draft = path.with_name(path.name + ".partial")
     size_bytes = 0
     try:
@@ -212,8 +214,8 @@ def write_backup(
     OsDirectory(path.parent).sync()
 
 
-class _Collected:
-    """An `AppendOnlyFile` in memory whose bytes are taken out part by part."""
+class _Buffer:
+    """An in-memory `AppendOnlyFile` whose bytes are consumed as they are written."""
 
     def __init__(self) -> None:
         self.data: list[bytes] = []
@@ -222,13 +224,13 @@ class _Collected:
         self.data.append(data)
 
     def sync(self) -> None:
-        """Not needed: `write_backup` syncs."""
+        """Do nothing, since `write_backup` syncs."""
 
     def finish(self) -> None:
-        """Not needed: `write_backup` syncs."""
+        """Do nothing, since `write_backup` syncs."""
 
     def close(self) -> None:
-        """Not needed: it is in memory."""
+        """Do nothing, since the file is in memory."""
 
     def take(self) -> bytes:
         taken, self.data = b"".join(self.data), []

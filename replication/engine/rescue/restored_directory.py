@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from replication.engine.disk.configuration_codec import store_configuration
-from replication.engine.disk.data_directory import MAY_BE_THERE
+from replication.engine.disk.data_directory import IGNORED_FILES
 from replication.engine.disk.files import Directory
 from replication.engine.disk.identity import DataDirectoryRefused, Identity, store_identity
 from replication.engine.disk.snapshot_store import SnapshotStore
@@ -51,7 +51,7 @@ def make_directory(
     Raises:
         DataDirectoryRefused: The directory is not empty.
     """
-    foreign = [name for name in directory.names() if name not in MAY_BE_THERE]
+    foreign = [name for name in directory.names() if name not in IGNORED_FILES]
     if foreign:
         raise DataDirectoryRefused(
             f"it is not empty ({foreign[0]!r} is in it); name an empty directory, or a new one"

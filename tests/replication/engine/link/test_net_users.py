@@ -9,7 +9,7 @@ import pytest
 
 from protos.trimast.v1 import raft_link_pb2 as pb
 from replication.engine.link.messages import ReplicaInfo
-from replication.engine.link.wire import put_info
+from replication.engine.link.wire import info_to_proto
 from tests.other_user import run_as_nobody, start_as_nobody
 from tests.replication.engine.link.test_net import config, running
 from tests.replication.real_cluster import free_ports, until
@@ -63,7 +63,7 @@ def _start(*arguments: str) -> "subprocess.Popen[str]":
 def test_no_session_opens_with_another_user_who_took_the_port_of_a_dead_replica(
     start: "Callable[..., subprocess.Popen[str]]", settings: dict[str, tuple[str]], event: str
 ) -> None:
-    info = put_info(ReplicaInfo(1, "disk", starts=1, incarnation=1))
+    info = info_to_proto(ReplicaInfo(1, "disk", starts=1, incarnation=1))
     welcome = pb.RaftFrame(welcome=pb.RaftWelcome(replica_id="b", info=info))
     frame = welcome.SerializeToString()
 

@@ -12,8 +12,8 @@ from replication.engine.link.wire import (
     decode,
     encode,
     encode_notice,
-    get_info,
-    put_info,
+    info_from_proto,
+    info_to_proto,
 )
 from replication.membership import Configuration
 from tests.replication.engine.disk.test_configuration_codec import configurations
@@ -165,8 +165,8 @@ peer_infos = st.builds(
 
 @given(peer_infos)
 def test_replica_info_survives_encoding_and_decoding(info: msg.ReplicaInfo) -> None:
-    data = put_info(info).SerializeToString()
-    assert get_info(pb.RaftReplicaInfo.FromString(data)) == info
+    data = info_to_proto(info).SerializeToString()
+    assert info_from_proto(pb.RaftReplicaInfo.FromString(data)) == info
 
 
 @pytest.mark.parametrize(
@@ -174,7 +174,7 @@ def test_replica_info_survives_encoding_and_decoding(info: msg.ReplicaInfo) -> N
 )
 def test_invalid_replica_info_is_malformed(fields: dict[str, int]) -> None:
     with pytest.raises(MalformedFrame):
-        get_info(pb.RaftReplicaInfo(**{"starts": 1, **fields}))  # type: ignore[arg-type]
+        info_from_proto(pb.RaftReplicaInfo(**{"starts": 1, **fields}))  # type: ignore[arg-type]
 
 
 @given(configurations)

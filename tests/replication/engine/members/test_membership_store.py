@@ -90,7 +90,7 @@ def test_a_configuration_that_cannot_be_read_is_refused() -> None:
 )
 def test_an_older_state_of_a_disk_is_detected(met: ReplicaInfo, newest: int | None) -> None:
     disk = new_disk()
-    opened(disk).note_start("b", starts(3, 1))
+    opened(disk).record_start("b", starts(3, 1))
     assert opened(disk).newest_start_seen("b", met) == newest
 
 
@@ -100,9 +100,9 @@ def test_an_unknown_peer_is_not_rolled_back() -> None:
 
 def test_a_replica_starts_with_a_damaged_file_of_seen_starts() -> None:
     disk = new_disk()
-    opened(disk).note_start("b", starts(3))
+    opened(disk).record_start("b", starts(3))
     disk.overwrite(STARTS_FILE, b"X")
     again = opened(disk)
     assert again.newest_start_seen("b", starts(1)) is None
-    again.note_start("b", starts(4))
+    again.record_start("b", starts(4))
     assert opened(disk).newest_start_seen("b", starts(1)) == 4
