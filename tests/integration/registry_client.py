@@ -51,7 +51,7 @@ class RegistryClient:
         request = cluster_pb2.ListFrameworksRequest(completed=True)
         call = stub.ListFrameworks(request)
         return {
-            row.id async for reply in portions(call, silence_max_s=5) for row in reply.frameworks
+            row.id async for reply in portions(call, idle_timeout_s=5) for row in reply.frameworks
         }
 
     async def close(self) -> None:

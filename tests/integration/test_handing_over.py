@@ -19,7 +19,7 @@ from trimast.cli.portions import portions
 async def frameworks_of_the_leader(cluster: ClusterFile) -> set[str]:
     async with connect_to_leader(Masters(tuple(cluster.master_addresses), 10)) as leader:
         call = leader.ListFrameworks(cluster_pb2.ListFrameworksRequest(completed=True))
-        replies = [reply async for reply in portions(call, silence_max_s=10)]
+        replies = [reply async for reply in portions(call, idle_timeout_s=10)]
     assert all(reply.leading for reply in replies)
     return {row.id for reply in replies for row in reply.frameworks}
 

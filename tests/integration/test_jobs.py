@@ -202,4 +202,4 @@ def test_tasks_of_a_local_cluster_run_in_the_folder_of_their_user(
     assert trimast(shared_cluster, *local, "--", "./simulate", "1").stdout == f"1 in {tmp_path}\n"
     assert trimast(shared_cluster, *local, "--clean", "--", "./simulate").returncode == 1
     elsewhere = trimast(shared_cluster, "run", "--", "./simulate")
-    assert "--file, sends others along" in elsewhere.stderr
+    assert "upload it with --file" in elsewhere.stderr

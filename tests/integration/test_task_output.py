@@ -115,7 +115,7 @@ def test_files_of_a_sandbox_can_be_listed_and_read(shared_cluster: ClusterFile) 
         assert "ü&=%2e" in below.out
         assert (fetched.code, target.read_text(), shown.out) == (0, "deep\n", "deep\n")
         assert (out.code, fifo.code) == (1, 1)
-        assert "the agent answered 403" in out.err
+        assert "the agent returned 403" in out.err
         assert "not a regular file" in fifo.err
 
     asyncio.run(story())

@@ -16,7 +16,7 @@ PROBE_INTERVAL_S: Final = 1.0
 PROBE_TIMEOUT_S: Final = 2.0
 """A leader that is unresponsive for this long has been replaced."""
 
-_Response = TypeVar("_Answer")
+_Response = TypeVar("_Response")
 
 
 class MasterUnresponsive(TimeoutError):

@@ -52,7 +52,7 @@ class ExecutorEnvironment:
     is_checkpointed: bool
 
     @classmethod
-    def of(cls, environment: Mapping[str, str]) -> "Surroundings":
+    def of(cls, environment: Mapping[str, str]) -> "ExecutorEnvironment":
         """Parse the environment. Raises NoAgent if no agent started this process."""
         try:
             return cls(

@@ -19,7 +19,7 @@ INSTANCES_PER_REQUEST: Final = 500
 """The number of instances per request, which bounds the length of the URL."""
 PIECE_BYTES: Final = 1024 * 1024
 TIMEOUT_S: Final = 30.0
-_Response = TypeVar("_Answer")
+_Response = TypeVar("_Response")
 
 
 @dataclass(frozen=True, slots=True)

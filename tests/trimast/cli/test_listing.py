@@ -31,9 +31,9 @@ def test_control_characters_in_names_do_not_reach_the_terminal(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     rows = [{"id": "t1", "name": "\x1b]0;title\x07\u202eé\n"}]
-    print_rows(rows, ("id", "name"), as_json=False, none="")
+    print_rows(rows, ("id", "name"), as_json=False, empty_message="")
     assert r"\x1b]0;title\x07\u202eé\n" in capsys.readouterr().out
-    print_rows(rows, ("id", "name"), as_json=True, none="")
+    print_rows(rows, ("id", "name"), as_json=True, empty_message="")
     assert json.loads(capsys.readouterr().out) == rows
 
 

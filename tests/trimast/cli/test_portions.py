@@ -34,7 +34,7 @@ class FakeCall:
 
 
 def read(call: FakeCall) -> AsyncIterator[int]:
-    return portions(cast(Any, call), silence_max_s=10)
+    return portions(cast(Any, call), idle_timeout_s=10)
 
 
 def test_a_long_listing_has_no_time_limit_while_portions_arrive() -> None:

@@ -85,7 +85,7 @@ def test_a_follower_names_the_leader() -> None:
         location = f"http://localhost:{request.url.port}{request.path_qs}"
         return web.Response(status=307, headers={"Location": location})
 
-    rows = asked(lambda client: client.listed(completed=True), handler, leader())
+    rows = asked(lambda client: client.list_jobs(completed=True), handler, leader())
     assert rows == [{"name": "web"}]
 
 

@@ -12,7 +12,7 @@ from tests.trimast.cli.command import trimast
 from tests.trimast.framework.fake_master import FakeMaster, run
 from tests.trimast.jobs.test_client import leader
 from trimast.cli.__main__ import cli
-from trimast.cli.submit import _from_file, _lines, add_job_options, build_job_fields
+from trimast.cli.submit import _from_file, _read_lines, add_job_options, build_job_fields
 
 
 def fields_of(*arguments: str) -> dict[str, Any]:
@@ -64,7 +64,7 @@ def test_a_variable_without_a_value_is_passed_on(monkeypatch: pytest.MonkeyPatch
 
 def test_lines_are_utf8_and_end_only_at_line_breaks() -> None:
     text = "é\u2028b\x0b\r\n\na\fb\rc\n"
-    assert _lines(io.BytesIO(text.encode())) == ["é\u2028b\x0b", "", "a\fb\rc"]
+    assert _read_lines(io.BytesIO(text.encode())) == ["é\u2028b\x0b", "", "a\fb\rc"]
 
 
 @pytest.mark.parametrize(

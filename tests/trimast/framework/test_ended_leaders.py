@@ -17,7 +17,9 @@ def test_leaders_that_end_at_once_end_the_framework_after_some() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             master.ends_with = ENDED
-            with pytest.raises(FrameworkRefused, match=r"5 leaders ended as soon as they got"):
+            with pytest.raises(
+                FrameworkRefused, match=r"5 leaders failed as soon as they received"
+            ):
                 await driver_of(Recorder(), master).run()
             assert master.epoch == 1 + LEADER_CRASHES_MAX
 
@@ -42,7 +44,7 @@ def test_a_leader_that_has_handled_the_calls_is_proof_that_they_are_harmless() -
                 live.close()
                 ended = LeaderCrashDetector()
                 ended._ids = {1: "m1", 2: "m2"}
-                ended.judge(LeaderAddress(MasterId("m3"), "", "", epoch=3), live)
+                ended.record(LeaderAddress(MasterId("m3"), "", "", epoch=3), live)
                 assert ended.count == 0
 
     run(story())

@@ -119,9 +119,7 @@ def test_an_executor_that_the_agent_does_not_know_exits() -> None:
 
 
 def test_an_executor_without_an_agent_reports_the_missing_environment() -> None:
-    with pytest.raises(
-        NoAgent, match="an agent starts executors, and it sets MESOS_AGENT_ENDPOINT"
-    ):
+    with pytest.raises(NoAgent, match="MESOS_AGENT_ENDPOINT is not set"):
         ExecutorDriver(Recorder(), {})
 
 
@@ -144,9 +142,7 @@ def test_an_agent_that_ends_at_each_call_is_left_alone() -> None:
             "MESOS_CHECKPOINT": "1",
         }
         async with server:
-            with pytest.raises(
-                NoAgent, match="the agent has ended 2 times while it handled a call"
-            ):
+            with pytest.raises(NoAgent, match="the agent crashed 2 times while handling a call"):
                 await ExecutorDriver(Recorder(), variables).run()
         assert asked == 2
 

@@ -35,5 +35,5 @@ def test_missing_and_large_files_are_refused(monkeypatch: pytest.MonkeyPatch) ->
     with pytest.raises(ValueError, match=r"files: .*nothing: No such file"):
         bundle(["nothing"])
     monkeypatch.setattr(bundling, "CONTENT_BYTES_MAX", 3)
-    with pytest.raises(ValueError, match="a folder that the agents share"):
+    with pytest.raises(ValueError, match="a directory that the agents share"):
         bundle(["run.py", "data"])

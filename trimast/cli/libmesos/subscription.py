@@ -22,8 +22,6 @@ def note_accepted(subscribe: Call.Subscribe, call: Call) -> None:
 
 
 def _affected_roles(info: FrameworkInfo, named: set[str]) -> set[str]:
-    """Return the roles that a call affects: all if it names none, none if it names a foreign
-    one.
-    """
+    """Return the roles that a call affects: all by default, none if it names a foreign role."""
     own = {*framework_info_from_proto(info).roles}
     return (named or own) if named <= own else set()

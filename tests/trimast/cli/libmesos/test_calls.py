@@ -45,7 +45,7 @@ def test_a_lost_launch_is_repeated_before_what_follows_it() -> None:
 def test_a_leader_that_decides_about_a_launch_is_asked_again(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(subject, "ASK_AGAIN_S", 0.0)
+    monkeypatch.setattr(subject, "RECONCILE_INTERVAL_S", 0.0)
 
     async def story() -> None:
         stream, _sending = await after_a_failover(CallQueue(), launch("t1"))

@@ -31,7 +31,7 @@ def test_messages_for_executors_come_here_instead_of_to_the_agent() -> None:
             driver = Driver(session, address, ("10.0.0.1", 5080))
             await driver.send_event(offers("o1"))
             stopped = DriverAddress("scheduler(2)", server.address)
-            with pytest.raises(ClientGone, match="runs without it"):
+            with pytest.raises(ClientGone, match="no longer exists"):
                 await Driver(session, stopped, ("10.0.0.1", 5080)).send_event(offers("o1"))
             await server.stop()
             with pytest.raises(ClientGone):

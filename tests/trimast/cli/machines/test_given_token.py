@@ -24,7 +24,7 @@ def test_a_token_is_read_from_standard_input_a_file_or_the_argument(
 
 
 def test_a_file_without_a_token_is_named(tmp_path: Path) -> None:
-    with pytest.raises(InvalidUsage, match="missing has no token"):
+    with pytest.raises(InvalidUsage, match=r"cannot read a token from .*missing"):
         read_token(str(tmp_path / "missing"))
 
 

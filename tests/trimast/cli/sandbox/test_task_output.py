@@ -39,7 +39,7 @@ class Agent:
         there = self.older[1:] if self.is_renamed_after >= 0 else self.older
         number = int(suffix.removeprefix("."))
         if number > len(there):
-            raise Failed("the agent answered 404")
+            raise Failed("the agent returned 404")
         return there[number - 1]
 
 

@@ -87,4 +87,4 @@ def test_a_refusal_is_an_error() -> None:
 
     code, shown = with_client(story)
     assert code == 1
-    assert "the agent refuses: no such task" in shown
+    assert "the agent refused: no such task" in shown

@@ -66,7 +66,7 @@ def test_results_on_agents_that_are_away_are_awaited(
     with an_agent(tmp_path, {(0, 0): {"results.0.last": outcomes(1)}}) as agent:
         cluster = Cluster(ENDED, [], [agent], ENDED, [agent], [])
         assert results(Receiver(cluster, "job", 1)) == [1]
-        monkeypatch.setattr(receiving, "PATIENCE_S", 0)
+        monkeypatch.setattr(receiving, "UNREACHABLE_TIMEOUT_S", 0)
         with pytest.raises(ClusterUnreachable, match="cannot be read"):
             results(Receiver(Cluster(ENDED, [], [agent]), "job", 1))
     with pytest.raises(JobFailed, match="its results are gone"):
