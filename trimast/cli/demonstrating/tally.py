@@ -27,13 +27,7 @@ class Tally:
         return sum(times == 1 and self.ended[name] == 1 for name, times in self.begun.items())
 
     def next_start_s(self, failover: Failover) -> float | None:
-<<<<<<< HEAD
-        """Return the time from the kill until the new leader started a task, or None if it did
-        not.
-        """
-=======
         """Return the time from the kill until the new leader started a task, if it did."""
->>>>>>> 434abe6c (Follow the renames of the CLI and the libraries in their tests)
         begun_s = (start_s - failover.killed_ms / 1000 for start_s in self.begun_s)
         return min((start_s for start_s in begun_s if start_s > failover.commit_s), default=None)
 
