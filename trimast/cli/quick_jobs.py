@@ -63,7 +63,7 @@ class HttpJobClient:
             description = json.dumps(resolve_client_fields(fields, is_local=self._masters.is_local))
             try:
                 submitted: Fields = self._http.request("POST", "/jobs", description.encode())
-                return {"has_ended": False, **submitted}  # Older masters omit this field.
+                return submitted
             except _Inconclusive as error:
                 lost = error.lost
         return message_to_dict(self._fall_back(lambda client: client.submission(fields, lost)))

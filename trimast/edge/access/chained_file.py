@@ -35,7 +35,7 @@ _CHAINED: Final = re.compile(rb'(\{.*), "previous": "([0-9a-f]{64}|)"\}\n', re.D
 class Checked:
     """
     Attributes:
-        lines: that have a digest. Earlier versions wrote none.
+        lines: that have a digest.
         faults: where the file was changed, and how that shows; the first FAULTS_MAX.
     """
 
@@ -200,9 +200,9 @@ def _check(
                 if size < 0:
                     break  # It was written since.
                 found = _CHAINED.fullmatch(line)
-                if found is None and count:
+                if found is None:
                     faults.append(f"{path.name}, line {number}: it has no digest")
-                elif found is not None:
+                else:
                     count += 1
                     previous = found[2].decode()
                     # Only a full file is ever replaced, and its first line follows a removed one.

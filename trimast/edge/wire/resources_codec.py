@@ -19,8 +19,7 @@ _UNSUPPORTED = {"revocable", "shared", "provider_id"}
 
 
 def check_few(messages: Sized) -> None:
-    """Limit resources or attributes of new messages, since a leader takes long for very many. The
-    log may contain more.
+    """Limit resources or attributes of new messages, since a leader takes long for very many.
 
     Raises:
         BadMessage: there are too many.

@@ -66,14 +66,10 @@ def test_the_chain_goes_on_in_the_next_file(tmp_path: Path) -> None:
     assert "lines before it are missing" in file.check()().faults[0]
 
 
-def test_lines_of_an_earlier_version_are_kept_and_followed(tmp_path: Path) -> None:
-    path = tmp_path / NAME
-    path.write_bytes(b'{"number": 7}\n{"number": 8}\n')
+def test_a_line_without_a_digest_is_found_also_at_the_start(tmp_path: Path) -> None:
+    (tmp_path / NAME).write_bytes(b'{"number": 7}\n')
     file = written(tmp_path, 1)
-    assert numbers(file) == [7, 8, 0]
-    assert (file.check()().lines, file.check()().faults) == (1, ())
-    path.write_bytes(path.read_bytes().replace(b"8", b"9", 1))
-    assert "line 3: the line before it was changed" in file.check()().faults[0]
+    assert file.check()().faults == (f"{NAME}, line 1: it has no digest",)
 
 
 def test_a_line_that_was_cut_short_is_removed(tmp_path: Path) -> None:
