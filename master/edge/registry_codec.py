@@ -241,8 +241,7 @@ class SnapshotDecoder:
             raise BadMessage(f"not a registry snapshot: {error}") from error
         if section == "tasks":
             self._deduplicate(records)
-            for task in records:
-                self.state.index_task(task)
+            self.state.restore_tasks(records)
         else:
             for record in records:
                 self._add(section, record)

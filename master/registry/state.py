@@ -257,6 +257,39 @@ class RegistryState:
         if executor is not None and task.holds_resources:
             add_key(self.tasks_of_executor, executor, key)
 
+    def restore_tasks(self, tasks: list[TaskRecord]) -> None:
+        """Add tasks from a snapshot, like `index_task`, but faster and without an undo log."""
+        on_agents: Counter[tuple[AgentId, TaskState, JobName | None]] = Counter()
+        in_roles: Counter[tuple[FrameworkId, str, TaskState, Resources]] = Counter()
+        put = dict.__setitem__
+        for task in tasks:
+            info, framework_id = task.info, task.framework_id
+            if info.executor is not None or task.reports or not task.holds_resources:
+                self.index_task(task)
+                continue
+            key, agent_id = TaskKey(framework_id, info.task_id), info.agent_id
+            of_agent, of_framework = self._keys_of_agent, self._keys_of_framework
+            put(self.tasks, key, task)
+            put(of_agent.get(agent_id) or of_agent.setdefault(agent_id, {}), key, None)
+            put(
+                of_framework.get(framework_id) or of_framework.setdefault(framework_id, {}),
+                key,
+                None,
+            )
+            self._note_size(framework_id, None, task)
+            job = None if task.job_instance is None else task.job_instance.job
+            on_agents[agent_id, task.state, job] += 1
+            in_roles[framework_id, task.role, task.state, info.resources] += 1
+        for (agent_id, state, job), count in on_agents.items():
+            add_to(self._states_on, agent_id, state, count)
+            if job is not None:
+                self.jobs.count_task(job, agent_id, count)
+        for (framework_id, role, state, resources), count in in_roles.items():
+            add_to(self.states_of, framework_id, state, count)
+            add(self._holding_of, framework_id, count)
+            held = self.held.setdefault(framework_id, {})
+            held[role] = held.get(role, NOTHING) + resources.amounts.times(count)
+
     def _hold(self, task: TaskRecord) -> None:
         held = self.held.setdefault(task.framework_id, {})
         held[task.role] = held.get(task.role, NOTHING) + self._taken_by(task).amounts

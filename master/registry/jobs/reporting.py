@@ -56,7 +56,7 @@ class UpdateInstanceStatuses(JobCommand):
             running = replace(
                 task,
                 state=update.state,
-                latest=replace(update, uuid=b"", task_id=task.info.task_id),
+                latest=replace(update, uuid=b"", task_id=task.info.task_id, fence=task.fence),
                 sequence=max(task.sequence, update.sequence),
                 may_lack_reports=False,
             )

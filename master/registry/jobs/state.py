@@ -2,6 +2,7 @@
 
 from collections import Counter
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import Final
 
 from msgspec.structs import replace
@@ -192,7 +193,7 @@ class JobsState:
         if instance is None:
             drop_key(self.instances, job, number)
         else:
-            self.instances.setdefault(job, {})[number] = instance
+            self.instances.setdefault(job, {})[number] = _share(instance)
         if instance is not None and not instance.is_running:
             self.waiting.setdefault(job, {})[number] = None
         else:
@@ -212,6 +213,12 @@ class JobsState:
     def count_task(self, job: JobName, agent_id: AgentId, by: int) -> None:
         """A task of the job was started on this agent (1), or has ended there (-1)."""
         add_to(self.running, job, agent_id, by)
+
+
+@lru_cache(256)
+def _share(instance: Instance) -> Instance:
+    """Return an equal value that was seen before. Most instances of a large job are equal."""
+    return instance
 
 
 def _texts_of(record: JobRecord) -> tuple[int, ...]:
