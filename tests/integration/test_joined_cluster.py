@@ -160,7 +160,7 @@ def test_strangers_do_not_reach_the_audit_log_and_changes_of_it_show(
     for machine in cluster.machines[:3]:  # Other masters redirect to the leader.
         url = f"https://{cluster.address(machine)}:5050/identity/join"
         assert status_of(urllib.request.Request(url, body), context) in {307, 400}
-    assert "enroll client root " not in cluster.run("audit", "--last", "0")
+    assert "enroll user root " not in cluster.run("audit", "--last", "0")
     assert until(lambda: "m1, m2, m3: the same" in cluster.run("audit", "--verify"))
     log = cluster.machines[1] / "master" / "data" / "audit.jsonl"
     before = log.read_bytes()

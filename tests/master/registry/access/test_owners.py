@@ -25,7 +25,7 @@ from tests.master.registry.access.commands import FOUND
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import JobName, TaskId
-from trimast.model.job import JOBS
+from trimast.model.job import JOBS, InstanceId
 from trimast.model.job_text import job_from_fields
 from trimast.model.refusal import RefusalReason, Refused
 
@@ -113,7 +113,7 @@ def test_a_launch_of_an_earlier_job_does_not_belong_to_the_owner_of_its_name() -
     launches = a_cluster_with_agent_and_framework()
     launches.running_task(a_task(TaskId("deploy.0.0")))
     [task] = launches.registry.tasks.values()
-    task = replace(task, framework_id=JOBS, fence=index + 1)
+    task = replace(task, framework_id=JOBS, fence=index + 1, job_instance=InstanceId(JOB, 0, 0))
     assert cluster.state.owner_of(task) == "carl"
     assert cluster.state.owner_of(replace(task, fence=index - 1)) == ""
 

@@ -41,7 +41,7 @@ def test_others_are_refused_with_the_reason() -> None:
     later = NOW + timedelta(days=11)
     for certificate, now, why in (
         (stranger, NOW, "belongs to cluster red, and this is blue"),
-        (mallory, NOW, "client mallory was revoked"),
+        (mallory, NOW, "user mallory was revoked"),
         (alice, later, "the certificate of alice has expired"),
     ):
         with pytest.raises(Unidentified, match=why):
