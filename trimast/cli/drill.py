@@ -110,9 +110,11 @@ def _report(
         print(json.dumps(document, indent=2))
     else:
         print_summary(trials, summary)
-    affected = [f"{summary[name]} {name}" for name in ("lost", "doubled", "restarted")]
-    if any(summary[name] for name in ("lost", "doubled", "restarted")):
-        raise Failed(f"tasks were lost, duplicated or restarted: {', '.join(affected)}")
+    lost, duplicated, restarted = summary["lost"], summary["doubled"], summary["restarted"]
+    if lost or duplicated or restarted:
+        raise Failed(
+            f"tasks were affected: {lost} lost, {duplicated} duplicated, {restarted} restarted"
+        )
 
 
 async def _with_cluster(

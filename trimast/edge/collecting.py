@@ -24,7 +24,7 @@ _PORTION: Final = 3
 new."""
 
 
-class _Collecting:
+class _GcCallback:
     def __init__(
         self,
         *,
@@ -89,7 +89,7 @@ def collect_in_small_portions(
         set_aside_min: with fewer frozen objects, they are never visited again.
         counted_every: number of collections after which frozen objects are counted.
     """
-    callback = _Collecting(
+    callback = _GcCallback(
         soon=soon,
         in_use=in_use,
         may_take_long=may_take_long,

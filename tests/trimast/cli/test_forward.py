@@ -70,7 +70,7 @@ def told(story: Story, capsys: pytest.CaptureFixture[str]) -> None:
 
 @pytest.fixture(autouse=True)
 def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(subject, "FRESH_S", 0)
+    monkeypatch.setattr(subject, "ADDRESS_TTL_S", 0)
     monkeypatch.setattr(subject, "_PAUSE_S", 0)
 
 
@@ -94,7 +94,7 @@ def test_connections_follow_the_service(capsys: pytest.CaptureFixture[str]) -> N
 def test_a_service_without_an_instance_is_named(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(subject, "MOVE_MAX_S", 0)
+    monkeypatch.setattr(subject, "INSTANCE_WAIT_MAX_S", 0)
 
     async def story(_shown: jobs_pb2.ShowJobReply, ask: Any, _client: Any) -> None:
         assert await ask() == ""

@@ -40,9 +40,9 @@ def test_listings_are_forwarded_by_a_follower() -> None:
 
 def test_followers_that_are_late_at_first_still_forward(monkeypatch: pytest.MonkeyPatch) -> None:
     async def too_late(_finder: LeaderFinder) -> None:
-        monkeypatch.setattr(asking_leader, "hidden_leader", find_hidden_leader)
+        monkeypatch.setattr(asking_leader, "find_hidden_leader", find_hidden_leader)
 
-    monkeypatch.setattr(asking_leader, "hidden_leader", too_late)
+    monkeypatch.setattr(asking_leader, "find_hidden_leader", too_late)
     monkeypatch.setattr(asking_leader, "PATIENCE_S", 0.01)
 
     async def story() -> None:

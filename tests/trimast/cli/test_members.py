@@ -17,7 +17,7 @@ def test_progress_is_shown_while_a_master_is_added() -> None:
             assert master.cluster.members["m4"] == NEW
         assert result.code == 0
         assert result.out == "the masters are m1, m2, m4 (configuration 2)\n"
-        assert "m4 lacks 7 entries" in result.err
+        assert "m4 is 7 entries behind" in result.err
 
     run(story())
 
@@ -49,7 +49,7 @@ def test_a_change_is_repeated_after_a_failover() -> None:
             result = await trimast("master", "remove", "m2", "--master", master.address)
             assert "m2" not in master.cluster.members
         assert result.code == 0
-        assert result.err.count("trying again: leadership was lost meanwhile") == 1
+        assert result.err.count("retrying: leadership was lost meanwhile") == 1
 
     run(story())
 

@@ -82,7 +82,7 @@ def test_a_frozen_master_is_passed_over_and_a_slow_one_is_not(
                 async with aiohttp.ClientSession(f"http://{server.address}") as session:
                     answers = [await session.post("/jobs") for _ in range(2)]
                     assert [each.status for each in answers] == [502, 200]
-                    assert "does not answer, so it is unknown" in await answers[0].text()
+                    assert "is not responding, so it is unknown" in await answers[0].text()
             finally:
                 await server.stop()
                 await forwarding.close()

@@ -14,7 +14,7 @@ RESERVE = tracked(reserve("db", cpus=1), OPERATION)
 
 
 def with_one_begun() -> KnownOperations:
-    known = KnownOperations(heard_max=2)
+    known = KnownOperations(remembered_max=2)
     known.begun([RESERVE, reserve("db", cpus=1)])
     return known
 
@@ -34,7 +34,7 @@ def test_repeated_updates_and_answers_are_recognised() -> None:
 
 
 def test_an_answer_that_was_requested_is_reported() -> None:
-    known = KnownOperations(heard_max=2)
+    known = KnownOperations(remembered_max=2)
     assert not known.take(ANSWER)
     known.asked_for([OPERATION])
     assert known.take(ANSWER)
@@ -43,7 +43,7 @@ def test_an_answer_that_was_requested_is_reported() -> None:
 
 
 def test_the_memory_is_limited() -> None:
-    known = KnownOperations(heard_max=2)
+    known = KnownOperations(remembered_max=2)
     updates = [replace(FINISHED, uuid=bytes([n]) * 16) for n in range(3)]
     assert [known.take(update) for update in (*updates, updates[2], updates[0])] == [
         True,

@@ -15,7 +15,7 @@ from trimast.edge.turns import Turns
 from trimast.edge.zookeeper import wire
 from trimast.edge.zookeeper.nodes import Nodes
 from trimast.edge.zookeeper.session import Session
-from trimast.edge.zookeeper.wire import BadRequest, Reading
+from trimast.edge.zookeeper.wire import BadRequest, RequestReader
 
 log = structlog.get_logger()
 
@@ -125,7 +125,7 @@ class ZooKeeperServer:
         """
         session = self._sessions[writer] = Session()
         async with asyncio.timeout(FIRST_REQUEST_MAX_S):
-            first = Reading(await _next_request(reader))
+            first = RequestReader(await _next_request(reader))
         _version, seen_epoch, wanted_ms = first.int32(), first.int64(), first.int32()
         session_id = first.int64() or self._random.randrange(1, 1 << 63)
         first.buffer()

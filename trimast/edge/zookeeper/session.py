@@ -5,7 +5,7 @@ from typing import Final
 
 from trimast.edge.zookeeper import wire
 from trimast.edge.zookeeper.nodes import Nodes
-from trimast.edge.zookeeper.wire import BadRequest, Reading
+from trimast.edge.zookeeper.wire import BadRequest, RequestReader
 
 WATCHES_MAX: Final = 100
 
@@ -54,7 +54,7 @@ class Session:
 
     def answer(self, request: bytes, nodes: Nodes) -> list[bytes]:
         """Messages for the client, in their order. Raises BadRequest."""
-        reading = Reading(request)
+        reading = RequestReader(request)
         xid, kind = reading.int32(), reading.int32()
         error, body = Error.NONE, b""
         events: list[bytes] = []
@@ -89,7 +89,7 @@ class Session:
                 events[kind, path] = None
         return [wire.event(kind, path) for kind, path in events]
 
-    def _read(self, kind: Request, reading: Reading, nodes: Nodes) -> tuple[Error, bytes]:
+    def _read(self, kind: Request, reading: RequestReader, nodes: Nodes) -> tuple[Error, bytes]:
         path, is_watched = reading.text(), reading.flag()
         is_there = path in nodes.data
         if is_watched and (is_there or kind is Request.EXISTS):
@@ -108,7 +108,7 @@ class Session:
             case _:
                 return Error.NONE, wire.texts(nodes.children(path)) + stat
 
-    def _renew_watches(self, reading: Reading, nodes: Nodes) -> list[bytes]:
+    def _renew_watches(self, reading: RequestReader, nodes: Nodes) -> list[bytes]:
         """After a reconnection, the client names its watches and the last epoch that it saw."""
         seen_epoch = reading.int64()
         of_nodes, of_missing, of_children = reading.texts(), reading.texts(), reading.texts()

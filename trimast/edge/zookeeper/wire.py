@@ -20,7 +20,7 @@ class BadRequest(Exception):
     """Not a request of the protocol, or one that is too long. The text is for the log."""
 
 
-class Reading:
+class RequestReader:
     """The fields of one request, in their order. All raise BadRequest if it has ended."""
 
     def __init__(self, request: bytes) -> None:

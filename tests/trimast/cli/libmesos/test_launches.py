@@ -15,7 +15,7 @@ def is_missing(launches: UnconfirmedLaunches, task_id: str, message: str) -> boo
 def test_a_task_that_the_leader_does_not_have_is_launched_alone() -> None:
     launches = UnconfirmedLaunches()
     launches.add(launch("t1", "t2"))
-    asked = launches.question(FrameworkID(value="f1")).reconcile.tasks
+    asked = launches.reconcile_call(FrameworkID(value="f1")).reconcile.tasks
     assert [task.task_id.value for task in asked] == ["t1", "t2"]
     assert not is_missing(launches, "t1", KNOWN)
     assert not is_missing(launches, "t3", UNKNOWN)  # The framework has asked about this one.

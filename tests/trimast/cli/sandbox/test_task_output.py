@@ -46,7 +46,7 @@ class Agent:
 @pytest.fixture
 def agent(monkeypatch: pytest.MonkeyPatch) -> Agent:
     agent = Agent()
-    monkeypatch.setattr(task_output, "fetched", agent.fetched)
+    monkeypatch.setattr(task_output, "fetch_from_agent", agent.fetched)
     monkeypatch.setattr(task_output, "ROTATING_PAUSE_S", 0.0)
     return agent
 

@@ -14,19 +14,19 @@ from trimast.edge.zookeeper import wire
 from trimast.edge.zookeeper.nodes import GROUP, nodes_for
 from trimast.edge.zookeeper.server import REQUEST_BYTES_MAX, ZooKeeperServer
 from trimast.edge.zookeeper.session import Event, Request
-from trimast.edge.zookeeper.wire import Reading
+from trimast.edge.zookeeper.wire import RequestReader
 
 
 class Client:
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.reader, self.writer = reader, writer
 
-    async def ask(self, sent: bytes) -> Reading:
+    async def ask(self, sent: bytes) -> RequestReader:
         self.writer.write(wire.message(sent))
         return await self.next()
 
-    async def next(self) -> Reading:
-        return Reading(
+    async def next(self) -> RequestReader:
+        return RequestReader(
             await self.reader.readexactly(int.from_bytes(await self.reader.readexactly(4)))
         )
 

@@ -6,16 +6,16 @@ from tests.trimast.edge.zookeeper.requests import read, request, set_watches
 from trimast.edge.zookeeper import wire
 from trimast.edge.zookeeper.nodes import GROUP, nodes_for
 from trimast.edge.zookeeper.session import WATCHES_MAX, Error, Event, Request, Session
-from trimast.edge.zookeeper.wire import BadRequest, Reading
+from trimast.edge.zookeeper.wire import BadRequest, RequestReader
 
 FIRST, SECOND = nodes_for(1, b"one"), nodes_for(2, b"two")
 LEADER, NEXT = f"{GROUP}/json.info_0000000001", f"{GROUP}/json.info_0000000002"
 
 
-def answer(session: Session, sent: bytes) -> tuple[int, Reading]:
+def answer(session: Session, sent: bytes) -> tuple[int, RequestReader]:
     """The error, and the rest of the reply."""
     [reply] = session.answer(sent, FIRST)
-    reading = Reading(reply)
+    reading = RequestReader(reply)
     assert (reading.int32(), reading.int64()) == (1, FIRST.epoch)
     return reading.int32(), reading
 

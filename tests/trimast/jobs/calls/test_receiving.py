@@ -28,7 +28,7 @@ class Cluster(Connection):
     def __init__(self, *answers: Any) -> None:
         self._answers: Iterator[Any] = iter(answers)
 
-    def ask(self, request: Any) -> Any:
+    def call(self, request: Any) -> Any:
         answer = next(self._answers)
         if isinstance(answer, Exception):
             raise answer
