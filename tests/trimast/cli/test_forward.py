@@ -98,7 +98,7 @@ def test_a_service_without_an_instance_is_named(
 
     async def story(_shown: jobs_pb2.ShowJobReply, ask: Any, _client: Any) -> None:
         assert await ask() == ""
-        assert capsys.readouterr().err == "trimast: no instance of web answers\n"
+        assert capsys.readouterr().err == "trimast: no instance of web is reachable\n"
 
     told(story, capsys)
 
@@ -118,5 +118,5 @@ def test_a_job_that_has_ended_cannot_be_reached() -> None:
         return jobs_pb2.ShowJobReply(job=jobs_pb2.JobRow(name="web", ended_at_ms=1))
 
     client: Any = SimpleNamespace(show=show)
-    with pytest.raises(Failed, match="web has ended"):
+    with pytest.raises(Failed, match="web has finished"):
         asyncio.run(ServicePort(client, "web").serve(0))

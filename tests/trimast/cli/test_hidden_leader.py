@@ -43,7 +43,7 @@ def test_followers_that_are_late_at_first_still_forward(monkeypatch: pytest.Monk
         monkeypatch.setattr(asking_leader, "find_hidden_leader", find_hidden_leader)
 
     monkeypatch.setattr(asking_leader, "find_hidden_leader", too_late)
-    monkeypatch.setattr(asking_leader, "PATIENCE_S", 0.01)
+    monkeypatch.setattr(asking_leader, "LEADER_SEARCH_S", 0.01)
 
     async def story() -> None:
         async with FakeMaster("m2", leads=False) as two:
