@@ -53,13 +53,14 @@ def select_tests(root: Path) -> Iterator[str]:
 
 def copy_project(directory: Path) -> None:
     """Create `checkout` and `venv` in the directory, and give everything to the user."""
-    checkout, packages = directory / "checkout", directory / "packages"
+    checkout = directory / "checkout"
     hidden = shutil.ignore_patterns(".*", "build")
     shutil.copytree(ROOT, checkout, symlinks=True, ignore=hidden)
-    subprocess.run(["cp", "-a", sysconfig.get_path("purelib"), packages], check=True)
     venv.create(directory / "venv", symlinks=True)
     [site_packages] = directory.glob("venv/lib/python*/site-packages")
-    (site_packages / "project.pth").write_text(f"{checkout}\n{packages}\n")
+    subprocess.run(["cp", "-aT", sysconfig.get_path("purelib"), site_packages], check=True)
+    for editable in site_packages.glob("__editable__*.pth"):
+        editable.write_text(str(checkout))
     (directory / "tmp").mkdir()
     subprocess.run(["chown", "-hR", f"{NOBODY}:{NOBODY}", directory], check=True)
 
