@@ -52,7 +52,7 @@ def select_tests(root: Path) -> Iterator[str]:
 
 
 def copy_project(directory: Path) -> None:
-    """Create `checkout` and `venv` in the directory, and give everything to the user."""
+    """Fill the directory with what the tests need, and give it to the user."""
     checkout = directory / "checkout"
     hidden = shutil.ignore_patterns(".*", "build")
     shutil.copytree(ROOT, checkout, symlinks=True, ignore=hidden)
@@ -62,6 +62,11 @@ def copy_project(directory: Path) -> None:
     for editable in site_packages.glob("__editable__*.pth"):
         editable.write_text(str(checkout))
     (directory / "tmp").mkdir()
+    # Agents call podman if they find it, and rootless podman leaves files in /tmp and /dev/shm.
+    (directory / "bin").mkdir()
+    programs = {path.name: path for name in ("/bin", "/usr/bin") for path in Path(name).iterdir()}
+    for name in programs.keys() - {"podman"}:
+        (directory / "bin" / name).symlink_to(programs[name])
     subprocess.run(["chown", "-hR", f"{NOBODY}:{NOBODY}", directory], check=True)
 
 
@@ -75,7 +80,7 @@ def run_pytest(directory: Path, arguments: list[str]) -> int:
             env={
                 "HOME": str(directory),
                 "TMPDIR": str(directory / "tmp"),
-                "PATH": f"{python.parent}:/usr/local/bin:/usr/bin:/bin",
+                "PATH": f"{python.parent}:{directory / 'bin'}",
                 "LANG": "C.UTF-8",
             },
             user=NOBODY,
