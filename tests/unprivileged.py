@@ -13,6 +13,7 @@ import ctypes
 import os
 import re
 import shutil
+import stat
 import subprocess
 import sys
 import sysconfig
@@ -58,16 +59,33 @@ def copy_project(directory: Path) -> None:
     shutil.copytree(ROOT, checkout, symlinks=True, ignore=hidden)
     venv.create(directory / "venv", symlinks=True)
     [site_packages] = directory.glob("venv/lib/python*/site-packages")
-    subprocess.run(["cp", "-aT", sysconfig.get_path("purelib"), site_packages], check=True)
-    for editable in site_packages.glob("__editable__*.pth"):
-        editable.write_text(str(checkout))
+    shutil.copytree(
+        sysconfig.get_path("purelib"),
+        site_packages,
+        ignore=shutil.ignore_patterns("__editable__*"),
+        copy_function=_link_or_copy,
+        dirs_exist_ok=True,
+    )
+    (site_packages / "checkout.pth").write_text(str(checkout))
     (directory / "tmp").mkdir()
     # Agents call podman if they find it, and rootless podman leaves files in /tmp and /dev/shm.
     (directory / "bin").mkdir()
     programs = {path.name: path for name in ("/bin", "/usr/bin") for path in Path(name).iterdir()}
     for name in programs.keys() - {"podman"}:
         (directory / "bin" / name).symlink_to(programs[name])
-    subprocess.run(["chown", "-hR", f"{NOBODY}:{NOBODY}", directory], check=True)
+    # Hard links keep their owner, since they are the files of the real environment.
+    not_linked = ("(", "-type", "d", "-o", "-links", "1", ")")
+    chown = ("-exec", "chown", "-h", f"{NOBODY}:{NOBODY}", "{}", "+")
+    subprocess.run(["find", directory, *not_linked, *chown], check=True)
+
+
+def _link_or_copy(source: str, target: str) -> None:
+    """Link a file that everybody can read, which is much faster than copying it."""
+    if os.stat(source).st_mode & stat.S_IROTH:
+        with contextlib.suppress(OSError):  # It may be on another file system.
+            os.link(source, target)
+            return
+    shutil.copy2(source, target)
 
 
 def run_pytest(directory: Path, arguments: list[str]) -> int:
