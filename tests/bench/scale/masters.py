@@ -22,6 +22,7 @@ from trimast.cli.local_cluster.lifecycle import (
     start_one,
 )
 from trimast.edge.leader_finder import LeaderAddress, LeaderFinder, NoLeader
+from trimast.edge.own_modules import IMPORT_ROOT
 
 _START_WITHIN_S: Final = 300.0
 _FIND_WITHIN_S: Final = 10.0
@@ -126,7 +127,9 @@ async def start_masters(
             "from pathlib import Path; from tests.bench.pauses import write_crowded; "
             f"write_crowded(*((Path(a) if n == 0 else a) for n, a in enumerate(({arguments}))))"
         )
-        await asyncio.to_thread(subprocess.run, [sys.executable, "-c", make], check=True)
+        await asyncio.to_thread(
+            subprocess.run, [sys.executable, "-c", make], cwd=IMPORT_ROOT, check=True
+        )
         await asyncio.to_thread(restore_all, cluster, backup)
         backup.unlink()
         cluster = await bring_up(cluster.folder, timeout_s=_START_WITHIN_S)
