@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from master.leader.effects import AnswerOperator, RescindOffer
 from master.leader.events import OffersDeclined, OffersRevived, OffersSuppressed
+from master.leader.jobs.lining_up import WAIT_MAX_MS
 from master.offers.ledger import OfferLedger
 from master.registry.jobs.records import JobState
 from master.registry.records import AgentState
@@ -139,13 +140,21 @@ def test_one_role_cannot_starve_another_by_priorities() -> None:
     cluster = a_cluster()
     cluster.submit(name="many", role="a", count=1_000, priority=100)
     cluster.submit(name="one", role="b", priority=-100)
+    cluster.wait(2 * WAIT_MAX_MS)  # The instances that were prefetched before are revoked.
     cluster.end(cluster.all_running[0])
     assert cluster.state("one") is JobState.RUNNING
 
 
-def test_frameworks_get_their_share_beside_a_long_queue_of_jobs() -> None:
+@pytest.mark.parametrize(
+    ("fields", "refuse_ms"),
+    [({"image": "busybox"}, 0), ({}, 5_000)],
+    ids=["not prefetched", "prefetched"],
+)
+def test_frameworks_get_their_share_beside_a_long_queue_of_jobs(
+    fields: dict[str, str], refuse_ms: int
+) -> None:
     cluster = a_cluster()
-    cluster.submit(name="many", count=1_000)
+    cluster.submit(name="many", count=1_000, **fields)
     cluster.framework_subscribes()
     launched = 0
     for number in range(20):
@@ -154,7 +163,7 @@ def test_frameworks_get_their_share_beside_a_long_queue_of_jobs() -> None:
                 launched += 1
                 cluster.accept(a_task(TaskId(f"t{number}")), offers=[offer.offer_id])
             else:
-                cluster.feed(OffersDeclined(STREAM, (offer.offer_id,), refuse_ms=0))
+                cluster.feed(OffersDeclined(STREAM, (offer.offer_id,), refuse_ms=refuse_ms))
         cluster.end(cluster.all_running[0], wait_ms=0)
     assert launched == 2, "half of the cores"
 
