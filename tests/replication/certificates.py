@@ -61,7 +61,7 @@ class UncheckedTls(LinkTls):
         self._files = tls_files
         self._own = master(name)
         self._stamp = self._stamp_now()
-        self._dialling, self._accepting = map(
+        self._client_context, self._server_context = map(
             self._context, (ssl.PROTOCOL_TLS_CLIENT, ssl.PROTOCOL_TLS_SERVER)
         )
 

@@ -104,7 +104,7 @@ def test_a_survivor_whose_log_ends_before_the_configuration_is_set_aside() -> No
 
 
 def test_mixed_clusters_are_refused() -> None:
-    with pytest.raises(RecoveryRefused, match="/m1 is of 'prod'; /m2 is of 'test'"):
+    with pytest.raises(RecoveryRefused, match="/m1 belongs to 'prod'; /m2 belongs to 'test'"):
         assess_survivors(
             [survivor("m1", (1, 50), 1), survivor("m2", (1, 50), 1, cluster_id="test")]
         )

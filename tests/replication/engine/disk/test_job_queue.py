@@ -20,9 +20,9 @@ def test_the_next_job_begins_when_the_one_before_has_ended() -> None:
     first = bench.take()
     assert first is not None
     assert bench.take() is None
-    bench.ended(first, None)
+    bench.finish(first, None)
     second = bench.take()
     assert second is not None
-    bench.ended(second, error)
+    bench.finish(second, error)
     assert bench.take() is None
     assert ended == ["first", error]

@@ -56,7 +56,7 @@ def test_files_with_a_flipped_bit_are_refused() -> None:
 
 def test_additional_bytes_are_refused() -> None:
     data = written(CHUNKS)[0].read("it")
-    with pytest.raises(SnapshotDamaged, match="end"):
+    with pytest.raises(SnapshotDamaged, match="trailer"):
         list(SnapshotReader(changed(data + b"\0"), "it").chunks())
 
 

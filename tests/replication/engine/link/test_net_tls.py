@@ -89,11 +89,11 @@ ALERT = "tls_refused_by_peer"
         ),
         pytest.param(
             issued(Identity("blue", IdentityKind.AGENT, "a")), "tls_wrong_identity",
-            "only masters may use the Raft link", None, "only masters may use the Raft link", id="agent",
+            "only masters may use", None, "only masters may use", id="agent",
         ),
         pytest.param(
             issued(Identity("blue", IdentityKind.USER, "a")), "tls_wrong_identity",
-            "only masters may use the Raft link", None, "only masters may use the Raft link", id="client",
+            "only masters may use", None, "only masters may use", id="client",
         ),
         pytest.param(
             issued(master("a", "red")), "tls_wrong_identity", "this is cluster 'blue'",

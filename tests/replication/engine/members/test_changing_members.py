@@ -58,7 +58,7 @@ class Leader:
             membership=membership,
             core=core,
             wal=wal,
-            leading=leading,
+            replicator=leading,
             peer_infos=self.peer_infos,
             now_s=lambda: self.now_s,
         )

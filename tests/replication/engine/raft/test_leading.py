@@ -54,7 +54,7 @@ def test_without_the_defence_the_old_answer_counts(monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(
         RaftInstance,
         "_received_response",
-        lambda self, peer, envelope: self.leading.on_matched(
+        lambda self, peer, envelope: self.replicator.on_matched(
             peer, envelope.echo, envelope.body.matched_below
         ),
     )

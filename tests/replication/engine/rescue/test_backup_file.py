@@ -76,7 +76,7 @@ def test_additional_bytes_are_refused(tmp_path: Path) -> None:
     path = tmp_path / "b"
     written(path)
     path.write_bytes(path.read_bytes() + b"\0")
-    with pytest.raises(BackupRefused, match="end"):
+    with pytest.raises(BackupRefused, match="trailer"):
         BackupFile(path).check()
 
 
@@ -84,7 +84,7 @@ def test_the_header_of_one_and_the_snapshot_of_another_are_refused(tmp_path: Pat
     path = tmp_path / "b"
     other = BackupHeader("prod", CONFIGURATION, 98, 3, HEADER.made_at_ms, "m1", HEADER.contents)
     path.write_bytes(next(parts(header=other)) + b"".join(list(parts())[1:]))
-    with pytest.raises(BackupRefused, match="its header is of another snapshot"):
+    with pytest.raises(BackupRefused, match="its header belongs to another snapshot"):
         BackupFile(path).check()
 
 
@@ -96,7 +96,7 @@ def test_a_missing_backup_is_named(tmp_path: Path) -> None:
 def test_a_file_is_replaced_only_with_force(tmp_path: Path) -> None:
     path = tmp_path / "b"
     path.write_text("precious")
-    with pytest.raises(BackupRefused, match="exists already"):
+    with pytest.raises(BackupRefused, match="already exists"):
         written(path)
     assert path.read_text() == "precious"
     write_backup(path, parts(), overwrite=True, on_progress=lambda _: None)
