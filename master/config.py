@@ -5,7 +5,7 @@ from pathlib import Path
 
 from master.jobs.queue import JobOrdering
 from master.leader.settings import LeaderSettings
-from trimast.model.addresses import check_origins, ip_and_port, is_loopback
+from trimast.model.addresses import check_origins, is_loopback, parse_ip_and_port
 from trimast.model.listening_rule import check_may_listen
 
 LOG_LEVELS = ("debug", "info", "warning", "error")
@@ -183,7 +183,7 @@ class MasterConfig:
     @property
     def dns_server(self) -> tuple[str, int] | None:
         """Address and port of `dns_forward`. Raises ValueError."""
-        return ip_and_port("dns_forward", self.dns_forward, 53) if self.dns_forward else None
+        return parse_ip_and_port("dns_forward", self.dns_forward, 53) if self.dns_forward else None
 
     @property
     def leader_settings(self) -> LeaderSettings:

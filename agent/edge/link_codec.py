@@ -38,7 +38,7 @@ from trimast.model.agent_link import (
     Welcome,
 )
 from trimast.model.identity import IdentityKind
-from trimast.model.ids import fault_of_id
+from trimast.model.ids import validate_id
 from trimast.model.status_update import StatusUpdate
 
 SILENCE_LEAST_MS: Final = 100
@@ -135,7 +135,7 @@ def reports_in_messages(reports: Iterable[StatusUpdate]) -> Iterator[pb.AgentMes
 def _checked(order: ev.Order) -> ev.Order:
     match order:
         case Welcome():
-            fault = fault_of_id(order.agent_id)
+            fault = validate_id(order.agent_id)
             if fault is not None:
                 raise BadMessage(f"agent id: {fault}")
             return replace(order, silence_max_ms=max(SILENCE_LEAST_MS, order.silence_max_ms))

@@ -11,7 +11,7 @@ from trimast.edge.wire.text_check import check_text, valid_text
 from trimast.model.agent_link import RunTask
 from trimast.model.executor import ExecutorInfo, ExecutorKind
 from trimast.model.framework import FrameworkInfo
-from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId, fault_of_id
+from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId, validate_id
 from trimast.model.resource_kind import plain, without_volumes
 from trimast.model.resources import NOTHING, Resources
 from trimast.model.resources_text import resources_from_text
@@ -27,7 +27,7 @@ def run_task_from_proto(message: agent_link_pb2.RunTask) -> RunTask:
         raise BadMessage("an order to run a task must contain its fence")
     task_id = TaskId(valid_text(message.task.task_id.value))
     for what, text in (("framework", message.framework_id), ("task", task_id)):
-        fault = fault_of_id(text)
+        fault = validate_id(text)
         if fault is not None:
             raise BadMessage(f"{what} id: {fault}")
     framework: FrameworkInfo | None = None
@@ -85,7 +85,7 @@ def _outline(task_id: TaskId, message: mesos_pb2.TaskInfo) -> TaskInfo:
     """What the agent needs to refuse a task: its id, and the group that it ends with it."""
     executor_id = message.executor.executor_id.value
     executor: ExecutorInfo | None = None
-    if isinstance(executor_id, str) and fault_of_id(executor_id) is None:
+    if isinstance(executor_id, str) and validate_id(executor_id) is None:
         is_default = message.executor.type == mesos_pb2.ExecutorInfo.DEFAULT
         kind = ExecutorKind.DEFAULT if is_default else ExecutorKind.CUSTOM
         executor = ExecutorInfo(ExecutorId(executor_id), kind)

@@ -24,7 +24,7 @@ from master.allocator.role_node import (
     upwards,
 )
 from master.registry.records import WEIGHT_MILLI, Participant, RoleRecord
-from trimast.model.framework import roles_above
+from trimast.model.framework import ancestor_roles
 from trimast.model.job import JOBS
 from trimast.model.resources import NOTHING, Resources
 
@@ -169,7 +169,7 @@ class RoleTree:
     ) -> Iterator[tuple[RoleRecord, str, int, int]]:
         """The limits that do not allow so much more: role, name of the resource, how much of it is
         used, and how much may be."""
-        for name in (role, *roles_above(role)):
+        for name in (role, *ancestor_roles(role)):
             record = self.roles.get(name)
             if record is None:
                 continue

@@ -34,7 +34,7 @@ from trimast.model.agent_link import (
     RunTask,
 )
 from trimast.model.framework import FrameworkInfo
-from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId, fault_of_id
+from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId, validate_id
 from trimast.model.inventory import HeldTask
 from trimast.model.printable import printable
 from trimast.model.status_update import StatusUpdate
@@ -177,7 +177,7 @@ def _connected(link_id: LinkId, hello: pb.Hello, ip_address: str) -> agent_link.
     check_text(hello)
     check_few(hello.info.attributes)
     check_few(hello.info.resources)
-    fault = fault_of_id(hello.agent_id) if hello.agent_id else None
+    fault = validate_id(hello.agent_id) if hello.agent_id else None
     if fault is not None:
         raise BadMessage(f"agent id: {fault}")
     return agent_link.Hello(
@@ -204,7 +204,7 @@ def _broken_gpus(messages: Sequence[pb.BrokenGpu]) -> tuple[BrokenGpu, ...]:
 
 def _executor(framework_id: str, executor_id: str) -> tuple[FrameworkId, ExecutorId]:
     for what, text in (("framework", framework_id), ("executor", executor_id)):
-        fault = fault_of_id(text)
+        fault = validate_id(text)
         if fault is not None:
             raise BadMessage(f"{what} id: {fault}")
     return FrameworkId(framework_id), ExecutorId(executor_id)

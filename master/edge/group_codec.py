@@ -8,7 +8,7 @@ from trimast.edge.wire.executor_codec import executor_info_from_proto
 from trimast.edge.wire.task_codec import task_info_from_proto
 from trimast.model.ids import TaskId
 from trimast.model.task import TaskInfo
-from trimast.model.task_rules import fault_of_task
+from trimast.model.task_rules import validate_task_settings
 
 
 def group_from_proto(
@@ -48,7 +48,7 @@ def _task(task: mesos_pb2.TaskInfo, executor: mesos_pb2.ExecutorInfo) -> TaskInf
     whole.executor.CopyFrom(executor)
     check_task_size(whole)
     info = task_info_from_proto(whole)
-    fault = fault_of_task(info)
+    fault = validate_task_settings(info)
     if fault is not None:
         raise BadMessage(fault)
     return info

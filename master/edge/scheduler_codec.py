@@ -32,10 +32,10 @@ from trimast.edge.wire.task_codec import (
     task_info_from_proto,
 )
 from trimast.model.framework import ROLE_CHARS_MAX, FrameworkInfo
-from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OfferId, TaskId, fault_of_id
+from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OfferId, TaskId, validate_id
 from trimast.model.offer import REFUSE_DEFAULT_MS, REFUSE_MAX_MS
 from trimast.model.task import TaskInfo
-from trimast.model.task_rules import fault_of_task
+from trimast.model.task_rules import validate_task_settings
 
 STEPS_MAX: Final = 10_000
 """Limit for one ACCEPT. Frameworks with more tasks send several, and others are served between."""
@@ -211,7 +211,7 @@ def _subscribed(stream_id: StreamId, call: scheduler_pb2.Call) -> ev.FrameworkSu
     message = call.subscribe.framework_info
     if call.framework_id.value != message.id.value:
         raise BadMessage("'framework_id' differs from 'subscribe.framework_info.id'")
-    fault = fault_of_id(message.id.value) if message.id.value else None
+    fault = validate_id(message.id.value) if message.id.value else None
     if fault is not None:
         raise BadMessage(f"framework id: {fault}")
     check_framework_size(message)
@@ -280,7 +280,7 @@ def _launch(task: mesos_pb2.TaskInfo) -> TaskInfo | InvalidTask:
         info = task_info_from_proto(task)
     except BadMessage as error:
         return InvalidTask(TaskId(task.task_id.value), str(error))
-    fault = fault_of_task(info)
+    fault = validate_task_settings(info)
     return info if fault is None else InvalidTask(info.task_id, fault)
 
 
@@ -303,7 +303,7 @@ def _executor(
     agent: mesos_pb2.AgentID, executor: mesos_pb2.ExecutorID
 ) -> tuple[AgentId, ExecutorId]:
     for what, text in (("agent", agent.value), ("executor", executor.value)):
-        fault = fault_of_id(text)
+        fault = validate_id(text)
         if fault is not None:
             raise BadMessage(f"{what} id: {fault}")
     return AgentId(agent.value), ExecutorId(executor.value)

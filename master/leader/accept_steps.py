@@ -27,7 +27,7 @@ from master.registry.records import AgentState
 from master.registry.reservations import ConvertResources, RemoveDestroyedVolumes, fault_of_volumes
 from trimast.model.agent_link import KeepVolumes, VolumesDestroyed
 from trimast.model.ids import AgentId, FrameworkId, TaskKey
-from trimast.model.operation import Operation, OperationKind, fault_of_operation
+from trimast.model.operation import Operation, OperationKind, validate_operation
 from trimast.model.refusal import Refused
 from trimast.model.resource_kind import kinds_in
 from trimast.model.status_update import StatusReason
@@ -193,7 +193,7 @@ def _fault_of(state: LeaderState, accept: Accept, operation: Operation) -> str |
     framework = state.registry.frameworks[accept.framework_id].info
     if not _has_its_agent(state, accept):
         return "Agent disconnected"
-    fault = fault_of_operation(operation) or fault_of_operation_id(
+    fault = validate_operation(operation) or fault_of_operation_id(
         state.registry, accept.framework_id, operation.operation_id
     )
     if fault is not None:

@@ -15,7 +15,7 @@ from master.registry.reservations import ConvertResources, fault_of_volumes
 from trimast.model.agent_link import KeepVolumes
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import FrameworkId
-from trimast.model.operation import OperationKind, fault_of_operation
+from trimast.model.operation import OperationKind, validate_operation
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.resource_kind import reserved_amounts
 
@@ -69,7 +69,7 @@ def _refusal(state: LeaderState, event: ConversionRequested) -> Refused | None:
     agent_id, operation = event.agent_id, event.operation
     if state.agents.active_link(agent_id) is None:
         return refused(RefusalReason.AGENT_UNKNOWN, f"{agent_id} is not connected")
-    fault = fault_of_operation(operation)
+    fault = validate_operation(operation)
     if fault is not None:
         return refused(RefusalReason.INVALID, fault)
     account = state.ledger.accounts[agent_id]

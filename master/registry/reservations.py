@@ -6,7 +6,7 @@ from master.registry.outcome import APPLIED, Outcome, refused
 from master.registry.records import AgentState, OperationRecord
 from master.registry.state import RegistryState
 from trimast.model.ids import AgentId, FrameworkId
-from trimast.model.operation import Operation, OperationKind, fault_of_operation
+from trimast.model.operation import Operation, OperationKind, validate_operation
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.resource_kind import reserved_part, volumes_in
 from trimast.model.resources import Resources
@@ -114,7 +114,7 @@ def _refusal(state: RegistryState, command: ConvertResources) -> Refused | None:
     agent = state.agents.get(agent_id)
     if agent is None or agent.state is not AgentState.ACTIVE:
         return refused(RefusalReason.AGENT_GONE, "Agent removed")
-    fault = fault_of_operation(operation) or fault_of_operation_id(
+    fault = validate_operation(operation) or fault_of_operation_id(
         state, command.framework_id, operation.operation_id
     )
     if fault is not None:

@@ -9,7 +9,7 @@ from master.registry.command import Command, Commit
 from master.registry.outcome import APPLIED, Outcome, refused
 from master.registry.records import RoleRecord
 from master.registry.state import RegistryState
-from trimast.model.framework import ROLE_CHARS_MAX, fault_of_role, roles_above
+from trimast.model.framework import ROLE_CHARS_MAX, ancestor_roles, validate_role
 from trimast.model.quantities import Quantities
 from trimast.model.refusal import RefusalReason
 from trimast.model.resources_text import quantities_from_text, scalar_milli_from_text
@@ -77,7 +77,7 @@ class SetRoles(Command):
 def fault_of_roles(roles: Mapping[str, RoleRecord]) -> str | None:
     """A guarantee that a limit makes impossible; None if there is none."""
     for role in roles.values():
-        for name in (role.name, *roles_above(role.name)):
+        for name in (role.name, *ancestor_roles(role.name)):
             limit = roles[name].limit if name in roles else None
             for one in role.guarantee.each:
                 most = None if limit is None else limit.milli(one.name)
@@ -118,7 +118,7 @@ def change_from_fields(name: str, given: Mapping[str, Any]) -> SetRoles:
 
 def check_role(name: str) -> None:
     """Raises ValueError."""
-    fault = fault_of_role(name)
+    fault = validate_role(name)
     if fault is None and len(name) > ROLE_CHARS_MAX:
         fault = f"has more than {ROLE_CHARS_MAX} characters"
     if fault is not None:

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from master.registry.records import AgentState, RoleRecord
 from master.registry.roles import SetRoles
 from master.registry.state import RegistryState
-from trimast.model.framework import roles_above
+from trimast.model.framework import ancestor_roles
 from trimast.model.resources import Resources, total_scalars
 
 
@@ -42,7 +42,7 @@ def _total_of_agents(registry: RegistryState) -> Resources:
 def _guaranteed(roles: Mapping[str, RoleRecord]) -> Resources:
     """What a role is sure to get includes what those below it are."""
     below: defaultdict[str, Counter[str]] = defaultdict(Counter)
-    names = {each for name in roles for each in (name, *roles_above(name))}
+    names = {each for name in roles for each in (name, *ancestor_roles(name))}
     for name in sorted(names, key=lambda name: name.count("/"), reverse=True):
         own = roles[name].guarantee.each if name in roles else ()
         more = below[name] | Counter({one.name: one.milli for one in own})

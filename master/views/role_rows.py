@@ -8,7 +8,7 @@ from master.leader.state import LeaderState
 from master.registry.jobs.state import JobsState
 from master.registry.records import Participant, RoleRecord
 from master.registry.state import RegistryState
-from trimast.model.framework import roles_above
+from trimast.model.framework import ancestor_roles
 from trimast.model.ids import FrameworkId
 from trimast.model.resource_kind import reserved_amounts
 from trimast.model.resources import NOTHING, Resources, total_scalars
@@ -89,7 +89,7 @@ class _Rows:
         """This role and all above it."""
         path = self._paths.get(name)
         if path is None:
-            path = tuple(map(self._row, (name, *roles_above(name))))
+            path = tuple(map(self._row, (name, *ancestor_roles(name))))
             self._paths[name] = path
         return path
 

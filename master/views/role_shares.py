@@ -9,7 +9,7 @@ from master.registry.records import AgentExecutorKey, TaskRecord
 from master.registry.state import RegistryState
 from master.views.grouping import STEP
 from master.views.registry_view import RegistryView
-from trimast.model.framework import roles_above
+from trimast.model.framework import ancestor_roles
 from trimast.model.ids import AgentId
 from trimast.model.offer import Offer
 from trimast.model.resource_kind import kind_of
@@ -93,7 +93,7 @@ def _count_ports(ports: Counter[str], resources: Resources, role: str = "") -> N
     """Without a role, each counts for the role for which it is reserved, if any."""
     for name, spans in resources.ranges:
         owner = role or kind_of(name).role
-        for each in (owner, *roles_above(owner)) if owner else ():
+        for each in (owner, *ancestor_roles(owner)) if owner else ():
             ports[each] += sum(last - first + 1 for first, last in spans)
 
 

@@ -39,7 +39,7 @@ from trimast.edge.zookeeper.session import Session
 from trimast.edge.zookeeper.wire import BadRequest
 from trimast.model.resources import NOTHING
 from trimast.model.resources_text import resources_from_text
-from trimast.model.uri import Uri, fault_of_uri
+from trimast.model.uri import Uri, validate_uri
 
 Target = Callable[[bytes], None]
 _STREAM: Final = StreamId(1)
@@ -152,7 +152,7 @@ def agent_records(data: bytes) -> None:
 
 
 def uri(data: bytes) -> None:
-    fault_of_uri(Uri(data.decode("utf-8", "surrogateescape")))
+    validate_uri(Uri(data.decode("utf-8", "surrogateescape")))
 
 
 def zookeeper_request(data: bytes) -> None:

@@ -12,7 +12,7 @@ from trimast.cli.failing import InvalidUsage, cli_errors
 from trimast.cli.job_option_table import JOB_OPTIONS
 from trimast.cli.quick_jobs import HttpJobClient
 from trimast.jobs.description import FILE_NAME_HINT, new_name, validate_utf8
-from trimast.model.job_names import fault_of_job_name
+from trimast.model.job_names import validate_job_name
 from trimast.model.printable import printable
 
 _NOT_FOR_RUN: Final = ("service", "update", "cron")
@@ -44,7 +44,7 @@ def build_job_fields(command: Sequence[str], options: Mapping[str, Any]) -> dict
         if value not in (None, (), ""):
             target = fields.setdefault(option.parent, {}) if option.parent else fields
             target[option.field] = option.to_field_value(value)
-    if error := fault_of_job_name(fields.get("name", "job")):
+    if error := validate_job_name(fields.get("name", "job")):
         raise click.BadParameter(error, param_hint="--name")
     return {"name": new_name(command), "command": list(command), **fields}
 

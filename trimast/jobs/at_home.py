@@ -9,7 +9,7 @@ from shlex import quote
 from typing import Any, Final
 
 from trimast.jobs.description import validate_utf8
-from trimast.model.arguments import fault_of_argument
+from trimast.model.arguments import validate_argument
 
 _TERMINAL_VARIABLES: Final = frozenset(
     ("_", "COLUMNS", "DISPLAY", "LINES", "OLDPWD", "PWD", "SHLVL", "TERM", "WINDOWID")
@@ -51,5 +51,5 @@ def _environment() -> dict[str, str]:
         if name not in _TERMINAL_VARIABLES
         and not name.startswith(_EXCLUDED_PREFIXES)
         and not validate_utf8(name + value)
-        and not fault_of_argument(f"{name}={value}")
+        and not validate_argument(f"{name}={value}")
     }

@@ -14,7 +14,7 @@ class Verb(StrEnum):
     """The kinds of actions. Each gRPC method and each HTTP route needs one of them."""
 
     VIEW = "view"
-    """Lists, states and metrics; no environments of tasks."""
+    """Read lists, states and metrics, but not the environments of tasks."""
     RUN = "run"
     """Run frameworks and submit jobs."""
     LOGS = "logs"
@@ -26,7 +26,7 @@ class Verb(StrEnum):
     OPERATE = "operate"
     """Change masters, leadership, drains."""
     ADMIN = "admin"
-    """Tokens, people, permissions, the authority, backups, shares of roles."""
+    """Manage tokens, users, permissions, the certificate authority, backups and role quotas."""
 
 
 class Level(StrEnum):
@@ -39,7 +39,7 @@ class Level(StrEnum):
 class Extent(IntEnum):
     NONE = 0
     OWN = 1
-    """Only for the frameworks and jobs that this client has started."""
+    """Only for the frameworks and jobs that this user has started."""
     ALL = 2
 
 
@@ -68,13 +68,12 @@ _WILDCARDS: Final = frozenset("*?[")
 
 
 class Grant(Value):
-    """The permissions of one client.
+    """The permissions of one user.
 
     Attributes:
-        roles: patterns like "team/*" of the roles whose resources its frameworks and jobs may use;
-            empty for all.
-        users: users that its tasks may run as; empty for all.
-        priority_max: highest priority of its jobs, from 0 on. Operators may use any.
+        roles: Patterns such as "team/*" for the roles that the user may use; empty for all.
+        users: The Unix users that the user's tasks may run as; empty for all.
+        priority_max: The highest allowed job priority, at least 0. Operators may use any.
     """
 
     level: Level
@@ -87,11 +86,11 @@ class Grant(Value):
 
     @property
     def is_operator(self) -> bool:
-        """Whether it may change the work of all clients. Their limits do not hold for it."""
+        """Whether the user may control everyone's work. Per-user limits do not apply then."""
         return self.extent(Verb.CONTROL) is Extent.ALL
 
     def why_not_run(self, role: str, users: Iterable[str]) -> str | None:
-        """Why work for this role and these users may not be started; None if it may."""
+        """Return an error if this role or one of these Unix users is not allowed, or None."""
         if self.roles and not any(fnmatchcase(role, pattern) for pattern in self.roles):
             return f"role {role!r} is not among the allowed ones: {', '.join(self.roles)}"
         if self.users:
@@ -101,18 +100,20 @@ class Grant(Value):
                     return f"{named} is not allowed, only: {', '.join(self.users)}"
         return None
 
-    def why_not_before_others(self, priority: int) -> str | None:
-        """Why a job may not have this priority; None if it may."""
+    def validate_priority(self, priority: int) -> str | None:
+        """Return an error if a job may not have this priority, or None."""
         if self.is_operator or priority <= self.priority_max:
             return None
         return (
-            f"priority: {priority} is more than {self.priority_max}, which is allowed; an"
-            " administrator can allow more with `trimast grant --priority-max`"
+            f"priority: {priority} exceeds the allowed maximum of {self.priority_max}; an "
+            "administrator can allow more with `trimast grant --priority-max`"
         )
 
     def default_role(self, client: str) -> str:
-        """For jobs that name none: `*`, or else the first role that the client may use; of
-        `team/*`, the one with its own name."""
+        """Return the role for jobs that name none: `*`, or else the first allowed role.
+
+        For a pattern such as `team/*`, this is the role with the user's own name.
+        """
         if self.why_not_run(DEFAULT_ROLE, self.users) is None:
             return DEFAULT_ROLE
         own = (f"{role[:-1]}{client}" if role.endswith("/*") else role for role in self.roles)
@@ -120,18 +121,18 @@ class Grant(Value):
 
 
 FULL_ACCESS: Final = Grant(Level.ADMIN)
-FOR_OPERATORS: Final = 10
-"""One part in so many of each limit for all clients together is left to operators, so that they can
-still work when others have taken the rest."""
+OPERATOR_RESERVE_DIVISOR: Final = 10
+"""One tenth of each shared limit is reserved for operators, so that they can still work when
+other users have exhausted the rest.
+"""
 
 
 def why_not(client: str, grant: Grant | None, verb: Verb, owner: str | None = None) -> str | None:
-    """Why a client may not do this; None if it may.
+    """Return an error if the user may not perform this action, or None.
 
     Args:
-        grant: its permissions; None for none.
-        owner: the client that has started the framework or job that it is about; None if it is
-            about something else.
+        grant: The user's permissions; None if there are none.
+        owner: The user who started the affected framework or job; None for other objects.
     """
     extent = Extent.NONE if grant is None else grant.extent(verb)
     if extent is Extent.ALL or (extent is Extent.OWN and owner == client):
@@ -147,7 +148,7 @@ def why_not(client: str, grant: Grant | None, verb: Verb, owner: str | None = No
 
 
 def why_not_run(client: str, grant: Grant | None, role: str, users: Iterable[str]) -> str | None:
-    """Why a client may not run work for this role, as these users; None if it may."""
+    """Return an error if the user may not run work in this role as these Unix users, or None."""
     if grant is None:
         return why_not(client, grant, Verb.RUN)
     why = grant.why_not_run(role, users)
@@ -155,9 +156,10 @@ def why_not_run(client: str, grant: Grant | None, role: str, users: Iterable[str
 
 
 class KnownIdentity(Value):
-    """
+    """An identity that agents accept.
+
     Attributes:
-        keys: SHA-256 of each public key.
+        keys: The SHA-256 of each public key.
     """
 
     kind: IdentityKind
@@ -166,13 +168,13 @@ class KnownIdentity(Value):
 
 
 class AccessRules(Value):
-    """Who may use an agent, as the masters tell it.
+    """The access rules that the masters send to agents.
 
     Attributes:
-        version: 0 for a cluster without an authority of its own.
-        authorities_pem: all that the cluster trusts.
-        identities: of masters and clients.
-        grants: the permissions of clients, by name.
+        version: 0 for a cluster without its own certificate authority.
+        authorities_pem: All CA certificates that the cluster trusts.
+        identities: The identities of masters and users.
+        grants: The permissions of each user, by name.
     """
 
     version: int = 0

@@ -6,11 +6,12 @@ from trimast.model.value import Value
 
 
 class AuthorityRecord(Value):
-    """
+    """The certificate authority of the cluster.
+
     Attributes:
-        certificate_pem: what all processes trust.
-        sealed_key: its private key, encrypted. Only masters can decrypt it, with a file that is not
-            in the registry: so a log, a snapshot or a backup is useless to a thief.
+        certificate_pem: The certificate that all processes trust.
+        sealed_key: Its encrypted private key. Only masters can decrypt it, with a file outside the
+            registry, so a stolen log, snapshot or backup does not reveal it.
     """
 
     certificate_pem: bytes
@@ -18,18 +19,18 @@ class AuthorityRecord(Value):
 
 
 class IdentityRecord(Value):
-    """A name that the authority has issued certificates for.
+    """A name for which the certificate authority has issued certificates.
 
-    A certificate is valid only for a key that is listed here, however long it says. So an identity
-    ends at once when its record is removed; and one whose certificate has expired can get a new one
-    by proving that it has the key.
+    A certificate is accepted only if its key is listed here, regardless of its expiry date.
+    Removing the record therefore revokes the identity at once. An identity whose certificate has
+    expired can renew it by proving that it has the key.
 
     Attributes:
-        keys: SHA-256 of each public key. People may have several machines.
-        addresses: of a master: "raft/grpc/http", host:port each.
-        enrolled_at_ms: wall clock; for display only.
-        trusted: what an agent is believed about itself. None until it registers, unless its token
-            or an operator has said it; without a hostname if that is only a part.
+        keys: The SHA-256 of each public key. A user may have several machines.
+        addresses: For a master, "raft/grpc/http", each as host:port.
+        enrolled_at_ms: Wall-clock time, for display only.
+        trusted: The traits that an agent may claim. None until it registers, unless its token or an
+            operator has set them. Partial traits have no hostname.
     """
 
     kind: IdentityKind
@@ -44,12 +45,12 @@ class TokenRecord(Value):
     """A secret that lets one or more machines join.
 
     Attributes:
-        digest: SHA-256 of the secret, which is nowhere in the registry.
-        name: of the client that it is for; "" for masters and agents.
-        uses: how often it can still be used.
-        ends_at_ms: by the wall clock of the leader.
-        trusted: what its agents are believed about themselves; None: what they first register with.
-        is_same_person: the client was revoked, and this is for the person who had the name then.
+        digest: The SHA-256 of the secret. The registry never stores the secret itself.
+        name: The user that the token is for; "" for masters and agents.
+        uses: The number of remaining uses.
+        ends_at_ms: The expiry time, by the leader's wall clock.
+        trusted: The traits that its agents may claim; None to trust their first registration.
+        is_same_person: The token is for the previous holder of a revoked user name.
     """
 
     digest: bytes

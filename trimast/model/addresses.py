@@ -11,7 +11,7 @@ _DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 
 @lru_cache(maxsize=4096)
 def address_in(hostname: str) -> str | None:
-    """The host as an IP address; None if it is a name."""
+    """Return the host as a normalized IP address, or None if it is a name."""
     try:
         return str(ip_address(hostname))
     except ValueError:
@@ -19,13 +19,13 @@ def address_in(hostname: str) -> str | None:
 
 
 def is_loopback(hostname: str) -> bool:
-    """Whether the host is a loopback address, which only this machine can reach."""
+    """Return whether the host is a loopback address."""
     address = address_in(hostname)
     return hostname == "localhost" if address is None else ip_address(address).is_loopback
 
 
-def ip_and_port(setting: str, text: str, default_port: int) -> tuple[str, int]:
-    """Of `10.0.0.2`, `10.0.0.2:5353`, `::1` or `[::1]:5353`. Raises ValueError for others."""
+def parse_ip_and_port(setting: str, text: str, default_port: int) -> tuple[str, int]:
+    """Parse `10.0.0.2`, `10.0.0.2:5353`, `::1` or `[::1]:5353`, or raise ValueError."""
     if address_in(text) is not None:
         return text, default_port
     host, _, port = text.rpartition(":")
@@ -36,7 +36,7 @@ def ip_and_port(setting: str, text: str, default_port: int) -> tuple[str, int]:
 
 
 def origin_of(url: str) -> str | None:
-    """The origin of a page as browsers write it (scheme, host and port); None if it has none."""
+    """Return the origin of a URL as browsers send it (scheme, host and port), or None."""
     try:
         parts = urlsplit(url)
         port = parts.port
@@ -50,7 +50,7 @@ def origin_of(url: str) -> str | None:
 
 
 def check_origins(setting: str, origins: Iterable[str]) -> None:
-    """Raises ValueError if one is not an origin in the form that browsers send."""
+    """Raise ValueError unless every origin has the form that browsers send."""
     for origin in origins:
         if origin_of(origin) != origin:
             raise ValueError(f"{setting} must be like http://10.0.0.1:5050 each, not {origin!r}")

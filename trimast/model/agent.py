@@ -10,15 +10,15 @@ from trimast.model.resources import NOTHING, Resources, milli_text
 from trimast.model.value import Value
 
 NOTICED_SHARE: Final = 64
-"""Growth by less than a 64th is not worth a warning: a new kernel leaves some more memory."""
+"""Growth by less than 1/64 causes no warning, since a new kernel may leave slightly more memory."""
 
 
 class AgentTraits(Value):
-    """What decides which work an agent gets.
+    """The properties of an agent that affect scheduling.
 
     Attributes:
         hostname: "" if it is not known yet.
-        resources: total for tasks, used or not.
+        resources: The total for tasks, whether used or not.
     """
 
     hostname: str = ""
@@ -26,11 +26,7 @@ class AgentTraits(Value):
     attributes: tuple[Attribute, ...] = ()
 
     def completed(self, first: "AgentTraits") -> "AgentTraits":
-        """
-        Args:
-            first: what the agent registers with for the first time. It counts where nobody has said
-                anything else.
-        """
+        """Return these traits with the missing ones taken from the agent's first registration."""
         if self.hostname:
             return self
         return AgentTraits(
@@ -40,7 +36,7 @@ class AgentTraits(Value):
         )
 
     def beyond(self, trusted: "AgentTraits") -> str:
-        """What it claims that it is not trusted with, for people; "" for nothing worth a word."""
+        """Describe the claims that exceed the trusted traits; return "" if none is significant."""
         return ", ".join(self._beyond(trusted))
 
     def _beyond(self, trusted: "AgentTraits") -> Iterator[str]:
@@ -89,8 +85,11 @@ class AgentInfo(Value):
         )
 
     def within(self, trusted: AgentTraits) -> "AgentInfo":
-        """As far as the agent is trusted: at most these resources, and exactly the rest. An agent
-        that leaves an attribute out could get work that avoids it."""
+        """Return this description restricted to the trusted traits.
+
+        Resources are capped, and the other traits must match exactly: an agent that omits an
+        attribute could otherwise receive work that avoids that attribute.
+        """
         is_same = set(self.attributes) == set(trusted.attributes)
         attributes = self.attributes if is_same else trusted.attributes
         resources = self.resources.common(trusted.resources)
@@ -98,11 +97,11 @@ class AgentInfo(Value):
 
 
 class BrokenGpu(Value):
-    """A GPU that takes no new task.
+    """A GPU that accepts no new tasks.
 
     Attributes:
-        gpu: its number.
-        why: for people.
+        gpu: Its index.
+        why: A human-readable reason.
     """
 
     gpu: str

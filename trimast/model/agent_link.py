@@ -1,7 +1,7 @@
 """The messages between the leading master and agents.
 
-Orders have the names and fields of their messages in `agent_link.proto`. What an agent says is an
-effect of its core and an event of the leader's.
+Orders have the names and fields of their messages in `agent_link.proto`. A message from an agent is
+an effect of the agent's core and an event for the leader's core.
 """
 
 from typing import NewType
@@ -25,17 +25,17 @@ from trimast.model.value import Value
 from trimast.model.volume import HeldVolume, VolumeRecord
 
 LinkId = NewType("LinkId", int)
-"""Number of a connection; agent and master each count their own."""
+"""The number of a connection. Agent and master number their connections independently."""
 
 
 class Welcome(Value):
-    """The agent is registered.
+    """Confirms that the agent is registered.
 
     Attributes:
-        silence_max_ms: the agent closes the link after this time without a message.
-        send_inventory: the digest of its tasks is not the expected one.
-        ping_ms: time until the first ping.
-        distrusted: what the agent claims that it is not trusted with, for people.
+        silence_max_ms: The agent closes the link after this time without a message.
+        send_inventory: The digest of the agent's tasks differs from the expected one.
+        ping_ms: The time until the first ping.
+        distrusted: A description of the agent's claims that exceed its trusted traits.
     """
 
     agent_id: AgentId
@@ -47,18 +47,18 @@ class Welcome(Value):
 
 
 class RunTask(Value):
-    """
+    """An order to launch a task.
+
     Attributes:
-        user: the framework's, for commands that do not name one.
-        ends_with_agent: the framework does not checkpoint, so its tasks end when the agent
-            restarts.
-        framework: set for tasks with an executor, which receives it when it subscribes.
-        group_size: number of tasks that the executor must receive together; 0 for a single task.
-        role: role that the resources were offered to; "" if it is not known.
-        owner: the client that has started the framework or job; "" if unknown.
-        predecessor: start it when that task of the same framework has ended; None: at once.
-        fault: why an agent cannot read it, so that it is refused; "" for nearly all. Then `task`
-            has little more than its id.
+        user: The framework's Unix user, for commands that do not name one.
+        ends_with_agent: The framework does not checkpoint, so an agent restart kills the task.
+        framework: Set for tasks with an executor, which receives it when it subscribes.
+        group_size: The number of tasks in the task group; 0 for a single task.
+        role: The role that the resources were offered to; "" if unknown.
+        owner: The user who started the framework or job; "" if unknown.
+        predecessor: A task of the same framework that must terminate first; None to start now.
+        fault: The decoding error for which the agent rejects the task, normally "". If it is set,
+            `task` contains little more than its id.
     """
 
     framework_id: FrameworkId
@@ -79,10 +79,11 @@ class RunTask(Value):
 
 
 class KillTask(Value):
-    """
+    """An order to kill a task.
+
     Attributes:
-        grace_ms: None for the task's own or the agent's default.
-        unless_started: only call back a task that waits for another one.
+        grace_ms: None for the task's own grace period or the agent's default.
+        unless_started: Only revoke a prefetched task that has not started yet.
     """
 
     framework_id: FrameworkId
@@ -96,10 +97,7 @@ class KillTask(Value):
 
 
 class PauseTask(Value):
-    """
-    Attributes:
-        paused: False to resume the task.
-    """
+    """An order to pause a task, or to resume it if `paused` is False."""
 
     framework_id: FrameworkId
     task_id: TaskId
@@ -161,10 +159,10 @@ class Ping(Value):
 
 
 class TurnedAway(Value):
-    """The master does not register this agent.
+    """Rejects the registration of an agent.
 
     Attributes:
-        for_ever: the agent must not try again.
+        for_ever: The rejection is permanent, so the agent must not retry.
     """
 
     reason: str
@@ -192,12 +190,12 @@ class Hello(Value):
 
     Attributes:
         agent_id: None if the agent was never registered.
-        digest: of the tasks that it has, see `trimast.model.inventory`.
-        epoch_seen: the highest epoch from which it has accepted an order.
-        is_short_of_space: see `DiskSpace`.
-        ip_address: from which it has connected, as the master sees it; "" if unknown.
-        can_bridge: it can give tasks without an image an address of their own.
-        broken_gpus: see `BrokenGpus`.
+        digest: The digest of its tasks; see `trimast.model.inventory`.
+        epoch_seen: The highest epoch from which it has accepted an order.
+        is_short_of_space: See `DiskSpace`.
+        ip_address: Its source address as the master sees it; "" if unknown.
+        can_bridge: Whether it supports bridge networking for tasks without an image.
+        broken_gpus: See `BrokenGpus`.
     """
 
     link_id: LinkId
@@ -226,16 +224,17 @@ class DiskSpace(Value):
 
 
 class Inventory(Value):
-    """All tasks of the agent: live ones, and ended ones with unacknowledged reports."""
+    """All tasks of the agent: live ones, and terminated ones with unacknowledged reports."""
 
     link_id: LinkId
     tasks: tuple[HeldTask, ...]
 
 
 class StatusReports(Value):
-    """
+    """A batch of status reports.
+
     Attributes:
-        again: for the metrics of the agent: they were sent before.
+        again: Whether this is a retransmission, for the agent's metrics.
     """
 
     link_id: LinkId
@@ -244,7 +243,7 @@ class StatusReports(Value):
 
 
 class Pong(Value):
-    """Answers a ping."""
+    """The response to a ping."""
 
     link_id: LinkId
 
@@ -259,10 +258,7 @@ class ExecutorSaid(Value):
 
 
 class ExecutorEnded(Value):
-    """
-    Attributes:
-        status: as returned by wait(2).
-    """
+    """Reports that an executor has exited, with its `status` as returned by wait(2)."""
 
     link_id: LinkId
     framework_id: FrameworkId

@@ -6,11 +6,8 @@ ARGUMENT_BYTES_MAX: Final = 128 * 1024 - 1
 """Linux refuses programs with a longer argument, or variable with its name (MAX_ARG_STRLEN)."""
 
 
-def fault_of_argument(text: str) -> str | None:
-    """Why a program cannot get this argument, or this variable as `NAME=VALUE`.
-
-    None if it can.
-    """
+def validate_argument(text: str) -> str | None:
+    """Return an error if Linux cannot pass this argument or `NAME=VALUE` variable, or None."""
     if "\0" in text:
         return "has a NUL character"
     size_bytes = len(text.encode(errors="surrogatepass"))

@@ -18,11 +18,7 @@ def text_of(attributes: Iterable[Attribute]) -> str:
 
 
 def attributes_from_text(text: str) -> tuple[Attribute, ...]:
-    """Read `name:text;name:text`.
-
-    Raises:
-        ValueError: names the part that cannot be read.
-    """
+    """Parse attributes of the form `name:value;name:value`, or raise ValueError."""
     attributes: list[Attribute] = []
     for part in filter(None, (p.strip() for p in text.split(";"))):
         name, colon, value = (piece.strip() for piece in part.partition(":"))

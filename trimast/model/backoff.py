@@ -4,12 +4,12 @@ from random import Random
 
 
 def retry_delay_ms(attempt: int, random: Random, *, first_ms: int, most_ms: int) -> int:
-    """Doubles from `first_ms` up to `most_ms`, minus a random part of up to a half.
+    """Return an exponential backoff from `first_ms` up to `most_ms`, minus up to 50% jitter.
 
-    The random part spreads the reconnects of a thousand clients of a restarted master.
+    The jitter spreads out the reconnects of the many clients of a restarted master.
 
     Args:
-        attempt: number of failed tries so far, minus one; 0 for the first wait.
+        attempt: 0 for the first retry.
     """
     ceiling_ms = min(most_ms, first_ms << min(attempt, 32))
     return ceiling_ms - random.randrange(ceiling_ms // 2 + 1)

@@ -1,4 +1,4 @@
-"""Ports from which browsers open no page: they show ERR_UNSAFE_PORT instead.
+"""Ports that browsers block with ERR_UNSAFE_PORT.
 
 Source: https://fetch.spec.whatwg.org/#port-blocking
 """

@@ -13,14 +13,15 @@ _NAMES: Final = """
     WAKE_ALARM BLOCK_SUSPEND AUDIT_READ PERFMON BPF CHECKPOINT_RESTORE
 """
 CAPABILITIES: Final = tuple(_NAMES.split())
-"""In the order of the kernel's numbers, from 0."""
+"""The Linux capabilities, indexed by their kernel numbers."""
 
 
 class Rlimit(Value):
-    """
+    """A resource limit of a process.
+
     Attributes:
-        name: as in setrlimit(2), without its prefix: "NOFILE".
-        soft, hard: None is unlimited.
+        name: As in setrlimit(2), without the prefix, such as "NOFILE".
+        soft, hard: None means unlimited.
     """
 
     name: str
@@ -29,11 +30,7 @@ class Rlimit(Value):
 
 
 class PortMapping(Value):
-    """Leads from a port of the machine to one of a task with an address of its own.
-
-    Attributes:
-        protocol: "tcp" or "udp".
-    """
+    """Forwards a "tcp" or "udp" host port to a task that has its own address."""
 
     host_port: int
     container_port: int
@@ -41,10 +38,11 @@ class PortMapping(Value):
 
 
 class Volume(Value):
-    """
+    """A directory that is mounted into a container.
+
     Attributes:
-        container_path: absolute, or below the sandbox.
-        host_path: absolute, or below the sandbox, where it is created if missing.
+        container_path: Absolute, or relative to the sandbox.
+        host_path: Absolute, or relative to the sandbox, where it is created if missing.
     """
 
     container_path: str
@@ -75,16 +73,17 @@ class ImageInfo(Value):
 
 
 class ContainerInfo(Value):
-    """
+    """The isolation settings of a task.
+
     Attributes:
-        image: None means that the task uses the machine's root directory.
-        capabilities: those of `CAPABILITIES` that a root task keeps; None for all.
-        own_pids: a PID namespace of its own: it sees only its own processes.
-        own_ipc: an IPC namespace of its own.
-        network: of a task without an image; an image has its own setting.
-        port_mappings: in the network `bridge`, with and without an image.
-        terminal: rows and columns of the task's terminal, 0 if unknown; None for a task without
-            one, whose output goes to files only.
+        image: None means that the task uses the host's root file system.
+        capabilities: The `CAPABILITIES` that a root task keeps; None for all.
+        own_pids: Whether the task has a private PID namespace.
+        own_ipc: Whether the task has a private IPC namespace.
+        network: The network of a task without an image; an image has its own setting.
+        port_mappings: For the network `bridge`, with or without an image.
+        terminal: The rows and columns of the task's terminal, 0 if unknown. None for a task without
+            a terminal, whose output only goes to files.
     """
 
     rlimits: tuple[Rlimit, ...] = ()

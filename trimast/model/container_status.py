@@ -4,10 +4,11 @@ from trimast.model.value import Value
 
 
 class ContainerStatus(Value):
-    """
+    """The runtime details of a task's container.
+
     Attributes:
-        container_id: given by its agent; unique for each launch in the cluster.
-        pid: of its first process or of its executor, on its machine.
+        container_id: Assigned by the agent; unique for each launch in the cluster.
+        pid: The host pid of the first process or of the executor.
         ip_address: "" if it is unknown or the task cannot be reached.
     """
 

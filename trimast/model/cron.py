@@ -1,10 +1,10 @@
-"""Times at which a schedule starts its job: the five fields of crontab(5), in a time zone.
+"""Schedules of cron jobs: the five fields of crontab(5), in a time zone.
 
-`cronsim` computes them as Debian's cron does, also when clocks are changed: see
+`cronsim` evaluates them as Debian's cron does, including daylight saving time changes; see
 docs/decisions/0030-cronsim.md.
 
-Time zones differ between machines with other releases of their data. So only the leader asks here,
-and its commands carry the result.
+Machines may have different versions of the time zone database. Therefore only the leader evaluates
+schedules, and its commands carry the result.
 """
 
 from collections.abc import Iterator
@@ -19,7 +19,7 @@ from trimast.model.job_choices import Overlap
 from trimast.model.value import Value
 
 _CHANGE_MS: Final = 3 * 3_600_000
-"""Local times of so long before and after a change of clocks may be out of order."""
+"""Local times within this distance of a clock change may be out of order."""
 _VALID: Final = {
     "minute": "0 to 59",
     "hour": "0 to 23",
@@ -39,11 +39,12 @@ _SHORT: Final = {
 
 
 class Cron(Value):
-    """
+    """The schedule of a cron job.
+
     Attributes:
-        schedule: minute, hour, day of the month, month and weekday, as in crontab(5).
-        time_zone: name of a time zone, such as Europe/Berlin.
-        max_delay_ms: maximum delay of a missed run.
+        schedule: Minute, hour, day of the month, month and weekday, as in crontab(5).
+        time_zone: The name of a time zone, such as Europe/Berlin.
+        max_delay_ms: The maximum delay of a missed run.
     """
 
     schedule: str
@@ -53,33 +54,32 @@ class Cron(Value):
 
 
 def check_cron(cron: Cron) -> None:
-    """
-    Raises:
-        ValueError: names the invalid field and what would be right.
-    """
+    """Raise a ValueError that names the invalid field, if there is one."""
     _zone(cron.time_zone)
     if next_due_ms(cron, 0) is None:
         raise ValueError(f"{cron.schedule!r} is never due")
 
 
 def next_due_ms(cron: Cron, after_ms: int) -> int | None:
-    """The first due time after this one."""
-    return next((due_ms for due_ms in _dues(cron, after_ms) if due_ms > after_ms), None)
+    """Return the first due time after `after_ms`, or None."""
+    return next(
+        (due_ms for due_ms in _iterate_due_times(cron, after_ms) if due_ms > after_ms), None
+    )
 
 
 def last_due_ms(cron: Cron, until_ms: int, *, after_ms: int) -> int | None:
-    """The newest due time up to this one, if there is one after `after_ms`."""
+    """Return the latest due time after `after_ms` and up to `until_ms`, or None."""
     zone = _zone(cron.time_zone)
     around = [_local(until_ms + by_ms, zone) for by_ms in (-_CHANGE_MS, _CHANGE_MS)]
     is_usual = around[0].utcoffset() == around[1].utcoffset()
     begin_ms = until_ms + (1_000 if is_usual else _CHANGE_MS)
-    dues = _dues(cron, begin_ms, is_reverse=True)
+    dues = _iterate_due_times(cron, begin_ms, is_reverse=True)
     due_ms = next((due_ms for due_ms in dues if due_ms <= until_ms), after_ms)
     return due_ms if due_ms > after_ms else None
 
 
-def _dues(cron: Cron, begin_ms: int, *, is_reverse: bool = False) -> Iterator[int]:
-    """Due times after this one, or before it and backwards."""
+def _iterate_due_times(cron: Cron, begin_ms: int, *, is_reverse: bool = False) -> Iterator[int]:
+    """Yield the due times after `begin_ms`, or those before it in reverse order."""
     fields = _SHORT.get(cron.schedule.lower(), cron.schedule)
     if len(fields.split()) != 5:
         how = "minute, hour, day, month and weekday, as in '30 2 * * mon-fri'"

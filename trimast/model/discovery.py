@@ -14,10 +14,11 @@ class Visibility(StrEnum):
 
 
 class NamedPort(Value):
-    """
+    """A port for service discovery.
+
     Attributes:
-        protocol: such as "tcp".
-        visibility: None for that of the task.
+        protocol: For example "tcp".
+        visibility: None to use the visibility of the task.
     """
 
     number: int

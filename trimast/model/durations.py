@@ -20,7 +20,7 @@ def duration_ms(text: str) -> int:
 
 
 def duration_text(milliseconds: int) -> str:
-    """The shortest exact form: 120000 is "2m", 90000 is "90s"."""
+    """Return the shortest exact form of a duration: 120000 is "2m", 90000 is "90s"."""
     for unit in ("d", "h", "m", "s"):
         if milliseconds and milliseconds % _UNIT_MS[unit] == 0:
             return f"{milliseconds // _UNIT_MS[unit]}{unit}"

@@ -1,4 +1,4 @@
-"""Puts the item of an instance into its command, where `{}` stands; `{{}}` becomes `{}`."""
+"""Substitutes the item of an instance for `{}` in its command. `{{}}` is a literal `{}`."""
 
 import re
 from shlex import quote
@@ -8,20 +8,20 @@ from msgspec.structs import replace
 
 from trimast.model.command import CommandInfo
 
-_PLACE: Final = re.compile(r"\{\{\}\}|\{\}")
+_PLACEHOLDER: Final = re.compile(r"\{\{\}\}|\{\}")
 
 
-def has_place(command: CommandInfo) -> bool:
-    """Whether `filled` would change the command."""
-    return any(_PLACE.search(text) for text in (command.value, *command.arguments))
+def has_placeholder(command: CommandInfo) -> bool:
+    """Return whether `substitute_item` would change the command."""
+    return any(_PLACEHOLDER.search(text) for text in (command.value, *command.arguments))
 
 
-def filled(command: CommandInfo, item: str) -> CommandInfo:
-    """In a shell line, the item is quoted, so that the shell does not interpret it."""
+def substitute_item(command: CommandInfo, item: str) -> CommandInfo:
+    """Return the command with the item substituted. In a shell command, the item is quoted."""
     shown = quote(item) if command.shell else item
 
     def fill(text: str) -> str:
-        return _PLACE.sub(lambda place: shown if place[0] == "{}" else "{}", text)
+        return _PLACEHOLDER.sub(lambda place: shown if place[0] == "{}" else "{}", text)
 
     return replace(
         command, value=fill(command.value), arguments=tuple(map(fill, command.arguments))

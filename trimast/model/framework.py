@@ -9,7 +9,7 @@ DEFAULT_ROLE = "*"
 ROLE_CHARS_MAX = 255
 """Roles are labels of metrics, and names of reserved resources contain them."""
 ROLE_SETTINGS: Final = {"weight": "1", "limit": "none", "guarantee": "none"}
-"""Of a role that nobody has set up."""
+"""The default settings of a role."""
 
 
 class FrameworkInfo(Value):
@@ -38,22 +38,22 @@ class FrameworkInfo(Value):
         return "PARTITION_AWARE" in self.capabilities
 
 
-def roles_above(role: str) -> Iterator[str]:
-    """`a/b` and `a` for `a/b/c`."""
+def ancestor_roles(role: str) -> Iterator[str]:
+    """Yield the ancestors of a role: `a/b` and `a` for `a/b/c`."""
     while "/" in role:
         role = role.rpartition("/")[0]
         yield role
 
 
-def fault_of_role(role: str) -> str | None:
-    """Why `role` is not a valid name of a role; None if it is valid. The rules are those of Mesos.
+def validate_role(role: str) -> str | None:
+    """Return an error if `role` is not a valid role name by the rules of Mesos, or None.
 
     Callers that accept new roles also compare the length with `ROLE_CHARS_MAX`.
     """
     if role == DEFAULT_ROLE:
         return None
     if not role or any(char.isspace() or char == "\b" for char in role):
-        return "must not be empty and has no white space"
+        return "must not be empty or contain white space"
     for part in role.split("/"):
         if part in {"", ".", "..", "*"} or part.startswith("-"):
             return "has a part that is empty, '.', '..', '*' or begins with '-'"

@@ -1,4 +1,4 @@
-"""Identities of a cluster's processes and people: URIs such as trimast://blue/master/m1."""
+"""Identities of a cluster's processes and users: URIs such as trimast://blue/master/m1."""
 
 import re
 from collections.abc import Iterable
@@ -32,25 +32,25 @@ class Identity:
 
 
 def identity_from_uris(uris: Iterable[str]) -> Identity | None:
-    """The identity, if exactly one URI is a valid one; otherwise None."""
+    """Return the identity if the URIs contain exactly one valid identity, or None."""
     own = [uri for uri in uris if uri.lower().startswith("trimast:")]
     match = _URI.fullmatch(own[0]) if len(own) == 1 else None
     return None if match is None else Identity(match[1], IdentityKind(match[2]), match[3])
 
 
 def is_name(text: str) -> bool:
-    """Whether this is a valid name for a cluster or an identity."""
+    """Return whether this is a valid name for a cluster or an identity."""
     return re.fullmatch(_NAME, text) is not None
 
 
 def host_name_of(kind: IdentityKind) -> str:
-    """The DNS name in the certificates of all masters, or of all agents.
+    """Return the DNS name that the certificates of all masters, or of all agents, share.
 
-    Clients check this name instead of an address: so machines may change their addresses.
+    Clients verify this name instead of an address, so that machines may change their addresses.
     """
     return f"{kind}.trimast"
 
 
 MASTER_HOST: Final = host_name_of(IdentityKind.MASTER)
 MEMBER_HOST: Final = "member.trimast"
-"""Also in the certificates of masters and agents, for clients that only read metrics of both."""
+"""A DNS name that masters and agents share, for clients that scrape the metrics of both."""

@@ -44,11 +44,11 @@ class ExecutorKey(NamedTuple):
 ID_CHARS_MAX: Final = 255
 
 
-def fault_of_id(text: str) -> str | None:
-    """Why `text` is not a valid id; None if it is valid.
+def validate_id(text: str) -> str | None:
+    """Return an error if `text` is not a valid id, or None.
 
-    Ids become names of directories and of metrics, so slashes and control characters are refused.
-    Source: the rules Mesos has for ids (mesos.v1, `common/validation`).
+    Ids become names of directories and of metrics, so slashes and control characters are rejected.
+    Source: the rules of Mesos for ids (mesos.v1, `common/validation`).
     """
     if not text:
         return "an id must not be empty"
@@ -57,5 +57,5 @@ def fault_of_id(text: str) -> str | None:
     if text in {".", ".."}:
         return f"{text!r} cannot be an id"
     if "/" in text or "\\" in text or not text.isprintable():
-        return f"an id has no slash, backslash or control character: {text!r}"
+        return f"an id must not contain a slash, backslash or control character: {text!r}"
     return None

@@ -8,10 +8,7 @@ from trimast.model.value import Value
 
 
 class HeldTask(Value, order=True):
-    """
-    Attributes:
-        fence: log index of the accept that launched the task.
-    """
+    """A task in an agent's inventory. `fence` is the log index of the accept that launched it."""
 
     framework_id: FrameworkId
     task_id: TaskId
@@ -19,7 +16,10 @@ class HeldTask(Value, order=True):
 
 
 def inventory_digest(tasks: Iterable[HeldTask]) -> bytes:
-    """32 bytes; the order of the tasks does not matter. Ids contain no control characters."""
+    """Return a 32-byte digest that does not depend on the order of the tasks.
+
+    The encoding is unambiguous because ids contain no control characters.
+    """
     digest = hashlib.sha256()
     for task in sorted(tasks):
         digest.update(f"{task.framework_id}\n{task.task_id}\n{task.fence}\n".encode())

@@ -11,7 +11,7 @@ from trimast.model.attributes import Attribute
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, Network, PortMapping
 from trimast.model.cron import Cron
-from trimast.model.filling_in import filled
+from trimast.model.filling_in import substitute_item
 from trimast.model.ids import JOBS as JOBS
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.job_choices import Strategy
@@ -23,7 +23,7 @@ from trimast.model.value import Value
 ITEM: Final = "TRIMAST_ITEM"
 """The variable with the item of an instance."""
 PEERS: Final = "TRIMAST_PEERS"
-"""The variable with the addresses of all instances, if they start together."""
+"""The variable with the addresses of all instances of a gang."""
 
 
 class Constraint(Value):
@@ -51,10 +51,10 @@ class Constraint(Value):
 
 
 class Dependency(Value):
-    """Another job that must end before this one starts.
+    """Another job that must finish before this one starts.
 
     Attributes:
-        may_fail: start this one also if the other has failed.
+        may_fail: Start this job even if the other one has failed.
     """
 
     job: JobName
@@ -62,11 +62,11 @@ class Dependency(Value):
 
 
 class UpdatePace(Value):
-    """How the instances of a service are replaced by those of a new version.
+    """The pace of a rolling update of a service.
 
     Attributes:
-        max_parallel: how many may be down, or not healthy for long enough, at a time.
-        healthy_ms: how long a new instance must run before the next one is replaced.
+        max_parallel: How many instances may be down, or not yet healthy, at a time.
+        healthy_ms: How long a new instance must run before the next one is replaced.
     """
 
     max_parallel: int
@@ -121,14 +121,14 @@ class JobInfo(Value):
     is_filled_in: bool
 
     def runs_like(self, other: "JobInfo") -> bool:
-        """Whether the tasks of both are the same, so that none has to be replaced."""
-        return _of_tasks(self) == _of_tasks(other)
+        """Return whether both jobs have the same tasks, so that none has to be replaced."""
+        return _task_fields(self) == _task_fields(other)
 
     def with_tasks_of(self, other: "JobInfo") -> "JobInfo":
-        return replace(self, **_of_tasks(other))
+        return replace(self, **_task_fields(other))
 
 
-def _of_tasks(job: JobInfo) -> dict[str, Any]:
+def _task_fields(job: JobInfo) -> dict[str, Any]:
     names = ("template", "items", "is_filled_in", "ports", "health_port")
     return {name: getattr(job, name) for name in names}
 
@@ -152,7 +152,7 @@ def task_id_of(job: JobName, number: int, attempt: int) -> TaskId:
 
 
 def resources_of(job: JobInfo, ports: tuple[int, ...]) -> Resources:
-    """What one instance takes from its agent."""
+    """Return the resources that one instance uses on its agent."""
     needed = job.template.resources
     return needed + as_resources(ports) if ports else needed
 
@@ -160,7 +160,7 @@ def resources_of(job: JobInfo, ports: tuple[int, ...]) -> Resources:
 def task_of(
     job: JobInfo, number: int, attempt: int, agent_id: AgentId, ports: tuple[int, ...] = ()
 ) -> TaskInfo:
-    """The task of one attempt, as the registry has it."""
+    """Return the task of one attempt, as the registry stores it."""
     return replace(
         job.template,
         task_id=task_id_of(job.name, number, attempt),
@@ -173,10 +173,10 @@ def task_of(
 def run_info(
     job: JobInfo, number: int, attempt: int, task: TaskInfo, peers: tuple[str, ...] = ()
 ) -> TaskInfo:
-    """The task as its agent gets it: with all that differs between the instances of the job.
+    """Return the task as it is sent to its agent, with all per-instance values filled in.
 
     Args:
-        peers: addresses of all instances by number, if they start together.
+        peers: For a gang, the addresses of all instances, by number.
     """
     ports = ports_in(task.resources) if job.ports else ()
     command = _command_of(job, number, attempt, task.command, ports)
@@ -194,7 +194,7 @@ def run_info(
 
 
 def _with_ports(task: TaskInfo, ports: tuple[int, ...]) -> ContainerInfo | None:
-    """Behind a bridge, each port of the instance is the same inside and outside."""
+    """Return the container with each port mapped to itself, if it uses a bridge network."""
     if task.container is None or network_of(task) is not Network.BRIDGE:
         return task.container
     mappings = (PortMapping(port, port, protocol) for port in ports for protocol in ("tcp", "udp"))
@@ -212,6 +212,6 @@ def _command_of(
     if number < len(job.items):
         own.append((ITEM, job.items[number]))
     if job.is_filled_in:
-        command = filled(command, job.items[number] if job.items else str(number))
+        command = substitute_item(command, job.items[number] if job.items else str(number))
     own += [(variable_of(position), str(port)) for position, port in enumerate(ports)]
     return replace(command, environment=(*command.environment, *own))

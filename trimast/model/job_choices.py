@@ -20,7 +20,7 @@ class Network(StrEnum):
 
 
 class Strategy(StrEnum):
-    """The best agent for the next instance, among those with room."""
+    """How the scheduler chooses among the agents that have room for an instance."""
 
     PACK = "pack"
     """The fullest one, so that large gaps remain for large tasks."""
@@ -31,7 +31,7 @@ class Strategy(StrEnum):
 
 
 class Overlap(StrEnum):
-    """What happens if an earlier run has not ended when the next one is due."""
+    """What happens if an earlier run has not finished when the next one is due."""
 
     SKIP = "skip"
     """The next one does not start."""

@@ -1,25 +1,25 @@
-"""Valid names of jobs, and those with a meaning."""
+"""Validation of job names, and reserved names."""
 
 import re
 from typing import Final
 
-from trimast.model.ids import fault_of_id
+from trimast.model.ids import validate_id
 
 NAME_CHARS_MAX: Final = 200
 TIME_CHARS: Final = 18
-"""Of the due time in the names of runs."""
+"""The length of the timestamp suffix in the name of a cron run."""
 LAST: Final = "last"
 """Users may write this in place of the name of the job that was submitted last."""
 ANY_END: Final = ":any"
-"""After the name of a job in `after`: it may also fail."""
+"""A suffix of a dependency in `after` that allows the dependency to fail."""
 _NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_@:+-]*", re.ASCII)
 _RUN: Final = re.compile(r".+@\d{4}-\d\d-\d\dT\d\d:\d\dZ", re.ASCII)
-"""The names of runs of schedules."""
+"""Matches the names of the runs of cron jobs."""
 NAME_PATTERN: Final = f"^(?!{LAST}$|.*{ANY_END}$|{_RUN.pattern}$){_NAME.pattern}$"
 """Valid names, for the JSON schema."""
 
 
-def fault_of_job_name(name: str) -> str | None:
+def validate_job_name(name: str) -> str | None:
     if len(name) > NAME_CHARS_MAX:
         return f"must have at most {NAME_CHARS_MAX} characters"
     if _NAME.fullmatch(name) is None:
@@ -30,4 +30,4 @@ def fault_of_job_name(name: str) -> str | None:
         return f"must not end with {ANY_END}, which has a meaning in `after`"
     if _RUN.fullmatch(name):
         return "must not look like the name of a run of a cron job"
-    return fault_of_id(name)
+    return validate_id(name)

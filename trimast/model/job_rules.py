@@ -2,36 +2,33 @@
 
 from typing import Final
 
-from trimast.model.arguments import ARGUMENT_BYTES_MAX, fault_of_argument
+from trimast.model.arguments import ARGUMENT_BYTES_MAX, validate_argument
 from trimast.model.container import Network
-from trimast.model.filling_in import filled
-from trimast.model.framework import ROLE_CHARS_MAX, fault_of_role
+from trimast.model.filling_in import substitute_item
+from trimast.model.framework import ROLE_CHARS_MAX, validate_role
 from trimast.model.job import ITEM, JobInfo
-from trimast.model.job_names import NAME_CHARS_MAX, TIME_CHARS, fault_of_job_name
+from trimast.model.job_names import NAME_CHARS_MAX, TIME_CHARS, validate_job_name
 from trimast.model.ports import PORTS
 from trimast.model.task import network_of
-from trimast.model.task_rules import fault_of_task
-from trimast.model.uri import URIS_MAX, fault_of_uri
+from trimast.model.task_rules import validate_task_settings
+from trimast.model.uri import URIS_MAX, validate_uri
 
 ITEMS_BYTES_MAX: Final = 900 * 1024
 AFTER_MAX: Final = 100
 SERVICE_COUNT_MAX: Final = 10_000
 SHOWN_CHARS: Final = 40
-"""Of a text that is refused."""
+"""How many characters of an invalid string an error message shows."""
 GANG_MAX: Final = 200
 """The leader starts all instances of a gang in one event loop iteration."""
 
 
 def check_job(job: JobInfo) -> None:
-    """
-    Raises:
-        ValueError: names the field and what would be right.
-    """
-    if job.name and (fault := fault_of_job_name(job.name)):
-        raise ValueError(f"name: {fault}")
-    fault = fault_of_role(job.role)
-    if fault is not None:
-        raise ValueError(f"role: {fault}")
+    """Raise a ValueError that names the invalid field, if there is one."""
+    if job.name and (error := validate_job_name(job.name)):
+        raise ValueError(f"name: {error}")
+    error = validate_role(job.role)
+    if error is not None:
+        raise ValueError(f"role: {error}")
     if len(job.role) > ROLE_CHARS_MAX:
         raise ValueError(f"role: must have at most {ROLE_CHARS_MAX} characters")
     if job.items and len(job.items) != job.count:
@@ -50,9 +47,9 @@ def check_job(job: JobInfo) -> None:
         raise ValueError(f"after: must list at most {AFTER_MAX} jobs")
     _check_ports(job)
     _check_command(job)
-    fault = fault_of_task(job.template)
-    if fault is not None:
-        raise ValueError(fault)
+    error = validate_task_settings(job.template)
+    if error is not None:
+        raise ValueError(error)
 
 
 def _check_schedule(job: JobInfo) -> None:
@@ -76,22 +73,22 @@ def _check_ports(job: JobInfo) -> None:
 def _check_command(job: JobInfo) -> None:
     command = job.template.command
     if job.is_filled_in and job.items:
-        command = filled(command, max(job.items, key=len))
+        command = substitute_item(command, max(job.items, key=len))
     for text in (command.value, *command.arguments):
-        if fault := fault_of_argument(text):
-            raise ValueError(f"command: {text[:SHOWN_CHARS]!r} {fault}")
+        if error := validate_argument(text):
+            raise ValueError(f"command: {text[:SHOWN_CHARS]!r} {error}")
     for name, value in command.environment:
         if not name or "=" in name:
             raise ValueError(f"env: {name!r} is not a valid variable name")
-        if fault := fault_of_argument(f"{name}={value}"):
-            raise ValueError(f"env: {name} {fault}")
+        if error := validate_argument(f"{name}={value}"):
+            raise ValueError(f"env: {name} {error}")
     for number, item in enumerate(job.items):
         is_short = 4 * len(item) < ARGUMENT_BYTES_MAX - len(ITEM) and "\0" not in item
-        if not is_short and (fault := fault_of_argument(f"{ITEM}={item}")):
-            raise ValueError(f"items: number {number} {fault}: {item[:SHOWN_CHARS]!r}")
+        if not is_short and (error := validate_argument(f"{ITEM}={item}")):
+            raise ValueError(f"items: number {number} {error}: {item[:SHOWN_CHARS]!r}")
     if len(command.uris) > URIS_MAX:
         raise ValueError(f"uris: at most {URIS_MAX} are allowed")
     for uri in command.uris:
-        fault = fault_of_uri(uri)
-        if fault is not None:
-            raise ValueError(f"uris: {fault}")
+        error = validate_uri(uri)
+        if error is not None:
+            raise ValueError(f"uris: {error}")

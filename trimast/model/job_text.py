@@ -8,7 +8,7 @@ from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo, Network
 from trimast.model.cron import Cron, check_cron
 from trimast.model.durations import duration_ms
-from trimast.model.filling_in import has_place
+from trimast.model.filling_in import has_placeholder
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.job import Constraint, Dependency, JobInfo, UpdatePace
 from trimast.model.job_choices import COUNT_MAX
@@ -72,7 +72,7 @@ def job_from_fields(fields: Mapping[str, Any]) -> JobInfo:
         update=UpdatePace(spec.update.max_parallel, duration_ms(spec.update.min_healthy_time)),
         cron=None if spec.cron is None else build_cron(spec.cron),
         # A single command may use `{}` for itself, as `find -exec` does.
-        is_filled_in=bool(spec.items or spec.count) and has_place(template.command),
+        is_filled_in=bool(spec.items or spec.count) and has_placeholder(template.command),
     )
     check_job(job)
     return job

@@ -1,6 +1,8 @@
-"""The text that lets a machine or a person join a cluster:
+"""The token with which a machine or a user joins a cluster.
 
-trimast1-a-<digest of the authority and secret>@10.0.0.1:5050,10.0.0.2:5050
+Its format is:
+
+    trimast1-a-<digest of the authority and secret>@10.0.0.1:5050,10.0.0.2:5050
 """
 
 import base64
@@ -24,16 +26,17 @@ _KINDS: Final = {letter: kind for kind, letter in _LETTERS.items()}
 
 
 class BadToken(ValueError):
-    """The text says what is wrong."""
+    """A join token is malformed."""
 
 
 @dataclass(frozen=True, slots=True)
 class JoinToken:
-    """
+    """A parsed join token.
+
     Attributes:
-        authority: the first bytes of the SHA-256 of the authority's public key. So a machine knows
-            that it talks to the right cluster before it sends the secret.
-        addresses: HTTPS addresses of masters, host:port each.
+        authority: A prefix of the SHA-256 of the CA's public key. A machine uses it to verify the
+            cluster before it sends the secret.
+        addresses: The HTTPS addresses of masters, each as host:port.
     """
 
     kind: IdentityKind
@@ -43,7 +46,7 @@ class JoinToken:
 
     @property
     def digest(self) -> bytes:
-        """What the registry knows of the secret."""
+        """The hash of the secret, which the registry stores."""
         return hashlib.sha256(self.secret).digest()
 
     def __str__(self) -> str:
@@ -52,7 +55,7 @@ class JoinToken:
 
 
 def token_from_text(text: str) -> JoinToken:
-    """Raises BadToken."""
+    """Parse a token, or raise BadToken."""
     head, at, where = text.strip().partition("@")
     parts = head.split("-")
     if not at or len(parts) != 3 or parts[0] != _VERSION or parts[1] not in _KINDS:

@@ -1,10 +1,10 @@
-"""Refuses addresses beyond loopback for processes that cannot identify their clients."""
+"""Rejects non-loopback addresses for processes that cannot authenticate their clients."""
 
 from trimast.model.addresses import is_loopback
 
 
 def check_may_listen(setting: str, host: str, *, is_open: bool) -> None:
-    """Raises ValueError beyond loopback, unless the operator allows open ports."""
+    """Raise ValueError for a non-loopback host, unless the operator allows open ports."""
     if is_open or is_loopback(host):
         return
     raise ValueError(

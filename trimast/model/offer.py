@@ -13,10 +13,11 @@ REFUSE_MAX_MS: Final = 365 * 24 * 60 * 60 * 1000
 
 
 class Offer(Value):
-    """
+    """Resources of one agent that are offered to one framework.
+
     Attributes:
-        hostname, http_port, attributes: of the agent; port 0 if it has no HTTP server.
-        ip_address: of the agent, as masters see it; "" if unknown.
+        hostname, http_port, attributes: From the agent; the port is 0 without an HTTP server.
+        ip_address: The agent's address as the masters see it; "" if unknown.
     """
 
     offer_id: OfferId

@@ -6,7 +6,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from trimast.model.framework import DEFAULT_ROLE
-from trimast.model.ids import OperationId, fault_of_id
+from trimast.model.ids import OperationId, validate_id
 from trimast.model.resource_kind import Kind, kinds_in, rekeyed
 from trimast.model.resources import Resources
 from trimast.model.value import Value
@@ -26,10 +26,11 @@ class OperationKind(StrEnum):
 
 
 class Operation(Value):
-    """
+    """An operation that reserves or unreserves resources, or creates or destroys volumes.
+
     Attributes:
-        resources: with their reservation; for `CREATE` and `DESTROY` volumes.
-        operation_id: chosen by a framework that wants updates; None if it does not.
+        resources: The resources with their reservation; volumes for `CREATE` and `DESTROY`.
+        operation_id: Chosen by a framework that wants status updates; otherwise None.
     """
 
     kind: OperationKind
@@ -38,7 +39,7 @@ class Operation(Value):
 
     @property
     def consumed(self) -> Resources:
-        """Resources that must exist before."""
+        """The resources that the operation consumes."""
         match self.kind:
             case OperationKind.RESERVE:
                 return rekeyed(self.resources, _unreserved)
@@ -49,7 +50,7 @@ class Operation(Value):
 
     @property
     def converted(self) -> Resources:
-        """Resources that replace them: the same amounts."""
+        """The resources that replace the consumed ones, with the same amounts."""
         match self.kind:
             case OperationKind.RESERVE | OperationKind.CREATE:
                 return self.resources
@@ -59,8 +60,8 @@ class Operation(Value):
                 return rekeyed(self.resources, _without_volume)
 
 
-def fault_of_operation(operation: Operation) -> str | None:
-    """Why the operation is invalid on any agent; None if it is valid."""
+def validate_operation(operation: Operation) -> str | None:
+    """Return an error if the operation is invalid regardless of the agent, or None."""
     name = operation.kind.name
     kinds = kinds_in(operation.resources)
     if not kinds:
@@ -72,7 +73,7 @@ def fault_of_operation(operation: Operation) -> str | None:
         volumes = [kind.text for kind in kinds if kind.volume is not None]
         return f"{name} names {volumes[0]}, which is a persistent volume" if volumes else None
     for kind in kinds:
-        fault = _fault_of_volume(kind)
+        fault = _validate_volume(kind)
         if fault is not None:
             return f"{name} names {kind.text}, {fault}"
     names = [(kind.role, kind.volume.persistence_id) for kind in kinds if kind.volume is not None]
@@ -81,27 +82,27 @@ def fault_of_operation(operation: Operation) -> str | None:
     return None
 
 
-def fault_of_container_path(path: str) -> str | None:
-    """A container path must be a place below the sandbox."""
+def validate_container_path(path: str) -> str | None:
+    """Return an error unless the path is a valid path inside the sandbox, or None."""
     if not path or len(path) > PATH_CHARS_MAX or not path.isprintable():
-        return f"has 1 to {PATH_CHARS_MAX} printable characters, not {path[:100]!r}"
+        return f"must have 1 to {PATH_CHARS_MAX} printable characters, not {path[:100]!r}"
     parts = path.split("/")
     if any(part in {"", ".", ".."} for part in parts):
-        return f"is relative to the sandbox and has no empty part, '.' or '..', not {path!r}"
+        return f"must be relative to the sandbox and have no empty part, '.' or '..', not {path!r}"
     if parts[0] in TAKEN_PATHS:
-        return f"must not be {parts[0]!r}, which the sandbox has for itself"
+        return f"must not be {parts[0]!r}, which is reserved in the sandbox"
     return None
 
 
-def _fault_of_volume(kind: Kind) -> str | None:
+def _validate_volume(kind: Kind) -> str | None:
     if kind.volume is None:
-        return "which is no persistent volume"
+        return "which is not a persistent volume"
     if kind.name != "disk":
         return "but only disk can be a persistent volume"
-    fault = fault_of_id(kind.volume.persistence_id)
+    fault = validate_id(kind.volume.persistence_id)
     if fault is not None:
-        return f"whose persistence ID is not fit: {fault}"
-    fault = fault_of_container_path(kind.volume.container_path)
+        return f"whose persistence ID is invalid: {error}"
+    fault = validate_container_path(kind.volume.container_path)
     return None if fault is None else f"but a container_path {fault}"
 
 

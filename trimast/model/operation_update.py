@@ -35,11 +35,12 @@ class OperationState(StrEnum):
 
 
 class OperationUpdate(Value):
-    """
+    """The status of an operation.
+
     Attributes:
-        uuid: 16 bytes for a committed update, which is sent until the framework acknowledges it;
-            b"" for an answer to a query, which is sent once.
-        converted: resources after a FINISHED operation.
+        uuid: 16 bytes for a committed update, which is resent until it is acknowledged; b"" for the
+            response to a query, which is sent once.
+        converted: The resulting resources of a FINISHED operation.
     """
 
     framework_id: FrameworkId

@@ -19,7 +19,7 @@ def as_resources(ports: Iterable[int]) -> Resources:
 
 
 def ports_in(resources: Resources) -> tuple[int, ...]:
-    """In ascending order."""
+    """Return the ports in ascending order."""
     return tuple(port for first, last in _spans(resources) for port in range(first, last + 1))
 
 
@@ -28,23 +28,23 @@ def number_of_ports(resources: Resources) -> int:
 
 
 def variable_of(position: int) -> str:
-    """The environment variable with a port of an instance: PORT, PORT1, PORT2, ..."""
+    """Return the name of the variable for an instance's port: PORT, PORT1, PORT2, ..."""
     return f"PORT{position or ''}"
 
 
 @dataclass(slots=True)
 class PortPicker:
-    """Picks free ports of an agent, each time the next higher ones, and then the lowest again.
+    """Picks the free ports of an agent in round-robin order.
 
-    So a port is not used again as soon as it is free, while clients may still connect to it. Agents
-    with the same host name and range count together, so that they seldom get the same port.
+    A port is therefore not reused right after it is freed, while clients may still connect to it.
+    Agents with the same host name and range share a position, so they rarely get the same port.
     """
 
     _last: dict[_Range, int] = field(default_factory=dict)
     """The port that was picked last, for each host name and range."""
 
     def pick(self, agent: AgentInfo, free: Resources, count: int) -> tuple[int, ...]:
-        """There must be so many."""
+        """Return `count` of the free ports. The caller ensures that there are enough."""
         if not count:
             return ()
         spans, last = _spans(free), self._last.get(_range_of(agent), 0)
@@ -56,7 +56,7 @@ class PortPicker:
         return picked
 
     def resume(self, agent: AgentInfo, last: int) -> None:
-        """Go on after the port that an earlier leader has picked last on this agent."""
+        """Continue after the last port that an earlier leader picked on this agent."""
         if last > self._last.get(_range_of(agent), 0):
             self._last[_range_of(agent)] = last
 

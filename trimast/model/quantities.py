@@ -1,4 +1,4 @@
-"""Amounts of resources that a role may use, or is sure to get."""
+"""Resource amounts for quota limits and guarantees."""
 
 from typing import Final
 
@@ -12,10 +12,10 @@ class Quantity(Value):
 
 
 class Quantities(Value):
-    """Unlike `Resources`, these tell none (`cpus:0`) from any amount (no `cpus`).
+    """Amounts that, unlike `Resources`, distinguish zero (`cpus:0`) from unset (no `cpus`).
 
     Attributes:
-        each: sorted by name; thousandths.
+        each: The amounts in thousandths, sorted by name.
     """
 
     each: tuple[Quantity, ...] = ()

@@ -12,7 +12,7 @@ class RefusalReason(StrEnum):
     FRAMEWORK_REMOVED = "framework_removed"
     FRAMEWORK_UNKNOWN = "framework_unknown"
     INTERNAL_ERROR = "internal_error"
-    """A bug of ours. The request must not be repeated."""
+    """A bug in Trimast. The request must not be retried."""
     INVALID = "invalid"
     JOB_EXISTS = "job_exists"
     JOB_UNKNOWN = "job_unknown"

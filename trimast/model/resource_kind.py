@@ -16,22 +16,20 @@ _MARKS: Final = frozenset("()[]{}:;,=%")
 
 
 class VolumeName(Value, order=True):
-    """
-    Attributes:
-        container_path: where it is mounted, below the sandbox.
-    """
+    """The id of a persistent volume, and its mount point relative to the sandbox."""
 
     persistence_id: str
     container_path: str
 
 
 class Kind(Value):
-    """
+    """A resource name together with its reservation and volume.
+
     Attributes:
-        role: for which it is reserved; "" if it is not reserved.
-        principal: of the framework that reserved it.
-        labels: of the reservation; other labels make another kind.
-        volume: the persistent volume on it.
+        role: The role for which it is reserved; "" if it is unreserved.
+        principal: The principal of the framework that reserved it.
+        labels: The labels of the reservation. Different labels make a different kind.
+        volume: The persistent volume on it.
     """
 
     name: str
@@ -55,15 +53,15 @@ class Kind(Value):
         return text
 
 
-def fault_of_resource_name(name: str) -> str | None:
-    """Why `name` cannot be the name of an unreserved resource; None if it can."""
+def validate_resource_name(name: str) -> str | None:
+    """Return an error if `name` is not a valid name of an unreserved resource, or None."""
     marks = sorted(_MARKS & set(name))
     return f"has {' '.join(marks)}, which a name must not contain" if marks else None
 
 
 @lru_cache(maxsize=8192)
 def kind_of(text: str) -> Kind:
-    """Reads what `Kind.text` makes."""
+    """Parse the format of `Kind.text`."""
     name, is_reserved, rest = text.partition("(")
     if not is_reserved:
         return Kind(name)
@@ -79,7 +77,7 @@ def kind_of(text: str) -> Kind:
 
 
 def is_plain(resources: Resources) -> bool:
-    """Whether nothing is reserved."""
+    """Return whether none of the resources is reserved."""
     for rows in (resources.scalars, resources.ranges, resources.sets):
         for row in rows:
             if _is_reserved(row[0]):
@@ -98,14 +96,14 @@ def kinds_in(resources: Resources) -> list[Kind]:
 
 
 def plain(resources: Resources) -> Resources:
-    """The same amounts without reservations and volumes."""
+    """Return the same amounts without reservations and volumes."""
     if is_plain(resources):
         return resources
     return rekeyed(resources, lambda kind: Kind(kind.name))
 
 
 def rekeyed(resources: Resources, change: Callable[[Kind], Kind]) -> Resources:
-    """The same amounts under other kinds; amounts of the same new kind are added."""
+    """Return the resources with `change` applied to each kind, merging equal kinds."""
     scalars: dict[str, int] = {}
     ranges: dict[str, tuple[Span, ...]] = {}
     sets: dict[str, tuple[str, ...]] = {}
@@ -122,7 +120,7 @@ def rekeyed(resources: Resources, change: Callable[[Kind], Kind]) -> Resources:
 
 
 def selected(resources: Resources, wanted: Callable[[Kind], bool]) -> Resources:
-    """The resources whose kind is wanted."""
+    """Return the resources whose kind satisfies `wanted`."""
     return Resources(
         tuple(row for row in resources.scalars if wanted(kind_of(row[0]))),
         tuple(row for row in resources.ranges if wanted(kind_of(row[0]))),
@@ -135,7 +133,7 @@ def reserved_part(resources: Resources) -> Resources:
 
 
 def reserved_amounts(resources: Resources) -> Iterator[tuple[str, Resources]]:
-    """What is reserved for each role: scalars, volumes included."""
+    """Yield each role with its reserved scalars, including volumes."""
     if is_plain(resources):
         return
     sums: dict[str, dict[str, int]] = {}
@@ -157,8 +155,7 @@ def only_volumes(resources: Resources) -> Resources:
 
 
 def visible_to(resources: Resources, role: str) -> Resources:
-    """Resources that a role may be offered: unreserved ones, and those reserved for it or for
-    a parent role."""
+    """Return the resources that are unreserved, or reserved for the role or an ancestor."""
     if is_plain(resources):
         return resources
     return selected(
@@ -168,7 +165,7 @@ def visible_to(resources: Resources, role: str) -> Resources:
 
 
 def volumes_in(resources: Resources) -> list[tuple[str, VolumeName]]:
-    """Persistent volumes, each with its role."""
+    """Return the persistent volumes, each with its role."""
     found: list[tuple[str, VolumeName]] = []
     for text, _ in resources.scalars:
         if _is_reserved(text):

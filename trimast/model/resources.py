@@ -35,7 +35,7 @@ class Resources(Value):
         ranges: Mapping[str, Iterable[Span]] | None = None,
         sets: Mapping[str, Iterable[str]] | None = None,
     ) -> Self:
-        """Normalises any amounts. Scalars are in thousandths."""
+        """Return normalised resources from arbitrary amounts. Scalars are in thousandths."""
         for name, milli in (scalars or {}).items():
             assert 0 <= milli <= SCALAR_MILLI_MAX, f"{name} is {milli} thousandths"
         spans = {name: _merged(given) for name, given in (ranges or {}).items()}
@@ -115,7 +115,7 @@ class Resources(Value):
         ) and all(set(items) <= set(sets.get(name, ())) for name, items in wanted.sets)
 
     def common(self, other: "Resources") -> "Resources":
-        """Of each resource, the smaller of the two amounts."""
+        """Return the intersection: the smaller of the two amounts of each resource."""
         if other.covers(self):
             return self
         ranges, sets = dict(other.ranges), dict(other.sets)
@@ -134,7 +134,7 @@ class Resources(Value):
         )
 
     def times(self, count: int) -> "Resources":
-        """So many times as much. Ranges and sets cannot be multiplied."""
+        """Return the resources multiplied by `count`. Ranges and sets cannot be multiplied."""
         if count == 1:
             return self
         assert not self.ranges
@@ -142,7 +142,7 @@ class Resources(Value):
         return Resources(tuple((name, milli * count) for name, milli in self.scalars))
 
     def times_covered(self, wanted: "Resources", most: int) -> int:
-        """How many times `wanted` fits, up to `most`."""
+        """Return how many times `wanted` fits, up to `most`."""
         if wanted.ranges or wanted.sets:
             return min(most, int(self.covers(wanted)))
         scalars = dict(self.scalars)
@@ -163,7 +163,7 @@ NOTHING: Final = Resources()
 
 
 def milli_text(milli: int) -> str:
-    """Formats thousandths as a decimal number: 1500 is "1.5", 2000 is "2"."""
+    """Format thousandths as a decimal number: 1500 is "1.5", 2000 is "2"."""
     whole, part = divmod(milli, 1000)
     return f"{whole}.{part:03}".rstrip("0") if part else str(whole)
 
@@ -176,7 +176,7 @@ def total_of(amounts: Iterable[Resources]) -> Resources:
 
 
 def total_scalars(amounts: Iterable[Resources]) -> Resources:
-    """Without ranges and sets. Much faster than `total_of`: there may be 10,000 agents."""
+    """Return the sum of the scalars only, which is much faster than `total_of`."""
     sums: dict[str, int] = {}
     for amount in amounts:
         for name, milli in amount.scalars:
@@ -197,7 +197,7 @@ def _joined(
 
 
 def _merged(spans: Iterable[Span]) -> tuple[Span, ...]:
-    """Sorted; spans that touch or overlap become one."""
+    """Return the spans sorted, with adjacent and overlapping ones merged."""
     merged: list[Span] = []
     for first, last in sorted(spans):
         assert 0 <= first <= last <= RANGE_END_MAX, f"range {first}-{last}"
@@ -215,7 +215,7 @@ def _spans_cover(spans: tuple[Span, ...], wanted: tuple[Span, ...]) -> bool:
 
 
 def _without(spans: tuple[Span, ...], taken: tuple[Span, ...]) -> Iterator[Span]:
-    """`spans` without `taken`; both are normalised."""
+    """Yield `spans` minus `taken`. Both must be normalised."""
     for first, last in spans:
         begin = first
         for taken_first, taken_last in taken:

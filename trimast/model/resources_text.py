@@ -6,10 +6,10 @@ from decimal import Decimal, InvalidOperation
 from typing import Final
 
 from trimast.model.quantities import NO_QUANTITIES, Quantities, Quantity
-from trimast.model.resource_kind import fault_of_resource_name
+from trimast.model.resource_kind import validate_resource_name
 from trimast.model.resources import RANGE_END_MAX, SCALAR_MILLI_MAX, Resources, Span
 
-_HOW = "write them like cpus:4;mem:8192;disk:10240;ports:[31000-32000]"
+_FORMAT_HINT = "write them like cpus:4;mem:8192;disk:10240;ports:[31000-32000]"
 _IN_MIB: Final = {"mem", "disk"}
 _UNITS: Final = "MGT"
 """Each is 1024 times the one before, as in Mesos."""
@@ -51,7 +51,7 @@ def quantities_from_text(text: str) -> Quantities:
 
 
 def scalar_milli_from_text(name: str, text: str) -> int:
-    """Thousandths of a decimal number, rounded to the nearest; refuses negative and huge ones.
+    """Parse a decimal number into rounded thousandths, rejecting negative and huge values.
 
     Memory and disk space are in MiB, unless `text` has a unit: `8GB` is 8192.
     """
@@ -68,15 +68,15 @@ def scalar_milli_from_text(name: str, text: str) -> int:
 
 
 def _amounts_in(text: str) -> Iterator[tuple[str, str]]:
-    """Names and amounts. Raises ValueError."""
+    """Yield the name and amount of each resource, or raise ValueError."""
     names: set[str] = set()
     for part in filter(None, (p.strip() for p in text.split(";"))):
         name, colon, amount = (piece.strip() for piece in part.partition(":"))
         if not (colon and name and amount):
-            raise ValueError(f"resource {part!r} has no name or no amount; {_HOW}")
-        fault = fault_of_resource_name(name)
-        if fault is not None:
-            raise ValueError(f"resource {name!r} {fault}; {_HOW}")
+            raise ValueError(f"resource {part!r} has no name or no amount; {_FORMAT_HINT}")
+        error = validate_resource_name(name)
+        if error is not None:
+            raise ValueError(f"resource {name!r} {error}; {_FORMAT_HINT}")
         if name in names:
             raise ValueError(f"resource {name!r} is named twice")
         names.add(name)
@@ -92,8 +92,8 @@ def _inside(name: str, text: str, opening: str, closing: str) -> list[str]:
 def _span(name: str, text: str) -> Span:
     match = re.fullmatch(r"(\d{1,19})\s*-\s*(\d{1,19})", text)
     if match is None:
-        raise ValueError(f"{name} has ranges like 31000-32000, not {text!r}")
+        raise ValueError(f"{name}: a range must look like 31000-32000, not {text!r}")
     first, last = int(match[1]), int(match[2])
     if not first <= last <= RANGE_END_MAX:
-        raise ValueError(f"{name}: a range ends where it begins or later: {text!r}")
+        raise ValueError(f"{name}: a range must not end before it begins: {text!r}")
     return first, last

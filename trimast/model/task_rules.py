@@ -10,19 +10,19 @@ from trimast.model.resource_kind import plain
 from trimast.model.task import TaskInfo, network_of
 
 
-def fault_of_task(task: TaskInfo) -> str | None:
-    """Why the combination is invalid; None if it is valid."""
+def validate_task_settings(task: TaskInfo) -> str | None:
+    """Return an error if the task's settings conflict with each other, or None."""
     health = None if task.health_check is None else task.health_check.check
     checks = [check for check in (task.check, health) if check is not None]
     if network_of(task) is Network.NONE and any(
         check.probe.kind is not ProbeKind.COMMAND for check in checks
     ):
         return "Task in a network of its own cannot be checked by HTTP or TCP from outside of it"
-    return _fault_of_ports(task)
+    return _validate_ports(task)
 
 
-def _fault_of_ports(task: TaskInfo) -> str | None:
-    """A port of the machine belongs to the task that has it among its resources."""
+def _validate_ports(task: TaskInfo) -> str | None:
+    """Return an error unless the task maps only host ports that it has as resources."""
     mappings = () if task.container is None else task.container.port_mappings
     if not mappings:
         return None

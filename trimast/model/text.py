@@ -8,10 +8,9 @@ from msgspec.structs import asdict
 
 
 def is_writable(text: str) -> bool:
-    """Whether the text can be written as UTF-8.
+    """Return whether the string can be encoded as UTF-8.
 
-    Python reads file names with other bytes, and JSON with half of a surrogate pair, as text that
-    cannot.
+    Undecodable file names, and JSON with a lone surrogate, produce strings that cannot.
     """
     try:
         text.encode()

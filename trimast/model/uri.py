@@ -8,8 +8,8 @@ from urllib.parse import urlsplit
 from trimast.model.value import Value
 
 SCHEMES: Final = ("http", "https", "file", "trimast")
-OF_JOBS: Final = "trimast:"
-"""The source of a file that the masters store. Its checksum says which."""
+STORED_FILE_URI: Final = "trimast:"
+"""The URI of a file that the masters store. Its checksum identifies the file."""
 URIS_MAX: Final = 256
 VALUE_CHARS_MAX: Final = 8 * 1024
 NAME_BYTES_MAX: Final = 255
@@ -40,14 +40,15 @@ _KIND_BY_ENDING: Final = {
 
 
 class Uri(Value):
-    """
+    """A file to fetch into the sandbox.
+
     Attributes:
-        value: http, https, file, `trimast:`, or the absolute path of a file. A fragment of the form
+        value: An http, https, file or `trimast:` URI, or an absolute path. A fragment of the form
             `#sha256=<hex>` or `#sha512=<hex>` is the expected checksum.
-        executable: gets execute permission and is not unpacked.
-        extract: unpack it if its name is that of an archive.
-        cache: keep it on the agent for other tasks.
-        output_file: path in the sandbox; "" is the last part of the value's path.
+        executable: Make the file executable, and do not extract it.
+        extract: Extract the file if it has the extension of an archive.
+        cache: Keep the file on the agent for other tasks.
+        output_file: The path in the sandbox; "" for the last component of the URI's path.
     """
 
     value: str
@@ -85,8 +86,8 @@ class Uri(Value):
         return _KIND_BY_ENDING[max(endings, key=len)]
 
 
-def fault_of_uri(uri: Uri) -> str | None:
-    """Why the URI is invalid on any agent; None if it is valid."""
+def validate_uri(uri: Uri) -> str | None:
+    """Return an error if the URI is invalid regardless of the agent, or None."""
     value = uri.value
     if not value:
         return "a uri must have a value"
@@ -106,18 +107,20 @@ def fault_of_uri(uri: Uri) -> str | None:
     except ValueError as error:
         return f"uri {shown(value)} cannot be read: {error}"
     if scheme == "trimast":
-        if uri.source != OF_JOBS or uri.checksum is None or uri.checksum[0] != "sha256":
-            return f"uri {shown(value)} must look like {OF_JOBS}#sha256=<hex>"
+        if uri.source != STORED_FILE_URI or uri.checksum is None or uri.checksum[0] != "sha256":
+            return f"uri {shown(value)} must look like {STORED_FILE_URI}#sha256=<hex>"
     elif scheme != "file" and not host:
         return f"uri {shown(value)} names no host"
     if scheme == "file" and host not in {None, "", "localhost"}:
         return f"uri {shown(value)} names a host; a file is one of the agent's own machine"
-    return _fault_of_checksum(value) or _fault_of_path(uri)
+    return _validate_checksum(value) or _validate_path(uri)
 
 
 def shown(value: str) -> str:
-    """The URI for logs and errors, which viewers see: shortened, and without a password and what is
-    behind the path, such as the signature of a link."""
+    """Return the URI shortened and redacted, for logs and errors that viewers can see.
+
+    The password, query and fragment are removed, since they may contain secrets.
+    """
     bare = re.split("[?#]", value, maxsplit=1)[0]
     value = value if bare == value else f"{bare}{value[len(bare)]}***"
     scheme, separator, rest = value.partition("://")
@@ -144,10 +147,10 @@ def _path_of(value: str) -> str:
         return ""
 
 
-def _fault_of_checksum(value: str) -> str | None:
+def _validate_checksum(value: str) -> str | None:
     name, separator, digits = value.partition("#")[2].partition("=")
     if not separator or not name.lower().startswith(("sha", "md5")):
-        return None  # Any other fragment is no checksum.
+        return None  # Other fragments are not checksums.
     if name not in _HEX_DIGITS:
         return f"uri {shown(value)} has a checksum {name[:20]!r}; sha256 and sha512 are supported"
     if re.fullmatch(f"[0-9a-fA-F]{{{_HEX_DIGITS[name]}}}", digits) is None:
@@ -155,7 +158,7 @@ def _fault_of_checksum(value: str) -> str | None:
     return None
 
 
-def _fault_of_path(uri: Uri) -> str | None:
+def _validate_path(uri: Uri) -> str | None:
     path = uri.path
     where = f"output_file {path[:200]!r}" if uri.output_file else f"uri {shown(uri.value)}"
     if not path:
@@ -166,7 +169,7 @@ def _fault_of_path(uri: Uri) -> str | None:
         if part in {"", ".", ".."}:
             return f"{where} must be a path below the sandbox, without {part!r} in it"
         if "\0" in part or len(part.encode(errors="surrogatepass")) > NAME_BYTES_MAX:
-            return f"{where} has a name that no file may have"
+            return f"{where} contains an invalid file name"
     if path in RESERVED_NAMES:
         return f"{where} must not be {path}, which is what the task itself writes"
     return None

@@ -4,10 +4,7 @@ from trimast.model.value import Value
 
 
 class HeldVolume(Value, order=True):
-    """
-    Attributes:
-        fence: log index of the CREATE. It tells volumes apart that had the same name.
-    """
+    """A volume on an agent. `fence`, the log index of its CREATE, distinguishes reused names."""
 
     role: str
     persistence_id: str
@@ -15,9 +12,10 @@ class HeldVolume(Value, order=True):
 
 
 class VolumeRecord(Value):
-    """
+    """A volume in the registry.
+
     Attributes:
-        is_doomed: destroyed, but its agent has not confirmed the removal yet.
+        is_doomed: It was destroyed, but its agent has not confirmed the removal yet.
     """
 
     volume: HeldVolume

@@ -33,7 +33,7 @@ from trimast.edge.wire.status_codec import (
 )
 from trimast.edge.wire.task_codec import task_info_to_proto
 from trimast.model.addresses import address_in
-from trimast.model.ids import ExecutorId, ExecutorKey, FrameworkId, TaskId, TaskKey, fault_of_id
+from trimast.model.ids import ExecutorId, ExecutorKey, FrameworkId, TaskId, TaskKey, validate_id
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
 
@@ -64,7 +64,7 @@ def check_call(call: executor_pb2.Call) -> None:
         ("framework", call.framework_id.value),
         ("executor", call.executor_id.value),
     ):
-        fault = fault_of_id(text)
+        fault = validate_id(text)
         if fault is not None:
             raise BadMessage(f"{what} id: {fault}")
     body = _BODIES.get(call.type)
@@ -185,7 +185,7 @@ def _check_status(call: executor_pb2.Call, status: mesos_pb2.TaskStatus) -> None
             f"Received Call from executor {executor_id} with invalid source, expecting "
             "'SOURCE_EXECUTOR'"
         )
-    fault = fault_of_id(status.task_id.value)
+    fault = validate_id(status.task_id.value)
     if fault is not None:
         raise BadMessage(f"task id: {fault}")
     state = _state(status)

@@ -21,7 +21,7 @@ from agent.edge.fetcher.sandbox_tree import Owner, SandboxTree
 from agent.edge.fetcher.stopping import Stop, run_stoppable
 from agent.edge.fetcher.unpacking import unpack
 from trimast.edge.content import ContentMissing
-from trimast.model.uri import OF_JOBS, Uri, shown
+from trimast.model.uri import STORED_FILE_URI, Uri, shown
 
 log = structlog.get_logger()
 
@@ -121,7 +121,7 @@ class Fetcher:
     async def _fill(self, uri: Uri, target: int) -> None:
         bytes_max = self._rules.bytes_max
         writer = CheckedWriter(target, bytes_max=bytes_max, checksum=uri.checksum)
-        if uri.source == OF_JOBS:
+        if uri.source == STORED_FILE_URI:
             await self._receive(uri, writer)
         elif uri.source.partition(":")[0].lower() in {"http", "https"}:
             await self._downloader.download(uri.source, writer)

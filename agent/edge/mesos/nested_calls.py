@@ -29,7 +29,7 @@ from trimast.edge.mesos.operator_calls import name_of
 from trimast.edge.wire.bad_message import BadMessage
 from trimast.edge.wire.command_codec import command_from_proto
 from trimast.model.access import Verb
-from trimast.model.ids import fault_of_id
+from trimast.model.ids import validate_id
 
 NO_SWITCHBOARD: Final = "I/O switchboard server was disabled for this container"
 """Clients recognise by this text that a task has no terminal."""
@@ -277,7 +277,7 @@ def _name_of(container_id: mesos_pb2.ContainerID) -> Name:
         raise Refusal(400, "Expecting 'container_id.parent' to be present")
     if container_id.parent.HasField("parent"):
         raise Refusal(400, "Nested containers cannot have containers of their own")
-    fault = fault_of_id(container_id.value)
+    fault = validate_id(container_id.value)
     if fault is None and len(container_id.value) > ID_CHARS_MAX:
         fault = f"it has more than {ID_CHARS_MAX} characters"
     if fault is not None:

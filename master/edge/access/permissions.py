@@ -42,7 +42,7 @@ def why_not_done(
             name, grant = principal.name, principal.grant
             why = why_not_changed(registry, event.command, name, grant)
             if why is None and grant is not None and isinstance(event.command, SubmitJob):
-                return grant.why_not_before_others(event.command.info.priority)
+                return grant.validate_priority(event.command.info.priority)
             job = _job_killed_in(event.command, registry)
             return why if why is not None or job is None else why_not_start(name, grant, job)
         case ev.PauseRequested():

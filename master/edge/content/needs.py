@@ -7,7 +7,7 @@ from typing import Final
 
 from master.registry.jobs.records import JobRecord
 from trimast.model.ids import JobName
-from trimast.model.uri import OF_JOBS
+from trimast.model.uri import STORED_FILE_URI
 
 JOBS_A_TURN: Final = 1_000
 
@@ -40,5 +40,5 @@ async def needs_of(jobs: Mapping[JobName, JobRecord]) -> Needs:
 def _content_of(job: JobRecord) -> Iterator[str]:
     for info in (job.info, *([] if job.good is None else [job.good.info])):
         for uri in info.template.command.uris:
-            if uri.source == OF_JOBS and uri.checksum is not None:
+            if uri.source == STORED_FILE_URI and uri.checksum is not None:
                 yield uri.checksum[1]

@@ -2,7 +2,7 @@
 
 from master.leader.state import LeaderState
 from master.registry.jobs.budget import JobBudget
-from trimast.model.access import FOR_OPERATORS, Grant
+from trimast.model.access import OPERATOR_RESERVE_DIVISOR, Grant
 
 
 def budget_for(state: LeaderState, grant: Grant | None) -> JobBudget:
@@ -14,6 +14,6 @@ def budget_for(state: LeaderState, grant: Grant | None) -> JobBudget:
     return JobBudget(
         settings.client_jobs_max,
         settings.client_job_bytes_max,
-        jobs - jobs // FOR_OPERATORS,
-        size - size // FOR_OPERATORS,
+        jobs - jobs // OPERATOR_RESERVE_DIVISOR,
+        size - size // OPERATOR_RESERVE_DIVISOR,
     )

@@ -10,7 +10,7 @@ from tests.trimast.jobs.test_client import leader
 from trimast.jobs import NeverStarts, submit
 from trimast.jobs.description import new_name
 from trimast.jobs.job import description
-from trimast.model.job_names import fault_of_job_name
+from trimast.model.job_names import validate_job_name
 from trimast.model.job_spec import ClientJobSpec
 
 
@@ -22,7 +22,7 @@ def test_a_job_is_named_after_its_program(command: str | list[str], stem: str) -
     name = new_name(command)
     assert name.startswith(f"{stem}-")
     assert name != new_name(command)
-    assert fault_of_job_name(name) is None
+    assert validate_job_name(name) is None
 
 
 def test_fields_are_passed_on() -> None:

@@ -45,10 +45,10 @@ def test_roles_and_users_can_be_limited(
 
 
 def test_jobs_of_developers_do_not_come_before_others_unless_they_may() -> None:
-    assert Grant(Level.DEVELOPER).why_not_before_others(0) is None
-    assert Grant(Level.DEVELOPER, priority_max=10).why_not_before_others(10) is None
-    assert Grant(Level.OPERATOR).why_not_before_others(100) is None
-    why = Grant(Level.DEVELOPER, priority_max=10).why_not_before_others(11)
+    assert Grant(Level.DEVELOPER).validate_priority(0) is None
+    assert Grant(Level.DEVELOPER, priority_max=10).validate_priority(10) is None
+    assert Grant(Level.OPERATOR).validate_priority(100) is None
+    why = Grant(Level.DEVELOPER, priority_max=10).validate_priority(11)
     assert why is not None
     assert why.startswith("priority: 11 is more than 10, which is allowed; ")
 

@@ -2,7 +2,13 @@
 
 import pytest
 
-from trimast.model.addresses import address_in, check_origins, ip_and_port, is_loopback, origin_of
+from trimast.model.addresses import (
+    address_in,
+    check_origins,
+    is_loopback,
+    origin_of,
+    parse_ip_and_port,
+)
 
 
 @pytest.mark.parametrize(
@@ -62,10 +68,10 @@ def test_origins_in_settings_must_have_that_form() -> None:
     ],
 )
 def test_an_address_may_have_a_port(text: str, found: tuple[str, int]) -> None:
-    assert ip_and_port("dns_forward", text, 53) == found
+    assert parse_ip_and_port("dns_forward", text, 53) == found
 
 
 def test_names_are_no_addresses() -> None:
     for wrong in ("dns.example", "dns.example:53", "10.0.0.2:", "10.0.0.2:0", "10.0.0.2:x", ":53"):
         with pytest.raises(ValueError, match="dns_forward must be like"):
-            ip_and_port("dns_forward", wrong, 53)
+            parse_ip_and_port("dns_forward", wrong, 53)

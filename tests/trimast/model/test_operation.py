@@ -1,7 +1,7 @@
 import pytest
 
 from trimast.framework.reserving import create_volume, destroy_volumes, reserve, unreserve
-from trimast.model.operation import Operation, OperationKind, fault_of_operation
+from trimast.model.operation import Operation, OperationKind, validate_operation
 from trimast.model.resource_kind import plain
 from trimast.model.resources import NOTHING, Resources
 
@@ -14,7 +14,7 @@ ALL = [RESERVE, CREATE, unreserve(RESERVE.resources), destroy_volumes(CREATE.res
 def test_operations_do_not_change_the_total(operation: Operation) -> None:
     assert plain(operation.consumed) == plain(operation.converted)
     assert operation.consumed != operation.converted
-    assert fault_of_operation(operation) is None
+    assert validate_operation(operation) is None
 
 
 def test_operations_can_be_reversed() -> None:
@@ -46,4 +46,4 @@ def test_operations_can_be_reversed() -> None:
 def test_impossible_operations_are_refused_with_the_reason(
     operation: Operation, fault: str
 ) -> None:
-    assert fault in (fault_of_operation(operation) or "")
+    assert fault in (validate_operation(operation) or "")

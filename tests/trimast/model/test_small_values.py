@@ -6,20 +6,20 @@ import pytest
 
 from trimast.model.attributes import Attribute, attributes_from_text
 from trimast.model.backoff import retry_delay_ms
-from trimast.model.ids import FrameworkId, TaskId, fault_of_id
+from trimast.model.ids import FrameworkId, TaskId, validate_id
 from trimast.model.inventory import HeldTask, inventory_digest
 
 
 @pytest.mark.parametrize("text", ["a", "task-1", "ünï.côde", "x" * 255, "a b"])
 def test_valid_ids_are_accepted(text: str) -> None:
-    assert fault_of_id(text) is None
+    assert validate_id(text) is None
 
 
 @pytest.mark.parametrize(
     "text", ["", ".", "..", "a/b", "a\\b", "a\nb", "a\0", "\x1b[0m", "x" * 256]
 )
 def test_invalid_ids_are_refused(text: str) -> None:
-    assert fault_of_id(text) is not None
+    assert validate_id(text) is not None
 
 
 def test_attributes_are_parsed_from_text() -> None:

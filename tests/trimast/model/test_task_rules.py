@@ -8,7 +8,7 @@ from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo, Network, PortMapping
 from trimast.model.task import TaskInfo
-from trimast.model.task_rules import fault_of_task
+from trimast.model.task_rules import validate_task_settings
 
 ALONE = command_task("t", "true", container=ContainerInfo(network=Network.NONE))
 ALONE_WITH_IMAGE = replace(
@@ -21,7 +21,7 @@ BY_COMMAND = Check(Probe(ProbeKind.COMMAND, CommandInfo("true")))
 @pytest.mark.parametrize("task", [ALONE, ALONE_WITH_IMAGE])
 def test_checks_by_http_and_tcp_need_a_network(task: TaskInfo) -> None:
     for checked in (replace(task, check=BY_TCP), replace(task, health_check=HealthCheck(BY_TCP))):
-        fault = fault_of_task(checked)
+        fault = validate_task_settings(checked)
         assert fault is not None
         assert "cannot be checked by HTTP or TCP" in fault
 
@@ -36,7 +36,7 @@ def test_checks_by_http_and_tcp_need_a_network(task: TaskInfo) -> None:
     ],
 )
 def test_other_combinations_are_accepted(task: TaskInfo) -> None:
-    assert fault_of_task(task) is None
+    assert validate_task_settings(task) is None
 
 
 @pytest.mark.parametrize(
@@ -52,5 +52,5 @@ def test_only_own_ports_can_be_mapped(
     network: Network, ports: list[PortMapping], fault: str | None
 ) -> None:
     container = ContainerInfo(network=network, port_mappings=tuple(ports))
-    found = fault_of_task(command_task("t", "true", ports=[31_000], container=container))
+    found = validate_task_settings(command_task("t", "true", ports=[31_000], container=container))
     assert found == fault if fault is None else fault in (found or "")

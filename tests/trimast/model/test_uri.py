@@ -1,6 +1,6 @@
 import pytest
 
-from trimast.model.uri import ArchiveKind, Uri, fault_of_uri, shown
+from trimast.model.uri import ArchiveKind, Uri, shown, validate_uri
 
 DIGEST = "0123456789ABCDEF" * 4
 
@@ -16,7 +16,7 @@ DIGEST = "0123456789ABCDEF" * 4
     ],
 )
 def test_the_file_name_follows_from_the_uri_unless_it_is_given(uri: Uri, path: str) -> None:
-    assert (fault_of_uri(uri), uri.path) == (None, path)
+    assert (validate_uri(uri), uri.path) == (None, path)
 
 
 @pytest.mark.parametrize(
@@ -45,7 +45,7 @@ def test_the_file_name_follows_from_the_uri_unless_it_is_given(uri: Uri, path: s
     ],
 )
 def test_unsupported_uris_are_refused_with_the_reason(uri: Uri, fault: str) -> None:
-    assert fault in (fault_of_uri(uri) or "")
+    assert fault in (validate_uri(uri) or "")
 
 
 @pytest.mark.parametrize(

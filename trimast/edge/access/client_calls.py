@@ -10,7 +10,7 @@ from aiohttp import web
 from trimast.edge.access.access_log import note_refused
 from trimast.edge.access.principal import Principal, current_principal
 from trimast.edge.http_server import json_error
-from trimast.model.access import FOR_OPERATORS
+from trimast.model.access import OPERATOR_RESERVE_DIVISOR
 
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
@@ -76,4 +76,4 @@ def is_limited(principal: Principal) -> bool:
 
 def part_for(principal: Principal, limit: int) -> int:
     """How much of a limit for all clients this one can use; the rest is for operators."""
-    return limit - limit // FOR_OPERATORS if is_limited(principal) else limit
+    return limit - limit // OPERATOR_RESERVE_DIVISOR if is_limited(principal) else limit

@@ -5,7 +5,7 @@ from sys import intern
 from protos.mesos.v1 import mesos_pb2
 from trimast.edge.wire.bad_message import BadMessage
 from trimast.edge.wire.uri_codec import uri_to_proto, uris_from_proto
-from trimast.model.arguments import fault_of_argument
+from trimast.model.arguments import validate_argument
 from trimast.model.command import CommandInfo
 
 
@@ -21,10 +21,10 @@ def command_from_proto(
     value, arguments = message.value, tuple(message.arguments)
     environment = tuple(map(_variable, message.environment.variables))
     for text in (value, *arguments):
-        if fault := fault_of_argument(text):
+        if fault := validate_argument(text):
             raise BadMessage(f"{whose}'s command has an argument that {fault}")
     for name, text in environment:
-        if fault := fault_of_argument(f"{name}={text}"):
+        if fault := validate_argument(f"{name}={text}"):
             raise BadMessage(f"{whose}'s command has a variable {name!r} that {fault}")
     return CommandInfo(
         value=value,

@@ -9,7 +9,7 @@ from trimast.edge.wire.labels_codec import labels_from_proto, labels_to_proto
 from trimast.edge.wire.resources_codec import resources_from_proto, resources_to_proto
 from trimast.model.container import ContainerInfo
 from trimast.model.executor import ExecutorInfo, ExecutorKind
-from trimast.model.ids import ExecutorId, FrameworkId, fault_of_id
+from trimast.model.ids import ExecutorId, FrameworkId, validate_id
 
 _MS_IN_NS = 1_000_000
 _Type = mesos_pb2.ExecutorInfo
@@ -22,7 +22,7 @@ def executor_info_from_proto(message: mesos_pb2.ExecutorInfo) -> ExecutorInfo:
     Raises:
         BadMessage: with the error text of Mesos, if it has one.
     """
-    fault = fault_of_id(message.executor_id.value)
+    fault = validate_id(message.executor_id.value)
     if fault is not None:
         raise BadMessage(f"Executor has invalid ID: {fault}")
     kind = _KIND_FROM_PROTO.get(message.type) if message.HasField("type") else ExecutorKind.CUSTOM

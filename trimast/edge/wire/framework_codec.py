@@ -5,7 +5,7 @@ import math
 from protos.mesos.v1 import mesos_pb2
 from trimast.edge.wire.bad_message import BadMessage
 from trimast.edge.wire.labels_codec import labels_from_proto, labels_to_proto
-from trimast.model.framework import DEFAULT_ROLE, FrameworkInfo, fault_of_role
+from trimast.model.framework import DEFAULT_ROLE, FrameworkInfo, validate_role
 
 _FAILOVER_TIMEOUT_S_MAX = 366 * 24 * 60 * 60
 """Longer ones are shortened: frameworks send the largest integer to say "for ever"."""
@@ -72,7 +72,7 @@ def _roles(message: mesos_pb2.FrameworkInfo, is_multi_role: bool) -> tuple[str, 
     if len(set(roles)) != len(roles):
         raise BadMessage("'FrameworkInfo.roles' names a role twice")
     for role in roles:
-        fault = fault_of_role(role)
+        fault = validate_role(role)
         if fault is not None:
             raise BadMessage(f"role {role!r} {fault}")
     return roles

@@ -6,8 +6,8 @@ from typing import Final
 from protos.mesos.v1 import mesos_pb2
 from trimast.edge.wire.bad_message import BadMessage
 from trimast.edge.wire.resources_codec import resources_from_proto, resources_to_proto
-from trimast.model.ids import OperationId, fault_of_id
-from trimast.model.operation import Operation, OperationKind, fault_of_operation
+from trimast.model.ids import OperationId, validate_id
+from trimast.model.operation import Operation, OperationKind, validate_operation
 
 _Message = mesos_pb2.Offer.Operation
 _FROM_NUMBER: Final = {
@@ -76,14 +76,14 @@ def operation_from_number(
 def _id_of(message: _Message) -> OperationId | None:
     if not message.HasField("id"):
         return None
-    fault = fault_of_id(message.id.value)
+    fault = validate_id(message.id.value)
     if fault is not None:
         raise BadMessage(f"Operation has invalid ID: {fault}")
     return OperationId(message.id.value)
 
 
 def _checked(operation: Operation) -> Operation:
-    fault = fault_of_operation(operation)
+    fault = validate_operation(operation)
     if fault is not None:
         raise BadMessage(fault)
     return operation

@@ -10,7 +10,7 @@ from protos.mesos.v1 import mesos_pb2
 from trimast.edge.wire.bad_message import BadMessage
 from trimast.edge.wire.labels_codec import labels_from_proto, labels_to_proto
 from trimast.model.framework import DEFAULT_ROLE
-from trimast.model.resource_kind import Kind, VolumeName, fault_of_resource_name, kind_of
+from trimast.model.resource_kind import Kind, VolumeName, kind_of, validate_resource_name
 
 _DYNAMIC: Final = mesos_pb2.Resource.ReservationInfo.DYNAMIC
 RESERVATION_CHARS_MAX: Final = 10_000
@@ -20,7 +20,7 @@ _KNOWN_OF_DISK: Final = {"persistence", "volume"}
 
 def kind_from_proto(message: mesos_pb2.Resource) -> Kind:
     """Raises BadMessage."""
-    fault = fault_of_resource_name(message.name)
+    fault = validate_resource_name(message.name)
     if fault is not None:
         raise BadMessage(f"resource {message.name!r} {fault}")
     volume = _volume(message) if message.HasField("disk") else None

@@ -18,7 +18,7 @@ from trimast.edge.wire.labels_codec import labels_from_proto, labels_to_proto
 from trimast.edge.wire.limits_codec import limits_from_proto, limits_to_proto
 from trimast.edge.wire.resources_codec import resources_from_proto, resources_to_proto
 from trimast.model.container import ContainerInfo
-from trimast.model.ids import AgentId, TaskId, fault_of_id
+from trimast.model.ids import AgentId, TaskId, validate_id
 from trimast.model.task import NO_COMMAND, TaskInfo
 
 COMMAND_OR_EXECUTOR = (
@@ -34,7 +34,7 @@ def task_info_from_proto(message: mesos_pb2.TaskInfo) -> TaskInfo:
     Raises:
         BadMessage: with the error text of Mesos, if it has one.
     """
-    fault = fault_of_id(message.task_id.value)
+    fault = validate_id(message.task_id.value)
     if fault is not None:
         raise BadMessage(f"Task has invalid ID: {fault}")
     is_custom = message.HasField("executor") and message.executor.type != _DEFAULT

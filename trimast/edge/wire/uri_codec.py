@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from protos.mesos.v1 import mesos_pb2
 from trimast.edge.wire.bad_message import BadMessage
-from trimast.model.uri import URIS_MAX, Uri, fault_of_uri
+from trimast.model.uri import URIS_MAX, Uri, validate_uri
 
 
 def uris_from_proto(messages: Iterable[mesos_pb2.CommandInfo.URI]) -> tuple[Uri, ...]:
@@ -13,7 +13,7 @@ def uris_from_proto(messages: Iterable[mesos_pb2.CommandInfo.URI]) -> tuple[Uri,
     if len(uris) > URIS_MAX:
         raise BadMessage(f"Task's command has {len(uris)} uris; {URIS_MAX} are allowed")
     for uri in uris:
-        fault = fault_of_uri(uri)
+        fault = validate_uri(uri)
         if fault is not None:
             raise BadMessage(f"Task's command: {fault}")
     return uris

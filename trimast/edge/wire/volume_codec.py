@@ -2,7 +2,7 @@
 
 from protos.trimast.v1 import agent_link_pb2
 from trimast.edge.wire.bad_message import BadMessage
-from trimast.model.ids import fault_of_id
+from trimast.model.ids import validate_id
 from trimast.model.volume import HeldVolume, VolumeRecord
 
 
@@ -14,11 +14,11 @@ def held_volume_to_proto(volume: HeldVolume) -> agent_link_pb2.HeldVolume:
 
 def held_volume_from_proto(message: agent_link_pb2.HeldVolume) -> HeldVolume:
     """Raises BadMessage."""
-    fault = fault_of_id(message.persistence_id)
+    fault = validate_id(message.persistence_id)
     if fault is not None:
         raise BadMessage(f"persistence id: {fault}")
     # It becomes the name of a directory, with slashes replaced by spaces.
-    fault = fault_of_id(message.role.replace("/", " "))
+    fault = validate_id(message.role.replace("/", " "))
     if fault is not None:
         raise BadMessage(f"role of a volume: {fault}")
     return HeldVolume(message.role, message.persistence_id, message.fence)

@@ -12,7 +12,7 @@ from master.edge.openapi.job_description import JOB_SCHEMAS
 from master.edge.openapi.schemas import Schema
 from trimast.model.durations import duration_ms
 from trimast.model.job import JobInfo
-from trimast.model.job_names import fault_of_job_name
+from trimast.model.job_names import validate_job_name
 from trimast.model.job_text import job_from_fields
 
 TABLES: Final[Mapping[str, tuple[Schema, Mapping[str, Any]]]] = {
@@ -107,4 +107,4 @@ def test_durations_have_the_described_form(text: str) -> None:
 @example("build@feature")
 @example("nightly@2026-11-23T01:30Z")
 def test_names_have_the_described_form(name: str) -> None:
-    assert (re.search(NAME, name) is not None) == (fault_of_job_name(name) is None)
+    assert (re.search(NAME, name) is not None) == (validate_job_name(name) is None)
