@@ -74,7 +74,7 @@ from trimast.edge.metrics_page import add_metrics_page, new_registry
 from trimast.edge.open_files import allow_many_open_files, share_open_files
 from trimast.edge.ready_file import write_ready_file
 from trimast.edge.systemd_notify import SystemdNotify
-from trimast.edge.turns import Turns
+from trimast.edge.turns import Throttle
 from trimast.edge.zookeeper.server import ZooKeeperServer
 from trimast.model.agent_link import Order
 from trimast.model.ids import MasterId
@@ -119,9 +119,9 @@ async def run_master(config: MasterConfig) -> None:
     registry_log.launched = access.launch_log.note_launch
     registry_log.before_snapshot = access.before_snapshot
     metrics = MasterMetrics(prometheus, registry_log.state)
-    turns = Turns()
-    links: Streams[Order] = Streams(turns)
-    streams: Streams[StreamEffect] = Streams(turns)
+    throttle = Throttle()
+    links: Streams[Order] = Streams(throttle)
+    streams: Streams[StreamEffect] = Streams(throttle)
     registry_log.failed = lambda where: metrics.internal_errors.labels(where).inc()
     leadership = Leadership(own_id, config.cluster, registry_log, config.leader_settings, metrics)
     registry_log.request_failed = leadership.refused_requests.add
@@ -247,7 +247,7 @@ async def run_master(config: MasterConfig) -> None:
         local_dir=config.local_dir,
         identity=access.identity,
     ).mount(app)
-    forwarding = CallForwarding(leader_check, limits, turns, prometheus)
+    forwarding = CallForwarding(leader_check, limits, throttle, prometheus)
     on_epoch.append(forwarding.leader_changed)
     MesosEndpoints(
         leader_check,
@@ -258,10 +258,10 @@ async def run_master(config: MasterConfig) -> None:
         metrics,
         prometheus,
         limits,
-        turns,
+        throttle,
         forwarding,
     ).mount(app)
-    zookeeper = ZooKeeperServer(access.users, turns, prometheus)
+    zookeeper = ZooKeeperServer(access.users, throttle, prometheus)
     publishing = LeaderPublishing(leader_check, registry_log.state, zookeeper)
     on_epoch.append(publishing.epoch_begun)
     http = HttpServer(

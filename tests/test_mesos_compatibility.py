@@ -27,7 +27,7 @@ from master.registry.state import RegistryState
 from protos.mesos.v1.master import master_pb2
 from protos.mesos.v1.scheduler import scheduler_pb2
 from replication.membership import BLANK
-from trimast.edge.turns import Turns
+from trimast.edge.turns import Throttle
 from trimast.edge.wire.bad_message import BadMessage
 from trimast.model.ids import MasterId
 
@@ -111,8 +111,8 @@ async def mounted() -> set[str]:
         MasterMetrics(prometheus, RegistryState()),
         prometheus,
         nobody,
-        Turns(),
-        CallForwarding(leader_check, nobody, Turns(), prometheus),
+        Throttle(),
+        CallForwarding(leader_check, nobody, Throttle(), prometheus),
     ).mount(app)
     add_health_page(app, leader_check, nobody)
     paths = {resource.canonical for resource in app.router.resources()}

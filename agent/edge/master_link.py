@@ -182,7 +182,7 @@ class MasterLink:
             async for message in messages:
                 if not epoch:
                     # Now that the other side has spoken, the kernel knows who holds the connection.
-                    why = self._finder.why_not_trusted(address, is_connected=True)
+                    why = self._finder.validate_port_owner(address, is_connected=True)
                     if why is not None:
                         return f"{address} {why}"
                 heartbeats.received()

@@ -7,7 +7,7 @@ from contextlib import aclosing
 from typing import Generic, TypeVar
 
 from master.edge.outbox import Outbox
-from trimast.edge.turns import Turns
+from trimast.edge.turns import Throttle
 
 OutT = TypeVar("OutT")
 InT = TypeVar("InT")
@@ -24,8 +24,8 @@ class Streams(Generic[OutT]):
         turns: shared by all streams, so that a thousand of them do not block the event loop.
     """
 
-    def __init__(self, turns: Turns | None = None) -> None:
-        self._turns = turns or Turns()
+    def __init__(self, throttle: Throttle | None = None) -> None:
+        self._throttle = throttle or Throttle()
         self._outboxes: dict[int, Outbox[OutT]] = {}
         self._numbers = itertools.count(1)
 
@@ -70,7 +70,7 @@ class Streams(Generic[OutT]):
     async def _empty(self, number: int, outbox: Outbox[OutT]) -> AsyncGenerator[list[OutT], None]:
         try:
             async for batch in outbox.batches():
-                await self._turns.mine()
+                await self._throttle.acquire()
                 yield batch
             if outbox.overflowed:
                 raise SlowReader
@@ -110,7 +110,7 @@ class Streams(Generic[OutT]):
     ) -> None:
         try:
             async for request in requests:
-                await self._turns.mine()
+                await self._throttle.acquire()
                 on_request(request)
         finally:
             outbox.close()

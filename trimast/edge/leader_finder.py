@@ -275,7 +275,7 @@ class LeaderFinder:
         return max(leaders, key=lambda leader: leader.epoch, default=None)
 
     async def _ask(self, address: str, timeout_s: float) -> cluster_pb2.WhoLeadsReply | None:
-        why = self.why_not_trusted(address, is_connected=False)
+        why = self.validate_port_owner(address, is_connected=False)
         if why is not None:
             self._answers[address] = Answer(AnswerKind.FAILS, why)
             return None
@@ -295,11 +295,11 @@ class LeaderFinder:
         self._answers[address] = Answer(AnswerKind.SERVES, _told(reply))
         return reply
 
-    def why_not_trusted(self, address: str, *, is_connected: bool) -> str | None:
-        """See `PortOwners.why_not_trusted`."""
+    def validate_port_owner(self, address: str, *, is_connected: bool) -> str | None:
+        """See `PortOwners.validate_port_owner`."""
         if self._port_owners is None:
             return None
-        return self._port_owners.why_not_trusted(address, is_connected=is_connected)
+        return self._port_owners.validate_port_owner(address, is_connected=is_connected)
 
     def _is_cut_off(self) -> bool:
         """Whether the leader named by the masters has not answered this process for long."""

@@ -24,7 +24,7 @@ class PortOwners:
         self._trusted = served_uids(allow_users)
         self._owners = ConnectionOwners()
 
-    def why_not_trusted(self, address: str, *, is_connected: bool) -> str | None:
+    def validate_port_owner(self, address: str, *, is_connected: bool) -> str | None:
         """The other user who listens there; None if there is none or it is not a loopback address.
 
         Args:

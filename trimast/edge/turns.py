@@ -13,7 +13,7 @@ SLICE_S: Final = 0.005
 _TOGETHER: Final = 4
 
 
-class Turns:
+class Throttle:
     """First come, first served.
 
     Args:
@@ -25,7 +25,7 @@ class Turns:
         self._waiting: deque[asyncio.Future[None]] = deque()
         self._began_s: float | None = None
 
-    async def mine(self) -> None:
+    async def acquire(self) -> None:
         """Wait until a small piece of work may run."""
         if self._began_s is None:
             self._begin_turn()

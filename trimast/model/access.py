@@ -89,7 +89,7 @@ class Grant(Value):
         """Whether the user may control everyone's work. Per-user limits do not apply then."""
         return self.extent(Verb.CONTROL) is Extent.ALL
 
-    def why_not_run(self, role: str, users: Iterable[str]) -> str | None:
+    def validate_run(self, role: str, users: Iterable[str]) -> str | None:
         """Return an error if this role or one of these Unix users is not allowed, or None."""
         if self.roles and not any(fnmatchcase(role, pattern) for pattern in self.roles):
             return f"role {role!r} is not among the allowed ones: {', '.join(self.roles)}"
@@ -114,7 +114,7 @@ class Grant(Value):
 
         For a pattern such as `team/*`, this is the role with the user's own name.
         """
-        if self.why_not_run(DEFAULT_ROLE, self.users) is None:
+        if self.validate_run(DEFAULT_ROLE, self.users) is None:
             return DEFAULT_ROLE
         own = (f"{role[:-1]}{client}" if role.endswith("/*") else role for role in self.roles)
         return next((role for role in own if not _WILDCARDS & set(role)), DEFAULT_ROLE)
@@ -127,7 +127,9 @@ other users have exhausted the rest.
 """
 
 
-def why_not(client: str, grant: Grant | None, verb: Verb, owner: str | None = None) -> str | None:
+def validate_permission(
+    client: str, grant: Grant | None, verb: Verb, owner: str | None = None
+) -> str | None:
     """Return an error if the user may not perform this action, or None.
 
     Args:
@@ -147,11 +149,11 @@ def why_not(client: str, grant: Grant | None, verb: Verb, owner: str | None = No
     )
 
 
-def why_not_run(client: str, grant: Grant | None, role: str, users: Iterable[str]) -> str | None:
+def validate_run(client: str, grant: Grant | None, role: str, users: Iterable[str]) -> str | None:
     """Return an error if the user may not run work in this role as these Unix users, or None."""
     if grant is None:
-        return why_not(client, grant, Verb.RUN)
-    why = grant.why_not_run(role, users)
+        return validate_permission(client, grant, Verb.RUN)
+    why = grant.validate_run(role, users)
     return None if why is None else f"{client}: {why}"
 
 

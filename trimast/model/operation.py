@@ -73,9 +73,9 @@ def validate_operation(operation: Operation) -> str | None:
         volumes = [kind.text for kind in kinds if kind.volume is not None]
         return f"{name} names {volumes[0]}, which is a persistent volume" if volumes else None
     for kind in kinds:
-        fault = _validate_volume(kind)
-        if fault is not None:
-            return f"{name} names {kind.text}, {fault}"
+        error = _validate_volume(kind)
+        if error is not None:
+            return f"{name} names {kind.text}, {error}"
     names = [(kind.role, kind.volume.persistence_id) for kind in kinds if kind.volume is not None]
     if len(set(names)) < len(names):
         return f"{name} names a persistence ID twice"
@@ -99,11 +99,11 @@ def _validate_volume(kind: Kind) -> str | None:
         return "which is not a persistent volume"
     if kind.name != "disk":
         return "but only disk can be a persistent volume"
-    fault = validate_id(kind.volume.persistence_id)
-    if fault is not None:
+    error = validate_id(kind.volume.persistence_id)
+    if error is not None:
         return f"whose persistence ID is invalid: {error}"
-    fault = validate_container_path(kind.volume.container_path)
-    return None if fault is None else f"but a container_path {fault}"
+    error = validate_container_path(kind.volume.container_path)
+    return None if error is None else f"but a container_path {error}"
 
 
 def _unreserved(kind: Kind) -> Kind:

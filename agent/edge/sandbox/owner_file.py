@@ -42,9 +42,9 @@ def remove_owner(sandbox: Path) -> None:
 def why_not_read(sandbox: Path) -> str | None:
     """Why the client of this request may not read the files; None if it may."""
     principal = current_principal()
-    if principal.why_not(Verb.LOGS) is None:
+    if principal.validate_permission(Verb.LOGS) is None:
         return None  # It may read all files.
-    return principal.why_not(Verb.LOGS, owner_of(sandbox))
+    return principal.validate_permission(Verb.LOGS, owner_of(sandbox))
 
 
 def _beside(sandbox: Path) -> str:

@@ -13,7 +13,7 @@ from protos.mesos.v1.scheduler import scheduler_pb2
 from trimast.edge.access.access_log import note_refused
 from trimast.edge.access.principal import Principal, current_principal
 from trimast.edge.wire.bad_message import BadMessage
-from trimast.model.access import why_not_run
+from trimast.model.access import validate_run
 from trimast.model.framework import DEFAULT_ROLE
 
 _Call: Final = scheduler_pb2.Call
@@ -36,7 +36,7 @@ def check_framework(principal: Principal, call: scheduler_pb2.Call) -> None:
     elif not users:
         return
     for role in roles:
-        why = why_not_run(principal.name, grant, role, users)
+        why = validate_run(principal.name, grant, role, users)
         if why is not None:
             note_refused_call(call, why)
             raise BadMessage(why)

@@ -237,7 +237,7 @@ class MasterAccess:
         """TLS checks a certificate only once, and streams may be open for months."""
         for task, shown in list(self._open.items()):
             assert self._identifier is not None
-            why = self._identifier.why_ended(*shown)
+            why = self._identifier.validate_connection(*shown)
             if why is not None:
                 log.warning("call_ended", why=why)
                 task.cancel()

@@ -80,4 +80,8 @@ def why_not_called(method: str, principal: Principal) -> str | None:
             return None
         return f"{principal.name} is no agent or master"
     verb = VERBS.get(method)
-    return "no permission allows this method" if verb is None else principal.why_never(verb)
+    return (
+        "no permission allows this method"
+        if verb is None
+        else principal.validate_any_permission(verb)
+    )

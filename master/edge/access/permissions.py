@@ -47,13 +47,13 @@ def why_not_done(
             return why if why is not None or job is None else why_not_start(name, grant, job)
         case ev.PauseRequested():
             owner = owner_of_task(registry, event.framework_id, event.task_id)
-            return principal.why_not(Verb.CONTROL, owner)
+            return principal.validate_permission(Verb.CONTROL, owner)
         case ev.ConversionRequested():
-            return principal.why_not(Verb.CONTROL)
+            return principal.validate_permission(Verb.CONTROL)
         case ev.CommandRequested() if isinstance(event.command, _OF_THE_CLUSTER):
-            return principal.why_not(Verb.OPERATE)
+            return principal.validate_permission(Verb.OPERATE)
         case _:
-            return principal.why_not(Verb.ADMIN)
+            return principal.validate_permission(Verb.ADMIN)
 
 
 def _job_killed_in(command: Command, registry: RegistryState) -> JobRecord | None:

@@ -30,7 +30,7 @@ from trimast.edge.clock import wall_ms
 from trimast.edge.mesos.facts import MASTER
 from trimast.edge.mesos.process_pages import add_process_pages
 from trimast.edge.mesos.rendering import Renderer
-from trimast.edge.turns import Turns
+from trimast.edge.turns import Throttle
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +43,7 @@ class MesosEndpoints:
     metrics: MasterMetrics
     prometheus: CollectorRegistry
     limits: CallLimits
-    turns: Turns
+    throttle: Throttle
     forwarding: CallForwarding
 
     def mount(self, app: web.Application) -> None:
@@ -56,7 +56,7 @@ class MesosEndpoints:
             self.streams,
             self.operator_requests,
             self.metrics.called,
-            self.turns,
+            self.throttle,
             self.limits,
             self.forwarding,
         ).mount(app)
@@ -65,7 +65,7 @@ class MesosEndpoints:
             renderer,
             description,
             self._metrics,
-            OperatorStream(leader_check, renderer, self.watch, self.turns),
+            OperatorStream(leader_check, renderer, self.watch, self.throttle),
             commands,
             self.metrics.called,
         ).mount(app)

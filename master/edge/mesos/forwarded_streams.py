@@ -11,7 +11,7 @@ from master.edge.mesos.live_stream import LiveStream
 from master.edge.streams import SlowReader
 from trimast.edge.http_chunks import whole_chunks
 from trimast.edge.slicing import rest
-from trimast.edge.turns import Turns
+from trimast.edge.turns import Throttle
 
 log = structlog.get_logger()
 
@@ -27,8 +27,8 @@ class ForwardedStreams:
         turns: shared with other streams.
     """
 
-    def __init__(self, turns: Turns, registry: CollectorRegistry) -> None:
-        self._turns = turns
+    def __init__(self, throttle: Throttle, registry: CollectorRegistry) -> None:
+        self._throttle = throttle
         self._leaders: dict[aiohttp.ClientResponse, str] = {}
         self._known: dict[str, None] = {}
         """Ids of streams, oldest first."""
@@ -64,7 +64,7 @@ class ForwardedStreams:
         """
         headers = {STREAM_ID: answer.headers[STREAM_ID]}
         self.remember(answer.headers[STREAM_ID])
-        stream = LiveStream(request, answer.content_type, self._turns, answer.close, headers)
+        stream = LiveStream(request, answer.content_type, self._throttle, answer.close, headers)
         self._leaders[answer] = leader
         try:
             await stream.begin()

@@ -23,7 +23,7 @@ from trimast.edge.access.http_access import on_behalf_of
 from trimast.edge.access.principal import current_principal
 from trimast.edge.fatal import own_task
 from trimast.edge.mesos.calls import Refusal, call_in, read_body
-from trimast.edge.turns import Turns
+from trimast.edge.turns import Throttle
 
 FORWARDED_BY: Final = "Trimast-Forwarded-By"
 IN_PROGRESS_MAX: Final = 100
@@ -50,14 +50,14 @@ class CallForwarding:
         self,
         leader_check: LeaderCheck,
         limits: CallLimits,
-        turns: Turns,
+        throttle: Throttle,
         registry: CollectorRegistry,
     ) -> None:
         self._leader_check = leader_check
         self._limits = limits
         self._session: aiohttp.ClientSession | None = None
         self._in_progress = 0
-        self._streams = ForwardedStreams(turns, registry)
+        self._streams = ForwardedStreams(throttle, registry)
         self._leader_changed = asyncio.Event()
         self._ending: asyncio.Task[None] | None = None
         self._forwarded = Counter(

@@ -9,7 +9,7 @@ from google.protobuf.message import Message
 
 from master.edge.streams import SlowReader
 from trimast.edge.mesos.record_stream import NotRead, RecordStream
-from trimast.edge.turns import Turns
+from trimast.edge.turns import Throttle
 
 CONNECTION_CHECK_S: Final = 1.0
 """Interval of checks for a closed connection while nothing is sent."""
@@ -25,7 +25,7 @@ class LiveStream:
         self,
         request: web.Request,
         content_type: str,
-        turns: Turns,
+        throttle: Throttle,
         on_gone: Callable[[], None],
         headers: dict[str, str] | None = None,
     ) -> None:
@@ -35,7 +35,7 @@ class LiveStream:
         self.response: Final = web.StreamResponse(
             headers={"Content-Type": content_type, **(headers or {})}
         )
-        self._records = RecordStream(self.response, content_type, turns)
+        self._records = RecordStream(self.response, content_type, throttle)
 
     async def begin(self) -> None:
         await self.response.prepare(self._request)

@@ -19,7 +19,7 @@ from protos.mesos.v1.master import master_pb2
 from trimast.edge.mesos.calls import Refusal, in_slices
 from trimast.edge.mesos.recordio import to_record
 from trimast.edge.mesos.rendering import Renderer
-from trimast.edge.turns import Turns
+from trimast.edge.turns import Throttle
 
 log = structlog.get_logger()
 
@@ -31,10 +31,10 @@ STATE_READ_TIMEOUT_S: Final = 30.0
 
 class OperatorStream:
     def __init__(
-        self, leader_check: LeaderCheck, renderer: Renderer, watch: ClusterWatch, turns: Turns
+        self, leader_check: LeaderCheck, renderer: Renderer, watch: ClusterWatch, throttle: Throttle
     ) -> None:
         self._leader_check = leader_check
-        self._turns = turns
+        self._throttle = throttle
         self._renderer = renderer
         self._watch = watch
         self._writing_states = asyncio.Semaphore(STATES_WRITTEN_MAX)
@@ -48,14 +48,14 @@ class OperatorStream:
             Refusal: the stream cannot start now.
         """
         number, watcher = self._watch.join(content_type)
-        stream = LiveStream(request, content_type, self._turns, watcher.outbox.close)
+        stream = LiveStream(request, content_type, self._throttle, watcher.outbox.close)
         try:
             state = await self._renderer.render(
                 ("SUBSCRIBED", content_type), lambda: self._state(leader, content_type)
             )
             async with self._writing_states:
                 # Many clients may wait for the same state; other work runs between them.
-                await self._turns.mine()
+                await self._throttle.acquire()
                 await stream.begin()
                 await stream.send_record(to_record(state), taken_within_s=STATE_READ_TIMEOUT_S)
             await self._send_events(stream, watcher)

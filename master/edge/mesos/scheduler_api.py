@@ -55,7 +55,7 @@ from trimast.edge.mesos.calls import Refusal, accepted_type, read_call
 from trimast.edge.mesos.endpoints import add_endpoint
 from trimast.edge.mesos.facts import MASTER
 from trimast.edge.mesos.resource_formats import fit_resources
-from trimast.edge.turns import Turns
+from trimast.edge.turns import Throttle
 from trimast.edge.wire.bad_message import BadMessage
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.refusal import RefusalReason, Refused
@@ -74,7 +74,7 @@ class SchedulerApi:
         streams: Streams[StreamEffect],
         operator_requests: OperatorRequests,
         count: Callable[[str, str], None],
-        turns: Turns,
+        throttle: Throttle,
         limits: CallLimits,
         forwarding: CallForwarding,
     ) -> None:
@@ -82,7 +82,7 @@ class SchedulerApi:
         self._leader_check = leader_check
         self._streams = streams
         self._operator_requests = operator_requests
-        self._turns = turns
+        self._throttle = throttle
         self._limits = limits
         self._count = count
         self._ids: dict[StreamId, str] = {}
@@ -91,7 +91,7 @@ class SchedulerApi:
         add_endpoint(app, MASTER, PATH, self._handle)
 
     async def _handle(self, request: web.Request) -> web.StreamResponse:
-        await self._turns.mine()
+        await self._throttle.acquire()
         try:
             leader = leader_or_redirect(self._leader_check, request)
         except Refusal as refusal:
@@ -196,7 +196,7 @@ class SchedulerApi:
         stream = LiveStream(
             request,
             content_type,
-            self._turns,
+            self._throttle,
             lambda: self._streams.close(number),
             {STREAM_ID: stream_id},
         )

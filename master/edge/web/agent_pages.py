@@ -141,10 +141,10 @@ class AgentPages:
         principal, owner = current_principal(), None
         what = f"the output of task {task_id} of {framework_id}"
         if principal.is_enrolled and self._identity is not None:
-            why_not = principal.why_never(Verb.LOGS)
+            why_not = principal.validate_any_permission(Verb.LOGS)
         else:
             owner = owner_of_task(self._registry, framework_id, task_id)
-            why_not = principal.why_not(Verb.LOGS, owner)
+            why_not = principal.validate_permission(Verb.LOGS, owner)
         if why_not is not None:
             note_refused(f"read {what}", why_not)
             raise AgentUnavailable(why_not)

@@ -89,7 +89,7 @@ class Orders:
 
     async def _begin(self, leader: ActiveLeader, action: str) -> None:
         """For orders that are no events of the leader, which `JobRequests` checks."""
-        why_not = current_principal().why_not(Verb.OPERATE)
+        why_not = current_principal().validate_permission(Verb.OPERATE)
         if why_not is not None:
             note_refused(action, why_not)
             raise OrderRefused(why_not)

@@ -182,7 +182,7 @@ class Questions:
         agent, command = self._registry.agents.get(task.agent_id), task.info.command
         owner = self._registry.owner_of(task)
         # It may contain secrets, as the output may.
-        may_read = current_principal().why_not(Verb.LOGS, owner) is None
+        may_read = current_principal().validate_permission(Verb.LOGS, owner) is None
         return {
             "task": asdict(task_row(self._registry, task)),
             "hostname": "" if agent is None else agent.info.hostname,

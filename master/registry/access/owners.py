@@ -14,7 +14,7 @@ from master.registry.jobs.stopping import StopInstances
 from master.registry.jobs.submitting import ControlJob, JobAction, SubmitJob
 from master.registry.state import RegistryState
 from master.registry.tasks import RequestKill
-from trimast.model.access import Grant, Verb, why_not, why_not_run
+from trimast.model.access import Grant, Verb, validate_permission, validate_run
 from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
 from trimast.model.job import JOBS
 
@@ -33,24 +33,26 @@ def why_not_changed(
     """
     match command:
         case SubmitJob(info=info):
-            why = why_not(client, grant, Verb.RUN) or why_not_run(
+            why = validate_permission(client, grant, Verb.RUN) or validate_run(
                 client, grant, info.role, (info.template.command.user,)
             )
             if why is None and info.name in state.jobs.records:  # It changes that job.
-                return why_not(client, grant, Verb.CONTROL, owner_of_job(state, info.name))
+                return validate_permission(
+                    client, grant, Verb.CONTROL, owner_of_job(state, info.name)
+                )
             return why
         case ControlJob() | StopInstances():
-            why = why_not(client, grant, Verb.CONTROL, owner_of_job(state, command.job))
+            why = validate_permission(client, grant, Verb.CONTROL, owner_of_job(state, command.job))
             job = state.jobs.records.get(command.job)
             if why is None and job is not None and _starts_tasks(command):
                 return why_not_start(client, grant, job)
             return why
         case RequestKill():
             owner = owner_of_task(state, command.framework_id, command.task_id)
-            return why_not(client, grant, Verb.CONTROL, owner)
+            return validate_permission(client, grant, Verb.CONTROL, owner)
         case RemoveFramework():
             owner = owner_of_framework(state, command.framework_id)
-            return why_not(client, grant, Verb.CONTROL, owner)
+            return validate_permission(client, grant, Verb.CONTROL, owner)
         case _:
             return None
 

@@ -93,7 +93,7 @@ def test_a_master_of_another_user_is_not_trusted(monkeypatch: pytest.MonkeyPatch
     def why_not(_finder: LeaderFinder, _address: str, *, is_connected: bool) -> str | None:
         return "belongs to bob" if is_connected else None
 
-    monkeypatch.setattr(LeaderFinder, "why_not_trusted", why_not)
+    monkeypatch.setattr(LeaderFinder, "validate_port_owner", why_not)
 
     async def story(master: FakeMaster, agent: Agent) -> None:
         closed = await agent.until_closed(1)

@@ -52,7 +52,7 @@ def test_settings_are_read_from_text() -> None:
 @pytest.mark.parametrize(
     ("name", "given", "fault"),
     [
-        ("a b", {"weight": 1}, "the name of the role, 'a b', must not be empty and has no white"),
+        ("a b", {"weight": 1}, "the name of the role, 'a b', must not be empty or contain white"),
         ("x" * 256, {"weight": 1}, "has more than 255 characters"),
         ("eng", {"weight": 0}, "weight: must be more than 0, not 0"),
         ("eng", {"weight": "-1"}, "weight: it must be between 0 and"),

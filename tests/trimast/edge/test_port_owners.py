@@ -37,17 +37,17 @@ def port_of_nobody(host: str = "127.0.0.1") -> "Iterator[tuple[int, subprocess.P
 def test_a_port_of_another_user_is_not_trusted(listens: str, address: str) -> None:
     with port_of_nobody(listens) as (port, _):
         where = f"{address}:{port}"
-        assert PortOwners([]).why_not_trusted(where, is_connected=False) == NOT_TRUSTED
-        assert PortOwners(["nobody"]).why_not_trusted(where, is_connected=False) is None
+        assert PortOwners([]).validate_port_owner(where, is_connected=False) == NOT_TRUSTED
+        assert PortOwners(["nobody"]).validate_port_owner(where, is_connected=False) is None
 
 
 def test_ports_of_root_of_other_machines_and_unused_ones_are_trusted() -> None:
     owners = PortOwners([])
     with socket.create_server(("127.0.0.1", 0)) as own:
         where = f"127.0.0.1:{own.getsockname()[1]}"
-        assert owners.why_not_trusted(where, is_connected=True) is None
-    assert owners.why_not_trusted(where, is_connected=True) is None
-    assert owners.why_not_trusted("10.0.0.1:5052", is_connected=True) is None
+        assert owners.validate_port_owner(where, is_connected=True) is None
+    assert owners.validate_port_owner(where, is_connected=True) is None
+    assert owners.validate_port_owner("10.0.0.1:5052", is_connected=True) is None
 
 
 def test_a_connection_stays_untrusted_after_the_port_has_changed_its_owner() -> None:
@@ -57,5 +57,5 @@ def test_a_connection_stays_untrusted_after_the_port_has_changed_its_owner() -> 
         process.stdout.readline()
         with socket.create_server(("127.0.0.1", port)):
             where = f"127.0.0.1:{port}"
-            assert owners.why_not_trusted(where, is_connected=False) is None
-            assert owners.why_not_trusted(where, is_connected=True) == NOT_TRUSTED
+            assert owners.validate_port_owner(where, is_connected=False) is None
+            assert owners.validate_port_owner(where, is_connected=True) == NOT_TRUSTED

@@ -3,7 +3,7 @@
 import asyncio
 import itertools
 
-from trimast.edge.turns import Turns
+from trimast.edge.turns import Throttle
 
 
 class ATurnCounter:
@@ -21,13 +21,13 @@ class ATurnCounter:
         self._handle.cancel()
 
 
-async def in_which_turns(turns: Turns, count: int) -> list[tuple[int, int]]:
+async def in_which_turns(turns: Throttle, count: int) -> list[tuple[int, int]]:
     """The workers in the order of their work, each with the turn of the event loop."""
     counter = ATurnCounter()
     worked: list[tuple[int, int]] = []
 
     async def work(number: int) -> None:
-        await turns.mine()
+        await turns.acquire()
         worked.append((number, counter.turn))
 
     await asyncio.gather(*(work(number) for number in range(count)))
@@ -37,7 +37,7 @@ async def in_which_turns(turns: Turns, count: int) -> list[tuple[int, int]]:
 
 def test_work_beyond_the_length_of_a_turn_waits_for_the_next_one() -> None:
     async def main() -> None:
-        worked = await in_which_turns(Turns(slice_s=0.0), 20)
+        worked = await in_which_turns(Throttle(slice_s=0.0), 20)
         assert [number for number, _ in worked] == list(range(20))
         together = [len(list(group)) for _, group in itertools.groupby(turn for _, turn in worked)]
         assert max(together) <= 4
@@ -48,7 +48,7 @@ def test_work_beyond_the_length_of_a_turn_waits_for_the_next_one() -> None:
 
 def test_little_work_is_done_in_one_turn() -> None:
     async def main() -> None:
-        worked = await in_which_turns(Turns(slice_s=60.0), 20)
+        worked = await in_which_turns(Throttle(slice_s=60.0), 20)
         assert {turn for _, turn in worked} == {worked[0][1]}
 
     asyncio.run(main())
@@ -56,8 +56,8 @@ def test_little_work_is_done_in_one_turn() -> None:
 
 def test_a_cancelled_waiter_does_not_block_others() -> None:
     async def main() -> None:
-        turns = Turns(slice_s=0.0)
-        first, second = (asyncio.create_task(turns.mine()) for _ in range(2))
+        turns = Throttle(slice_s=0.0)
+        first, second = (asyncio.create_task(turns.acquire()) for _ in range(2))
         await asyncio.sleep(0)
         first.cancel()
         async with asyncio.timeout(5):

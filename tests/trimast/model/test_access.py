@@ -27,7 +27,7 @@ def test_the_levels_allow_exactly_this() -> None:
 
 
 @pytest.mark.parametrize(
-    ("role", "users", "why_not"),
+    ("role", "users", "error"),
     [
         ("team/a", ("web",), None),
         ("team/a", (), None),
@@ -37,11 +37,11 @@ def test_the_levels_allow_exactly_this() -> None:
     ],
 )
 def test_roles_and_users_can_be_limited(
-    role: str, users: tuple[str, ...], why_not: str | None
+    role: str, users: tuple[str, ...], error: str | None
 ) -> None:
     grant = Grant(Level.DEVELOPER, ("team/*",), ("web",))
-    assert grant.why_not_run(role, users) == why_not
-    assert Grant(Level.DEVELOPER).why_not_run(role, users) is None
+    assert grant.validate_run(role, users) == error
+    assert Grant(Level.DEVELOPER).validate_run(role, users) is None
 
 
 def test_jobs_of_developers_do_not_come_before_others_unless_they_may() -> None:
@@ -50,7 +50,7 @@ def test_jobs_of_developers_do_not_come_before_others_unless_they_may() -> None:
     assert Grant(Level.OPERATOR).validate_priority(100) is None
     why = Grant(Level.DEVELOPER, priority_max=10).validate_priority(11)
     assert why is not None
-    assert why.startswith("priority: 11 is more than 10, which is allowed; ")
+    assert why.startswith("priority: 11 exceeds the allowed maximum of 10; ")
 
 
 @pytest.mark.parametrize(

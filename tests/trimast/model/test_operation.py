@@ -28,12 +28,12 @@ def test_operations_can_be_reversed() -> None:
         (Operation(OperationKind.RESERVE, NOTHING), "names no resources"),
         (Operation(OperationKind.RESERVE, Resources.of({"cpus": 1})), "not reserved for a role"),
         (Operation(OperationKind.RESERVE, CREATE.resources), "is a persistent volume"),
-        (Operation(OperationKind.CREATE, RESERVE.resources), "is no persistent volume"),
-        (create_volume("db", "a/b", "data", disk_mib=1), "persistence ID is not fit"),
-        (create_volume("db", "..", "data", disk_mib=1), "persistence ID is not fit"),
+        (Operation(OperationKind.CREATE, RESERVE.resources), "is not a persistent volume"),
+        (create_volume("db", "a/b", "data", disk_mib=1), "persistence ID is invalid"),
+        (create_volume("db", "..", "data", disk_mib=1), "persistence ID is invalid"),
         (create_volume("db", "a", "/data", disk_mib=1), "relative to the sandbox"),
         (create_volume("db", "a", "x/../../y", disk_mib=1), "relative to the sandbox"),
-        (create_volume("db", "a", "stdout", disk_mib=1), "for itself"),
+        (create_volume("db", "a", "stdout", disk_mib=1), "reserved in the sandbox"),
         (
             Operation(
                 OperationKind.CREATE,

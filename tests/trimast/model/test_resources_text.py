@@ -26,9 +26,9 @@ def test_formatted_resources_can_be_parsed(amount: Resources) -> None:
         ("cpus:x", "is not a number"),
         ("cpus:1GB", "is not a number: '1GB'"),
         ("mem:1XB", "is not a number with or without MB, GB or TB: '1XB'"),
-        ("ports:[5-3]", "ends where it begins or later"),
+        ("ports:[5-3]", "must not end before it begins"),
         ("ports:[5", "does not end with ]"),
-        ("ports:[a-b]", "ranges like 31000-32000"),
+        ("ports:[a-b]", "must look like 31000-32000"),
     ],
 )
 def test_invalid_text_is_refused_with_the_reason(text: str, fault: str) -> None:

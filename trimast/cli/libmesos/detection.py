@@ -10,7 +10,7 @@ from trimast.edge.clock import wall_ms
 from trimast.edge.local_users import LocalUsers
 from trimast.edge.mesos.facts import MASTER, MESOS_VERSION
 from trimast.edge.mesos.json_writing import message_to_json
-from trimast.edge.turns import Turns
+from trimast.edge.turns import Throttle
 from trimast.edge.zookeeper.nodes import Nodes, nodes_for
 from trimast.edge.zookeeper.server import ZooKeeperServer
 
@@ -24,7 +24,7 @@ async def serve_detectors(ip: str, port: int, zookeeper_port: int) -> ZooKeeperS
     Raises:
         CannotListen: the ZooKeeper port is unavailable.
     """
-    server = ZooKeeperServer(LocalUsers(), Turns())
+    server = ZooKeeperServer(LocalUsers(), Throttle())
     await server.start(ip, zookeeper_port)
     await server.publish(own_nodes(ip, port, wall_ms()))
     return server

@@ -101,13 +101,17 @@ class HttpAccess:
         except Unidentified as why:
             return _unidentified(str(why))
         owner = self._owner_of(request)
-        why_not = principal.why_never(verb) if owner is None else principal.why_not(verb, owner)
+        error = (
+            principal.validate_any_permission(verb)
+            if owner is None
+            else principal.validate_permission(verb, owner)
+        )
         with acting_for(principal):
-            if why_not is not None:
-                if principal.why_never(verb) is None and self._is_missing(request):
+            if error is not None:
+                if principal.validate_any_permission(verb) is None and self._is_missing(request):
                     return json_error(404, "this agent has no files of such a task")
-                note_refused(f"{request.method} {_subject_of(request)}", why_not)
-                return json_error(403, why_not)
+                note_refused(f"{request.method} {_subject_of(request)}", error)
+                return json_error(403, error)
             if verb is Verb.LOGS and owner is not None:
                 note_read(_subject_of(request), owner)
             return await handler(request)
@@ -132,7 +136,7 @@ class HttpAccess:
     def end_outdated_connections(self) -> None:
         """Called when identities or permissions have changed: streams may be open for days."""
         for connection, shown in list(self._connections.items()):
-            is_outdated = self._identifier.why_ended(*shown) is not None
+            is_outdated = self._identifier.validate_connection(*shown) is not None
             if is_outdated and connection.transport is not None:
                 connection.transport.abort()
 

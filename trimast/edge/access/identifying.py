@@ -68,7 +68,7 @@ class Identifier:
             raise Unidentified(f"{identity.kind} {identity.name} was revoked: join or log in again")
         return Principal(identity.kind, identity.name, self._grant_of(identity))
 
-    def why_ended(self, certificate: bytes, before: Principal) -> str | None:
+    def validate_connection(self, certificate: bytes, before: Principal) -> str | None:
         """Why an open connection must end: its client was revoked, or has other permissions now."""
         try:
             now = self.principal(certificate)

@@ -6,7 +6,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Final
 
-from trimast.model.access import FULL_ACCESS, Extent, Grant, Verb, why_not
+from trimast.model.access import FULL_ACCESS, Extent, Grant, Verb, validate_permission
 from trimast.model.identity import IdentityKind
 
 
@@ -40,7 +40,7 @@ class Principal:
         is_machine = self.kind in {IdentityKind.AGENT, IdentityKind.MASTER}
         return f"{self.kind} {self.name}" if is_machine else self.name
 
-    def why_not(self, verb: Verb, owner: str | None = None) -> str | None:
+    def validate_permission(self, verb: Verb, owner: str | None = None) -> str | None:
         """Why the client may not do this; None if it may.
 
         Args:
@@ -49,12 +49,12 @@ class Principal:
         """
         if self.kind is IdentityKind.AGENT:
             return f"{self.by} may not do this: agents do not have the permission {verb}"
-        return why_not(self.by, self.grant, verb, owner)
+        return validate_permission(self.by, self.grant, verb, owner)
 
-    def why_never(self, verb: Verb) -> str | None:
+    def validate_any_permission(self, verb: Verb) -> str | None:
         """Why the client may not do this, whatever it is about; None if it may sometimes."""
         extent = Extent.NONE if self.grant is None else self.grant.extent(verb)
-        return self.why_not(verb) if extent is Extent.NONE else None
+        return self.validate_permission(verb) if extent is Extent.NONE else None
 
 
 def unrestricted(name: str) -> Principal:

@@ -48,10 +48,10 @@ def require(verb: Verb, action: str) -> None:
     Args:
         action: for the access log.
     """
-    why_not = current_principal().why_not(verb)
-    if why_not is not None:
-        note_refused(action, why_not)
-        raise Refusal(403, why_not)
+    error = current_principal().validate_permission(verb)
+    if error is not None:
+        note_refused(action, error)
+        raise Refusal(403, error)
 
 
 def check_method(request: web.Request, *methods: str) -> None:

@@ -8,7 +8,7 @@ from google.protobuf.message import Message
 
 from trimast.edge.mesos.calls import encoded
 from trimast.edge.mesos.recordio import to_record
-from trimast.edge.turns import Turns
+from trimast.edge.turns import Throttle
 
 TAKEN_WITHIN_S: Final = 10.0
 """Unread records stay in memory, so slow clients time out."""
@@ -30,13 +30,13 @@ class RecordStream:
         self,
         response: web.StreamResponse,
         content_type: str,
-        turns: Turns,
+        throttle: Throttle,
         *,
         taken_within_s: float = TAKEN_WITHIN_S,
     ) -> None:
         self._response = response
         self._content_type = content_type
-        self._turns = turns
+        self._throttle = throttle
         self._taken_within_s = taken_within_s
 
     async def write(self, message: Message) -> None:
@@ -45,7 +45,7 @@ class RecordStream:
             NotRead: the client is too slow; the stream cannot be continued.
             ConnectionError: the client has disconnected.
         """
-        await self._turns.mine()
+        await self._throttle.acquire()
         await self._put(to_record(encoded(message, self._content_type)), self._taken_within_s)
 
     async def write_record(self, record: bytes, *, taken_within_s: float | None = None) -> None:
@@ -54,7 +54,7 @@ class RecordStream:
         Args:
             taken_within_s: timeout for a large record; None for the usual one.
         """
-        await self._turns.mine()
+        await self._throttle.acquire()
         await self._put(record, taken_within_s or self._taken_within_s)
 
     async def _put(self, record: bytes, taken_within_s: float) -> None:

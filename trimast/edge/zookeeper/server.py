@@ -11,7 +11,7 @@ from trimast.edge.clock import monotonic_ms
 from trimast.edge.listening import CannotListen, reason_of
 from trimast.edge.local_users import LocalUsers
 from trimast.edge.slicing import rest
-from trimast.edge.turns import Turns
+from trimast.edge.turns import Throttle
 from trimast.edge.zookeeper import wire
 from trimast.edge.zookeeper.nodes import Nodes
 from trimast.edge.zookeeper.session import Session
@@ -40,10 +40,10 @@ class ZooKeeperServer:
     """
 
     def __init__(
-        self, users: LocalUsers, turns: Turns, prometheus: CollectorRegistry | None = None
+        self, users: LocalUsers, throttle: Throttle, prometheus: CollectorRegistry | None = None
     ) -> None:
         self._users = users
-        self._turns = turns
+        self._throttle = throttle
         self._nodes = Nodes()
         self._is_open = False
         self._sessions: dict[asyncio.StreamWriter, Session] = {}
@@ -139,7 +139,7 @@ class ZooKeeperServer:
             async with asyncio.timeout(timeout_ms / 1000):
                 await writer.drain()
                 request = await _next_request(reader)
-            await self._turns.mine()
+            await self._throttle.acquire()
             for message in session.answer(request, self._nodes):
                 writer.write(wire.message(message))
 

@@ -14,7 +14,7 @@ from master.edge.services.dns.forwarding import Forwarder
 from master.edge.services.dns.hosts import HostAddresses
 from master.edge.services.reading import AddressReader
 from trimast.edge.listening import CannotListen, reason_of
-from trimast.edge.turns import Turns
+from trimast.edge.turns import Throttle
 
 log = structlog.get_logger()
 
@@ -35,7 +35,7 @@ _CODES: Final = ("NOERROR", "FORMERR", "SERVFAIL", "NXDOMAIN", "NOTIMP", "REFUSE
 class DnsServer:
     def __init__(self, answering: Answering, prometheus: CollectorRegistry | None = None) -> None:
         self._answering = answering
-        self._turns = Turns(slice_s=SLICE_S)
+        self._throttle = Throttle(slice_s=SLICE_S)
         self._queries: set[asyncio.Task[None]] = set()
         self._connections: dict[asyncio.StreamWriter, None] = {}
         """Those that asked last are the last ones."""
@@ -132,7 +132,7 @@ class DnsServer:
     async def _answer(
         self, query: bytes, *, is_tcp: bool, is_limited: bool = False
     ) -> bytes | None:
-        await self._turns.mine()
+        await self._throttle.acquire()
         try:
             answer = await self._answering.answer(query, is_tcp=is_tcp, is_limited=is_limited)
         except Exception as error:  # A bug costs one answer, whatever a stranger has sent.

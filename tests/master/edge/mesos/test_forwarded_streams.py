@@ -10,7 +10,7 @@ from prometheus_client import CollectorRegistry
 
 from master.edge.mesos.forwarded_streams import STREAM_ID, ForwardedStreams
 from trimast.edge.http_server import HttpServer, new_application
-from trimast.edge.turns import Turns
+from trimast.edge.turns import Throttle
 
 LARGE = b"x" * 300_000
 """Larger than what aiohttp reads at a time."""
@@ -21,7 +21,7 @@ Story = Callable[[aiohttp.ClientResponse, ForwardedStreams, asyncio.Event], Awai
 async def with_a_stream(story: Story) -> None:
     """The leader sends two records, and ends the stream when the event is set."""
     registry = CollectorRegistry()
-    streams = ForwardedStreams(Turns(), registry)
+    streams = ForwardedStreams(Throttle(), registry)
     ended = asyncio.Event()
 
     async def lead(request: web.Request) -> web.StreamResponse:

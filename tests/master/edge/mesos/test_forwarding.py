@@ -20,7 +20,7 @@ from trimast.edge.access.http_access import ON_BEHALF_OF
 from trimast.edge.access.principal import ANYBODY, Principal, acting_for
 from trimast.edge.http_server import HttpServer, new_application
 from trimast.edge.mesos.endpoints import answering_refusals
-from trimast.edge.turns import Turns
+from trimast.edge.turns import Throttle
 from trimast.model.access import FULL_ACCESS
 from trimast.model.identity import IdentityKind
 
@@ -61,7 +61,7 @@ async def ask_follower(
     limits = CallLimits(
         M1, agents_max=1, frameworks_max=frameworks_max, operator_calls_max=1, registry=registry
     )
-    forwarding = CallForwarding(leader_check, limits, Turns(), registry)
+    forwarding = CallForwarding(leader_check, limits, Throttle(), registry)
     app = new_application()
 
     def elect() -> None:

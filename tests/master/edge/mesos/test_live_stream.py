@@ -15,7 +15,7 @@ from protos.mesos.v1.scheduler import scheduler_pb2
 from trimast.edge.http_server import HttpServer, new_application
 from trimast.edge.mesos import responses
 from trimast.edge.mesos.calls import JSON
-from trimast.edge.turns import Turns
+from trimast.edge.turns import Throttle
 
 HEARTBEAT = scheduler_pb2.Event(type=scheduler_pb2.Event.HEARTBEAT)
 ENDLESS = b"x" * (64 * 1024 * 1024)
@@ -51,7 +51,7 @@ async def rest_of(reader: asyncio.StreamReader) -> bytes:
 
 def test_a_record_is_a_chunk() -> None:
     async def handler(request: web.Request) -> web.StreamResponse:
-        stream = LiveStream(request, JSON, Turns(), lambda: None, {"Mesos-Stream-Id": "s"})
+        stream = LiveStream(request, JSON, Throttle(), lambda: None, {"Mesos-Stream-Id": "s"})
         await stream.begin()
         for _ in range(2):
             await stream.send(HEARTBEAT)
@@ -75,7 +75,7 @@ def test_slow_readers_are_disconnected() -> None:
     told: list[str] = []
 
     async def handler(request: web.Request) -> web.StreamResponse:
-        stream = LiveStream(request, JSON, Turns(), lambda: None)
+        stream = LiveStream(request, JSON, Throttle(), lambda: None)
         await stream.begin()
         try:
             await stream.send_record(ENDLESS, taken_within_s=0.05)
@@ -102,7 +102,7 @@ def test_a_closed_connection_is_detected(monkeypatch: pytest.MonkeyPatch) -> Non
         gone = asyncio.Event()
 
         async def handler(request: web.Request) -> web.StreamResponse:
-            stream = LiveStream(request, JSON, Turns(), gone.set)
+            stream = LiveStream(request, JSON, Throttle(), gone.set)
             await stream.begin()
             await stream.send(HEARTBEAT)
             await gone.wait()

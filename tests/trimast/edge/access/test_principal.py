@@ -15,20 +15,22 @@ NOBODY = Principal(IdentityKind.USER, "bob", None)
 
 
 def test_a_developer_controls_only_its_own_work() -> None:
-    assert DEVELOPER.why_not(Verb.CONTROL, "alice") is None
-    assert DEVELOPER.why_not(Verb.CONTROL, "bob") == (
+    assert DEVELOPER.validate_permission(Verb.CONTROL, "alice") is None
+    assert DEVELOPER.validate_permission(Verb.CONTROL, "bob") == (
         "alice has the permission control only for its own work, not for that of bob"
     )
-    assert DEVELOPER.why_not(Verb.CONTROL) is not None
-    assert DEVELOPER.why_never(Verb.CONTROL) is None
-    assert "level developer, which does not allow operate" in str(DEVELOPER.why_never(Verb.OPERATE))
-    assert "bob has no permissions" in str(NOBODY.why_not(Verb.VIEW))
+    assert DEVELOPER.validate_permission(Verb.CONTROL) is not None
+    assert DEVELOPER.validate_any_permission(Verb.CONTROL) is None
+    assert "level developer, which does not allow operate" in str(
+        DEVELOPER.validate_any_permission(Verb.OPERATE)
+    )
+    assert "bob has no permissions" in str(NOBODY.validate_permission(Verb.VIEW))
     agent = Principal(IdentityKind.AGENT, "S1", None)
-    assert "agent S1 may not do this" in str(agent.why_never(Verb.VIEW))
+    assert "agent S1 may not do this" in str(agent.validate_any_permission(Verb.VIEW))
 
 
 def test_users_of_this_machine_may_do_everything() -> None:
-    assert all(unrestricted("root").why_not(verb) is None for verb in Verb)
+    assert all(unrestricted("root").validate_permission(verb) is None for verb in Verb)
 
 
 def test_a_request_is_served_for_one_principal() -> None:

@@ -9,7 +9,7 @@ from protos.mesos.v1.scheduler import scheduler_pb2
 from trimast.edge.http_server import HttpServer, new_application
 from trimast.edge.mesos.calls import JSON
 from trimast.edge.mesos.record_stream import NotRead, RecordStream
-from trimast.edge.turns import Turns
+from trimast.edge.turns import Throttle
 
 LONG = scheduler_pb2.Event(type=scheduler_pb2.Event.ERROR)
 LONG.error.message = "x" * 1_000_000
@@ -22,7 +22,7 @@ def test_clients_that_do_not_read_time_out() -> None:
         async def handle(request: web.Request) -> web.StreamResponse:
             response = web.StreamResponse()
             await response.prepare(request)
-            stream = RecordStream(response, JSON, Turns(), taken_within_s=0.05)
+            stream = RecordStream(response, JSON, Throttle(), taken_within_s=0.05)
             written = 0
             try:
                 while True:

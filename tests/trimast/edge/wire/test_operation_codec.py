@@ -32,7 +32,9 @@ def test_invalid_operations_are_refused_with_the_reason() -> None:
     message = operation_to_proto(create_volume("db", "files", "../data", disk_mib=64))
     with pytest.raises(BadMessage, match="relative to the sandbox"):
         operation_from_proto(message)
-    with pytest.raises(BadMessage, match="Operation has invalid ID: an id has no slash"):
+    with pytest.raises(
+        BadMessage, match="Operation has invalid ID: an id must not contain a slash"
+    ):
         operation_from_proto(operation_to_proto(tracked(VOLUME, "a/b")))
     with pytest.raises(BadMessage, match="operation 99 is not known"):
         operation_from_number(99, ())

@@ -78,7 +78,10 @@ Change = Callable[[mesos_pb2.TaskInfo], object]
     ("change", "fault"),
     [
         (lambda t: t.task_id.__setattr__("value", ""), "invalid ID: an id must not be empty"),
-        (lambda t: t.task_id.__setattr__("value", "a/b"), "invalid ID: an id has no slash"),
+        (
+            lambda t: t.task_id.__setattr__("value", "a/b"),
+            "invalid ID: an id must not contain a slash",
+        ),
         (lambda t: t.task_id.__setattr__("value", "x" * 256), "at most 255 characters"),
         (lambda t: t.ClearField("command"), "at least one"),
         (lambda t: t.ClearField("resources"), "Task uses no resources"),

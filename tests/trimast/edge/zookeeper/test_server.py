@@ -8,7 +8,7 @@ from prometheus_client import CollectorRegistry
 
 from tests.trimast.edge.zookeeper.requests import connect, int32, read, request
 from trimast.edge.local_users import LocalUsers
-from trimast.edge.turns import Turns
+from trimast.edge.turns import Throttle
 from trimast.edge.zookeeper import server as subject
 from trimast.edge.zookeeper import wire
 from trimast.edge.zookeeper.nodes import GROUP, nodes_for
@@ -41,7 +41,7 @@ def told(story: Story) -> CollectorRegistry:
     registry = CollectorRegistry()
 
     async def tell() -> None:
-        server = ZooKeeperServer(LocalUsers(), Turns(), registry)
+        server = ZooKeeperServer(LocalUsers(), Throttle(), registry)
         host, _, port = (await server.start("127.0.0.1", 0)).rpartition(":")
         clients: list[Client] = []
 
