@@ -47,12 +47,12 @@ from agent.journaling import records_of
 from trimast.edge.clock import monotonic_ms
 from trimast.edge.content import read_content
 from trimast.edge.core_runner import CoreRunner
-from trimast.edge.fatal import end_after_failure, make_failed_asserts_fatal, own_task
+from trimast.edge.fatal import abort_after_failure, make_failed_asserts_fatal, start_critical_task
 from trimast.edge.http_server import HttpServer, new_application
 from trimast.edge.leader_finder import LeaderFinder
 from trimast.edge.listening import CannotListen
 from trimast.edge.loop_watch import LoopWatch
-from trimast.edge.metrics_page import add_metrics_page, new_registry
+from trimast.edge.metrics_page import add_metrics_route, new_registry
 from trimast.edge.open_files import http_connections_max
 from trimast.edge.ready_file import write_ready_file
 from trimast.edge.systemd_notify import SystemdNotify
@@ -111,7 +111,7 @@ class RunningAgent:
         config: AgentConfig,
         work_dir: WorkDir,
         *,
-        after_failure: Callable[[ev.AgentEvent, Exception], None] = end_after_failure,
+        after_failure: Callable[[ev.AgentEvent, Exception], None] = abort_after_failure,
     ) -> None:
         self._config = config
         self._work_dir = work_dir
@@ -216,7 +216,7 @@ class RunningAgent:
         )
 
         app = new_application()
-        add_metrics_page(app, registry)
+        add_metrics_route(app, registry)
         executor_api = add_routes(
             app,
             self._state,
@@ -272,18 +272,18 @@ class RunningAgent:
             self._performer.perform(effect)
         self._containerizer.end_unknown()
         self._keeping = [
-            own_task(self._disk_space.keep_looking()),
-            own_task(self._gpus.keep_checking()),
-            own_task(self._sandboxes.keep_collecting(held)),
-            own_task(self._logs.keep_rotating()),
-            own_task(self._usage.keep_sampling(self._containerizer.usage)),
+            start_critical_task(self._disk_space.keep_looking()),
+            start_critical_task(self._gpus.keep_checking()),
+            start_critical_task(self._sandboxes.keep_collecting(held)),
+            start_critical_task(self._logs.keep_rotating()),
+            start_critical_task(self._usage.keep_sampling(self._containerizer.usage)),
         ]
         if self._access.identity is not None:
             from trimast.edge.tls.renewing import keep_renewed  # See `agent_access.py`.
 
-            self._keeping.append(own_task(keep_renewed(self._access.identity)))
+            self._keeping.append(start_critical_task(keep_renewed(self._access.identity)))
         if self._config.enforce_container_disk_quota or self._config.sandbox_bytes_max:
-            self._keeping.append(own_task(self._disk.keep_watching()))
+            self._keeping.append(start_critical_task(self._disk.keep_watching()))
         log.info(
             "agent_started",
             agent_id=self._state.agent_id,
@@ -338,7 +338,7 @@ class RunningAgent:
     def _on_core_failed(self, event: ev.AgentEvent, error: Exception) -> None:
         may_start_again = self._failures.add(tasks_of(event, self._state))
         is_stopping = isinstance(event, ev.StopAsked) or self._state.stopping is not None
-        go_on = self._after_failure if may_start_again and not is_stopping else end_after_failure
+        go_on = self._after_failure if may_start_again and not is_stopping else abort_after_failure
         go_on(event, error)
 
     def _on_link_event(self, event: LinkEvent) -> None:

@@ -62,16 +62,16 @@ from replication.engine.disk.data_directory import check_data_format
 from replication.engine.fail_stop import Fatal
 from replication.engine.raft_log import RaftLog
 from trimast.edge.clock import wall_ms
-from trimast.edge.collecting import collect_in_small_portions
+from trimast.edge.collecting import enable_incremental_gc
 from trimast.edge.cross_site import CrossSiteGuard
-from trimast.edge.fatal import end_process, make_failed_asserts_fatal, own_task
+from trimast.edge.fatal import abort_process, make_failed_asserts_fatal, start_critical_task
 from trimast.edge.grpc_server import new_grpc_server
 from trimast.edge.host_names import HostNames
 from trimast.edge.http_connections import CONNECTIONS_MAX
 from trimast.edge.http_server import HttpServer, new_application
 from trimast.edge.loop_watch import LoopWatch
-from trimast.edge.metrics_page import add_metrics_page, new_registry
-from trimast.edge.open_files import allow_many_open_files, share_open_files
+from trimast.edge.metrics_page import add_metrics_route, new_registry
+from trimast.edge.open_files import raise_open_files_limit, share_open_files
 from trimast.edge.ready_file import write_ready_file
 from trimast.edge.systemd_notify import SystemdNotify
 from trimast.edge.turns import Throttle
@@ -102,7 +102,7 @@ async def run_master(config: MasterConfig) -> None:
     """
     make_failed_asserts_fatal(asyncio.get_running_loop())
     check_data_format(config.data_dir)  # The audit log is opened before the replicated log.
-    open_files = allow_many_open_files()
+    open_files = raise_open_files_limit()
     check_open_files(
         open_files,
         agents_max=config.agents_max,
@@ -172,7 +172,7 @@ async def run_master(config: MasterConfig) -> None:
     )
     leadership.begin(replicated_log, performer)
     # Long garbage collections run only on followers: a pause of the leader delays the cluster.
-    collect_in_small_portions(
+    enable_incremental_gc(
         soon=asyncio.get_running_loop().call_soon_threadsafe,
         in_use=lambda: OBJECTS_A_TASK * len(registry_log.state.tasks),
         may_take_long=lambda: leadership.leader is None,
@@ -222,7 +222,7 @@ async def run_master(config: MasterConfig) -> None:
     CrossSiteGuard(
         names, config.jsonp_origins, lambda request: is_from_own_page(request, directory)
     ).mount(app)
-    add_metrics_page(app, prometheus)
+    add_metrics_route(app, prometheus)
     if access.identity is not None:
         from master.edge.access.joining import JoinPages  # See `access/guarding.py`.
 
@@ -290,14 +290,16 @@ async def run_master(config: MasterConfig) -> None:
             write_ready_file(config.ready_file, id=own_id, http=http.address, grpc=grpc_address)
         systemd.ready()
         keeping = [
-            own_task(hand_over_when_cut_off(leader_check)),
-            own_task(access.keep(leadership.submit)),
-            own_task(keep_content(content, lambda: registry_log.state.jobs.records, directory)),
+            start_critical_task(hand_over_when_cut_off(leader_check)),
+            start_critical_task(access.keep(leadership.submit)),
+            start_critical_task(
+                keep_content(content, lambda: registry_log.state.jobs.records, directory)
+            ),
         ]
         if config.identity is not None:
-            keeping.append(own_task(keep_last_members(config.identity, directory)))
+            keeping.append(start_critical_task(keep_last_members(config.identity, directory)))
         if config.zookeeper_port is not None:
-            keeping.append(own_task(publishing.keep()))
+            keeping.append(start_critical_task(publishing.keep()))
         await stopped.wait()
         for task in keeping:
             task.cancel()
@@ -344,4 +346,4 @@ def _leader_of(leadership: Leadership) -> LeaderState | None:
 
 
 def _die(fatal: Fatal) -> None:
-    end_process("log_failed", cause=fatal.cause, error=str(fatal))
+    abort_process("log_failed", cause=fatal.cause, error=str(fatal))

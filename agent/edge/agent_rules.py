@@ -8,7 +8,7 @@ from agent.config import AgentConfig
 from agent.edge.containerizer.bridge_network import why_no_bridge
 from agent.isolation.users import EVERY_USER, TaskUsers
 from agent.state import AgentRules
-from trimast.edge.gpus import gpus_found
+from trimast.edge.gpus import detect_gpus
 from trimast.model.addresses import is_loopback
 
 UNPRIVILEGED: Final = "nobody"
@@ -29,7 +29,7 @@ def rules_of(config: AgentConfig) -> AgentRules:
         executor_idle_ms=config.executor_idle_ms,
         task_users=task_users(config, os.geteuid()),
         gpus=gpus,
-        has_gpus=bool(gpus or gpus_found()),
+        has_gpus=bool(gpus or detect_gpus()),
         can_bridge=not why_no_bridge(),
     )
 
@@ -40,7 +40,7 @@ def gpus_of(config: AgentConfig) -> tuple[str, ...]:
     If `resources` has fewer, only the first ones: the masters subtract each broken one from these.
     """
     if config.gpus == "auto":
-        gpus = gpus_found() if config.agents_on_machine == 1 else ()
+        gpus = detect_gpus() if config.agents_on_machine == 1 else ()
     else:
         gpus = () if config.gpus == "none" else tuple(dict.fromkeys(config.gpus.split(",")))
     return gpus[: config.gpus_offered or None]

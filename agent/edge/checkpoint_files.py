@@ -16,7 +16,7 @@ from agent.codecs.journal_format import JournalDamagedError, JournalVersionError
 from agent.codecs.json_codec import DecodeError
 from agent.launcher.durable_files import sync_folder, write_all
 from agent.launcher.preallocating import SpaceAhead, free_bytes
-from trimast.edge.fatal import end_process, own_task
+from trimast.edge.fatal import abort_process, start_critical_task
 
 log = structlog.get_logger()
 
@@ -110,7 +110,7 @@ class CheckpointFiles:
             job = self._append
             self._bytes += len(data)
         self._waiting = []
-        self._writing = own_task(self._write(batch_id, job, data))
+        self._writing = start_critical_task(self._write(batch_id, job, data))
 
     def _can_rewrite(self) -> bool:
         """On a full disk the journal grows within its reserved space instead."""
@@ -150,7 +150,7 @@ class CheckpointFiles:
             # After a failed fsync the kernel may have dropped the data, and a second fsync would
             # succeed without writing it. So the agent exits, and after a restart it reads what is
             # really on disk.
-            end_process("journal_write_failed", path=str(self._path), error=str(error))
+            abort_process("journal_write_failed", path=str(self._path), error=str(error))
         return time.monotonic() - begin_s
 
     def _rewrite(self, data: bytes) -> float | None:
@@ -171,7 +171,7 @@ class CheckpointFiles:
             os.rename(new_path, self._path)
             sync_folder(self._path.parent)
         except OSError as error:
-            end_process("journal_rewrite_failed", path=str(self._path), error=str(error))
+            abort_process("journal_rewrite_failed", path=str(self._path), error=str(error))
         os.close(self._file)
         self._file = new_file
         self._space = SpaceAhead(new_file, len(data))

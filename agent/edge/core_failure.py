@@ -15,7 +15,7 @@ import structlog
 
 from agent.codecs.json_codec import DecodeError, Decoder, encode
 from trimast.edge.clock import monotonic_ms
-from trimast.edge.fatal import end_process
+from trimast.edge.fatal import abort_process
 from trimast.edge.tls.identity_folder import write_private
 from trimast.model.ids import LaunchId, TaskKey
 from trimast.model.value import Value
@@ -95,4 +95,4 @@ def start_again(event: object, error: Exception) -> NoReturn:
     try:
         os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
     except OSError as failure:
-        end_process("agent_not_started_again", error=str(failure))
+        abort_process("agent_not_started_again", error=str(failure))

@@ -14,7 +14,7 @@ from agent.edge.link_codec import messages_from, order_from_proto, reports_in_me
 from agent.events import LinkClosed, LinkOpened, OrderReceived, UnreadableOrder
 from agent.reports.unsent import UnsentReports
 from protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc
-from trimast.edge.fatal import own_task
+from trimast.edge.fatal import start_critical_task
 from trimast.edge.leader_finder import LeaderAddress, LeaderFinder, NoLeader
 from trimast.edge.next_leader import Heartbeats, next_leader
 from trimast.edge.wire.bad_message import BadMessage
@@ -94,7 +94,7 @@ class MasterLink:
     def open(self, epoch_min: int) -> None:
         """Find the leader and connect to it. Retries until there is a link, or `stop`."""
         self._drop()
-        self._task = own_task(self._hold_one(epoch_min))
+        self._task = start_critical_task(self._hold_one(epoch_min))
 
     def close(self, link_id: LinkId, why: str) -> None:
         if link_id == self._link_id and self._outbox is not None:
@@ -145,8 +145,8 @@ class MasterLink:
         # Reset once a master registers the agent, so that the next attempt after that is immediate.
         self._failures += 1
         heartbeats = Heartbeats(FIRST_HEARTBEAT_S)
-        writer = own_task(_write_all(call, outbox))
-        watcher = own_task(self._leave_for_next_leader(link_id, heartbeats, leader))
+        writer = start_critical_task(_write_all(call, outbox))
+        watcher = start_critical_task(self._leave_for_next_leader(link_id, heartbeats, leader))
         try:
             why = await self._read_all(call, link_id, heartbeats, leader.grpc)
         finally:

@@ -25,7 +25,7 @@ from agent.held.task import Task
 from trimast.edge.access.access_log import note_run
 from trimast.edge.access.client_calls import ClientCalls, TooManyCalls, part_for
 from trimast.edge.access.principal import current_principal
-from trimast.edge.both_ways import until_one_ends
+from trimast.edge.both_ways import run_until_first_done
 from trimast.edge.http_server import json_error
 from trimast.model.ids import LaunchId
 
@@ -168,7 +168,7 @@ class TerminalPage:
 
 async def _connect(client: web.WebSocketResponse, terminal: AnyTerminal) -> None:
     """Runs until the output ends, or the client disconnects."""
-    await until_one_ends(_show(client, terminal), _type(client, terminal))
+    await run_until_first_done(_show(client, terminal), _type(client, terminal))
 
 
 async def _show(client: web.WebSocketResponse, terminal: AnyTerminal) -> None:

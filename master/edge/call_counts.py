@@ -10,7 +10,7 @@ import grpc
 import grpc.aio
 from prometheus_client import CollectorRegistry, Counter, Histogram
 
-from trimast.edge.metrics_page import ANSWER_BUCKETS_S
+from trimast.edge.metrics_page import RESPONSE_BUCKETS_S
 
 PACKAGE: Final = "/trimast.v1."
 
@@ -27,7 +27,7 @@ class CallCounts:
             "trimast_master_grpc_call_seconds",
             "Duration of gRPC calls, without streams of agents and frameworks.",
             ["method"],
-            buckets=ANSWER_BUCKETS_S,
+            buckets=RESPONSE_BUCKETS_S,
             registry=registry,
         )
 

@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from trimast.edge.fatal import own_task
+from trimast.edge.fatal import start_critical_task
 from trimast.edge.slicing import rest
 
 WATCHERS_MAX: Final = 10_000
@@ -50,7 +50,7 @@ class LeaderWatch:
 
     def epoch_begun(self) -> None:
         if self._waiting and (self._notifying is None or self._notifying.done()):
-            self._notifying = own_task(self._notify())
+            self._notifying = start_critical_task(self._notify())
 
     async def _notify(self) -> None:
         told_epoch = -1

@@ -45,7 +45,7 @@ from replication.replicated_log import (
 )
 from trimast.edge.clock import monotonic_ms, wall_ms
 from trimast.edge.core_runner import CoreRunner
-from trimast.edge.fatal import end_after_failure
+from trimast.edge.fatal import abort_after_failure
 from trimast.model.ids import MasterId
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.text import validate_storable
@@ -258,7 +258,7 @@ class Leadership:
         is_again = monotonic_ms() < self._own_failure_ms + 1_000 * WITHOUT_JOBS_S
         self._own_failure_ms = monotonic_ms()
         if is_again and not self._places_jobs:
-            end_after_failure(event, error)
+            abort_after_failure(event, error)
         if is_again:
             log.critical("jobs_not_placed", for_s=WITHOUT_JOBS_S)
             self._places_jobs = False

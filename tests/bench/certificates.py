@@ -33,7 +33,7 @@ from tests.bench.scale.simulators import Simulator
 from trimast.cli.local_cluster.free_ports import HOST, free_ports
 from trimast.edge.grpc_channel import open_channel
 from trimast.edge.leader_finder import LeaderFinder
-from trimast.edge.open_files import allow_many_open_files
+from trimast.edge.open_files import raise_open_files_limit
 from trimast.edge.tls.authority import DAYS, Authority
 from trimast.edge.tls.files import FOUNDING_FILE
 from trimast.edge.tls.founding import found
@@ -214,7 +214,7 @@ def main() -> None:
     parser.add_argument("--agents", type=int, default=1_000)
     parser.add_argument("--tasks", type=int, default=5_000)
     parser.add_argument("--seconds", type=float, default=3.0, help="of calls")
-    allow_many_open_files()
+    raise_open_files_limit()
     os.environ.pop(IDENTITY_VARIABLE, None)
     asyncio.run(bench(parser.parse_args()))
 

@@ -14,7 +14,7 @@ import pytest
 
 from tests.conformance.hostile import ask, connect, exchange, post, unharmed
 from tests.conformance.scenarios import OPERATOR, SCHEDULER, Served
-from trimast.edge.open_files import allow_many_open_files
+from trimast.edge.open_files import raise_open_files_limit
 
 HEALTH = b'{"type":"GET_HEALTH"}'
 HOST = b"Host: 127.0.0.1\r\n"
@@ -103,7 +103,7 @@ def test_04_an_endless_body_delays_no_other_client(lone: Served) -> None:
 
 
 def test_05_idle_connections_do_not_lock_out_others(lone: Served) -> None:
-    allow_many_open_files()
+    raise_open_files_limit()
     connections: list[socket.socket] = []
     with unharmed(lone):
         connections += [connect(lone.leader) for _ in range(3_000)]

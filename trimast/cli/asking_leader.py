@@ -13,7 +13,7 @@ from protos.trimast.v1 import cluster_pb2_grpc
 from trimast.cli.connecting import Masters
 from trimast.cli.hidden_leader import LeaderUnreachable, find_hidden_leader
 from trimast.edge.leader_finder import LeaderAddress, LeaderFinder, NoLeader
-from trimast.edge.next_leader import Outcome, Request, order_leader
+from trimast.edge.next_leader import Outcome, Request, submit_to_leader
 from trimast.jobs.client import JobClient
 
 LEADER_SEARCH_S: Final = 2.0
@@ -52,14 +52,14 @@ async def send_to_leader(
     order: Request[ReplyT],
     find_outcome: Request[ReplyT | Outcome] | None = None,
 ) -> ReplyT:
-    """Send a write request, retrying across failovers; see `order_leader`.
+    """Send a write request, retrying across failovers; see `submit_to_leader`.
 
     Raises:
         NoLeader, LeaderUnreachable: see `connect_to_leader`.
     """
     finder = LeaderFinder(masters.addresses, random=Random(), identity=masters.own_identity())
     try:
-        return await order_leader(finder, order, find_outcome, timeout_s=masters.timeout_s)
+        return await submit_to_leader(finder, order, find_outcome, timeout_s=masters.timeout_s)
     except NoLeader as error:
         raise await diagnose_no_leader(error, finder.addresses) from None
     finally:

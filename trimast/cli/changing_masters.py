@@ -26,7 +26,7 @@ async def change_membership(
     """Change the membership, retrying the idempotent request after a leader change.
 
     The change may take minutes and outlive several leaders. Only a leader that fails before
-    reporting progress may have crashed because of the request; see `order_leader`.
+    reporting progress may have crashed because of the request; see `submit_to_leader`.
     """
     end_s = time.monotonic() + patience_s
     failures_without_progress = 0

@@ -26,7 +26,7 @@ from trimast.cli.local_cluster.lifecycle import (
     revive,
     start_one,
 )
-from trimast.edge.settings import TextList
+from trimast.edge.settings import StringList
 from trimast.model.resources_text import resources_from_text
 
 MASTERS_MAX = 7
@@ -91,7 +91,7 @@ def _check_resources(_ctx: click.Context, _option: click.Parameter, text: str | 
 )
 @click.option(
     "--allow-users",
-    type=TextList(),
+    type=StringList(),
     metavar="NAME,...",
     help="Other Unix users who may use the cluster.  [default: none]",
 )

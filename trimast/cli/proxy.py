@@ -19,13 +19,13 @@ from trimast.cli.libmesos.driver_api import DriverApi
 from trimast.cli.libmesos.v1_api import V1Api
 from trimast.cli.masters import master_rows
 from trimast.cli.silent_master import MasterUnresponsive, await_while_responsive
-from trimast.edge.both_ways import until_one_ends
+from trimast.edge.both_ways import run_until_first_done
 from trimast.edge.cross_site import CrossSiteGuard
 from trimast.edge.host_names import HostNames
 from trimast.edge.http_chunks import whole_chunks
 from trimast.edge.http_peer import HttpPeer
 from trimast.edge.http_server import HttpServer, json_error, new_application
-from trimast.edge.http_users import serve_only
+from trimast.edge.http_users import restrict_to_local_users
 from trimast.edge.listening import CannotListen
 from trimast.edge.local_users import LocalUsers
 from trimast.edge.logs import set_up_logs
@@ -178,7 +178,7 @@ def _server(
 ) -> HttpServer:
     app = new_application()
     if is_loopback(host):
-        serve_only(app, LocalUsers())
+        restrict_to_local_users(app, LocalUsers())
 
     def is_from_own_page(request: web.Request) -> bool:
         return request.headers.get("Origin", "").removeprefix("http://") in local_addresses.values()
@@ -243,7 +243,7 @@ class Forwarder:
                     return await self._connect(request, master)
                 return await self._forward(request, master, body)
             except ResponseLost as lost:
-                # The request may have crashed the master; see `order_leader`.
+                # The request may have crashed the master; see `submit_to_leader`.
                 if request.method not in _SAFE_METHODS:
                     return json_error(502, str(lost))
                 failures.append(str(lost))
@@ -330,7 +330,7 @@ class Forwarder:
             downstream = web.WebSocketResponse(max_msg_size=0)
             await downstream.prepare(request)
             try:
-                await until_one_ends(
+                await run_until_first_done(
                     _pump(downstream, upstream, str),
                     _pump(upstream, downstream, self._rewrite_addresses),
                 )

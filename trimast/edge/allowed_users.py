@@ -12,16 +12,17 @@ _ALL_UIDS: Final = 2**32 - 1
 
 
 class UnknownUser(OSError):
-    """This machine has no user with this name; the text contains it."""
+    """The named Unix user does not exist on this machine."""
 
 
-def served_uids(allow_users: Iterable[str]) -> frozenset[int]:
-    """
+def allowed_uids(allow_users: Iterable[str]) -> frozenset[int]:
+    """Return the uids of root, of this process's user and of `allow_users`.
+
     Args:
-        allow_users: names or uids.
+        allow_users: Names or uids.
 
     Raises:
-        UnknownUser: one of them does not exist.
+        UnknownUser: One of the users does not exist.
     """
     served = {ROOT, os.geteuid(), *map(_uid_of, allow_users)}
     return frozenset(served - _shared_uids())
@@ -38,7 +39,7 @@ def _uid_of(user: str) -> int:
 
 @lru_cache(maxsize=1024)
 def name_of(uid: int) -> str:
-    """The user name of a uid. Cached, since the system may have to ask a directory server."""
+    """Return the user name of a uid. It is cached, since a lookup may query a directory server."""
     try:
         return pwd.getpwuid(uid).pw_name
     except KeyError:
@@ -46,10 +47,10 @@ def name_of(uid: int) -> str:
 
 
 def _shared_uids() -> set[int]:
-    """The uid of all users that have no mapping in this process's user namespace.
+    """Return the overflow uid if this process's user namespace leaves users unmapped.
 
-    A container may share the machine's loopback but have a user namespace of its own. All unmapped
-    users appear there as 65534, so that uid must not be trusted. In the machine's initial
+    A container may share the host's loopback interface but have its own user namespace. All
+    unmapped users appear there as 65534, so that uid must not be trusted. In the host's initial
     namespace, 65534 is an ordinary user.
     """
     try:

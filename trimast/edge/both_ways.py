@@ -1,12 +1,12 @@
-"""Runs the two directions of a connection until one of them ends."""
+"""Runs both directions of a connection until one of them finishes."""
 
 import asyncio
 from collections.abc import Coroutine
 from typing import Any
 
 
-async def until_one_ends(*directions: Coroutine[Any, Any, None]) -> None:
-    """The others are cancelled then, and what any of them raises is ignored."""
+async def run_until_first_done(*directions: Coroutine[Any, Any, None]) -> None:
+    """Run the coroutines until one finishes, then cancel the rest. Exceptions are ignored."""
     tasks = [asyncio.create_task(direction) for direction in directions]
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)

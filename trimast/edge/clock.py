@@ -4,10 +4,10 @@ import time
 
 
 def monotonic_ms() -> int:
-    """Milliseconds of the monotonic clock. Not comparable between machines or reboots."""
+    """Return monotonic milliseconds, which are not comparable across machines or reboots."""
     return time.monotonic_ns() // 1_000_000
 
 
 def wall_ms() -> int:
-    """Milliseconds since 1970. May jump: for display and logs only, never for decisions."""
+    """Return milliseconds since 1970. The value may jump, so use it only for display and logs."""
     return time.time_ns() // 1_000_000

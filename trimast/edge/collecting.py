@@ -15,7 +15,7 @@ import gc
 from collections.abc import Callable
 from typing import Final
 
-_SET_ASIDE_MIN: Final = 2_000_000
+_FREEZE_COUNT_MIN: Final = 2_000_000
 """Number of objects below which it is cheaper to keep garbage than to visit everything."""
 _COUNTED_EVERY: Final = 4_096
 _PORTION: Final = 3
@@ -31,7 +31,7 @@ class _GcCallback:
         soon: Callable[[Callable[[], int]], object],
         in_use: Callable[[], int],
         may_take_long: Callable[[], bool],
-        set_aside_min: int,
+        freeze_count_min: int,
         counted_every: int,
     ) -> None:
         self._counted_every = counted_every
@@ -39,61 +39,61 @@ class _GcCallback:
         self._soon = soon
         self._in_use = in_use
         self._may_take_long = may_take_long
-        self._set_aside_min = set_aside_min
-        self._is_asked = False
+        self._freeze_count_min = freeze_count_min
+        self._is_scheduled = False
 
     def __call__(self, phase: str, info: dict[str, int]) -> None:
         if phase != "stop":
             return
         if info["generation"] == 2:
-            self._set_aside()
+            self._freeze()
         elif gc.get_count()[2] >= _PORTION:
-            self._ask()
+            self._schedule()
 
-    def _ask(self) -> None:
-        if not self._is_asked:
-            self._is_asked = True
+    def _schedule(self) -> None:
+        if not self._is_scheduled:
+            self._is_scheduled = True
             self._soon(self._collect)
 
     def _collect(self) -> int:
-        self._is_asked = False
+        self._is_scheduled = False
         return gc.collect()
 
-    def _set_aside(self) -> None:
+    def _freeze(self) -> None:
         gc.freeze()
         self._collections += 1
         if self._collections >= self._counted_every and self._may_take_long():
             # Counting visits all of them: 0.1 s for ten million objects.
             self._collections = 0
-            if gc.get_freeze_count() > self._set_aside_min + 2 * self._in_use():
+            if gc.get_freeze_count() > self._freeze_count_min + 2 * self._in_use():
                 # The next collection visits everything and freezes the survivors again. It runs
                 # now, since this process may lead later and could not afford the pause then.
                 gc.unfreeze()
-                self._ask()
+                self._schedule()
 
 
-def collect_in_small_portions(
+def enable_incremental_gc(
     *,
     soon: Callable[[Callable[[], int]], object],
     in_use: Callable[[], int] = lambda: 0,
     may_take_long: Callable[[], bool] = lambda: True,
-    set_aside_min: int = _SET_ASIDE_MIN,
+    freeze_count_min: int = _FREEZE_COUNT_MIN,
     counted_every: int = _COUNTED_EVERY,
 ) -> Callable[[], None]:
-    """Start this for the whole process. Returns a function that stops it.
+    """Enable incremental collection for the process, and return a function that disables it.
 
     Args:
-        soon: schedules a callback; thread-safe.
-        in_use: estimated number of objects that are in use.
-        may_take_long: whether a pause of seconds is acceptable now.
-        set_aside_min: with fewer frozen objects, they are never visited again.
-        counted_every: number of collections after which frozen objects are counted.
+        soon: Schedules a callback; must be thread-safe.
+        in_use: Returns the estimated number of live objects.
+        may_take_long: Returns whether a pause of seconds is acceptable now.
+        freeze_count_min: Frozen objects are never visited again while there are fewer than this.
+        counted_every: The number of collections after which frozen objects are counted.
     """
     callback = _GcCallback(
         soon=soon,
         in_use=in_use,
         may_take_long=may_take_long,
-        set_aside_min=set_aside_min,
+        freeze_count_min=freeze_count_min,
         counted_every=counted_every,
     )
     # Objects from the start, such as a loaded snapshot, are frozen without a collection. That

@@ -39,7 +39,7 @@ _REPLY: Final = struct.Struct("=BBxx4s16s16s12x12xII")
 _REPLY_BYTES_MAX: Final = 65_536
 
 
-class _Ends(NamedTuple):
+class _Endpoints(NamedTuple):
     """Both ends of a connection, seen from one socket. Addresses are packed."""
 
     own: bytes
@@ -49,17 +49,14 @@ class _Ends(NamedTuple):
 
 
 class _Socket(NamedTuple):
-    ends: _Ends
+    ends: _Endpoints
     state: int
     uid: int
     inode: int
 
 
 class ConnectionOwners:
-    """
-    Args:
-        use_netlink: False always reads /proc/net.
-    """
+    """Looks up the owners of local sockets. Without `use_netlink`, it always reads /proc/net."""
 
     def __init__(self, *, use_netlink: bool = True) -> None:
         self._netlink = _Netlink.open() if use_netlink else None
@@ -69,24 +66,24 @@ class ConnectionOwners:
         return self._netlink is not None
 
     def uid(self, theirs: SocketAddress, ours: SocketAddress) -> int | None:
-        """The user who created the socket at `theirs` that is connected to `ours`; None if unknown.
+        """Return the uid of the socket at `theirs` that is connected to `ours`, or None.
 
-        The kernel reports uid 0 for a socket that no process holds, which must not pass for root's.
-        There are two kinds: one that was closed is not ESTABLISHED any more, and one that a
-        listening process has not accepted yet has no inode.
+        The kernel reports uid 0 for a socket that no process holds, which must not be mistaken for
+        root. There are two cases: a closed socket is no longer ESTABLISHED, and one that has not
+        been accepted yet has no inode.
         """
-        ends = _Ends(_packed(theirs[0]), theirs[1], _packed(ours[0]), ours[1])
+        ends = _Endpoints(_packed(theirs[0]), theirs[1], _packed(ours[0]), ours[1])
         found = self._find(ends)
         if found is None or found.state != _ESTABLISHED or found.inode == 0:
             return None
         return found.uid
 
     def uids_at(self, address: SocketAddress, *, with_connections: bool) -> set[int]:
-        """The users who listen at an address of this machine.
+        """Return the uids that listen on a local address.
 
         Args:
-            with_connections: also those who hold connections that were made to it. The kernel looks
-                through all connections of the machine for that, which takes milliseconds.
+            with_connections: Include the owners of accepted connections. The kernel then scans all
+                connections of the machine, which takes milliseconds.
         """
         states = {_LISTEN, _ESTABLISHED} if with_connections else {_LISTEN}
         own = {_packed(address[0]), bytes(4), bytes(16)}
@@ -102,7 +99,7 @@ class ConnectionOwners:
                 return self._netlink.at_port(port, states)
         return list(_at_port_in_proc(port))
 
-    def _find(self, ends: _Ends) -> _Socket | None:
+    def _find(self, ends: _Endpoints) -> _Socket | None:
         if self._netlink is not None:
             with suppress(OSError):
                 return self._netlink.find(ends)
@@ -111,7 +108,7 @@ class ConnectionOwners:
 
 
 def is_over_loopback(theirs: SocketAddress) -> bool:
-    """Whether the other end of a connection has an address that only this machine can use."""
+    """Return whether the peer has a loopback address."""
     address = _packed(theirs[0])
     return address == _LOOPBACK_IPV6 or (
         len(address) == _IPV4_BYTES and address[0] == _LOOPBACK_IPV4
@@ -119,7 +116,7 @@ def is_over_loopback(theirs: SocketAddress) -> bool:
 
 
 def _packed(host: str) -> bytes:
-    """Of ::ffff:127.0.0.1, as sockets of IPv6 show an IPv4 address, it is the IPv4 address."""
+    """Return the packed address, converting IPv4-mapped IPv6 addresses to IPv4."""
     if ":" not in host:
         return socket.inet_pton(socket.AF_INET, host)
     return _unmapped(socket.inet_pton(socket.AF_INET6, host.partition("%")[0]))
@@ -130,21 +127,21 @@ def _unmapped(address: bytes) -> bytes:
 
 
 class _Netlink:
-    """Looks up one socket a request. The kernel replies before `write` returns: nothing waits."""
+    """An inet_diag client. It never blocks, since the kernel replies before `write` returns."""
 
     def __init__(self, netlink: socket.socket) -> None:
         self._descriptor = netlink.detach()
         self._sequence = 0
 
     def __del__(self) -> None:
-        # Several servers share it and end at different times, so garbage collection closes it.
+        # Several servers share it and stop at different times, so garbage collection closes it.
         os.close(self._descriptor)
 
     @classmethod
     def open(cls) -> "_Netlink | None":
-        """None if the kernel does not find a connection made for this purpose.
+        """Open a netlink socket, or return None if the kernel cannot find a test connection.
 
-        Without tcp_diag it replies to each request that there is no such socket.
+        Without tcp_diag, the kernel replies to every request that there is no such socket.
         """
         try:
             netlink = socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG)
@@ -155,29 +152,31 @@ class _Netlink:
                 socket.create_connection(server.getsockname()) as client,
             ):
                 own, other = client.getsockname(), server.getsockname()
-                found = opened.find(_Ends(_packed(own[0]), own[1], _packed(other[0]), other[1]))
+                found = opened.find(
+                    _Endpoints(_packed(own[0]), own[1], _packed(other[0]), other[1])
+                )
         except OSError:
             return None
         return opened if found is not None else None
 
-    def find(self, ends: _Ends) -> _Socket | None:
-        """Raises OSError if the kernel does not reply."""
+    def find(self, ends: _Endpoints) -> _Socket | None:
+        """Return the socket with these endpoints, or None. Raise OSError without a reply."""
         family = socket.AF_INET if len(ends.own) == _IPV4_BYTES else socket.AF_INET6
-        self._ask(family, _ANY, ends, flags=0)
+        self._send_request(family, _ANY, ends, flags=0)
         # Where there is no such connection, the kernel replies with a socket that listens there.
         found = next(self._replies(), None)
         return found if found is not None and found.ends == ends else None
 
     def at_port(self, port: int, states: Iterable[int]) -> list[_Socket]:
-        """All sockets with this port of their own. Raises OSError if the kernel does not reply."""
+        """Return all sockets with this local port. Raise OSError without a reply."""
         mask = sum(1 << state for state in states)
         found: list[_Socket] = []
         for family in (socket.AF_INET, socket.AF_INET6):
-            self._ask(family, mask, _Ends(b"", port, b"", 0), flags=_NLM_F_DUMP)
+            self._send_request(family, mask, _Endpoints(b"", port, b"", 0), flags=_NLM_F_DUMP)
             found += self._replies()
         return found
 
-    def _ask(self, family: int, states: int, ends: _Ends, *, flags: int) -> None:
+    def _send_request(self, family: int, states: int, ends: _Endpoints, *, flags: int) -> None:
         self._sequence = (self._sequence + 1) % _ANY
         request = b"".join(
             (
@@ -194,7 +193,7 @@ class _Netlink:
         os.write(self._descriptor, header + request)
 
     def _replies(self) -> Iterator[_Socket]:
-        """Until the kernel says that there are no more, or no such socket."""
+        """Yield sockets until the kernel reports the end of the list or an error."""
         while True:
             datagram = os.read(self._descriptor, _REPLY_BYTES_MAX)
             at = 0
@@ -210,7 +209,7 @@ class _Netlink:
 def _socket_in(reply: bytes, at: int) -> _Socket:
     family, state, ports, own, other, uid, inode = _REPLY.unpack_from(reply, at)
     own_port, other_port = _PORTS.unpack(ports)
-    ends = _Ends(_address_in(family, own), own_port, _address_in(family, other), other_port)
+    ends = _Endpoints(_address_in(family, own), own_port, _address_in(family, other), other_port)
     return _Socket(ends, state, uid, inode)
 
 
@@ -219,7 +218,7 @@ def _address_in(family: int, padded: bytes) -> bytes:
 
 
 def _at_port_in_proc(port: int) -> Iterator[_Socket]:
-    """All sockets with this port of their own, as /proc/net lists them."""
+    """Yield all sockets with this local port from /proc/net."""
     wanted = f":{port:04X} "
     for name in ("tcp", "tcp6"):
         with suppress(OSError), Path("/proc/net", name).open(encoding="ascii") as table:
@@ -230,12 +229,12 @@ def _at_port_in_proc(port: int) -> Iterator[_Socket]:
 
 def _socket_in_line(line: str) -> _Socket:
     _, own, other, state, _, _, _, uid, _, inode, *_ = line.split()
-    ends = _Ends(*_address_in_text(own), *_address_in_text(other))
+    ends = _Endpoints(*_address_in_text(own), *_address_in_text(other))
     return _Socket(ends, int(state, 16), int(uid), int(inode))
 
 
 def _address_in_text(text: str) -> tuple[bytes, int]:
-    """Words of 32 bits, each in the byte order of the machine, and the port."""
+    """Parse an address of /proc/net: 32-bit words in host byte order, and a port."""
     words, _, port = text.partition(":")
     starts = range(0, len(words), 8)
     packed = b"".join(int(words[at : at + 8], 16).to_bytes(4, sys.byteorder) for at in starts)

@@ -1,4 +1,4 @@
-"""Sends the files of jobs to the masters, and reads them there."""
+"""Uploads job files to the masters, and downloads them."""
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
@@ -12,7 +12,7 @@ from trimast.edge.leader_finder import LeaderFinder
 
 PIECE_BYTES: Final = 1024 * 1024
 CONTENT_BYTES_MAX: Final = 64 * 1024 * 1024
-"""Of one file."""
+"""The maximum size of one file."""
 OTHERS_S: Final = 1.0
 """How long to wait for the other masters once a majority has a file."""
 ROUNDS: Final = 20
@@ -20,7 +20,7 @@ ROUND_S: Final = 0.5
 
 
 class ContentRefused(Exception):
-    """Too few masters have stored the file; the text says why."""
+    """Too few masters have stored the file."""
 
 
 class ContentMissing(Exception):
@@ -44,12 +44,12 @@ async def store_content(finder: LeaderFinder, data: bytes, timeout_s: float) -> 
     channels = [finder.channel(master.grpc) for master in known.masters]
     waiting = {asyncio.create_task(_put(channel, data, timeout_s)) for channel in channels}
     stored: list[str] = []
-    faults: list[str] = []
+    errors: list[str] = []
     try:
         while waiting:
-            patience_s = OTHERS_S if 2 * len(stored) > len(channels) else None
+            wait_s = OTHERS_S if 2 * len(stored) > len(channels) else None
             done, waiting = await asyncio.wait(
-                waiting, timeout=patience_s, return_when=asyncio.FIRST_COMPLETED
+                waiting, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED
             )
             if not done:
                 break
@@ -57,12 +57,12 @@ async def store_content(finder: LeaderFinder, data: bytes, timeout_s: float) -> 
                 try:
                     stored.append(task.result())
                 except grpc.aio.AioRpcError as error:
-                    faults.append(error.details() or error.code().name)
+                    errors.append(error.details() or error.code().name)
     finally:
         for task in waiting:
             task.cancel()
     if 2 * len(stored) <= len(channels):
-        raise ContentRefused(f"too few masters have stored the files of the job: {faults[0]}")
+        raise ContentRefused(f"too few masters have stored the files of the job: {errors[0]}")
     return f"trimast:#sha256={stored[0]}"
 
 
@@ -89,7 +89,7 @@ async def read_content(
         ContentMissing
     """
     offset = 0
-    faults: dict[str, str] = {}
+    errors: dict[str, str] = {}
     for _ in range(rounds):
         are_sure = True
         for name, channel in masters.items():
@@ -99,15 +99,15 @@ async def read_content(
                     offset += len(piece.data)
                     yield piece.data
             except grpc.aio.AioRpcError as error:
-                faults[name] = error.details() or error.code().name
+                errors[name] = error.details() or error.code().name
                 are_sure &= error.code() is grpc.StatusCode.NOT_FOUND
             else:
                 return
         if are_sure:
             break
         await asyncio.sleep(ROUND_S)
-    raise ContentMissing(f"no master has it: {'; '.join(_shown(faults))}")
+    raise ContentMissing(f"no master has it: {'; '.join(_shown(errors))}")
 
 
-def _shown(faults: Mapping[str, str]) -> Iterable[str]:
-    return (f"{name}: {fault}" for name, fault in faults.items())
+def _shown(errors: Mapping[str, str]) -> Iterable[str]:
+    return (f"{name}: {message}" for name, message in errors.items())

@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Generic, Protocol, TypeVar
 
-from trimast.edge.fatal import end_after_failure
+from trimast.edge.fatal import abort_after_failure
 
 EventT = TypeVar("EventT")
 EffectT = TypeVar("EffectT")
@@ -16,25 +16,25 @@ class Core(Protocol[_EventContra, EffectT]):
     def handle(self, event: _EventContra, now_ms: int) -> list[EffectT]: ...
 
     def next_deadline_ms(self) -> int | None:
-        """When to send the deadline event: later than the last `now_ms`, to avoid a busy loop."""
+        """Return the next deadline, which must be after the last `now_ms` to avoid a busy loop."""
 
 
 class CoreRunner(Generic[EventT, EffectT]):
     """Passes events to one core, one at a time, and performs its effects in order.
 
-    There is no queue: `submit` returns after the core has decided. A sender therefore cannot run
-    ahead of the core, and a replicated command is handled in the same turn in which it is applied.
-    See docs/decisions/0001-no-inbox.md.
+    There is no queue: `submit` returns after the core has handled the event. A sender therefore
+    cannot run ahead of the core, and a replicated command is handled in the event loop iteration
+    that applies it. See docs/decisions/0001-no-inbox.md.
 
-    If the core or an effect raises, the core's state may be inconsistent, so the runner has ended:
-    it drops all further events.
+    If the core or an effect raises, the core's state may be inconsistent, so the runner drops all
+    further events.
 
     Args:
-        core: must not block, and must not raise for invalid input from clients.
-        perform: starts one effect and returns at once; results come back as events.
-        now_ms: monotonic milliseconds.
-        deadline_passed: the event for a passed deadline.
-        failed: called once, with the event that made the core raise. By default it ends the
+        core: Must not block, and must not raise for invalid input from clients.
+        perform: Starts one effect and returns at once; results come back as events.
+        now_ms: Returns monotonic milliseconds.
+        deadline_passed: The event to submit when a deadline passes.
+        failed: Called once, with the event that made the core raise. By default, it exits the
             process.
     """
 
@@ -45,7 +45,7 @@ class CoreRunner(Generic[EventT, EffectT]):
         perform: Callable[[EffectT], None],
         now_ms: Callable[[], int],
         deadline_passed: EventT,
-        failed: Callable[[EventT, Exception], None] = end_after_failure,
+        failed: Callable[[EventT, Exception], None] = abort_after_failure,
     ) -> None:
         self._core = core
         self._perform = perform
@@ -55,8 +55,8 @@ class CoreRunner(Generic[EventT, EffectT]):
         self._has_failed = False
         self._waiting: deque[EventT] = deque()
         self._is_handling = False
-        self._alarm: asyncio.TimerHandle | None = None
-        self._alarm_ms: int | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_ms: int | None = None
 
     def submit(self, event: EventT) -> None:
         """Handle `event` now, or right after the current one."""
@@ -71,7 +71,7 @@ class CoreRunner(Generic[EventT, EffectT]):
                 event = self._waiting.popleft()
                 for effect in self._core.handle(event, self._now_ms()):
                     self._perform(effect)
-            self._set_alarm()
+            self._set_timer()
         except Exception as error:
             self._has_failed = True
             self.stop()
@@ -81,27 +81,27 @@ class CoreRunner(Generic[EventT, EffectT]):
 
     def start(self) -> None:
         """Schedule the core's first deadline."""
-        self._set_alarm()
+        self._set_timer()
 
     def stop(self) -> None:
         """Cancel the deadline until the next event."""
-        if self._alarm is not None:
-            self._alarm.cancel()
-        self._alarm = None
-        self._alarm_ms = None
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = None
+        self._timer_ms = None
 
-    def _set_alarm(self) -> None:
+    def _set_timer(self) -> None:
         deadline_ms = self._core.next_deadline_ms()
-        if deadline_ms == self._alarm_ms:
+        if deadline_ms == self._timer_ms:
             return
         self.stop()
         if deadline_ms is None:
             return
-        self._alarm_ms = deadline_ms
+        self._timer_ms = deadline_ms
         delay_s = max(0, deadline_ms - self._now_ms()) / 1000
-        self._alarm = asyncio.get_running_loop().call_later(delay_s, self._ring)
+        self._timer = asyncio.get_running_loop().call_later(delay_s, self._on_timer)
 
-    def _ring(self) -> None:
-        self._alarm = None
-        self._alarm_ms = None
+    def _on_timer(self) -> None:
+        self._timer = None
+        self._timer_ms = None
         self.submit(self._deadline_passed)

@@ -22,10 +22,11 @@ NO_JSONP: Final = "jsonp is only for pages of the origins in the setting jsonp_o
 
 
 class CrossSiteGuard:
-    """
+    """Middleware that rejects cross-site requests and unknown host names.
+
     Args:
-        jsonp_origins: origins whose pages may use JSONP.
-        is_trusted: allows requests that pages of this cluster send to its other servers.
+        jsonp_origins: The origins that may use JSONP.
+        is_trusted: Allows requests that the cluster's web UI sends to its other servers.
     """
 
     def __init__(
@@ -44,18 +45,18 @@ class CrossSiteGuard:
 
     @web.middleware
     async def middleware(self, request: web.Request, handler: _Handler) -> web.StreamResponse:
-        fault = self._fault_of(request)
-        if fault is not None:
-            return json_error(403, fault)
+        error = self._validate(request)
+        if error is not None:
+            return json_error(403, error)
         return await handler(request)
 
-    def _fault_of(self, request: web.Request) -> str | None:
+    def _validate(self, request: web.Request) -> str | None:
         if not self._names.include(request.headers.get("Host", "")):
             return OTHER_NAME
         if "jsonp" in request.query:
             # Any page can load a script from here, and JSONP passes the answer to its function.
             return None if self._may_use_jsonp(request) else NO_JSONP
-        if is_of_other_site(request.method, request.headers) and not self._is_trusted(request):
+        if is_cross_site(request.method, request.headers) and not self._is_trusted(request):
             return OTHER_SITE
         return None
 
@@ -65,8 +66,8 @@ class CrossSiteGuard:
         return request.method == "GET" and origin_of(page) in self._jsonp_origins
 
 
-def is_of_other_site(method: str, headers: Mapping[str, str]) -> bool:
-    """Whether `Origin` or `Sec-Fetch-Site` name a page of another site."""
+def is_cross_site(method: str, headers: Mapping[str, str]) -> bool:
+    """Return whether `Origin` or `Sec-Fetch-Site` mark the request as cross-site."""
     origin = headers.get("Origin")
     if origin is not None and origin.partition("://")[2] != headers.get("Host", ""):
         return True

@@ -1,4 +1,4 @@
-"""Ends the process after an internal error, at once and without cleanup."""
+"""Exits the process after an internal error, immediately and without cleanup."""
 
 import asyncio
 import os
@@ -19,11 +19,10 @@ _NO_MEMORY_TO_LOG: Final = (
 )
 
 
-def end_process(event: str, *, exit_code: int = FATAL_EXIT_CODE, **fields: object) -> NoReturn:
-    """Log and exit at once. Nothing is flushed or closed but the log itself.
+def abort_process(event: str, *, exit_code: int = FATAL_EXIT_CODE, **fields: object) -> NoReturn:
+    """Log the event and exit immediately. Only the log is flushed.
 
-    Args:
-        exc_info: among the fields, adds the traceback.
+    Pass `exc_info` as a field to include a traceback.
     """
     try:
         log.critical(event, **fields)
@@ -34,29 +33,29 @@ def end_process(event: str, *, exit_code: int = FATAL_EXIT_CODE, **fields: objec
         os._exit(exit_code)
 
 
-def end_after_failure(event: object, error: Exception) -> NoReturn:
-    """End the process because a core has raised, which may have left its state inconsistent."""
-    end_process("core_failed", what=type(event).__name__, exc_info=error)
+def abort_after_failure(event: object, error: Exception) -> NoReturn:
+    """Exit because a core has raised, which may have left its state inconsistent."""
+    abort_process("core_failed", what=type(event).__name__, exc_info=error)
 
 
 def make_failed_asserts_fatal(loop: asyncio.AbstractEventLoop) -> None:
-    """Make a failed `assert` in a callback end the process; asyncio would log it and continue."""
+    """Make a failed `assert` in a callback exit the process; asyncio would log it and continue."""
 
     def on_exception(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         error = context.get("exception")
         if isinstance(error, AssertionError):
-            end_process("assertion_failed", what=context.get("message"), exc_info=error)
+            abort_process("assertion_failed", what=context.get("message"), exc_info=error)
         log.error("callback_failed", what=context.get("message"), exc_info=error)
 
     loop.set_exception_handler(on_exception)
 
 
-def own_task(work: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
-    """Start a background task whose failure ends the process, since no caller awaits it."""
+def start_critical_task(work: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
+    """Start a background task whose failure exits the process, since no caller awaits it."""
 
     def on_done(task: "asyncio.Task[None]") -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
-            end_process("task_failed", what=str(task.get_coro()), exc_info=error)
+            abort_process("task_failed", what=str(task.get_coro()), exc_info=error)
 
     task = asyncio.get_running_loop().create_task(work)
     task.add_done_callback(on_done)

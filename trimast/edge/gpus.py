@@ -8,22 +8,25 @@ from typing import Final
 _NVIDIA: Final = re.compile(r"nvidia(\d+)")
 _MINOR: Final = re.compile(rb"^Device Minor:\s*(\d+)", re.M)
 _AMD: Final = "0x1002"
-"""Its number as a vendor of PCI devices."""
+"""The PCI vendor id of AMD."""
 
 
-def gpus_found(devices: Path = Path("/dev")) -> tuple[str, ...]:
-    """Numbers of the GPUs, as `nvidia-smi` and ROCm count them."""
+def detect_gpus(devices: Path = Path("/dev")) -> tuple[str, ...]:
+    """Return the GPU indices, as `nvidia-smi` and ROCm number them."""
     return tuple(map(str, range(len(gpu_files(devices)))))
 
 
 def gpu_files(devices: Path = Path("/dev")) -> list[Path]:
-    """The device file of each GPU, by its number."""
+    """Return the device file of each GPU, ordered by index."""
     return _nvidia_gpus(devices) or amd_gpus(devices)
 
 
 def _nvidia_gpus(devices: Path) -> list[Path]:
-    """GPU 0 need not be /dev/nvidia0: NVIDIA's tools count those that they can open, by their
-    addresses on the PCI bus. The names of the files are in the order of their detection."""
+    """Return the device files of NVIDIA GPUs in PCI bus order.
+
+    GPU 0 need not be /dev/nvidia0: NVIDIA's tools number the GPUs that they can open by PCI
+    address, whereas the files are numbered in order of detection.
+    """
     matches = (_NVIDIA.fullmatch(path.name) for path in devices.glob("nvidia*"))
     minors = sorted(int(match[1]) for match in matches if match is not None)
     on_bus: list[int] = []
@@ -35,7 +38,7 @@ def _nvidia_gpus(devices: Path) -> list[Path]:
 
 
 def amd_gpus(devices: Path) -> list[Path]:
-    """Their files in /dev/dri, by number. ROCm does not count those of other makers."""
+    """Return the files of AMD GPUs in /dev/dri, by index. ROCm skips other vendors."""
     if not (devices / "kfd").exists():
         return []
     return [path for path in sorted((devices / "dri").glob("renderD*")) if _may_be_amd(path)]

@@ -9,14 +9,14 @@ from trimast.edge.listening import CannotListen
 
 MESSAGE_BYTES_MAX: Final = 4 * 1024 * 1024
 CALLS_WAITING_MAX: Final = 50_000
-"""Most calls that may wait for the event loop."""
+"""The maximum number of calls that may wait for the event loop."""
 CALL_WAITS_MAX_S: Final = 600
 """How long they may wait."""
 IDLE_MAX_MS: Final = 60_000
-"""How long a connection may be without a call."""
+"""The idle timeout of a connection without calls."""
 HANDSHAKE_MAX_MS: Final = 10_000
-"""How long a new connection may take until it speaks HTTP/2."""
-CALLS_OF_A_CONNECTION_MAX: Final = 5_000
+"""The timeout for the HTTP/2 handshake of a new connection."""
+CALLS_PER_CONNECTION_MAX: Final = 5_000
 """Concurrent calls for each connection; further ones wait in the client. Processes of the cluster
 use only a few."""
 
@@ -37,7 +37,7 @@ _OPTIONS: Final = (
     ("grpc.keepalive_time_ms", 3_000),
     ("grpc.keepalive_timeout_ms", 2_000),
     ("grpc.keepalive_permit_without_calls", 0),
-    ("grpc.max_concurrent_streams", CALLS_OF_A_CONNECTION_MAX),
+    ("grpc.max_concurrent_streams", CALLS_PER_CONNECTION_MAX),
     ("grpc.http2.max_pings_without_data", 0),
     # Clients ping as often. Without this the server would treat that as an attack and disconnect.
     ("grpc.http2.min_ping_interval_without_data_ms", 1_000),

@@ -13,11 +13,12 @@ from trimast.model.addresses import address_in, is_loopback
 
 
 class HostNames:
-    """
+    """The valid host names of a server.
+
     Args:
-        listens_on: host part of the server's address.
-        named: further names, from the settings.
-        known: returns names that may change while the server runs.
+        listens_on: The host part of the server's address.
+        named: Additional names from the settings.
+        known: Returns names that may change while the server runs.
     """
 
     def __init__(
@@ -42,10 +43,7 @@ class HostNames:
         self._own = self._own | {socket.getfqdn().lower()}
 
     def include(self, host: str) -> bool:
-        """
-        Args:
-            host: a `Host` header; empty if there is none: browsers always send one.
-        """
+        """Return whether a `Host` header is valid. It may be empty, as browsers always send one."""
         name = _name_in(host)
         if name is None:
             return False
@@ -57,7 +55,7 @@ class HostNames:
 
 
 def _name_in(host: str) -> str | None:
-    """The host without its port; None if the header is malformed."""
+    """Return the host without its port, or None if the header is malformed."""
     try:
         return (urlsplit(f"//{host}").hostname or "").removesuffix(".")
     except ValueError:

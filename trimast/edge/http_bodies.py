@@ -10,12 +10,12 @@ log = structlog.get_logger()
 
 ALL_BODIES_BYTES_MAX: Final = 64 * 1024 * 1024
 UNFINISHED_BODIES_MAX: Final = 1_000
-"""Half of the connections that every server has at least."""
+"""Half of the smallest connection limit of any server."""
 BODY_MAX_S: Final = 30.0
 
 
 class BodyRefused(Exception):
-    """The body could not be read completely; the text is returned to the client."""
+    """The body could not be read completely. The message is returned to the client."""
 
     def __init__(self, status: int, text: str) -> None:
         super().__init__(text)
@@ -26,7 +26,7 @@ class _Body:
     def __init__(self, deadline: asyncio.Timeout) -> None:
         self.deadline = deadline
         self.data = bytearray()
-        self.is_given_up = False
+        self.is_evicted = False
 
 
 class BodyBudget:
@@ -71,16 +71,16 @@ class BodyBudget:
             async with body.deadline:
                 self._unfinished[body] = None
                 if len(self._unfinished) > self._bodies_max:
-                    self._give_up_oldest()
-                while (data := await request.content.readany()) and not body.is_given_up:
+                    self._evict_oldest()
+                while (data := await request.content.readany()) and not body.is_evicted:
                     self._add(body, data, request.client_max_size)
         except TimeoutError:
-            if not body.is_given_up:
+            if not body.is_evicted:
                 text = f"The body was not received within {self._body_max_s:.0f} s"
                 raise BodyRefused(408, text) from None
         finally:
             self._forget(body)
-        if body.is_given_up:
+        if body.is_evicted:
             log.debug("http_body_given_up", peer=request.remote, path=request.path)
             raise BodyRefused(
                 503,
@@ -92,17 +92,17 @@ class BodyBudget:
     def _add(self, body: _Body, data: bytes, one_bytes_max: int) -> None:
         body.data += data
         self._bytes_held += len(data)
-        self._unfinished[body] = self._unfinished.pop(body)  # To the end.
+        self._unfinished[body] = self._unfinished.pop(body)  # Move it to the end.
         if len(body.data) > one_bytes_max:
             raise web.HTTPRequestEntityTooLarge(one_bytes_max, len(body.data))
         while self._bytes_held > self._bytes_max:
-            self._give_up_oldest()
+            self._evict_oldest()
 
-    def _give_up_oldest(self) -> None:
+    def _evict_oldest(self) -> None:
         body = next(iter(self._unfinished))
         self._forget(body)
-        body.is_given_up = True
-        body.data.clear()  # Its reader is resumed only in a later turn of the event loop.
+        body.is_evicted = True
+        body.data.clear()  # Its reader only resumes in a later event loop iteration.
         if not body.deadline.expired():
             body.deadline.reschedule(asyncio.get_running_loop().time())
 

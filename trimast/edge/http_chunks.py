@@ -1,22 +1,20 @@
-"""Reads a streamed answer chunk by chunk."""
+"""Reads a streamed HTTP response chunk by chunk."""
 
 from collections.abc import AsyncIterator
 
 import aiohttp
 
 
-async def whole_chunks(answer: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
-    """As the server has sent them: in streams of Mesos, each has one record, and some clients
-    depend on that.
+async def whole_chunks(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
+    """Yield the chunks of a chunked response exactly as the server sent them.
 
-    Args:
-        answer: without a length.
+    In Mesos streams, each chunk holds one record, and some clients depend on that.
 
     Raises:
-        aiohttp.ClientError: the connection was lost.
+        aiohttp.ClientError: The connection was lost.
     """
     parts: list[bytes] = []
-    async for part, is_end in answer.content.iter_chunks():
+    async for part, is_end in response.content.iter_chunks():
         parts.append(part)
         if is_end:
             yield b"".join(parts)

@@ -19,10 +19,10 @@ _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 class ConnectionGuard:
-    """Closes an idle connection when there are too many: first those that never sent a request,
-    then those whose last request was answered, the oldest first.
+    """Closes an idle connection when there are too many connections.
 
-    Clients that only hold connections therefore cannot lock out those that use them.
+    Connections that never sent a request are closed first, then the least recently used ones.
+    Clients that merely hold connections therefore cannot lock out active ones.
     """
 
     def __init__(
@@ -33,7 +33,7 @@ class ConnectionGuard:
     ) -> None:
         self._connections_max = connections_max
         self._first_request_max_s = first_request_max_s
-        self._silent: dict[asyncio.BaseProtocol, asyncio.TimerHandle] = {}
+        self._unused: dict[asyncio.BaseProtocol, asyncio.TimerHandle] = {}
         self._idle: dict[asyncio.BaseProtocol, None] = {}
         """Ordered by when their last request was answered."""
         self._transports: dict[asyncio.BaseProtocol, asyncio.Transport] = {}
@@ -44,26 +44,26 @@ class ConnectionGuard:
     def made(self, connection: asyncio.BaseProtocol, transport: asyncio.Transport) -> None:
         loop = asyncio.get_running_loop()
         self._transports[connection] = transport
-        self._silent[connection] = loop.call_later(
+        self._unused[connection] = loop.call_later(
             self._first_request_max_s, self._drop, connection
         )
         if len(self._transports) > self._connections_max:
             self._drop(self._least_used())
 
-    def asked(self, connection: asyncio.BaseProtocol) -> None:
-        """Its request headers are complete."""
+    def mark_active(self, connection: asyncio.BaseProtocol) -> None:
+        """Mark the connection as active, because its request headers are complete."""
         self._idle.pop(connection, None)
-        alarm = self._silent.pop(connection, None)
-        if alarm is not None:
-            alarm.cancel()
+        timer = self._unused.pop(connection, None)
+        if timer is not None:
+            timer.cancel()
 
     def lost(self, connection: asyncio.BaseProtocol) -> None:
-        self.asked(connection)
+        self.mark_active(connection)
         self._transports.pop(connection, None)
 
     @web.middleware
     async def middleware(self, request: web.Request, handler: _Handler) -> web.StreamResponse:
-        self.asked(request.protocol)
+        self.mark_active(request.protocol)
         try:
             return await handler(request)
         finally:
@@ -72,13 +72,13 @@ class ConnectionGuard:
 
     def _least_used(self) -> asyncio.BaseProtocol:
         # The newest connection never sent a request either, but must get time to do so.
-        candidates = self._silent if len(self._silent) > 1 or not self._idle else self._idle
+        candidates = self._unused if len(self._unused) > 1 or not self._idle else self._idle
         return next(iter(candidates))
 
     def _drop(self, connection: asyncio.BaseProtocol) -> None:
         log.debug("unused_connection_closed", connections=len(self._transports))
         transport = self._transports.pop(connection, None)
-        self.asked(connection)
+        self.mark_active(connection)
         if transport is not None:
             transport.abort()
 

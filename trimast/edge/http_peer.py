@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from trimast.edge.short_http import ShortConnection
 from trimast.model.identity import IdentityKind, host_name_of
 
-if TYPE_CHECKING:  # Short commands need none of them, and they take long to import.
+if TYPE_CHECKING:  # Short commands do not need these modules, which are slow to import.
     import ssl
     from urllib.error import HTTPError
     from urllib.request import OpenerDirector
@@ -16,18 +16,19 @@ if TYPE_CHECKING:  # Short commands need none of them, and they take long to imp
 
 
 class HasContext(Protocol):
-    """`OwnIdentity`, or `ClientCertificate`."""
+    """A source of a TLS client context: `OwnIdentity` or `ClientCertificate`."""
 
     def client_context(self) -> "ssl.SSLContext": ...
 
 
 @dataclass(frozen=True, slots=True)
 class HttpPeer:
-    """
+    """The address and credentials for connecting to an HTTP server.
+
     Attributes:
-        address: host:port.
-        identity: of this process; None for a cluster without certificates.
-        kind: of the server.
+        address: The server's host:port.
+        identity: The identity of this process; None for a cluster without certificates.
+        kind: The identity kind of the server.
     """
 
     address: str
@@ -38,10 +39,7 @@ class HttpPeer:
         return self.address
 
     def url(self, path: str) -> "URL":
-        """
-        Args:
-            path: already quoted.
-        """
+        """Return the URL for a path that is already quoted."""
         from yarl import URL
 
         scheme = "http" if self.identity is None else "https"
@@ -49,36 +47,36 @@ class HttpPeer:
 
     @property
     def options(self) -> dict[str, Any]:
-        """For requests of aiohttp."""
+        """The keyword arguments for aiohttp requests."""
         if self.identity is None:
             return {}
         return {"ssl": self.identity.client_context(), "server_hostname": self.host_name}
 
     def opener(self) -> "OpenerDirector":
-        """For blocking requests to `url`."""
+        """Return a `urllib` opener for blocking requests to `url`."""
         from trimast.edge.opener import opener_for
 
         context = None if self.identity is None else self.identity.client_context()
         return opener_for(context, self.host_name)
 
     def connect(self, timeout_s: float) -> ShortConnection:
-        """Raises OSError."""
+        """Open a blocking connection, or raise OSError."""
         context = None if self.identity is None else self.identity.client_context()
         return ShortConnection(self.address, context, self.host_name, timeout_s)
 
     @property
     def host_name(self) -> str:
-        """The name in its certificate."""
+        """The DNS name in the server's certificate."""
         return host_name_of(self.kind)
 
 
 def detail_of(error: "HTTPError") -> str:
-    """What the server has answered."""
+    """Return the server's error message."""
     return detail_in(error.read(2_000)) or str(error.reason)
 
 
 def detail_in(body: bytes) -> str:
-    """The reason in the answer of a server that refuses a request."""
+    """Return the error message in the body of an error response."""
     text = body.decode(errors="replace").strip()
     try:
         document: Any = json.loads(text)

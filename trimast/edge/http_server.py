@@ -84,7 +84,7 @@ class HttpServer:
         return f"{self.host}:{self.port}"
 
     async def start(self) -> None:
-        """Raises CannotListen."""
+        """Start listening, or raise CannotListen."""
         if self.port in REFUSED_BY_BROWSERS:
             why = "browsers refuse to open pages from this port (ERR_UNSAFE_PORT)"
             log.warning("http_port_unsafe", port=self.port, why=why)
@@ -100,7 +100,7 @@ class HttpServer:
         self.port = port
 
     async def stop(self) -> None:
-        """Stop after a short time for open requests."""
+        """Stop the server after a short grace period for open requests."""
         await self._stop_listening()
         await self._runner.cleanup()
 
@@ -151,14 +151,14 @@ async def _errors_as_json(request: web.Request, handler: _Handler) -> web.Stream
     except web.HTTPException as error:
         if error.status < 400:
             raise
-        answer = json_error(error.status, error.reason)
+        response = json_error(error.status, error.reason)
         if "Allow" in error.headers:
-            answer.headers["Allow"] = error.headers["Allow"]
-        return answer
+            response.headers["Allow"] = error.headers["Allow"]
+        return response
     except ConnectionError:
         raise  # The client has disconnected; the server notices that by itself.
     except Exception as error:
-        # A failed request must not end the server.
+        # A failed request must not stop the server.
         log.error("http_request_failed", method=request.method, path=request.path, exc_info=error)
         return json_error(500, "internal error; see the log")
 

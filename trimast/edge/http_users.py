@@ -19,15 +19,17 @@ OPEN_PATHS: Final = re.compile(
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
-def serve_only(app: web.Application, users: LocalUsers, *, open_paths: Iterable[str] = ()) -> None:
-    """Answer other users with 403, except on `open_paths` and OPEN_PATHS."""
-    all_may_ask = frozenset(open_paths)
+def restrict_to_local_users(
+    app: web.Application, users: LocalUsers, *, open_paths: Iterable[str] = ()
+) -> None:
+    """Respond with 403 to other local users, except on `open_paths` and OPEN_PATHS."""
+    public_paths = frozenset(open_paths)
     # A connection keeps its owner, so the kernel is asked once for each.
     served: WeakKeyDictionary[web.RequestHandler, Principal] = WeakKeyDictionary()
 
     @web.middleware
     async def middleware(request: web.Request, handler: _Handler) -> web.StreamResponse:
-        if request.path in all_may_ask or OPEN_PATHS.fullmatch(request.path):
+        if request.path in public_paths or OPEN_PATHS.fullmatch(request.path):
             return await handler(request)
         principal = served.get(request.protocol)
         if principal is None:

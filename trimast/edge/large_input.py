@@ -1,7 +1,7 @@
-"""Reads large input in a thread, so that heartbeats and other clients do not wait for it.
+"""Parses large input in a thread, so that heartbeats and other clients do not wait for it.
 
-Some megabytes take up to half a second, and a leader that is silent for so long loses its
-leadership. Python changes threads every 5 ms.
+A few megabytes take up to half a second, and a leader that is unresponsive for that long loses its
+leadership. Python switches threads every 5 ms.
 """
 
 import asyncio
@@ -17,7 +17,7 @@ LARGE_BYTES: Final = 64 * 1024
 
 
 def size_of(message: Message) -> int:
-    """In bytes. `ByteSize` raises an error if a required field is missing."""
+    """Return the size in bytes. Unlike `ByteSize`, this accepts missing required fields."""
     return len(message.SerializePartialToString())
 
 
@@ -27,10 +27,9 @@ async def read_input(
     *arguments: _Arguments.args,
     **named: _Arguments.kwargs,
 ) -> _Value:
-    """Call `read`, which must not use anything that the event loop changes.
+    """Call `read`, in a thread if the input is large.
 
-    Args:
-        size_bytes: of the input.
+    `read` must not use anything that the event loop changes.
     """
     if size_bytes < LARGE_BYTES:
         return read(*arguments, **named)

@@ -25,30 +25,32 @@ if TYPE_CHECKING:  # See `http_peer.py`.
 
 ASK_TIMEOUT_S: Final = 0.5
 SECOND_OPINION_S: Final = 0.02
-"""How long to wait for other answers after one master claims to lead: another may lead a later
-epoch."""
-LATECOMERS_S: Final = 0.1
-"""How long to wait for the missing answers of a round if none of the others leads. A frozen master
-must not delay a round. The time grows with each round, so that a distant leader can answer."""
+"""How long to wait for other responses after one master claims to lead, since another one may
+lead a later epoch.
+"""
+STRAGGLERS_S: Final = 0.1
+"""How long a round waits for missing responses if no master has claimed to lead.
+
+A frozen master must not delay a round. The time grows with each round, so that a distant leader can
+respond.
+"""
 FIRST_WAIT_MS: Final = 50
 EAGER_WAIT_MS: Final = 100
 MOST_WAIT_MS: Final = 500
 EAGER_ROUNDS: Final = 40
 """Number of short rounds (EAGER_WAIT_MS) while masters answer, since elections are short."""
 CONNECTED_ROUNDS: Final = 5
-"""In these first rounds, only masters are asked that this process is connected to, and the leader
-that they name. Otherwise, a thousand agents would connect to all masters at once after a
-failover."""
+"""The first rounds only query connected masters and the leader that they name.
+
+Otherwise, a thousand agents would connect to all masters at once after a failover.
+"""
 ADDRESSES_MAX: Final = 32
-CUT_OFF_AFTER_MS: Final = 5_000
+PARTITIONED_AFTER_MS: Final = 5_000
 
 
 @dataclass(frozen=True, slots=True)
 class LeaderAddress:
-    """
-    Attributes:
-        grpc, http: addresses, `host:port`; `http` may be empty.
-    """
+    """The leader and its `host:port` addresses. `http` may be empty."""
 
     master_id: MasterId
     grpc: str
@@ -58,46 +60,47 @@ class LeaderAddress:
 
 class AnswerKind(enum.Enum):
     SERVES = enum.auto()
-    """The master says what it knows about the leader."""
+    """The master responded with what it knows about the leader."""
     REFUSES = enum.auto()
     FAILS = enum.auto()
 
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """The last answer or error of a master."""
+    """The last response or error of a master."""
 
     kind: AnswerKind
     text: str
 
 
 class NoLeader(Exception):
-    """
+    """No leader was found.
+
     Attributes:
-        answers: text of the last answer or error of each master, by address.
-        is_refusal: the masters do not serve this user, so waiting does not help.
+        answers: The last response or error of each master, by address.
+        is_refusal: The masters deny access to this user, so waiting does not help.
     """
 
     def __init__(self, answers: Mapping[str, Answer]) -> None:
-        told = "; ".join(f"{address} {answer.text}" for address, answer in answers.items())
+        details = "; ".join(f"{address} {answer.text}" for address, answer in answers.items())
         self.is_refusal = _are_refusals(answers)
         what = "no master serves this user" if self.is_refusal else "no master leads"
-        super().__init__(f"{what}: {told or 'no master has been asked'}")
+        super().__init__(f"{what}: {details or 'no master has been asked'}")
         self.answers = {address: answer.text for address, answer in answers.items()}
 
 
 class LeaderFinder:
-    """Keeps one channel for each master, and learns further masters from the answers.
+    """Finds the leader, keeping one channel per master and discovering further masters.
 
     Args:
-        addresses: gRPC addresses of one or more masters.
-        random: randomises the delays of retries.
-        allow_users: on this machine, trust only masters of root, of this process's user and of
-            these; see `PortOwners`. None trusts all.
-        identity: of this process; default: as this user has logged in to that cluster.
+        addresses: The gRPC addresses of one or more masters.
+        random: Adds jitter to retries.
+        allow_users: On this machine, trust only masters that run as root, as this process's user or
+            as one of these; see `PortOwners`. None trusts all.
+        identity: The identity of this process; by default, the user's login for that cluster.
 
     Attributes:
-        agent: a unique text, set by agents only: it lets masters count the agents that cannot
+        agent: A unique string, set only by agents. It lets the masters count the agents that cannot
             reach the leader, and elect another one.
     """
 
@@ -118,7 +121,7 @@ class LeaderFinder:
         self.identity = identity or next(filter(None, map(identity_for, named)), None)
         self._known = named
         if self.identity is not None:
-            # Those that were named may have been replaced since.
+            # The given masters may have been replaced in the meantime.
             kept = (master["grpc"] for master in masters_in(self.identity.folder).values())
             self._known = list(dict.fromkeys([*named, *kept]))
         self._version = 0 if self.identity is None else self.identity.version
@@ -127,7 +130,7 @@ class LeaderFinder:
         self._channels: dict[str, grpc.aio.Channel] = {}
         self._stubs: dict[str, cluster_pb2_grpc.ClusterStub] = {}
         self._answers: dict[str, Answer] = {}
-        self._leader_silent_since_ms: int | None = None
+        self._leader_unreachable_since_ms: int | None = None
 
     @property
     def addresses(self) -> tuple[str, ...]:
@@ -135,16 +138,16 @@ class LeaderFinder:
         return tuple(self._known)
 
     def no_leader(self) -> NoLeader:
-        """The last answers of all masters, for the time while none leads."""
+        """Return a `NoLeader` error with the last response of each master."""
         return NoLeader(self._answers)
 
     def channel(self, address: str) -> grpc.aio.Channel:
-        """The shared channel to a master. Do not close it."""
+        """Return the shared channel to a master. Do not close it."""
         if address not in self._channels:
             self._channels[address] = open_channel(address, self.identity)
         return self._channels[address]
 
-    async def _keep_up(self, own: "OwnIdentity", reply: cluster_pb2.WhoLeadsReply) -> None:
+    async def _sync_identity(self, own: "OwnIdentity", reply: cluster_pb2.WhoLeadsReply) -> None:
         """Remember the masters, and trust the same authorities as they do."""
         keep_masters(own.folder, reply.masters)
         if reply.authorities and reply.authorities != sha256(own.authorities_pem).digest():
@@ -155,7 +158,7 @@ class LeaderFinder:
                 await renew_now(own)
 
     async def _use_renewed_certificate(self) -> None:
-        """A channel keeps the certificate that it was opened with, and its calls may last."""
+        """Switch to new channels after a renewal. The old ones stay open for their calls."""
         own = self.identity
         if own is None:
             return
@@ -170,7 +173,7 @@ class LeaderFinder:
             self._stubs.clear()
 
     def stub(self, address: str) -> cluster_pb2_grpc.ClusterStub:
-        """Cached, since agents without a leader ask several times a second."""
+        """Return a cached stub, since agents without a leader poll several times a second."""
         if address not in self._stubs:
             self._stubs[address] = cluster_pb2_grpc.ClusterStub(self.channel(address))
         return self._stubs[address]
@@ -194,10 +197,10 @@ class LeaderFinder:
             if left_s is not None and left_s <= 0 and rounds:
                 raise self.no_leader()
             leader = await self._ask_all(
-                self._worth_asking(rounds),
+                self._addresses_to_query(rounds),
                 _at_most(ASK_TIMEOUT_S, left_s),
                 epoch_min,
-                LATECOMERS_S * (rounds + 1),
+                STRAGGLERS_S * (rounds + 1),
             )
             if leader is not None:
                 return leader
@@ -225,27 +228,29 @@ class LeaderFinder:
         )
 
     def connected(self) -> list[str]:
-        """Addresses of the masters that this process is connected to."""
+        """Return the addresses of the masters that this process is connected to."""
         ready = grpc.ChannelConnectivity.READY
         return [a for a, channel in self._channels.items() if channel.get_state() is ready]
 
-    def _worth_asking(self, rounds: int) -> list[str]:
+    def _addresses_to_query(self, rounds: int) -> list[str]:
         return (self.connected() if rounds < CONNECTED_ROUNDS else []) or self._known
 
     async def _ask_all(
-        self, addresses: list[str], timeout_s: float, epoch_min: int, latecomers_s: float
+        self, addresses: list[str], timeout_s: float, epoch_min: int, stragglers_s: float
     ) -> LeaderAddress | None:
-        """Ask these masters, and those that they name, once. Waits only briefly for slow ones if a
-        leader has answered."""
+        """Query these masters, and those that they name, once.
+
+        After a leader has responded, wait only briefly for slow masters.
+        """
         asked = {a: asyncio.create_task(self._ask(a, timeout_s)) for a in addresses}
         leaders: list[LeaderAddress] = []
         named, heard = set[str](), set[str]()
         waiting = set(asked.values())
-        patience_s = None
+        grace_s = None
         try:
             while waiting:
                 done, waiting = await asyncio.wait(
-                    waiting, timeout=patience_s, return_when=asyncio.FIRST_COMPLETED
+                    waiting, timeout=grace_s, return_when=asyncio.FIRST_COMPLETED
                 )
                 if not done:
                     break
@@ -253,14 +258,14 @@ class LeaderFinder:
                     reply = task.result()
                     if reply is None:
                         continue
-                    patience_s = patience_s or latecomers_s
+                    grace_s = grace_s or stragglers_s
                     heard.add(reply.master_id)
                     named.add(reply.leader_id or reply.master_id)
                     if reply.leading and self.identity is not None:
-                        await self._keep_up(self.identity, reply)
+                        await self._sync_identity(self.identity, reply)
                     if reply.leading and reply.epoch >= epoch_min:
                         leaders.append(_leader_of(asked, task, reply))
-                        patience_s = SECOND_OPINION_S
+                        grace_s = SECOND_OPINION_S
                     for address in (*self._learn(reply), reply.leader_grpc):
                         if address and address not in asked:
                             asked[address] = asyncio.create_task(self._ask(address, timeout_s))
@@ -269,9 +274,9 @@ class LeaderFinder:
             for task in waiting:
                 task.cancel()
         if named <= heard:
-            self._leader_silent_since_ms = None
-        elif self._leader_silent_since_ms is None:
-            self._leader_silent_since_ms = monotonic_ms()
+            self._leader_unreachable_since_ms = None
+        elif self._leader_unreachable_since_ms is None:
+            self._leader_unreachable_since_ms = monotonic_ms()
         return max(leaders, key=lambda leader: leader.epoch, default=None)
 
     async def _ask(self, address: str, timeout_s: float) -> cluster_pb2.WhoLeadsReply | None:
@@ -281,18 +286,18 @@ class LeaderFinder:
             return None
         stub = self.stub(address)
         request = cluster_pb2.WhoLeadsRequest(
-            cut_off_agent=self.agent if self._is_cut_off() else ""
+            cut_off_agent=self.agent if self._is_partitioned() else ""
         )
         try:
             reply = await stub.WhoLeads(request, timeout=timeout_s)
         except grpc.aio.AioRpcError as error:
             is_late = error.code() is grpc.StatusCode.DEADLINE_EXCEEDED
             if is_late and timeout_s < ASK_TIMEOUT_S and address in self._answers:
-                # `find` is about to give up and left it no time: its last answer says more.
+                # `find` shortened the timeout, so the previous response is more informative.
                 return None
             self._answers[address] = _failure(error)
             return None
-        self._answers[address] = Answer(AnswerKind.SERVES, _told(reply))
+        self._answers[address] = Answer(AnswerKind.SERVES, _describe_reply(reply))
         return reply
 
     def validate_port_owner(self, address: str, *, is_connected: bool) -> str | None:
@@ -301,10 +306,10 @@ class LeaderFinder:
             return None
         return self._port_owners.validate_port_owner(address, is_connected=is_connected)
 
-    def _is_cut_off(self) -> bool:
-        """Whether the leader named by the masters has not answered this process for long."""
-        since_ms = self._leader_silent_since_ms
-        return since_ms is not None and monotonic_ms() - since_ms >= CUT_OFF_AFTER_MS
+    def _is_partitioned(self) -> bool:
+        """Return whether the leader that the masters name has been unreachable for a while."""
+        since_ms = self._leader_unreachable_since_ms
+        return since_ms is not None and monotonic_ms() - since_ms >= PARTITIONED_AFTER_MS
 
     def _learn(self, reply: cluster_pb2.WhoLeadsReply) -> list[str]:
         """Add new addresses from `reply`, and return them."""
@@ -320,7 +325,7 @@ def _has(kind: AnswerKind, answers: Mapping[str, Answer]) -> bool:
 
 
 def _are_refusals(answers: Mapping[str, Answer]) -> bool:
-    """Whether a master refuses this user and no other master serves it."""
+    """Return whether a master denies access to this user and no other master allows it."""
     return _has(AnswerKind.REFUSES, answers) and not _has(AnswerKind.SERVES, answers)
 
 
@@ -340,7 +345,7 @@ def _leader_of(
     return LeaderAddress(MasterId(reply.master_id), address, reply.leader_http, reply.epoch)
 
 
-def _told(reply: cluster_pb2.WhoLeadsReply) -> str:
+def _describe_reply(reply: cluster_pb2.WhoLeadsReply) -> str:
     if reply.leading:
         return f"is {reply.master_id} and claims to lead epoch {reply.epoch}"
     known = f"{reply.leader_id} to lead" if reply.leader_id else "no leader"

@@ -20,7 +20,7 @@ CONNECT_WITHIN_S: Final = 5.0
 first moments are for the links to the new leader."""
 
 
-async def later_epoch(finder: LeaderFinder, leader: LeaderAddress) -> None:
+async def wait_for_later_epoch(finder: LeaderFinder, leader: LeaderAddress) -> None:
     """Return when a master reports an epoch after that of `leader`.
 
     One call is open at a time, to any master except the leader. Masters of older releases do not
@@ -34,14 +34,14 @@ async def later_epoch(finder: LeaderFinder, leader: LeaderAddress) -> None:
             await asyncio.sleep(random.uniform(0, CONNECT_WITHIN_S))
         left = [address for address in others if address not in connected]
         for address in (*connected, *random.sample(left, len(left))):
-            if await _hears_of_later_epoch(finder, address, leader.epoch):
+            if await _watch_master(finder, address, leader.epoch):
                 return
         wait_ms = retry_delay_ms(attempt, random, first_ms=FIRST_WAIT_MS, most_ms=MOST_WAIT_MS)
         await asyncio.sleep(wait_ms / 1000)
 
 
-async def _hears_of_later_epoch(finder: LeaderFinder, address: str, epoch: int) -> bool:
-    """Ask one master. Returns False if the call failed."""
+async def _watch_master(finder: LeaderFinder, address: str, epoch: int) -> bool:
+    """Watch one master until it reports a later epoch. Return False if the call fails."""
     stub = finder.stub(address)
     while True:
         try:

@@ -1,8 +1,10 @@
-"""Keeps out of servers what their libraries load without need. Import this module first.
+"""Prevents libraries from loading what servers do not need. Import this module first.
 
 * structlog imports rich for coloured tracebacks: 3 MiB.
-* aiohttp loads the machine's certificate authorities when it is imported: 2 MiB and 0.1 s. What
+
+* aiohttp loads the system's CA certificates when it is imported: 2 MiB and 0.1 s. Code that
   connects to public servers, such as the fetcher, loads them itself.
+
 * pysyncobj imports cryptography for passwords between masters, which we do not use: 4 MiB.
 """
 

@@ -4,12 +4,12 @@ import os
 
 
 class CannotListen(Exception):
-    """The address is not available; the text contains address, purpose and reason."""
+    """A server cannot listen on its address."""
 
     def __init__(self, what: str, host: str, port: int, reason: str) -> None:
         super().__init__(f"cannot listen on {host}:{port} for {what}: {reason}")
 
 
 def reason_of(error: OSError) -> str:
-    """The system's error text without errno and address, as in "address already in use"."""
+    """Return the system's error message without errno and address."""
     return os.strerror(error.errno).lower() if error.errno else str(error)

@@ -11,7 +11,7 @@ import structlog
 from prometheus_client import CollectorRegistry, Counter
 
 from trimast.edge.access.principal import ANYBODY, Principal, Unidentified, unrestricted
-from trimast.edge.allowed_users import name_of, served_uids
+from trimast.edge.allowed_users import allowed_uids, name_of
 from trimast.edge.clock import monotonic_ms
 from trimast.edge.connection_owner import ConnectionOwners, SocketAddress, is_over_loopback
 
@@ -35,7 +35,7 @@ class LocalUsers:
     def __init__(
         self, allow_users: Iterable[str] = (), registry: CollectorRegistry | None = None
     ) -> None:
-        self._served = served_uids(allow_users)
+        self._served = allowed_uids(allow_users)
         self._owners = ConnectionOwners()
         self._unlogged: Tally[str] = Tally()
         self._logged_ms: dict[str, int] = {}
@@ -45,11 +45,12 @@ class LocalUsers:
             ["port"],
             registry=registry,
         )
-        for port in ("grpc", "http", "raft"):  # `rate()` does not see the first of a new series.
+        # `rate()` misses the first increment of a new series.
+        for port in ("grpc", "http", "raft"):
             self._refused.labels(port)
 
     def refusal(self, port: str, theirs: SocketAddress, ours: SocketAddress) -> str | None:
-        """Why the client's user is not served; None if it is."""
+        """Return why the client's Unix user is rejected, or None."""
         try:
             self.principal(port, theirs, ours)
         except Unidentified as why:
@@ -57,7 +58,7 @@ class LocalUsers:
         return None
 
     def refusal_on(self, port: str, transport: asyncio.BaseTransport | None) -> str | None:
-        """`refusal` for an asyncio transport; closed connections are refused."""
+        """Return the `refusal` for an asyncio transport. Closed connections are rejected."""
         try:
             self.principal_on(port, transport)
         except Unidentified as why:
@@ -86,7 +87,7 @@ class LocalUsers:
         )
 
     def principal_on(self, port: str, transport: asyncio.BaseTransport | None) -> Principal:
-        """`principal` for an asyncio transport. Raises Unidentified, also if it is closed."""
+        """Return the `principal` of an asyncio transport. Raise Unidentified if it is closed."""
         theirs = None if transport is None else transport.get_extra_info("peername")
         if transport is None or theirs is None:
             raise Unidentified("the connection is closed")

@@ -27,12 +27,12 @@ def set_up_logs(level: str, as_json: bool, to: TextIO | None = None) -> None:
             structlog.processors.add_log_level,
             structlog.processors.TimeStamper(fmt="iso", utc=True),
             structlog.processors.format_exc_info,
-            structlog.processors.JSONRenderer(default=str) if as_json else _line_for_people,
+            structlog.processors.JSONRenderer(default=str) if as_json else _render_text,
         ],
-        logger_factory=structlog.WriteLoggerFactory(cast("TextIO", _Lossy(to or sys.stderr))),
+        logger_factory=structlog.WriteLoggerFactory(cast("TextIO", _LossyWriter(to or sys.stderr))),
         cache_logger_on_first_use=False,
     )
-    logging.getLogger().handlers[:] = [_IntoStructlog()]
+    logging.getLogger().handlers[:] = [_StructlogHandler()]
     set_level(logging.getLevelNamesMapping()[level.upper()])
 
 
@@ -46,11 +46,11 @@ def set_level(number: int) -> None:
 
 
 _UNWRITABLE: Final = (OSError, ValueError)
-"""A full disk; a closed file."""
+"""The errors for a full disk and a closed file."""
 
 
-class _Lossy:
-    """Drops messages that cannot be written, which must not end the process."""
+class _LossyWriter:
+    """Drops messages that cannot be written, so that logging cannot crash the process."""
 
     def __init__(self, to: TextIO) -> None:
         self._to = to
@@ -64,14 +64,14 @@ class _Lossy:
             self._to.flush()
 
 
-class _IntoStructlog(logging.Handler):
+class _StructlogHandler(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         structlog.get_logger().log(
             record.levelno, record.getMessage(), logger=record.name, exc_info=record.exc_info
         )
 
 
-def _line_for_people(_logger: Any, _method: str, fields: MutableMapping[str, Any]) -> str:
+def _render_text(_logger: Any, _method: str, fields: MutableMapping[str, Any]) -> str:
     time, level, event = fields.pop("timestamp"), fields.pop("level"), fields.pop("event")
     traceback = fields.pop("exception", "")
     line = f"{time[:23]}Z {level:<8} {_shown(str(event), quote_spaces=False)}{_pairs(fields)}"
@@ -85,7 +85,7 @@ def _pairs(fields: Mapping[str, Any]) -> str:
 
 
 def _shown(text: str, quote_spaces: bool = True) -> str:
-    """The value, quoted and escaped unless it is a plain word."""
+    """Return the value, quoted and escaped unless it is a plain word."""
     if text.isprintable() and not (quote_spaces and (not text or any(c in text for c in ' "='))):
         return text
     return repr(text)

@@ -30,8 +30,8 @@ class LoopWatch:
         self._timer.cancel()
 
     def _set(self) -> None:
-        self._timer = self._loop.call_later(self._period_s, self._ring)
+        self._timer = self._loop.call_later(self._period_s, self._on_timer)
 
-    def _ring(self) -> None:
+    def _on_timer(self) -> None:
         self._late.observe(max(0.0, self._loop.time() - self._timer.when()))
         self._set()

@@ -21,15 +21,15 @@ from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4
 
 from trimast.model.version import VERSION
 
-ANSWER_BUCKETS_S: Final = (0.001, 0.005, 0.025, 0.1, 0.5, 2.5)
-"""For answers to clients. Few, since each endpoint has a series for each."""
+RESPONSE_BUCKETS_S: Final = (0.001, 0.005, 0.025, 0.1, 0.5, 2.5)
+"""Histogram buckets for response times. There are few, since each adds a series per endpoint."""
 
 _began_s: ContextVar[float] = ContextVar("began_s")
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 def new_registry() -> CollectorRegistry:
-    """A metrics registry with version, clock, CPU time, memory and open files of this process."""
+    """Return a registry with the version, clock, CPU, memory and open files of this process."""
     disable_created_metrics()  # No extra series with the creation time of each counter.
     registry = CollectorRegistry(auto_describe=True)
     ProcessCollector(registry=registry)
@@ -40,7 +40,7 @@ def new_registry() -> CollectorRegistry:
     return registry
 
 
-def add_metrics_page(app: web.Application, registry: CollectorRegistry) -> None:
+def add_metrics_route(app: web.Application, registry: CollectorRegistry) -> None:
     async def metrics(_request: web.Request) -> web.Response:
         # All releases of Prometheus can read this version.
         return web.Response(
@@ -63,22 +63,22 @@ def _measure_responses(app: web.Application, registry: CollectorRegistry) -> Non
         "trimast_http_response_seconds",
         "Time from the headers of a request until the response begins, by endpoint.",
         ["route"],
-        buckets=ANSWER_BUCKETS_S,
+        buckets=RESPONSE_BUCKETS_S,
         registry=registry,
     )
 
     @web.middleware
-    async def note_begin(request: web.Request, handler: _Handler) -> web.StreamResponse:
+    async def record_start(request: web.Request, handler: _Handler) -> web.StreamResponse:
         _began_s.set(perf_counter())
         return await handler(request)
 
     async def count(request: web.Request, response: web.StreamResponse) -> None:
-        # The path itself is chosen by clients, and would make a series of each typing error.
+        # Label by route: clients choose the path, and every typo would create a series.
         resource = request.match_info.route.resource
         route = resource.canonical if resource is not None else "unknown"
         counter.labels(route, str(response.status)).inc()
         seconds.labels(route).observe(perf_counter() - _began_s.get())
 
-    # The first one, so that each response has the time of its own request.
-    app.middlewares.insert(0, note_begin)
+    # Insert it first, so that the start time is set for every response.
+    app.middlewares.insert(0, record_start)
     app.on_response_prepare.append(count)

@@ -1,4 +1,4 @@
-"""Changes to the next leader: from a frozen one, and with a request that was not answered."""
+"""Client-side failover: detects a frozen leader, and retries requests on the next one."""
 
 import asyncio
 import contextlib
@@ -10,13 +10,13 @@ import grpc
 import grpc.aio
 
 from trimast.edge.leader_finder import LeaderAddress, LeaderFinder, NoLeader
-from trimast.edge.leader_watch import later_epoch
+from trimast.edge.leader_watch import wait_for_later_epoch
 
 OVERDUE_INTERVALS: Final = 1.2
-"""After so many intervals without a heartbeat, the other masters are asked who leads."""
+"""After this many intervals without a heartbeat, the client looks for another leader."""
 ASK_FOR_S: Final = 1.0
 LEADERS_MAX: Final = 2
-"""A request may be the reason why a leader ended. After so many, it is not sent again."""
+"""A request may be what crashed a leader, so it is sent to at most this many leaders."""
 RETRY_S: Final = 0.02
 
 ReplyT = TypeVar("ReplyT")
@@ -29,7 +29,7 @@ class Failure(enum.Enum):
     NOT_LEADING = enum.auto()
     """The master refused it before it was handled, since another one leads."""
     LOST = enum.auto()
-    """The connection or the leadership ended, so the outcome is unknown."""
+    """The connection or the leadership was lost, so the outcome is unknown."""
     ANSWERED = enum.auto()
     """The leader refused it, or failed with it. The same request must not be sent again."""
 
@@ -43,29 +43,25 @@ def failure_of(error: grpc.aio.AioRpcError) -> Failure:
         case grpc.StatusCode.INTERNAL if "ended in an internal error" not in (
             error.details() or ""
         ):
-            # Not an answer: gRPC reports this if a connection ends in the middle of a message.
+            # This is not a response: gRPC reports it if a connection closes in mid-message.
             return Failure.LOST
         case _:
             return Failure.ANSWERED
 
 
 class Outcome(enum.Enum):
-    """Of a request whose answer was lost, if it was not carried out for certain."""
+    """The outcome of a request whose response was lost, unless it is known to have succeeded."""
 
     NOTHING_DONE = "nothing was done"
     UNKNOWN = "it is unknown whether it was carried out"
 
 
 class Unanswered(Exception):
-    """A request got no answer and is not sent again. The text says what became of it."""
+    """A request got no response and is not retried. The message describes its outcome."""
 
 
-class LeadersEnded(Unanswered):
-    """Leaders ended while they handled a request.
-
-    Args:
-        leaders: their ids.
-    """
+class LeadersFailed(Unanswered):
+    """The leaders with these ids failed while they handled a request."""
 
     def __init__(self, leaders: list[str], outcome: Outcome = Outcome.UNKNOWN) -> None:
         names = " and ".join(dict.fromkeys(leaders))  # One may have been restarted in between.
@@ -76,73 +72,73 @@ class LeadersEnded(Unanswered):
         self.leaders = leaders
 
 
-async def ask_leader(finder: LeaderFinder, ask: Request[ReplyT], *, timeout_s: float) -> ReplyT:
-    """Send a request that only reads, and repeat it after failovers.
+async def query_leader(finder: LeaderFinder, ask: Request[ReplyT], *, timeout_s: float) -> ReplyT:
+    """Send a read-only request, and retry it after failovers.
 
     Args:
-        timeout_s: for finding the leader, and for each answer.
+        timeout_s: The timeout for finding the leader, and for each response.
 
     Raises:
-        NoLeader: no master leads in time.
-        Unanswered: the leader does not answer in time, or the last one has ended.
-        AioRpcError: the answer of the leader.
+        NoLeader: No leader was found in time.
+        Unanswered: The leader did not respond in time, or the last one failed.
+        AioRpcError: The leader responded with an error.
     """
     now_s = asyncio.get_running_loop().time
     end_s = now_s() + timeout_s
     while True:
         try:
-            return await _ask_once(finder, ask, timeout_s)
-        except LeadersEnded:
+            return await _send_once(finder, ask, timeout_s)
+        except LeadersFailed:
             if now_s() > end_s:
                 raise
         await asyncio.sleep(RETRY_S)
 
 
-async def order_leader(
+async def submit_to_leader(
     finder: LeaderFinder,
-    order: Request[ReplyT],
-    became: Request[ReplyT | Outcome] | None = None,
+    request: Request[ReplyT],
+    find_outcome: Request[ReplyT | Outcome] | None = None,
     lost: Sequence[str] = (),
     *,
     timeout_s: float,
 ) -> ReplyT:
-    """Send a request that changes something. Raises like `ask_leader`.
+    """Send a request that changes state. Raises the same errors as `query_leader`.
 
-    If the leader ends before its answer, this asks the next one what became of the request, and
-    repeats it once if nothing did. It may have been the reason, and a third sending could cost the
-    cluster its quorum.
+    If the leader fails before it responds, ask the next leader for the outcome, and retry once if
+    the request had no effect. The request may have caused the failure, so a third attempt could
+    cost the cluster its quorum.
 
     Args:
-        order: idempotent.
-        became: returns the reply if the request was carried out. The next leader knows that for
-            certain: it has all committed commands, and refuses those that come late.
-        lost: ids of leaders that got this request already, and have not answered.
+        request: Must be idempotent.
+        find_outcome: Returns the reply if the request was applied. The next leader knows this for
+            certain, since it has all committed commands and rejects late ones.
+        lost: The ids of leaders that already received this request and did not respond.
     """
-    ended: list[str] = []
+    failed: list[str] = []
     try:
         while True:
             if not lost:
                 try:
-                    return await _ask_once(finder, order, timeout_s)
-                except LeadersEnded as error:
+                    return await _send_once(finder, request, timeout_s)
+                except LeadersFailed as error:
                     lost = error.leaders
-            ended += lost
+            failed += lost
             lost = ()
             outcome: ReplyT | Outcome = Outcome.UNKNOWN
-            if became is not None:
-                outcome = await ask_leader(finder, became, timeout_s=timeout_s)
+            if find_outcome is not None:
+                outcome = await query_leader(finder, find_outcome, timeout_s=timeout_s)
             if not isinstance(outcome, Outcome):
                 return outcome
-            if len(ended) == LEADERS_MAX:
-                raise LeadersEnded(ended, outcome)
+            if len(failed) == LEADERS_MAX:
+                raise LeadersFailed(failed, outcome)
     except NoLeader as error:
-        if not ended:
+        if not failed:
             raise
-        raise LeadersEnded(ended) from error
+        raise LeadersFailed(failed) from error
 
 
-async def _ask_once(finder: LeaderFinder, ask: Request[ReplyT], timeout_s: float) -> ReplyT:
-    """Raises LeadersEnded if the answer of the leader was lost."""
+async def _send_once(finder: LeaderFinder, ask: Request[ReplyT], timeout_s: float) -> ReplyT:
+    """Send the request to the leader. Raise LeadersFailed if the response is lost."""
     now_s = asyncio.get_running_loop().time
     end_s = now_s() + timeout_s
     while True:
@@ -158,18 +154,14 @@ async def _ask_once(finder: LeaderFinder, ask: Request[ReplyT], timeout_s: float
         except grpc.aio.AioRpcError as error:
             failure = failure_of(error)
             if failure is Failure.LOST:
-                raise LeadersEnded([leader.master_id]) from error
+                raise LeadersFailed([leader.master_id]) from error
             if failure is Failure.ANSWERED or now_s() > end_s:
                 raise
         await asyncio.sleep(RETRY_S)
 
 
 class Heartbeats:
-    """The time of a leader's last heartbeat.
-
-    Args:
-        interval_s: between two heartbeats.
-    """
+    """Tracks the last heartbeat of a leader, which sends one every `interval_s`."""
 
     def __init__(self, interval_s: float) -> None:
         self._now_s = asyncio.get_running_loop().time
@@ -202,7 +194,7 @@ async def next_leader(
 
     Searches when another master reports a later epoch, or when heartbeats of `leader` are overdue.
     """
-    reported = asyncio.create_task(later_epoch(finder, leader))
+    reported = asyncio.create_task(wait_for_later_epoch(finder, leader))
     try:
         while True:
             await _either(reported, heartbeats)

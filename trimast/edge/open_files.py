@@ -7,7 +7,7 @@ from typing import Final
 from trimast.edge.http_connections import CONNECTIONS_MAX
 
 OWN_FILES_MAX: Final = 512
-"""Kept free for the log, snapshots and connections to other masters."""
+"""Reserved for the log, snapshots and connections to other masters."""
 ENOUGH_FILES: Final = 1_048_576
 """Assumed where the system has no limit."""
 
@@ -20,7 +20,7 @@ class ConnectionShares:
     http: int
 
 
-def allow_many_open_files() -> int:
+def raise_open_files_limit() -> int:
     """Raise the soft limit of open files to the hard limit, and return it."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft != hard and hard != resource.RLIM_INFINITY:
@@ -29,11 +29,7 @@ def allow_many_open_files() -> int:
 
 
 def share_open_files(open_files: int, *, http_max: int) -> ConnectionShares:
-    """
-    Args:
-        open_files: limit of the process.
-        http_max: upper limit for HTTP connections.
-    """
+    """Divide the process's limit of open files between gRPC and at most `http_max` for HTTP."""
     if open_files == resource.RLIM_INFINITY:
         open_files = ENOUGH_FILES
     for_clients = open_files - min(OWN_FILES_MAX, open_files // 4)
@@ -42,6 +38,9 @@ def share_open_files(open_files: int, *, http_max: int) -> ConnectionShares:
 
 
 def http_connections_max() -> int:
-    """For each HTTP port of an agent. It keeps its limit of open files, which tasks inherit."""
+    """Return the connection limit for each HTTP port of an agent.
+
+    Agents do not raise their limit of open files, because tasks inherit it.
+    """
     open_files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return share_open_files(open_files, http_max=CONNECTIONS_MAX).http

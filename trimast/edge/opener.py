@@ -8,11 +8,11 @@ from urllib.request import HTTPSHandler, OpenerDirector, ProxyHandler, Request, 
 
 
 def opener_for(context: ssl.SSLContext | None, host_name: str) -> OpenerDirector:
-    """Without proxies: they would connect to another 127.0.0.1.
+    """Return an opener that ignores proxies, which would connect to another 127.0.0.1.
 
     Args:
         context: None without TLS.
-        host_name: in the certificate of the server.
+        host_name: The name in the server's certificate.
     """
     if context is None:
         return build_opener(ProxyHandler({}))

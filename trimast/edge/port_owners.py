@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import Final
 
-from trimast.edge.allowed_users import name_of, served_uids
+from trimast.edge.allowed_users import allowed_uids, name_of
 from trimast.edge.connection_owner import ConnectionOwners
 from trimast.model.addresses import is_loopback
 
@@ -21,16 +21,16 @@ class PortOwners:
     """
 
     def __init__(self, allow_users: Iterable[str]) -> None:
-        self._trusted = served_uids(allow_users)
+        self._trusted = allowed_uids(allow_users)
         self._owners = ConnectionOwners()
 
     def validate_port_owner(self, address: str, *, is_connected: bool) -> str | None:
-        """The other user who listens there; None if there is none or it is not a loopback address.
+        """Return an error if an untrusted user listens on this loopback address, or None.
 
         Args:
-            address: `host:port`.
-            is_connected: this process has a connection to the address, so the owner of its other
-                end is checked too: another process may listen there by now.
+            address: `host:port`. Addresses other than loopback are not checked.
+            is_connected: This process is connected to the address, so also check the owner of the
+                peer socket: another process may listen there by now.
         """
         host, _, port = address.rpartition(":")
         host = host.strip("[]")

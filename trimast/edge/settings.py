@@ -21,7 +21,7 @@ TABLES: Final = ("master", "agent")
 ConfigT = TypeVar("ConfigT")
 
 
-class TextList(click.ParamType[tuple[str, ...]]):
+class StringList(click.ParamType[tuple[str, ...]]):
     """`a,b,c` on the command line, or a list of strings in a file."""
 
     name = "a,b,.."
@@ -36,16 +36,16 @@ class TextList(click.ParamType[tuple[str, ...]]):
 def settings_command(
     config_type: type[ConfigT], run: Callable[[ConfigT], None], *, name: str, about: str
 ) -> click.Command:
-    """The command line of a process. Flags override the environment, which overrides the file.
+    """Return the command of a process. Flags override the environment, which overrides the file.
 
     A field `its_name` is set by `--its-name`, by `TRIMAST_ITS_NAME`, or by `its_name` in the table
-    `[name]` (or above all tables) of the `--config` file. Invalid settings end with exit code 2.
+    `[name]` (or above all tables) of the `--config` file. Invalid settings cause exit code 2.
 
     Args:
-        config_type: a dataclass; its fields are of type int, float, bool, str, Path, `X | None`
-            or tuple[str, ...], with its help text in a docstring below it. A ValueError of
+        config_type: A dataclass whose fields are of type int, float, bool, str, Path, `X | None` or
+            tuple[str, ...], each followed by a docstring with its help text. A ValueError from
             `__post_init__` is shown to the user.
-        name: of the process: "master" or "agent".
+        name: The name of the process: "master" or "agent".
     """
     hints = typing.get_type_hints(config_type)
     helps = _docstrings_of_fields(config_type)
@@ -61,7 +61,7 @@ def settings_command(
         is_eager=True,
         expose_value=False,
         callback=lambda ctx, _option, path: _read_file(ctx, path, name, hints),
-        help=f"A TOML file with settings, named as here but with _, in the table [{name}].",
+        help=f"A TOML file with these settings in the table [{name}], written with _ for -.",
     )
 
     def start(**values: Any) -> None:
@@ -103,7 +103,7 @@ def _option(field: "dataclasses.Field[Any]", hint: Any, about: str) -> click.Opt
 def _click_type(hint: Any) -> Any:
     hint = _without_none(hint)
     if typing.get_origin(hint) is tuple:
-        return TextList()
+        return StringList()
     return click.Path(path_type=Path) if hint is Path else hint
 
 
@@ -129,39 +129,39 @@ def _read_file(ctx: click.Context, path: Path | None, name: str, hints: Mapping[
         for key, value in values.items():
             if key not in hints:
                 _refuse_unknown(where, key, hints)
-            _check_kind(where, key, value, _without_none(hints[key]))
+            _check_type(where, key, value, _without_none(hints[key]))
     ctx.default_map = {**shared, **own}
 
 
 def _refuse_unknown(where: str, key: str, hints: Mapping[str, Any]) -> NoReturn:
     close = get_close_matches(key.replace("-", "_"), hints, n=1)
-    hint = f"did you mean {close[0]}?" if close else f"there are: {', '.join(sorted(hints))}"
-    raise click.UsageError(f"{where}: no setting is called {key!r}; {hint}")
+    hint = f"did you mean {close[0]}?" if close else f"valid settings: {', '.join(sorted(hints))}"
+    raise click.UsageError(f"{where}: unknown setting {key!r}; {hint}")
 
 
-def _check_kind(where: str, key: str, value: Any, kind: Any) -> None:
+def _check_type(where: str, key: str, value: Any, kind: Any) -> None:
     if typing.get_origin(kind) is tuple:
-        is_right, what = _is_list_of_texts(value), 'a list of texts, or one text like "a,b"'
+        is_valid, what = _is_string_list(value), 'a list of strings, or a string like "a,b"'
     elif kind is bool:
-        is_right, what = isinstance(value, bool), "true or false"
+        is_valid, what = isinstance(value, bool), "true or false"
     elif kind in {int, float}:
         numbers = int if kind is int else (int, float)
-        is_right = isinstance(value, numbers) and not isinstance(value, bool)
-        what = "a whole number" if kind is int else "a number"
+        is_valid = isinstance(value, numbers) and not isinstance(value, bool)
+        what = "an integer" if kind is int else "a number"
     else:
-        is_right, what = isinstance(value, str), "a text in quotes"
-    if not is_right:
+        is_valid, what = isinstance(value, str), "a quoted string"
+    if not is_valid:
         raise click.UsageError(f"{where}: {key} must be {what}, not {value!r}")
 
 
-def _is_list_of_texts(value: Any) -> bool:
+def _is_string_list(value: Any) -> bool:
     return isinstance(value, str) or (
         isinstance(value, list) and all(isinstance(item, str) for item in value)
     )
 
 
 def _docstrings_of_fields(config_type: type[Any]) -> dict[str, str]:
-    """Docstrings below the fields of a dataclass, which Python does not store."""
+    """Return the docstrings below the fields of a dataclass, which Python does not store."""
     [definition] = ast.parse(inspect.getsource(config_type)).body
     assert isinstance(definition, ast.ClassDef)
     docstrings = {}

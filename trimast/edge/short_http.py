@@ -1,7 +1,7 @@
-"""HTTP connections for commands that run for a moment.
+"""A minimal HTTP client for short-lived commands.
 
-`http.client` and `urllib` take longer to import than such a command may run. So this reads only
-what masters and agents write: answers with a Content-Length.
+`http.client` and `urllib` take longer to import than such a command may run. This client only
+supports what masters and agents send: responses with a Content-Length.
 """
 
 import socket
@@ -14,11 +14,8 @@ if TYPE_CHECKING:  # Most commands need no certificates.
 LINE_BYTES_MAX: Final = 65_536
 
 
-class Answer(NamedTuple):
-    """
-    Attributes:
-        headers: by name in lower case.
-    """
+class HttpResponse(NamedTuple):
+    """An HTTP response. Header names are in lower case."""
 
     status: int
     headers: Mapping[str, str]
@@ -26,13 +23,13 @@ class Answer(NamedTuple):
 
 
 class ShortConnection:
-    """Raises OSError if the server cannot be reached.
+    """A blocking HTTP connection. The constructor raises OSError if it cannot connect.
 
     Args:
-        address: host:port.
-        context: for TLS.
-        server_name: the name in the certificate of the server.
-        timeout_s: for connecting.
+        address: The server's host:port.
+        context: The TLS context; None for plain HTTP.
+        server_name: The name in the server's certificate.
+        timeout_s: The timeout for connecting.
     """
 
     def __init__(
@@ -40,7 +37,7 @@ class ShortConnection:
     ) -> None:
         self._address = address
         host, _, port = address.rpartition(":")
-        # As bytes, since Python imports `encodings.idna` for text.
+        # Pass bytes, since Python imports `encodings.idna` for a string.
         name: Any = host.strip("[]").encode("ascii" if host.isascii() else "idna")
         self._socket = socket.create_connection((name, int(port)), timeout_s)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -58,15 +55,16 @@ class ShortConnection:
         self._file.close()
         self._socket.close()
 
-    def ask(self, method: str, path: str, body: bytes = b"", *, timeout_s: float) -> Answer:
-        """
+    def ask(self, method: str, path: str, body: bytes = b"", *, timeout_s: float) -> HttpResponse:
+        """Send a request and return the response.
+
         Args:
-            path: already quoted.
-            timeout_s: for each part of the answer.
+            path: Must already be quoted.
+            timeout_s: The timeout for each read.
 
         Raises:
-            OSError: the connection has ended, so the outcome is unknown.
-            ValueError: the answer is none of a master or an agent.
+            OSError: The connection was closed, so the outcome is unknown.
+            ValueError: The response is not from a master or an agent.
         """
         self._socket.settimeout(timeout_s)
         head = f"{method} {path} HTTP/1.1\r\nHost: {self._address}\r\nContent-Length: {len(body)}"
@@ -79,11 +77,11 @@ class ShortConnection:
         length = int(headers.get("content-length", ""))
         data = self._file.read(length)
         if len(data) < length:
-            raise ConnectionError("the connection ended within the answer")
-        return Answer(int(status), headers, data)
+            raise ConnectionError("the connection closed in the middle of the response")
+        return HttpResponse(int(status), headers, data)
 
     def _line(self) -> str:
         line = self._file.readline(LINE_BYTES_MAX)
         if not line.endswith(b"\n"):
-            raise ConnectionError("the connection ended before the answer")
+            raise ConnectionError("the connection closed before the response")
         return line.decode("latin-1").strip()

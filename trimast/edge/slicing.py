@@ -6,8 +6,11 @@ from typing import Final
 
 SLICE_S: Final = 0.002
 REST_S: Final = 0.0005
-"""Pause after each slice. One turn of the loop is not enough: the thread that syncs the log needs
-the interpreter lock several times for each commit, and would wait up to 5 ms each time."""
+"""The pause after each slice.
+
+One event loop iteration is not enough: the thread that syncs the log needs the interpreter lock
+several times per commit, and would wait up to 5 ms each time.
+"""
 
 
 class Slice:

@@ -28,12 +28,12 @@ _Opaque = ctypes.c_uint64 * 64
 
 
 def pidfd_open(pid: int) -> int:
-    """A file that refers to this process even if its pid is reused. Raises OSError."""
+    """Return a descriptor that refers to the process even if its pid is reused. Raises OSError."""
     return _syscall(_PIDFD_OPEN, pid, 0)
 
 
 def pidfd_send_signal(handle: int, number: int) -> None:
-    """Raises OSError."""
+    """Send a signal to the process of a pidfd, or raise OSError."""
     _syscall(_PIDFD_SEND_SIGNAL, handle, number, 0, 0)
 
 
@@ -110,7 +110,7 @@ def _syscall(number: int, *arguments: int) -> int:
 
 
 def _strings(texts: Sequence[str]) -> ctypes.Array[ctypes.c_char_p]:
-    """Raises ValueError if one contains a null byte, which would end it early."""
+    """Return a C array of the strings. Raise ValueError if one contains a null byte."""
     if "\0" in "".join(texts):
         raise ValueError("embedded null byte")
     return (ctypes.c_char_p * (len(texts) + 1))(*map(os.fsencode, texts))

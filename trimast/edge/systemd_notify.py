@@ -11,16 +11,12 @@ from collections.abc import Mapping
 from typing import Final
 
 _US_IN_S: Final = 1_000_000
-_PINGS_A_PERIOD: Final = 3
+_PINGS_PER_PERIOD: Final = 3
 """Pings for each watchdog interval: one may be late, and another lost."""
 
 
 class SystemdNotify:
-    """
-    Args:
-        environment: NOTIFY_SOCKET is the address, WATCHDOG_USEC the timeout of the watchdog,
-            WATCHDOG_PID the process that it concerns.
-    """
+    """An sd_notify(3) client, configured by NOTIFY_SOCKET, WATCHDOG_USEC and WATCHDOG_PID."""
 
     def __init__(self, environment: Mapping[str, str] = os.environ) -> None:
         self._address = environment.get("NOTIFY_SOCKET", "")
@@ -31,13 +27,13 @@ class SystemdNotify:
 
     def ready(self) -> None:
         """Report readiness, and from now on ping the watchdog from the event loop."""
-        self._say("READY=1")
+        self._notify("READY=1")
         if self._address and self._every_s > 0:
             self._ping()
 
     def stopping(self) -> None:
         """Report the stop. The watchdog stays active, so that a stop cannot hang."""
-        self._say("STOPPING=1")
+        self._notify("STOPPING=1")
 
     def stop(self) -> None:
         if self._timer is not None:
@@ -45,10 +41,10 @@ class SystemdNotify:
             self._timer = None
 
     def _ping(self) -> None:
-        self._say("WATCHDOG=1")
+        self._notify("WATCHDOG=1")
         self._timer = asyncio.get_running_loop().call_later(self._every_s, self._ping)
 
-    def _say(self, text: str) -> None:
+    def _notify(self, text: str) -> None:
         if not self._address:
             return
         # A failed notification is no reason to stop working.
@@ -61,8 +57,8 @@ class SystemdNotify:
 
 
 def _ping_period_s(environment: Mapping[str, str]) -> float:
-    """0 if the watchdog is off or concerns another process."""
+    """Return the ping interval, or 0 if the watchdog is off or watches another process."""
     pid, period_us = environment.get("WATCHDOG_PID", ""), environment.get("WATCHDOG_USEC", "")
     if not period_us.isdigit() or pid not in {"", str(os.getpid())}:
         return 0.0
-    return int(period_us) / _US_IN_S / _PINGS_A_PERIOD
+    return int(period_us) / _US_IN_S / _PINGS_PER_PERIOD

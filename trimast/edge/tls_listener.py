@@ -11,7 +11,7 @@ from typing import Final
 
 import structlog
 
-from trimast.edge.fatal import own_task
+from trimast.edge.fatal import start_critical_task
 from trimast.edge.listening import CannotListen, reason_of
 
 log = structlog.get_logger()
@@ -43,7 +43,7 @@ class TlsListener:
         self._tasks: set[asyncio.Task[None]] = set()
 
     def start(self, host: str, port: int) -> int:
-        """Returns the port; 0 picks a free one. Raises CannotListen."""
+        """Start listening and return the port; 0 picks a free one. Raises CannotListen."""
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         try:
             listener = socket.create_server((host, port), family=family, backlog=BACKLOG)
@@ -51,7 +51,7 @@ class TlsListener:
             raise CannotListen(self._name, host, port, reason_of(error)) from error
         listener.setblocking(False)
         self._listener = listener
-        self._accepting = own_task(self._accept(listener))
+        self._accepting = start_critical_task(self._accept(listener))
         return int(listener.getsockname()[1])
 
     async def stop(self) -> None:
@@ -74,7 +74,7 @@ class TlsListener:
                 log.error("accept_failed", port=self._name, error=str(error))
                 await asyncio.sleep(_PAUSE_S)
                 continue
-            task = own_task(self._begin(connection, str(address[0])))
+            task = start_critical_task(self._begin(connection, str(address[0])))
             self._tasks.add(task)
             self._pending[task] = None
             task.add_done_callback(self._tasks.discard)
@@ -100,7 +100,7 @@ class TlsListener:
 
 
 async def _speaks_tls(connection: socket.socket) -> bool:
-    """Raises OSError if the client has gone."""
+    """Return whether the client starts a TLS handshake. Raise OSError if it disconnects."""
     loop = asyncio.get_running_loop()
     is_readable = asyncio.Event()
     loop.add_reader(connection, is_readable.set)

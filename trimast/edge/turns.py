@@ -1,7 +1,7 @@
-"""Spreads the work of many clients over several turns of the event loop.
+"""Spreads the work of many clients over several event loop iterations.
 
-One turn runs all callbacks that are ready. If a hundred clients each cause some milliseconds of
-work, everything else waits for the sum, including heartbeats, and the followers elect another
+One iteration runs all callbacks that are ready. If a hundred clients each cause a few milliseconds
+of work, everything else waits for the sum, including heartbeats, and the followers elect another
 leader.
 """
 
@@ -10,14 +10,14 @@ from collections import deque
 from typing import Final
 
 SLICE_S: Final = 0.005
-_TOGETHER: Final = 4
+_ADMITTED_PER_ITERATION: Final = 4
 
 
 class Throttle:
-    """First come, first served.
+    """Limits the work per event loop iteration, and admits waiting tasks in FIFO order.
 
     Args:
-        slice_s: when a turn of the loop has lasted so long, further work waits for the next turn.
+        slice_s: Once an iteration has lasted this long, further work waits for the next one.
     """
 
     def __init__(self, *, slice_s: float = SLICE_S) -> None:
@@ -28,25 +28,25 @@ class Throttle:
     async def acquire(self) -> None:
         """Wait until a small piece of work may run."""
         if self._began_s is None:
-            self._begin_turn()
+            self._begin_iteration()
         assert self._began_s is not None
         loop = asyncio.get_running_loop()
         if self._waiting or loop.time() - self._began_s >= self._slice_s:
-            turn: asyncio.Future[None] = loop.create_future()
-            self._waiting.append(turn)
-            await turn
+            waiter: asyncio.Future[None] = loop.create_future()
+            self._waiting.append(waiter)
+            await waiter
 
-    def _begin_turn(self) -> None:
+    def _begin_iteration(self) -> None:
         loop = asyncio.get_running_loop()
         self._began_s = loop.time()
-        loop.call_soon(self._end_turn)
+        loop.call_soon(self._end_iteration)
 
-    def _end_turn(self) -> None:
+    def _end_iteration(self) -> None:
         self._began_s = None
         if not self._waiting:
             return
-        self._begin_turn()
-        for _ in range(min(_TOGETHER, len(self._waiting))):
-            turn = self._waiting.popleft()
-            if not turn.done():  # The waiting task may have been cancelled.
-                turn.set_result(None)
+        self._begin_iteration()
+        for _ in range(min(_ADMITTED_PER_ITERATION, len(self._waiting))):
+            waiter = self._waiting.popleft()
+            if not waiter.done():  # The waiting task may have been cancelled.
+                waiter.set_result(None)

@@ -11,7 +11,7 @@ _ARG_START: Final = 48
 
 
 def hide_tokens() -> bool:
-    """Returns whether there was a token. Somebody may have read it before this call."""
+    """Overwrite any tokens, and return whether there was one. It may already have been read."""
     line = Path("/proc/self/cmdline").read_bytes()
     hidden = _TOKEN.sub(lambda found: b"x" * len(found[0]), line)
     if hidden == line:

@@ -5,7 +5,7 @@ import grpc.aio
 
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.edge.leader_finder import LeaderFinder
-from trimast.edge.next_leader import order_leader
+from trimast.edge.next_leader import submit_to_leader
 from trimast.framework.refused import FrameworkRefused
 from trimast.model.ids import FrameworkId
 
@@ -19,7 +19,7 @@ async def tear_down(finder: LeaderFinder, framework_id: FrameworkId, timeout_ms:
     """
     request = cluster_pb2.TeardownRequest(framework_id=framework_id)
     try:
-        await order_leader(
+        await submit_to_leader(
             finder,
             lambda channel: cluster_pb2_grpc.ClusterStub(channel).Teardown(request),
             timeout_s=timeout_ms / 1000,

@@ -14,7 +14,7 @@ from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc, jobs_pb2, jobs_pb2_
 from trimast.edge.content import store_content
 from trimast.edge.http_peer import HttpPeer
 from trimast.edge.leader_finder import LeaderFinder
-from trimast.edge.next_leader import Outcome, ask_leader, order_leader
+from trimast.edge.next_leader import Outcome, query_leader, submit_to_leader
 from trimast.jobs.at_home import resolve_client_fields
 from trimast.jobs.bundling import bundle
 from trimast.jobs.description import NewName, check_description
@@ -75,7 +75,7 @@ class JobClient:
         """Submit a job and return the full reply.
 
         Args:
-            lost: see `order_leader`.
+            lost: see `submit_to_leader`.
 
         Raises:
             BadDescription: the job is invalid. Nothing was sent.
@@ -236,14 +236,14 @@ class JobClient:
             )
             return [row async for portion in portions for row in portion.agents]
 
-        return await ask_leader(self._finder, query, timeout_s=self._timeout_s)
+        return await query_leader(self._finder, query, timeout_s=self._timeout_s)
 
     async def _resolve_name(self, name: str) -> str:
         """Resolve `last`, which could mean another job by the time a request is retried."""
         return (await self.show(name)).job.name if name == LAST else name
 
     async def _read(self, query: _Request[_Reply]) -> _Reply:
-        return await ask_leader(self._finder, _with_stub(query), timeout_s=self._timeout_s)
+        return await query_leader(self._finder, _with_stub(query), timeout_s=self._timeout_s)
 
     async def _write(
         self,
@@ -251,9 +251,9 @@ class JobClient:
         find_outcome: _Request[_Reply | Outcome] | None = None,
         lost: Sequence[str] = (),
     ) -> _Reply:
-        """Send a write request; see `order_leader`."""
+        """Send a write request; see `submit_to_leader`."""
         outcome_query = None if find_outcome is None else _with_stub(find_outcome)
-        return await order_leader(
+        return await submit_to_leader(
             self._finder, _with_stub(order), outcome_query, lost, timeout_s=self._timeout_s
         )
 

@@ -17,7 +17,7 @@ from agent.edge.executors.executor_api import PATHS as EXECUTOR_PATHS
 from trimast.edge.access.access_log import AccessLog
 from trimast.edge.access.client_calls import ClientCalls
 from trimast.edge.access.http_access import HttpAccess
-from trimast.edge.http_users import serve_only
+from trimast.edge.http_users import restrict_to_local_users
 from trimast.edge.local_users import LocalUsers
 from trimast.model.access import AccessRules
 from trimast.model.agent_link import RunTask
@@ -59,7 +59,9 @@ class AgentAccess:
         add_audit_page(app, self._access_log.file)
         if self.identity is None:
             # Executors run as other users, and authenticate with tokens.
-            serve_only(app, LocalUsers(self._allow_users, registry), open_paths=EXECUTOR_PATHS)
+            restrict_to_local_users(
+                app, LocalUsers(self._allow_users, registry), open_paths=EXECUTOR_PATHS
+            )
             return
         from trimast.edge.access.identifying import Identifier
 

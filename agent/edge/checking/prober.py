@@ -20,7 +20,7 @@ from agent.edge.sandbox.sandboxes import Sandboxes
 from agent.effects import RunProbe, StartProcess
 from agent.events import ProbeEnded
 from agent.isolation.gpus import GPU_VARIABLES
-from trimast.edge.fatal import own_task
+from trimast.edge.fatal import start_critical_task
 from trimast.model.checks import CheckResult, Probe, ProbeKind
 from trimast.model.command import CommandInfo
 from trimast.model.ids import LaunchId
@@ -58,7 +58,7 @@ class Prober:
         self._running: set[asyncio.Task[None]] = set()
 
     def start(self, order: RunProbe) -> None:
-        task = own_task(self._run(order))
+        task = start_critical_task(self._run(order))
         self._running.add(task)
         task.add_done_callback(self._running.discard)
 

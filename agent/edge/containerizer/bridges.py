@@ -20,7 +20,7 @@ from agent.edge.containerizer.containerizer import ContainerEvent
 from agent.edge.containerizer.podman_records import container_name, owner_of
 from agent.events import ProcessPaused, ProcessStarted
 from agent.launcher.bridging import Bridge, release
-from trimast.edge.fatal import own_task
+from trimast.edge.fatal import start_critical_task
 from trimast.model.container import PortMapping
 from trimast.model.ids import LaunchId
 
@@ -155,6 +155,6 @@ class Bridges:
         return container_name(run, self._owner)
 
     def _own(self, work: Coroutine[Any, Any, None]) -> None:
-        task = own_task(work)
+        task = start_critical_task(work)
         self._releasing.add(task)
         task.add_done_callback(self._releasing.discard)

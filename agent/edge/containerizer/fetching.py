@@ -10,7 +10,7 @@ from agent.edge.fetcher.fetcher import Fetcher
 from agent.edge.fetcher.rules import FetchFailed
 from agent.edge.sandbox.sandboxes import Sandboxes
 from agent.effects import StartProcess
-from trimast.edge.fatal import own_task
+from trimast.edge.fatal import start_critical_task
 from trimast.model.ids import LaunchId
 
 CANCELLED = "it was killed while its uris were being fetched"
@@ -38,7 +38,7 @@ class Fetching:
         run = LaunchId(order.key, order.fence)
         fetch = asyncio.get_running_loop().create_task(self._fetch(order))
         self._under_way[run] = fetch
-        owner = own_task(self._wait(run, fetch, prepared))
+        owner = start_critical_task(self._wait(run, fetch, prepared))
         self._owners.add(owner)
         owner.add_done_callback(self._owners.discard)
 

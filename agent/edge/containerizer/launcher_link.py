@@ -13,7 +13,7 @@ from agent.launcher import messages as msg
 from agent.launcher.agent_connection import peer_pid
 from agent.launcher.cgroups.contract import PROCESS
 from agent.launcher.wire import REPORTS, SOCKET_NAME, FrameReader, to_frame
-from trimast.edge.fatal import own_task
+from trimast.edge.fatal import start_critical_task
 from trimast.edge.own_modules import isolated_module_command
 from trimast.edge.system_calls import pidfd_open, spawn_session
 
@@ -83,7 +83,7 @@ class LauncherLink:
         """Raises LauncherUnusable."""
         reader, messages = await self._connect()
         self._on_open(False)
-        self._running = own_task(self._run(reader, messages))
+        self._running = start_critical_task(self._run(reader, messages))
 
     def send(self, order: msg.Order) -> None:
         """Dropped while there is no launcher: `on_open` repeats all that matters."""

@@ -28,7 +28,7 @@ from agent.edge.containerizer.podman_records import (
 )
 from agent.edge.containerizer.preparing import WantedContainer
 from agent.events import ProcessExited, ProcessPaused, ProcessStarted
-from trimast.edge.fatal import own_task
+from trimast.edge.fatal import start_critical_task
 from trimast.model.ids import LaunchId
 
 log = structlog.get_logger()
@@ -367,7 +367,7 @@ class Containers:
         return container.record.name if container is not None else ""
 
     def _own(self, work: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
-        task = own_task(work)
+        task = start_critical_task(work)
         self._owned.add(task)
         task.add_done_callback(self._owned.discard)
         return task

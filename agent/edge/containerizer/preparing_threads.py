@@ -13,7 +13,7 @@ from agent.edge.containerizer.preparing import Prepared, Preparing
 from agent.edge.sandbox.volumes import VolumeMissing
 from agent.effects import StartProcess
 from agent.events import StartFailed
-from trimast.edge.fatal import own_task
+from trimast.edge.fatal import start_critical_task
 from trimast.model.ids import LaunchId
 
 AT_ONCE_MAX: Final = 32
@@ -60,7 +60,7 @@ class PreparingThreads:
         if not batch:
             self._idle += 1
             return
-        preparing = own_task(self._prepare(batch))
+        preparing = start_critical_task(self._prepare(batch))
         self._under_way.add(preparing)
         preparing.add_done_callback(self._under_way.discard)
 

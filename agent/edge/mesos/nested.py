@@ -13,7 +13,7 @@ import structlog
 
 from agent.edge.containerizer.executing import ExecOrder, ExecProcess, ExecProcesses
 from agent.edge.containerizer.pipes import Pipes, read_some
-from trimast.edge.fatal import own_task
+from trimast.edge.fatal import start_critical_task
 
 log = structlog.get_logger()
 
@@ -131,7 +131,7 @@ class NestedContainers:
         """Start reading the output. It is discarded without listeners."""
         if not nested.is_attended:
             nested.is_attended = True
-            own_task(self._attend(nested))
+            start_critical_task(self._attend(nested))
 
     def kill(self, nested: Nested, number: int) -> None:
         if not nested.ended.done():
@@ -145,7 +145,7 @@ class NestedContainers:
     async def _attend(self, nested: Nested) -> None:
         pipes, process = nested.pipes, nested.process
         pumps = [
-            own_task(_pump(nested, source, name))
+            start_critical_task(_pump(nested, source, name))
             for source, name in ((pipes.stdout, "stdout"), (pipes.stderr, "stderr"))
         ]
         await asyncio.wait([process.ended])

@@ -22,7 +22,7 @@ from agent.effects import LinkVolumes
 from agent.events import VolumesGone, VolumesLinked
 from agent.launcher.durable_files import sync_folder
 from agent.volumes.planning import Step, plan
-from trimast.edge.fatal import own_task
+from trimast.edge.fatal import start_critical_task
 from trimast.model.resource_kind import VolumeName
 from trimast.model.volume import HeldVolume, VolumeRecord
 
@@ -66,7 +66,7 @@ class Volumes:
             if gone:
                 self._on_event(VolumesGone(gone))
 
-        self._telling = own_task(tell())
+        self._telling = start_critical_task(tell())
 
     def reconcile_now(self, records: tuple[VolumeRecord, ...]) -> tuple[HeldVolume, ...]:
         """Runs in the thread. Returns the volumes that were destroyed, as ordered."""
@@ -95,7 +95,7 @@ class Volumes:
             why_not = await asyncio.wrap_future(done)
             self._on_event(VolumesLinked(order.key, order.fence, why_not))
 
-        task = own_task(tell())
+        task = start_critical_task(tell())
         self._linking.add(task)
         task.add_done_callback(self._linking.discard)
 

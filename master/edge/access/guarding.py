@@ -36,7 +36,7 @@ from trimast.edge.access.client_calls import ClientCalls
 from trimast.edge.access.http_access import HttpAccess
 from trimast.edge.access.principal import Principal, Unidentified
 from trimast.edge.grpc_server import start_grpc_server
-from trimast.edge.http_users import serve_only
+from trimast.edge.http_users import restrict_to_local_users
 from trimast.edge.local_users import LocalUsers
 from trimast.edge.tls.files import SEAL_FILE
 from trimast.model.access import Grant
@@ -217,7 +217,7 @@ class MasterAccess:
         app.on_startup.append(MASTER_ROUTES.check)
         self.access_log.mount(app)
         if self._identifier is None:
-            serve_only(app, self.users)
+            restrict_to_local_users(app, self.users)
             authenticate(app, self._config.host, self._credentials, self._prometheus)
             return
         passwords = (

@@ -21,7 +21,7 @@ from master.edge.mesos.redirecting import leader_address
 from protos.mesos.v1.scheduler.scheduler_pb2 import Call
 from trimast.edge.access.http_access import on_behalf_of
 from trimast.edge.access.principal import current_principal
-from trimast.edge.fatal import own_task
+from trimast.edge.fatal import start_critical_task
 from trimast.edge.mesos.calls import Refusal, call_in, read_body
 from trimast.edge.turns import Throttle
 
@@ -167,7 +167,7 @@ class CallForwarding:
         self._leader_changed = asyncio.Event()
         with suppress(Refusal):  # The next leader is not known yet.
             address = leader_address(self._leader_check)
-            self._ending = own_task(self._streams.keep_only(address))
+            self._ending = start_critical_task(self._streams.keep_only(address))
 
     async def close(self, _app: web.Application) -> None:
         if self._session is not None:

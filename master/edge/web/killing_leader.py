@@ -12,7 +12,7 @@ from contextvars import ContextVar
 from pathlib import Path
 from typing import Final
 
-from trimast.edge.allowed_users import name_of, served_uids
+from trimast.edge.allowed_users import allowed_uids, name_of
 from trimast.edge.connection_owner import ConnectionOwners
 
 ANSWER_S: Final = 0.1
@@ -58,4 +58,4 @@ def _is_owner(transport: asyncio.BaseTransport | None) -> bool:
     if transport is None or theirs is None:
         return False
     uid = ConnectionOwners().uid(theirs[:2], transport.get_extra_info("sockname")[:2])
-    return uid in served_uids(())
+    return uid in allowed_uids(())

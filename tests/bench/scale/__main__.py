@@ -24,7 +24,7 @@ from tests.bench.scale.stalls import Stalls
 from tests.bench.scale.submitting import jobs
 from tests.bench.scale.watching import watching
 from tests.bench.scale.working import decline, idle, launches, memory, mesos_launches
-from trimast.edge.open_files import allow_many_open_files
+from trimast.edge.open_files import raise_open_files_limit
 
 Results = AsyncIterator[dict[str, Any]]
 
@@ -174,7 +174,7 @@ def main() -> None:
     unknown = set(options.phases) - set(PHASES)
     if unknown:
         parser.error(f"no such phase: {', '.join(unknown)}; there are {', '.join(PHASES)}")
-    allow_many_open_files()
+    raise_open_files_limit()
     try:
         held = asyncio.run(bench(options))
     except asyncio.CancelledError:

@@ -26,9 +26,9 @@ from tests.bench.crowded import FRAMEWORKS, agent_id_of, agent_info, held_by
 from tests.bench.scale.figures import publish
 from tests.bench.scale.links import FollowerLink, credentials_in
 from trimast.edge.leader_finder import LeaderAddress, LeaderFinder, NoLeader
-from trimast.edge.leader_watch import later_epoch
+from trimast.edge.leader_watch import wait_for_later_epoch
 from trimast.edge.next_leader import ASK_FOR_S, OVERDUE_INTERVALS
-from trimast.edge.open_files import allow_many_open_files
+from trimast.edge.open_files import raise_open_files_limit
 from trimast.edge.wire.agent_codec import agent_info_to_proto
 from trimast.model.backoff import retry_delay_ms
 from trimast.model.ids import FrameworkId, TaskId
@@ -177,7 +177,7 @@ class Agent:
 
     async def _wait_for_successor(self, leader: LeaderAddress, call: Call) -> None:
         if self._has_own_lookups:
-            await later_epoch(self._leaders.finder, leader)
+            await wait_for_later_epoch(self._leaders.finder, leader)
             call.cancel()
 
     def silent_epoch(self, now_s: float) -> int | None:
@@ -328,7 +328,7 @@ def digest_of(held: dict[Key, int]) -> bytes:
 
 
 async def simulate(options: argparse.Namespace) -> None:
-    allow_many_open_files()
+    raise_open_files_limit()
     random = Random(1)
     totals = Totals(options.agents)
     masters = options.masters.split(",")

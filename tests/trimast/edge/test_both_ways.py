@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from trimast.edge.both_ways import until_one_ends
+from trimast.edge.both_ways import run_until_first_done
 
 
 async def fail() -> None:
@@ -20,7 +20,7 @@ async def wait_for_ever(ended: list[str]) -> None:
 
 def test_the_other_direction_is_cancelled() -> None:
     ended: list[str] = []
-    asyncio.run(until_one_ends(wait_for_ever(ended), fail()))
+    asyncio.run(run_until_first_done(wait_for_ever(ended), fail()))
     assert ended == ["cancelled"]
 
 
@@ -29,7 +29,7 @@ def test_both_directions_end_with_their_caller() -> None:
 
     async def main() -> None:
         async with asyncio.timeout(0.01):
-            await until_one_ends(wait_for_ever(ended), wait_for_ever(ended))
+            await run_until_first_done(wait_for_ever(ended), wait_for_ever(ended))
 
     with pytest.raises(TimeoutError):
         asyncio.run(main())

@@ -5,7 +5,7 @@ import weakref
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from trimast.edge.collecting import collect_in_small_portions
+from trimast.edge.collecting import enable_incremental_gc
 
 
 class Cycle:
@@ -15,15 +15,15 @@ class Cycle:
 
 @contextmanager
 def small_portions(
-    set_aside_min: int, *, in_use: int = 0, may_take_long: bool = True
+    freeze_count_min: int, *, in_use: int = 0, may_take_long: bool = True
 ) -> Iterator[list[Callable[[], int]]]:
     """Yields the requested collections."""
     asked: list[Callable[[], int]] = []
-    end = collect_in_small_portions(
+    end = enable_incremental_gc(
         soon=asked.append,
         in_use=lambda: in_use,
         may_take_long=lambda: may_take_long,
-        set_aside_min=set_aside_min,
+        freeze_count_min=freeze_count_min,
         counted_every=2,
     )
     try:

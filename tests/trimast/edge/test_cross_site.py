@@ -7,13 +7,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import make_mocked_request
 
-from trimast.edge.cross_site import (
-    NO_JSONP,
-    OTHER_NAME,
-    OTHER_SITE,
-    CrossSiteGuard,
-    is_of_other_site,
-)
+from trimast.edge.cross_site import NO_JSONP, OTHER_NAME, OTHER_SITE, CrossSiteGuard, is_cross_site
 from trimast.edge.host_names import HostNames
 
 HERE = {"Host": "10.0.0.1:5050"}
@@ -55,7 +49,7 @@ def refusal_of(path: str, headers: dict[str, str], method: str = "GET") -> str |
 def test_requests_of_foreign_pages_are_recognised_by_their_headers(
     method: str, headers: dict[str, str], is_other: bool
 ) -> None:
-    assert is_of_other_site(method, {**HERE, **headers}) is is_other
+    assert is_cross_site(method, {**HERE, **headers}) is is_other
     assert refusal_of("/state", headers, method) == (OTHER_SITE if is_other else None)
 
 

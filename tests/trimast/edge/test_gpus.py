@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from trimast.edge.gpus import amd_gpus, gpu_files, gpus_found
+from trimast.edge.gpus import amd_gpus, detect_gpus, gpu_files
 
 
 @pytest.mark.parametrize(
@@ -20,7 +20,7 @@ def test_gpus_have_their_numbers(tmp_path: Path, files: list[str], gpus: tuple[s
     (tmp_path / "dri").mkdir()
     for name in files:
         (tmp_path / name).touch()
-    assert gpus_found(tmp_path) == gpus
+    assert detect_gpus(tmp_path) == gpus
 
 
 def test_gpus_of_nvidia_are_counted_along_the_bus_without_those_that_have_no_file(
@@ -46,4 +46,4 @@ def test_graphics_of_other_makers_do_not_count_for_amd(tmp_path: Path) -> None:
         about = tmp_path / "sys/class/drm" / name / "device"
         about.mkdir(parents=True)
         (about / "vendor").write_text(f"{vendor}\n")
-    assert (gpus_found(devices), amd_gpus(devices)) == (("0",), [devices / "dri/renderD129"])
+    assert (detect_gpus(devices), amd_gpus(devices)) == (("0",), [devices / "dri/renderD129"])

@@ -92,7 +92,7 @@ def test_connections_without_a_request_are_closed() -> None:
             writer.close()
             reader, writer = await server.connect()
             assert await answers(reader, writer)
-            server.guard.asked(server.guard)  # type: ignore[arg-type] # Not known: no harm.
+            server.guard.mark_active(server.guard)  # type: ignore[arg-type] # Not known: no harm.
             writer.close()
 
     asyncio.run(story())

@@ -5,7 +5,7 @@ from aiohttp import web
 
 from tests.other_user import run_as_nobody
 from trimast.edge.http_server import HttpServer, new_application
-from trimast.edge.http_users import serve_only
+from trimast.edge.http_users import restrict_to_local_users
 from trimast.edge.local_users import LocalUsers
 
 ASK: str = """
@@ -40,7 +40,7 @@ def test_other_users_can_reach_only_the_open_paths(path: str, expected: str) -> 
             return web.Response(text="served")
 
         app.router.add_get("/{path:.*}", serve)
-        serve_only(app, LocalUsers(), open_paths=["/executor"])
+        restrict_to_local_users(app, LocalUsers(), open_paths=["/executor"])
         server = HttpServer(app, host="127.0.0.1", port=0)
         await server.start()
         try:

@@ -152,7 +152,7 @@ def test_an_agent_tells_masters_that_the_leader_they_name_does_not_answer_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def told_by(agent: str, after_ms: int) -> set[str]:
-        monkeypatch.setattr(leader_finder, "CUT_OFF_AFTER_MS", after_ms)
+        monkeypatch.setattr(leader_finder, "PARTITIONED_AFTER_MS", after_ms)
         async with (
             master(master_id="m-2", leader_id="m-1") as follower,
             finder(NOBODY, follower.address) as finding,

@@ -14,7 +14,7 @@ from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.edge import leader_watch
 from trimast.edge.grpc_server import new_grpc_server, start_grpc_server
 from trimast.edge.leader_finder import LeaderAddress, LeaderFinder
-from trimast.edge.leader_watch import later_epoch
+from trimast.edge.leader_watch import wait_for_later_epoch
 from trimast.model.ids import MasterId
 
 
@@ -67,7 +67,9 @@ async def hear(leader: Telling, *others: Telling, within_s: float = 10.0) -> Non
     finder = LeaderFinder([each.address for each in (leader, *others)], random=Random(1))
     try:
         async with asyncio.timeout(within_s):
-            await later_epoch(finder, LeaderAddress(MasterId("m1"), leader.address, "", epoch=3))
+            await wait_for_later_epoch(
+                finder, LeaderAddress(MasterId("m1"), leader.address, "", epoch=3)
+            )
     finally:
         await finder.close()
 
@@ -107,7 +109,9 @@ def test_connected_masters_are_preferred() -> None:
             finder = LeaderFinder([each.address for each in masters], random=Random(1))
             request = cluster_pb2.WatchLeaderRequest(epoch=1)
             await finder.stub(connected.address).WatchLeader(request)
-            await later_epoch(finder, LeaderAddress(MasterId("m1"), leader.address, "", epoch=3))
+            await wait_for_later_epoch(
+                finder, LeaderAddress(MasterId("m1"), leader.address, "", epoch=3)
+            )
             assert (connected.asked, other.asked, another.asked) == ([1, 3], [], [])
             await finder.close()
 

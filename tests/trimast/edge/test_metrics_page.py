@@ -6,7 +6,7 @@ from prometheus_client import Counter
 from prometheus_client.parser import text_string_to_metric_families
 
 from trimast.edge.http_server import HttpServer, new_application
-from trimast.edge.metrics_page import add_metrics_page, new_registry
+from trimast.edge.metrics_page import add_metrics_route, new_registry
 
 
 def test_prometheus_can_parse_the_metrics() -> None:
@@ -14,7 +14,7 @@ def test_prometheus_can_parse_the_metrics() -> None:
         registry = new_registry()
         Counter("trimast_toys_total", "Toys.", registry=registry).inc(3)
         app = new_application()
-        add_metrics_page(app, registry)
+        add_metrics_route(app, registry)
         server = HttpServer(app, host="127.0.0.1", port=0)
         await server.start()
         async with (

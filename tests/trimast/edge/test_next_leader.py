@@ -14,13 +14,13 @@ from tests.virtual_time_loop import run_in_virtual_time
 from trimast.edge.leader_finder import LeaderAddress, LeaderFinder
 from trimast.edge.next_leader import (
     Heartbeats,
-    LeadersEnded,
+    LeadersFailed,
     Outcome,
     Request,
     Unanswered,
-    ask_leader,
     next_leader,
-    order_leader,
+    query_leader,
+    submit_to_leader,
 )
 from trimast.model.ids import MasterId
 
@@ -93,7 +93,7 @@ def ordered(order: Request[str], became: Request[str | Outcome] | None = None) -
         async with master(master_id="m1", leading=True) as fake:
             finder = LeaderFinder([fake.address], random=Random(1))
             try:
-                return await order_leader(finder, order, became, timeout_s=5)
+                return await submit_to_leader(finder, order, became, timeout_s=5)
             finally:
                 await finder.close()
 
@@ -131,11 +131,11 @@ def test_a_request_that_was_carried_out_is_not_repeated() -> None:
 def test_a_request_that_ended_two_leaders_is_not_sent_to_a_third() -> None:
     order, sent = answering(CLOSED, DEPOSED)
     became, _ = answering(Outcome.NOTHING_DONE, Outcome.NOTHING_DONE)
-    with pytest.raises(LeadersEnded, match="m1 ended during this request, and nothing was done"):
+    with pytest.raises(LeadersFailed, match="m1 ended during this request, and nothing was done"):
         ordered(order, became)
     assert len(sent) == 2
     order, sent = answering(CLOSED, CLOSED)
-    with pytest.raises(LeadersEnded, match="it is unknown whether it was carried out"):
+    with pytest.raises(LeadersFailed, match="it is unknown whether it was carried out"):
         ordered(order)
     assert len(sent) == 2
 
@@ -145,9 +145,9 @@ def test_requests_that_only_read_are_repeated_and_end_in_time() -> None:
         async with master(master_id="m1", leading=True) as fake:
             finder = LeaderFinder([fake.address], random=Random(1))
             ask, _ = answering(CLOSED, CLOSED, CLOSED, "row")
-            assert await ask_leader(finder, ask, timeout_s=5) == "row"
+            assert await query_leader(finder, ask, timeout_s=5) == "row"
             with pytest.raises(Unanswered, match=r"m1 leads, but has not answered for 0\.2 s"):
-                await ask_leader(finder, lambda _: asyncio.Event().wait(), timeout_s=0.2)
+                await query_leader(finder, lambda _: asyncio.Event().wait(), timeout_s=0.2)
             await finder.close()
 
     asyncio.run(story())

@@ -11,10 +11,10 @@ from trimast.edge.open_files import ConnectionShares, share_open_files
 SCRIPT = """
 import resource
 resource.setrlimit(resource.RLIMIT_NOFILE, (100, 500))
-from trimast.edge.open_files import allow_many_open_files
-assert allow_many_open_files() == 500
+from trimast.edge.open_files import raise_open_files_limit
+assert raise_open_files_limit() == 500
 assert resource.getrlimit(resource.RLIMIT_NOFILE) == (500, 500)
-assert allow_many_open_files() == 500
+assert raise_open_files_limit() == 500
 """
 AGENT = """
 import resource

@@ -10,7 +10,7 @@ import pytest
 
 from protos.trimast.v1 import jobs_pb2, jobs_pb2_grpc
 from tests.trimast.framework.fake_master import FakeMaster, run
-from trimast.edge.next_leader import LeadersEnded
+from trimast.edge.next_leader import LeadersFailed
 from trimast.jobs import submit
 from trimast.jobs.client import JobClient
 from trimast.jobs.description import new_name
@@ -87,14 +87,14 @@ def test_a_new_job_that_exists_was_submitted() -> None:
 
 def test_a_submission_that_ended_two_leaders_is_not_sent_to_a_third() -> None:
     jobs = leader(ENDED, ENDED)
-    with pytest.raises(LeadersEnded, match="nothing was done"):
+    with pytest.raises(LeadersFailed, match="nothing was done"):
         told(jobs, lambda client: client.submit({"name": "web", "command": "web"}))
     assert len(jobs.received) == 2
 
 
 def test_a_job_of_a_chosen_name_may_be_an_older_one() -> None:
     jobs = leader(ENDED, ENDED, carries_out=True)
-    with pytest.raises(LeadersEnded, match="unknown"):
+    with pytest.raises(LeadersFailed, match="unknown"):
         told(jobs, lambda client: client.submit({"name": "web", "command": "web"}))
 
 

@@ -14,7 +14,7 @@ from protos.mesos.v1.scheduler.scheduler_pb2 import Call
 from trimast.cli.libmesos.driver import Driver, DriverAddress
 from trimast.cli.libmesos.framework import Framework
 from trimast.cli.libmesos.leader_stream import LeaderStream, subscribe
-from trimast.edge.fatal import own_task
+from trimast.edge.fatal import start_critical_task
 from trimast.edge.http_peer import HttpPeer
 
 log = structlog.get_logger()
@@ -109,7 +109,7 @@ class DriverApi:
         log.info(
             "driver_connected", driver=address.name, framework=call.subscribe.framework_info.name
         )
-        task = own_task(framework.run())
+        task = start_critical_task(framework.run())
         self._running.add(task)
 
         def ended(_task: asyncio.Task[None]) -> None:

@@ -13,7 +13,7 @@ from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.cli.local_cluster.cluster_file import Agent, ClusterFile, Master, Member, save
 from trimast.cli.local_cluster.processes import ProcessMark, is_alive, start_detached
 from trimast.cli.portions import portions
-from trimast.edge.gpus import gpus_found
+from trimast.edge.gpus import detect_gpus
 from trimast.edge.leader_finder import LeaderFinder
 
 SERVING_STATES: Final = {"active", "short_of_space"}
@@ -79,7 +79,7 @@ def agent_arguments(cluster: ClusterFile, agent: Agent) -> list[str]:
 def _gpus_of(cluster: ClusterFile, agent: Agent) -> str:
     """Return this agent's share of the machine's GPUs."""
     place = [each.id for each in cluster.agents].index(agent.id)
-    return ",".join(gpus_found()[place :: len(cluster.agents)]) or "none"
+    return ",".join(detect_gpus()[place :: len(cluster.agents)]) or "none"
 
 
 def _allow_users(cluster: ClusterFile) -> list[str]:

@@ -7,7 +7,7 @@ from urllib.parse import urlencode
 
 from trimast.cli.failing import Failed
 from trimast.edge.http_peer import HttpPeer, detail_in, detail_of
-from trimast.edge.short_http import Answer
+from trimast.edge.short_http import HttpResponse
 
 HTTP_TIMEOUT_S: Final = 10.0
 
@@ -16,7 +16,7 @@ class AgentUnreachable(Failed):
     pass
 
 
-def fetch_from_agent(agent: HttpPeer, path: str, /, **query: str | int) -> Answer:
+def fetch_from_agent(agent: HttpPeer, path: str, /, **query: str | int) -> HttpResponse:
     """Fetch a small response, avoiding the slow imports of `open_from_agent`."""
     try:
         with agent.connect(HTTP_TIMEOUT_S) as connection:

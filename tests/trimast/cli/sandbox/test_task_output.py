@@ -4,7 +4,7 @@ from trimast.cli.failing import Failed
 from trimast.cli.sandbox import task_output
 from trimast.cli.sandbox.task_output import DROPPED_HEADER, SIZE_HEADER, TaskOutput
 from trimast.edge.http_peer import HttpPeer
-from trimast.edge.short_http import Answer
+from trimast.edge.short_http import HttpResponse
 
 
 class Agent:
@@ -25,12 +25,14 @@ class Agent:
         self.data = self.data[count:]
         self.dropped += count
 
-    def fetched(self, _address: str, path: str, *, offset: int, length: int, **more: int) -> Answer:
+    def fetched(
+        self, _address: str, path: str, *, offset: int, length: int, **more: int
+    ) -> HttpResponse:
         self.asked_for = more
         dropped, data = self._file(path.rpartition("stdout")[2])
         dropped = dropped if self.says_dropped else 0
         headers = {SIZE_HEADER: str(len(data)), DROPPED_HEADER: str(dropped)}
-        return Answer(200, headers, data[offset : offset + length])
+        return HttpResponse(200, headers, data[offset : offset + length])
 
     def _file(self, suffix: str) -> tuple[int, bytes]:
         if not suffix:
