@@ -140,16 +140,10 @@ def status_from_proto(
     )
 
 
-def status_report_to_proto(
-    update: StatusUpdate, status: mesos_pb2.TaskStatus | None = None
-) -> agent_link_pb2.StatusReport:
-    """
-    Args:
-        status: the update's own message, if the caller already has it.
-    """
+def status_report_to_proto(update: StatusUpdate) -> agent_link_pb2.StatusReport:
     return agent_link_pb2.StatusReport(
         framework_id=update.framework_id,
-        status=status_to_proto(update) if status is None else status,
+        status=status_to_proto(update),
         sequence=update.sequence,
         fence=update.fence,
     )
