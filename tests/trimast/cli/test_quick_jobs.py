@@ -43,7 +43,8 @@ def asked(ask: Callable[[HttpJobClient], Any], handler: Handler, jobs: Jobs) -> 
 
 def test_a_submission_that_was_answered_is_not_sent_again() -> None:
     async def handler(request: web.Request) -> web.Response:
-        return web.json_response({"name": (await request.json())["name"], "warnings": ["why"]})
+        name = (await request.json())["name"]
+        return web.json_response({"name": name, "has_ended": False, "warnings": ["why"]})
 
     jobs = leader()
     answer = asked(lambda client: client.submit(WEB), handler, jobs)
