@@ -104,7 +104,7 @@ def test_every_expression_is_answered_after_three_failovers(
     start_cluster: StartCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # Some metrics exist only for each GPU.
-    monkeypatch.setattr("trimast.cli.local_cluster.starting.gpus_found", lambda: ("0",))
+    monkeypatch.setattr("trimast.cli.local_cluster.starting.detect_gpus", lambda: ("0",))
     cluster = start_cluster(masters=3, agents=2, resources="cpus:4;mem:2048")
     folder = str(cluster.folder)
     settings = CONFIGURATION.format(rules=RULES, targets=cluster.folder / "targets.json")

@@ -34,7 +34,7 @@ WITH_TWO_DEVICES = """
 
 @pytest.fixture
 def smi(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> NvidiaSmi:
-    monkeypatch.setattr("trimast.cli.local_cluster.starting.gpus_found", lambda: ("0", "1"))
+    monkeypatch.setattr("trimast.cli.local_cluster.starting.detect_gpus", lambda: ("0", "1"))
     return NvidiaSmi(tmp_path, monkeypatch)
 
 

@@ -25,7 +25,7 @@ def run(program: str) -> tuple[int, str]:
 
 def test_a_fatal_error_is_logged_and_nothing_runs_after_it() -> None:
     code, said = run(
-        "try:\n    end_process('disk_failed', path='/x')\nfinally:\n    print('tidied')\n"
+        "try:\n    abort_process('disk_failed', path='/x')\nfinally:\n    print('tidied')\n"
     )
     assert code == FATAL_EXIT_CODE
     assert "disk_failed path=/x" in said
@@ -39,7 +39,7 @@ class FullLog:
     def critical(self, event, **fields):
         raise MemoryError
 trimast.edge.fatal.log = FullLog()
-end_process("log_failed")
+abort_process("log_failed")
 """
     )
     assert code == FATAL_EXIT_CODE
@@ -48,7 +48,7 @@ end_process("log_failed")
 
 def test_an_exception_in_a_core_ends_the_process() -> None:
     program = "try:\n    fail(KeyError(1))\nexcept KeyError as error:\n"
-    code, said = run(program + "    end_after_failure('event', error)")
+    code, said = run(program + "    abort_after_failure('event', error)")
     assert (code, "core_failed what=str" in said) == (FATAL_EXIT_CODE, True)
     assert "Traceback" in said
 
@@ -87,7 +87,7 @@ def test_a_failed_background_task_ends_the_process() -> None:
 async def work():
     fail(ValueError("odd"))
 async def main():
-    task = own_task(work())
+    task = start_critical_task(work())
     await asyncio.sleep(10)
 asyncio.run(main())
 """
@@ -99,7 +99,7 @@ def test_a_cancelled_background_task_does_not_end_the_process() -> None:
     code, _ = run(
         """
 async def main():
-    task = own_task(asyncio.sleep(10))
+    task = start_critical_task(asyncio.sleep(10))
     await asyncio.sleep(0)
     task.cancel()
     await asyncio.sleep(0.01)
