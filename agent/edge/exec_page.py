@@ -24,7 +24,7 @@ from agent.edge.containerizer.executing import ExecFailed, ExecOrder, ExecProces
 from agent.edge.exec_checks import ExecChecks, NotPossible
 from agent.held.task import Task
 from trimast.edge.access.access_log import note_run
-from trimast.edge.access.client_calls import ClientCalls, part_for
+from trimast.edge.access.client_calls import ClientCalls, usable_limit
 from trimast.edge.access.principal import current_principal
 from trimast.edge.http_server import json_error
 from trimast.model.ids import LaunchId
@@ -64,7 +64,7 @@ class ExecPage:
         app.router.add_post("/exec/{framework_id}/{task_id}", handler)
 
     async def _exec(self, request: web.Request) -> web.StreamResponse:
-        if self._running >= part_for(current_principal(), AT_ONCE_MAX):
+        if self._running >= usable_limit(current_principal(), AT_ONCE_MAX):
             return json_error(503, f"the limit of {AT_ONCE_MAX} commands at a time is reached")
         try:
             task, sandbox = self._checks.task_for_command(request)

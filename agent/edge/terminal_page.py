@@ -23,7 +23,7 @@ from agent.edge.exec_checks import ExecChecks, NotPossible
 from agent.edge.exec_page import BadCommand, command_in, command_text, how_it_ended
 from agent.held.task import Task
 from trimast.edge.access.access_log import note_run
-from trimast.edge.access.client_calls import ClientCalls, TooManyCalls, part_for
+from trimast.edge.access.client_calls import ClientCalls, TooManyCalls, usable_limit
 from trimast.edge.access.principal import current_principal
 from trimast.edge.both_ways import run_until_first_done
 from trimast.edge.http_server import json_error
@@ -88,7 +88,7 @@ class TerminalPage:
             await client.prepare(request)
             self._attached += 1
             try:
-                if self._attached > part_for(current_principal(), ATTACHED_MAX):
+                if self._attached > usable_limit(current_principal(), ATTACHED_MAX):
                     why = f"the limit of {ATTACHED_MAX} open terminals is reached"
                     raise NotPossible(503, why)
                 with self._clients.counting(current_principal()):

@@ -9,7 +9,7 @@ from agent.edge.containerizer.usage import TaskUsage
 from agent.edge.mesos.holdings import Holding, holdings
 from agent.reports.container_status import status_of_executor, status_of_task
 from agent.state import AgentState
-from trimast.edge.mesos.endpoints import Handler, add_endpoint, listing_answer
+from trimast.edge.mesos.endpoints import Handler, add_endpoint, listing_response
 from trimast.edge.mesos.facts import AGENT
 from trimast.edge.mesos.json_pieces import json_pieces
 from trimast.edge.mesos.rendering import Renderer
@@ -30,7 +30,7 @@ def add_usage_pages(
             used = await usage()
             # The id of the sample is a part of the cache key.
             key = (rows, id(used))
-            return await listing_answer(request, renderer, key, lambda: json_pieces(rows(used)))
+            return await listing_response(request, renderer, key, lambda: json_pieces(rows(used)))
 
         return show
 

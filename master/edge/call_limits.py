@@ -27,13 +27,13 @@ from master.edge.call_counts import CallCounts
 from master.edge.grpc_users import ip_address_of
 from master.edge.silent_streams import SilentStreams
 from trimast.edge.access.access_log import note_refused
-from trimast.edge.access.client_calls import ClientCalls, TooManyCalls, part_for
+from trimast.edge.access.client_calls import ClientCalls, TooManyCalls, usable_limit
 from trimast.edge.access.principal import (
     ANYBODY,
     Principal,
     Unidentified,
-    begin_call_of,
     current_principal,
+    set_current_principal,
 )
 from trimast.edge.clock import monotonic_ms
 
@@ -184,7 +184,7 @@ class CallLimits(grpc.aio.ServerInterceptor):
         except Unidentified as unidentified:
             why = str(unidentified)
         else:
-            begin_call_of(principal)
+            set_current_principal(principal)
             self._begin_noting(ip_address_of(context.peer()))
             if why is not None:
                 note_refused(await words_of_call(method, request), why)
@@ -214,7 +214,7 @@ class CallLimits(grpc.aio.ServerInterceptor):
             await _refuse(context, request, grpc.StatusCode.RESOURCE_EXHAUSTED, str(too_many))
 
     def _limit(self, caller: Caller) -> int:
-        return part_for(current_principal(), self._max[caller])
+        return usable_limit(current_principal(), self._max[caller])
 
     def _displace_silent(self, caller: Caller) -> bool:
         return caller in self._silent and self._silent[caller].displace_oldest()

@@ -52,7 +52,7 @@ class LeaderPublishing:
                 known_ms = monotonic_ms()
             if monotonic_ms() - known_ms > LEADERLESS_MAX_MS:
                 published = Nodes()
-                self._server.send_away()
+                self._server.disconnect_all()
             elif self._registry.epoch > published.epoch:
                 published = await self._nodes()
                 await self._server.publish(published)

@@ -11,7 +11,7 @@ import structlog
 from google.protobuf.message import Message
 
 from master.edge.aborting import abort
-from trimast.edge.access.client_calls import ClientCalls, TooManyCalls, part_for
+from trimast.edge.access.client_calls import ClientCalls, TooManyCalls, usable_limit
 from trimast.edge.access.principal import current_principal
 
 log = structlog.get_logger()
@@ -41,7 +41,7 @@ class StreamedReplies:
 
         Aborts the call beyond the limit, or if the client reads too slowly.
         """
-        if self._under_way >= part_for(current_principal(), self._most):
+        if self._under_way >= usable_limit(current_principal(), self._most):
             await abort(
                 context,
                 grpc.StatusCode.RESOURCE_EXHAUSTED,

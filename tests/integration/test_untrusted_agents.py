@@ -8,7 +8,7 @@ import pytest
 
 from tests.integration.joined_cluster import TOKEN, JoinedCluster, until
 from trimast.edge.tls.enrolling import join as enroll
-from trimast.edge.tls.enrolling import kept_key
+from trimast.edge.tls.enrolling import load_or_create_key
 from trimast.edge.tls.identity_folder import write_identity
 from trimast.model.join_token import token_from_text
 
@@ -63,7 +63,7 @@ def test_an_agent_with_the_name_of_a_person_is_told_apart_in_the_logs(
     cluster: JoinedCluster,
 ) -> None:
     token, identity = token_from_text(cluster.token("agent")), cluster.folder / "evil"
-    enrolled = asyncio.run(enroll(token, kept_key(identity), name="root"))
+    enrolled = asyncio.run(enroll(token, load_or_create_key(identity), name="root"))
     write_identity(
         identity,
         authorities_pem=enrolled.authorities_pem,

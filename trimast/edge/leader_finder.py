@@ -16,7 +16,7 @@ from trimast.edge.clock import monotonic_ms
 from trimast.edge.grpc_channel import open_channel
 from trimast.edge.port_owners import PortOwners
 from trimast.edge.tls.identity_folder import masters_in
-from trimast.edge.tls.known_clusters import identity_for, keep_masters
+from trimast.edge.tls.known_clusters import identity_for, save_masters
 from trimast.model.backoff import retry_delay_ms
 from trimast.model.ids import MasterId
 
@@ -149,7 +149,7 @@ class LeaderFinder:
 
     async def _sync_identity(self, own: "OwnIdentity", reply: cluster_pb2.WhoLeadsReply) -> None:
         """Remember the masters, and trust the same authorities as they do."""
-        keep_masters(own.folder, reply.masters)
+        save_masters(own.folder, reply.masters)
         if reply.authorities and reply.authorities != sha256(own.authorities_pem).digest():
             own.refresh()
             if reply.authorities != sha256(own.authorities_pem).digest():

@@ -82,7 +82,7 @@ class AgentAccess:
         if self.identity is not None and rules.authorities_pem:
             self.identity.trust(rules.authorities_pem)
         if self._http is not None:
-            self._http.end_outdated_connections()
+            self._http.close_outdated_connections()
 
     def note_owners(self, runs: Iterable[RunTask]) -> None:
         """Called for all tasks that a master has ordered to run."""

@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 from agent.checkpoints.records import AgentRegistered
 from agent.config import AgentConfig
 from agent.edge.checkpoint_files import read_journal
-from trimast.edge.tls.enrolling import CannotEnroll, Enrolled, join, kept_key
+from trimast.edge.tls.enrolling import CannotEnroll, Enrolled, join, load_or_create_key
 from trimast.edge.tls.files import CERTIFICATE_FILE, TlsFilesRefused
 from trimast.edge.tls.identity_folder import write_identity
 from trimast.model.join_token import BadToken, JoinToken, token_from_text
@@ -36,7 +36,7 @@ async def join_if_new(config: AgentConfig, journal: Path) -> None:
         token = token_from_text(_text(config.join))
     except (BadToken, OSError) as error:
         raise TlsFilesRefused(f"join: {error}") from error
-    enrolled = await _join(token, kept_key(folder), _id_in(journal))
+    enrolled = await _join(token, load_or_create_key(folder), _id_in(journal))
     write_identity(
         folder,
         authorities_pem=enrolled.authorities_pem,

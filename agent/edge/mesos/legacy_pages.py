@@ -18,7 +18,7 @@ from agent.edge.mesos.holdings import (
 from agent.held.task import Phase, Task
 from agent.state import AgentState
 from trimast.edge.mesos.attribute_types import attributes_document
-from trimast.edge.mesos.endpoints import add_endpoint, listing_answer
+from trimast.edge.mesos.endpoints import add_endpoint, listing_response
 from trimast.edge.mesos.facts import AGENT, AGENT_CAPABILITIES, state_name, version_document
 from trimast.edge.mesos.flat_resources import (
     flat_resources,
@@ -28,7 +28,7 @@ from trimast.edge.mesos.flat_resources import (
     unreserved_resources,
 )
 from trimast.edge.mesos.json_pieces import Pieces, json_pieces
-from trimast.edge.mesos.process_pages import add_process_pages
+from trimast.edge.mesos.process_pages import add_process_routes
 from trimast.edge.mesos.rendering import Renderer
 from trimast.edge.mesos.task_documents import description_document, labels_document, status_document
 from trimast.model.ids import FrameworkId
@@ -65,10 +65,10 @@ def add_legacy_pages(
         return json_pieces(own_state() | fields)
 
     async def show_state(request: web.Request) -> web.StreamResponse:
-        return await listing_answer(request, renderer, "state", document)
+        return await listing_response(request, renderer, "state", document)
 
     add_endpoint(app, AGENT, "/state", show_state)
-    add_process_pages(app, AGENT, flags=flags, metrics=metrics)
+    add_process_routes(app, AGENT, flags=flags, metrics=metrics)
 
 
 def _document(

@@ -33,7 +33,7 @@ from trimast.edge.mesos.operator_calls import (
     name_of,
 )
 from trimast.edge.mesos.rendering import Renderer
-from trimast.edge.mesos.responses import whole_answer
+from trimast.edge.mesos.responses import body_response
 from trimast.model.access import Verb
 from trimast.model.ids import LaunchId
 
@@ -109,7 +109,7 @@ class OperatorApi:
             message = empty_response(agent_pb2.Response, name_of(call))
             await self._fill(call, message)
             body = encoded(message, content_type)
-        return await whole_answer(request, body, {"Content-Type": content_type})
+        return await body_response(request, body, {"Content-Type": content_type})
 
     async def _listing(self, call: agent_pb2.Call, content_type: str) -> bytes:
         """Raises Refusal."""

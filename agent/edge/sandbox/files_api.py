@@ -17,7 +17,7 @@ from aiohttp import web
 from agent.edge.sandbox.path_lookup import PathLookup, SandboxPath
 from agent.edge.sandbox.sandbox_files import ENTRIES_MAX, list_directory, open_file
 from trimast.edge.http_server import json_error
-from trimast.edge.mesos.endpoints import add_endpoint, json_answer
+from trimast.edge.mesos.endpoints import add_endpoint, json_response
 from trimast.edge.mesos.facts import AGENT
 
 READ_BYTES_MAX: Final = 16 * 4096
@@ -65,7 +65,7 @@ class FilesApi:
         add_endpoint(app, AGENT, "/files/debug", self._debug)
 
     async def _debug(self, request: web.Request) -> web.StreamResponse:
-        return await json_answer(request, await asyncio.to_thread(self._places.places))
+        return await json_response(request, await asyncio.to_thread(self._places.places))
 
     def _checked(self, handler: Handler) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
         async def checked(request: web.Request) -> web.StreamResponse:
@@ -94,14 +94,14 @@ class FilesApi:
         most = ENTRIES_MAX if limit == -1 else limit
         files, left_off = await asyncio.to_thread(list_directory, place, path, most)
         more = {LEFT_OFF_HEADER: str(left_off)} if left_off else {}
-        return await json_answer(request, [facts.document() for facts in files], more)
+        return await json_response(request, [facts.document() for facts in files], more)
 
     async def _read(self, request: web.Request, place: SandboxPath) -> web.StreamResponse:
         offset = _number(request, "offset", OFFSET_MAX)
         length = _number(request, "length", OFFSET_MAX)
         offset, data = await asyncio.to_thread(self._piece, place, offset, length)
         document = {"offset": offset, "data": data.decode("utf-8", "replace")}
-        return await json_answer(request, document)
+        return await json_response(request, document)
 
     def _piece(self, place: SandboxPath, offset: int, length: int) -> tuple[int, bytes]:
         """Without an offset, the answer contains only the size: clients ask for that first."""

@@ -242,7 +242,7 @@ class MasterAccess:
                 log.warning("call_ended", why=why)
                 task.cancel()
         if self._http is not None:
-            self._http.end_outdated_connections()
+            self._http.close_outdated_connections()
 
 
 class _Known:

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Final
 
-from trimast.edge.access.client_calls import is_limited, part_for
+from trimast.edge.access.client_calls import is_limited, usable_limit
 from trimast.edge.access.principal import Principal
 
 ALL_BYTES_MAX: Final = 1024 * 1024 * 1024
@@ -30,4 +30,4 @@ OF_MASTERS: Final = ContentBudget("", ALL_BYTES_MAX, ALL_BYTES_MAX)
 
 def budget_for(principal: Principal) -> ContentBudget:
     client_bytes = CLIENT_BYTES_MAX if is_limited(principal) else ALL_BYTES_MAX
-    return ContentBudget(principal.by, client_bytes, part_for(principal, ALL_BYTES_MAX))
+    return ContentBudget(principal.by, client_bytes, usable_limit(principal, ALL_BYTES_MAX))

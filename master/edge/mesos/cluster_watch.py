@@ -17,7 +17,7 @@ from master.registry.command import Command
 from master.registry.outcome import Outcome
 from master.views.cluster_events import AgentAdded, ClusterEvent, cluster_events
 from protos.mesos.v1.master import master_pb2
-from trimast.edge.access.client_calls import TooManyCalls, is_limited, part_for
+from trimast.edge.access.client_calls import TooManyCalls, is_limited, usable_limit
 from trimast.edge.access.principal import current_principal
 from trimast.edge.clock import wall_ms
 from trimast.edge.mesos.calls import encoded
@@ -100,7 +100,7 @@ class ClusterWatch:
     def join(self, content_type: str) -> tuple[int, Watcher]:
         """Raises TooManyCalls."""
         principal, watching = current_principal(), len(self._watchers)
-        if is_limited(principal) and watching >= part_for(principal, WATCHERS_MAX):
+        if is_limited(principal) and watching >= usable_limit(principal, WATCHERS_MAX):
             raise TooManyCalls(f"{watching} clients watch this master; the other places are kept")
         if len(self._watchers) >= WATCHERS_MAX:
             self._disconnect_oldest()

@@ -28,7 +28,7 @@ from master.edge.scheduler_codec import StreamEffect
 from master.edge.streams import Streams
 from trimast.edge.clock import wall_ms
 from trimast.edge.mesos.facts import MASTER
-from trimast.edge.mesos.process_pages import add_process_pages
+from trimast.edge.mesos.process_pages import add_process_routes
 from trimast.edge.mesos.rendering import Renderer
 from trimast.edge.turns import Throttle
 
@@ -74,7 +74,7 @@ class MesosEndpoints:
         OperatorForms(leader_check, commands).mount(app)
         RoleEndpoints(leader_check, commands).mount(app)
         MaintenanceEndpoints(leader_check, commands).mount(app)
-        add_process_pages(app, MASTER, flags=description.flags, metrics=self._metrics)
+        add_process_routes(app, MASTER, flags=description.flags, metrics=self._metrics)
         add_file_pages(app)
 
     def _metrics(self) -> dict[str, float]:

@@ -22,7 +22,7 @@ from protos.mesos.v1.scheduler.scheduler_pb2 import Call
 from trimast.edge.access.http_access import on_behalf_of
 from trimast.edge.access.principal import current_principal
 from trimast.edge.fatal import start_critical_task
-from trimast.edge.mesos.calls import Refusal, call_in, read_body
+from trimast.edge.mesos.calls import Refusal, parse_call, read_body
 from trimast.edge.turns import Throttle
 
 FORWARDED_BY: Final = "Trimast-Forwarded-By"
@@ -121,7 +121,9 @@ class CallForwarding:
     def _may_be_lost(self, request: web.Request, body: bytes) -> bool:
         """Raises Refusal."""
         content_type = request.headers.get("Content-Type", "")
-        return self.knows(request) and self.may_be_lost(request, call_in(body, content_type, Call))
+        return self.knows(request) and self.may_be_lost(
+            request, parse_call(body, content_type, Call)
+        )
 
     def may_be_lost(self, request: web.Request, call: Call) -> bool:
         """Whether a new subscription makes up for the call. 202 promises no more, and some clients,

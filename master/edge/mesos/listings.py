@@ -23,7 +23,7 @@ from master.edge.mesos.redirecting import NO_LEADER, confirmed_leader
 from master.views.registry_view import RegistryView, take_view
 from master.views.role_rows import role_rows
 from trimast.edge.mesos.calls import Refusal
-from trimast.edge.mesos.endpoints import Handler, add_endpoint, listing_answer
+from trimast.edge.mesos.endpoints import Handler, add_endpoint, listing_response
 from trimast.edge.mesos.facts import MASTER
 from trimast.edge.mesos.json_pieces import Pieces
 from trimast.edge.mesos.rendering import Renderer
@@ -67,7 +67,7 @@ class Listings:
                     raise Refusal(503, NO_LEADER)
                 return pieces_of(take_view(leader.state))
 
-            return await listing_answer(request, self._renderer, key, pieces)
+            return await listing_response(request, self._renderer, key, pieces)
 
         return answer
 

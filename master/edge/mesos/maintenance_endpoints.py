@@ -15,7 +15,7 @@ from trimast.edge.mesos.calls import check_method
 from trimast.edge.mesos.endpoints import Handler, add_endpoint
 from trimast.edge.mesos.facts import MASTER
 from trimast.edge.mesos.json_writing import message_to_json
-from trimast.edge.mesos.responses import text_answer
+from trimast.edge.mesos.responses import text_response
 
 
 class MaintenanceEndpoints:
@@ -49,6 +49,6 @@ class MaintenanceEndpoints:
             if document is None or request.method == "POST":
                 return await carry_out_body(request, leader, self._commands, command)
             leader = await confirmed_leader(self._leader_check, request)
-            return await text_answer(request, message_to_json(document(leader.state.registry)))
+            return await text_response(request, message_to_json(document(leader.state.registry)))
 
         return serve

@@ -6,7 +6,7 @@ from typing import Any, Final
 from aiohttp import web
 
 from trimast.edge.mesos.calls import Refusal
-from trimast.edge.mesos.endpoints import add_endpoint, json_answer
+from trimast.edge.mesos.endpoints import add_endpoint, json_response
 from trimast.edge.mesos.facts import MASTER
 
 WITHOUT_FILES: Final = ("/files/browse", "/files/download", "/files/read")
@@ -19,7 +19,7 @@ def add_file_pages(app: web.Application) -> None:
         raise Refusal(404, NO_FILES)
 
     async def paths(request: web.Request) -> web.StreamResponse:
-        return await json_answer(request, _NOTHING)
+        return await json_response(request, _NOTHING)
 
     for path in WITHOUT_FILES:
         add_endpoint(app, MASTER, path, no_files)

@@ -19,7 +19,7 @@ from master.edge.mesos.role_queries import ROLE_QUERIES
 from master.views.registry_view import take_view
 from protos.mesos.v1.master import master_pb2
 from trimast.edge.mesos.calls import Refusal, accepted_type, encoded, in_slices, read_call
-from trimast.edge.mesos.endpoints import answering_refusals
+from trimast.edge.mesos.endpoints import with_refusal_responses
 from trimast.edge.mesos.facts import MASTER
 from trimast.edge.mesos.logging_level import set_by_call
 from trimast.edge.mesos.operator_calls import (
@@ -30,7 +30,7 @@ from trimast.edge.mesos.operator_calls import (
     not_supported,
 )
 from trimast.edge.mesos.rendering import Renderer
-from trimast.edge.mesos.responses import whole_answer
+from trimast.edge.mesos.responses import body_response
 
 _Call = master_pb2.Call
 
@@ -67,7 +67,7 @@ class OperatorApi:
         self._count = count
 
     def mount(self, app: web.Application) -> None:
-        handler = answering_refusals(self._handle)
+        handler = with_refusal_responses(self._handle)
         for prefix in ("", f"/{MASTER}"):
             app.router.add_route("*", f"{prefix}/api/v1", handler)
             app.router.add_route("*", f"{prefix}/api/v1/{{rest:.*}}", handler)
@@ -94,7 +94,7 @@ class OperatorApi:
             body = await self._listing(request, call, content_type)
         else:
             body = encoded(self._about_master(leader, name), content_type)
-        return await whole_answer(request, body, {"Content-Type": content_type})
+        return await body_response(request, body, {"Content-Type": content_type})
 
     async def _listing(self, request: web.Request, call: _Call, content_type: str) -> bytes:
         leader = await confirmed_leader(self._leader_check, request)

@@ -12,7 +12,7 @@ from trimast.edge.mesos.calls import check_method
 from trimast.edge.mesos.endpoints import add_endpoint
 from trimast.edge.mesos.facts import MASTER
 from trimast.edge.mesos.json_writing import message_to_json
-from trimast.edge.mesos.responses import text_answer
+from trimast.edge.mesos.responses import text_response
 
 _Call = master_pb2.Call
 
@@ -37,7 +37,7 @@ class RoleEndpoints:
             log_command(request, "REMOVE_QUOTA")
             return await self._commands.carry_out(leader, call)
         leader = await confirmed_leader(self._leader_check, request)
-        return await text_answer(request, message_to_json(quota_status(leader.state.registry)))
+        return await text_response(request, message_to_json(quota_status(leader.state.registry)))
 
     async def _weights(self, request: web.Request) -> web.StreamResponse:
         leader = leader_or_redirect(self._leader_check, request)
@@ -46,4 +46,4 @@ class RoleEndpoints:
             return await carry_out_body(request, leader, self._commands, "UPDATE_WEIGHTS")
         leader = await confirmed_leader(self._leader_check, request)
         infos = map(message_to_json, weight_infos(leader.state.registry))
-        return await text_answer(request, b"[" + b",".join(infos) + b"]")
+        return await text_response(request, b"[" + b",".join(infos) + b"]")

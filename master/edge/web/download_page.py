@@ -10,7 +10,7 @@ from urllib.parse import quote
 from aiohttp import ClientError, ClientResponse, ClientTimeout, web
 
 from master.edge.web.agent_pages import AgentPages, AgentUnavailable
-from trimast.edge.access.client_calls import ClientCalls, part_for
+from trimast.edge.access.client_calls import ClientCalls, usable_limit
 from trimast.edge.access.principal import current_principal
 from trimast.edge.http_server import json_error
 
@@ -33,7 +33,7 @@ class DownloadPage:
         missing = [name for name in NEEDED if not request.query.get(name)]
         if missing:
             return json_error(400, f"the query lacks {', '.join(missing)}")
-        if self._under_way >= part_for(current_principal(), AT_ONCE_MAX):
+        if self._under_way >= usable_limit(current_principal(), AT_ONCE_MAX):
             return json_error(503, "too many downloads at a time; use another master")
         self._under_way += 1
         try:

@@ -15,7 +15,7 @@ from master.edge.web.killing_leader import asking
 from master.edge.web.questions import QuestionFailed, Questions
 from master.edge.web.watch_hub import WatchHub, encode, failover_fields
 from master.views.history import ClusterHistory
-from trimast.edge.access.client_calls import part_for
+from trimast.edge.access.client_calls import usable_limit
 from trimast.edge.access.principal import current_principal
 from trimast.edge.clock import monotonic_ms
 from trimast.edge.http_server import json_error
@@ -65,7 +65,7 @@ class WatchApi:
         last, most = _number(request, "last") or 0, _number(request, "most")
         after = _number(request, "after")
         cursor = ring.before_last(last) if after is None else after
-        if len(self._open) >= part_for(current_principal(), WATCHERS_MAX):
+        if len(self._open) >= usable_limit(current_principal(), WATCHERS_MAX):
             return json_error(503, "too many clients watch this master; use another one")
         socket = web.WebSocketResponse(
             heartbeat=PING_S, max_msg_size=MESSAGE_BYTES_MAX, compress=False

@@ -22,7 +22,7 @@ class Server:
     async def publish(self, nodes: Nodes) -> None:
         self.told.put_nowait(nodes)
 
-    def send_away(self) -> None:
+    def disconnect_all(self) -> None:
         self.told.put_nowait(None)
 
 

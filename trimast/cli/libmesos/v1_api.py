@@ -20,7 +20,7 @@ from trimast.cli.libmesos.leader_stream import (
 )
 from trimast.edge.http_peer import HttpPeer
 from trimast.edge.mesos.calls import Refusal, accepted_type, encoded, read_call
-from trimast.edge.mesos.endpoints import answering_refusals
+from trimast.edge.mesos.endpoints import with_refusal_responses
 from trimast.edge.mesos.recordio import to_record
 
 log = structlog.get_logger()
@@ -49,7 +49,7 @@ class V1Api:
 
     def mount(self, app: web.Application) -> None:
         for path in ("/api/v1/scheduler", "/master/api/v1/scheduler"):
-            app.router.add_post(path, answering_refusals(self._handle))
+            app.router.add_post(path, with_refusal_responses(self._handle))
         app.on_cleanup.append(self._close)
 
     async def _close(self, _app: web.Application) -> None:

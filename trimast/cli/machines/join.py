@@ -19,7 +19,7 @@ from trimast.cli.machines.folders import (
 from trimast.cli.machines.given_token import read_token, token_argument
 from trimast.cli.machines.more_masters import admit_masters
 from trimast.cli.machines.starting import start, start_command
-from trimast.edge.tls.enrolling import CannotEnroll, Enrolled, kept_key
+from trimast.edge.tls.enrolling import CannotEnroll, Enrolled, load_or_create_key
 from trimast.edge.tls.enrolling import join as enroll
 from trimast.edge.tls.files import AUTHORITY_FILE, CERTIFICATE_FILE, SEAL_FILE
 from trimast.edge.tls.identity_folder import write_identity, write_private
@@ -72,7 +72,7 @@ def join(given: str, address: str | None, folder: Path | None, starts: bool, rep
 
 def _enroll(here: Machine, token: JoinToken, host: str) -> None:
     """Exchange the token for a certificate, and write the settings."""
-    key = kept_key(here.identity)
+    key = load_or_create_key(here.identity)
     where = addresses_at(host)
     addresses = "/".join(where.values()) if token.kind is IdentityKind.MASTER else ""
     try:

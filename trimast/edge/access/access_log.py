@@ -1,7 +1,7 @@
-"""Writes to `access.jsonl` what clients have tried, read and run, with who and from where.
+"""Records denied requests, reads and commands in `access.jsonl`, with user and address.
 
-Each process has its own file, since this changes nothing in the registry. Only clients that have
-proved who they are get into it: strangers could otherwise push the entries of others out.
+Each process has its own file, since these events do not change the registry. Only authenticated
+clients are logged; anonymous ones could otherwise push out the entries of others.
 """
 
 import time
@@ -22,19 +22,20 @@ from trimast.edge.clock import wall_ms
 
 NAME: Final = "access.jsonl"
 TEXT_MAX: Final = 500
-AGAIN_S: Final = 600.0
-"""Reading the same output again is not written for this time: `task logs --follow` asks often."""
+REPEAT_INTERVAL_S: Final = 600.0
+"""Repeated reads of the same output are logged once per interval, since `--follow` polls."""
 RECENT_MAX: Final = 10_000
 
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 class AccessLog:
-    """
+    """The access log of one process.
+
     Args:
-        folder: may not exist before the first entry.
-        now_ms: wall clock, for display.
-        now_s: monotonic clock.
+        folder: The directory, which need not exist before the first entry.
+        now_ms: A wall clock, for display.
+        now_s: A monotonic clock.
     """
 
     def __init__(
@@ -53,21 +54,21 @@ class AccessLog:
         self._read_at_s: dict[tuple[str, str, str], float] = {}
 
     def begin_call(self, peer: str) -> None:
-        """Note what the current asyncio task does as done by a client at this address."""
+        """Attribute the actions of the current asyncio task to a client at this address."""
         _current.set((self, peer))
 
     def mount(self, app: web.Application) -> None:
-        """Note what HTTP requests do. Call it before the middleware that identifies clients."""
+        """Log HTTP requests. Call this before adding the authentication middleware."""
 
         @web.middleware
         async def middleware(request: web.Request, handler: _Handler) -> web.StreamResponse:
-            with self._noting(request.remote or ""):
+            with self._with_peer(request.remote or ""):
                 return await handler(request)
 
         app.middlewares.append(middleware)
 
     @contextmanager
-    def _noting(self, peer: str) -> Iterator[None]:
+    def _with_peer(self, peer: str) -> Iterator[None]:
         token = _current.set((self, peer))
         try:
             yield
@@ -75,7 +76,7 @@ class AccessLog:
             _current.reset(token)
 
     def refused(self, by: str, peer: str, action: str, why: str) -> None:
-        """After 20 refusals, one a second is written for each client, with how many were not."""
+        """Log a denied request. After 20, log one per second and user, and count the rest."""
         if self._refused.wait_s(by):
             self._omitted[by] += 1
             return
@@ -87,7 +88,7 @@ class AccessLog:
     def read(self, by: str, peer: str, what: str) -> None:
         key, now_s = (by, peer, what), self._now_s()
         read_at_s = self._read_at_s.pop(key, None)
-        if read_at_s is None or now_s - read_at_s >= AGAIN_S:
+        if read_at_s is None or now_s - read_at_s >= REPEAT_INTERVAL_S:
             read_at_s = now_s
             self._write(by, peer, f"read {what}", {})
         self._read_at_s[key] = read_at_s
@@ -107,35 +108,31 @@ _current: ContextVar[tuple[AccessLog, str] | None] = ContextVar("access_log", de
 
 
 def current_peer() -> str:
-    """IP address of the current client; "" if it is not noted."""
+    """Return the IP address of the current client, or "" if it is unknown."""
     current = _current.get()
     return "" if current is None else current[1]
 
 
-def asked_from(peer: str) -> None:
-    """A master has forwarded the current request of a client at this address."""
+def set_forwarded_peer(peer: str) -> None:
+    """Set the original client address of a request that a master has forwarded."""
     if (current := _current.get()) is not None and peer:
         _current.set((current[0], peer))
 
 
 def note_refused(action: str, why: str) -> None:
-    """The current client may not do this."""
+    """Log that the current client was denied this action."""
     if (current := _current.get()) is not None:
         current[0].refused(current_principal().by, current[1], action, why)
 
 
 def note_read(what: str, owner: str | None = None) -> None:
-    """The current client reads output.
-
-    Args:
-        owner: who has started the task. Nothing is written if that is the client itself.
-    """
+    """Log that the current client reads the output of a task, unless it is the task's `owner`."""
     by = current_principal().by
     if (current := _current.get()) is not None and owner != by:
         current[0].read(by, current[1], what)
 
 
 def note_run(action: str) -> None:
-    """The current client runs a command in a task, or attaches to one."""
+    """Log that the current client runs a command in a task, or attaches to one."""
     if (current := _current.get()) is not None:
         current[0].ran(current_principal().by, current[1], action)

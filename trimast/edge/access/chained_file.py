@@ -1,8 +1,9 @@
-"""Appends records to a file, each with the digest of the line before it, so that changes show.
+"""A tamper-evident log file in which each record contains the hash of the previous line.
 
-A line is a JSON object. Its last field, `previous`, is the SHA-256 of the line before it; it is
-empty in the first line. So whoever changes, removes or inserts a line has to write all later ones
-anew, and a running process still knows the digest of the newest.
+A line is a JSON object. Its last field, `previous`, is the SHA-256 of the line before it, and is
+empty in the first line. An attacker who changes, removes or inserts a line has to rewrite all later
+ones, and a running process still knows the hash of the newest line.
+
 Source: Schneier and Kelsey, "Secure Audit Logs to Support Computer Forensics", 1999, section 3.
 """
 
@@ -23,20 +24,21 @@ import structlog
 log = structlog.get_logger()
 
 BYTES_MAX: Final = 64 * 1024 * 1024
-"""Then the file is renamed to `.1`, and replaces the one before it."""
+"""At this size, the file is rotated to `.1`, replacing the previous one."""
 LINE_BYTES_MAX: Final = 64 * 1024
 FAULTS_MAX: Final = 10
 UNWRITTEN_MAX: Final = 10_000
-"""Lines that wait while the disk is full. Above it the oldest are lost, which `check` reports."""
+"""How many lines are buffered while the disk is full. `check` reports any that are dropped."""
 _CHAINED: Final = re.compile(rb'(\{.*), "previous": "([0-9a-f]{64}|)"\}\n', re.DOTALL)
 
 
 @dataclass(frozen=True, slots=True)
 class Checked:
-    """
+    """The result of verifying a file.
+
     Attributes:
-        lines: that have a digest.
-        faults: where the file was changed, and how that shows; the first FAULTS_MAX.
+        lines: The number of lines with a digest.
+        faults: Descriptions of the first FAULTS_MAX signs of tampering.
     """
 
     lines: int
@@ -44,11 +46,7 @@ class Checked:
 
 
 class ChainedFile:
-    """
-    Args:
-        path: its folder may not exist before the first record.
-        bytes_max: see BYTES_MAX.
-    """
+    """An append-only, hash-chained file. Its directory need not exist before the first record."""
 
     def __init__(self, path: Path, bytes_max: int = BYTES_MAX) -> None:
         self._path = path
@@ -68,7 +66,7 @@ class ChainedFile:
         """
         with self._lock:
             if self._newest is None:
-                self._newest = self._continue()
+                self._newest = self._recover()
             line = (json.dumps({**record, "previous": self._newest}) + "\n").encode()
             self._newest = _digest(line)
             self._unwritten.append(line)
@@ -80,7 +78,7 @@ class ChainedFile:
                 log.error("audit_log_not_written", path=str(self._path), error=str(error))
 
     def _write(self, line: bytes) -> None:
-        """Writes the line wholly or not at all. Raises OSError."""
+        """Write the whole line or nothing. Raises OSError."""
         flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC
         descriptor = os.open(self._path, flags, 0o600)
         try:
@@ -94,8 +92,8 @@ class ChainedFile:
         if size + len(line) >= self._bytes_max:
             self._path.replace(self._old)
 
-    def _continue(self) -> str:
-        """Remove a line that a power failure has cut short, and return the digest of the last."""
+    def _recover(self) -> str:
+        """Remove a line that a power failure has torn, and return the digest of the last line."""
         try:
             with self._path.open("r+b") as file:
                 size = file.seek(0, os.SEEK_END)
@@ -104,12 +102,12 @@ class ChainedFile:
                 if torn:
                     file.truncate(size - torn)
         except OSError:
-            pass  # There is none yet, or the first write says why it cannot be used.
+            pass  # The file does not exist yet, or the first write will report the error.
         last = next(self._newest_lines(), None)
         return "" if last is None else _digest(last)
 
     def newest(self) -> Mapping[str, Any] | None:
-        """The newest record on the disk that can be read; None if there is none."""
+        """Return the newest readable record on disk, or None."""
         for line in self._newest_lines():
             try:
                 record = json.loads(line)
@@ -120,7 +118,7 @@ class ChainedFile:
         return None
 
     def _newest_lines(self) -> Iterator[bytes]:
-        """The last complete lines, newest first."""
+        """Yield the last complete lines, newest first."""
         for path in (self._path, self._old):
             try:
                 with path.open("rb") as file:
@@ -131,11 +129,11 @@ class ChainedFile:
             yield from (line for line in reversed(lines) if line.endswith(b"\n"))
 
     def lines(self, by: str = "", last: int = 0) -> Iterator[bytes]:
-        """Lines, oldest first.
+        """Return the lines, oldest first.
 
         Args:
-            by: only those with this `by`; "" for all.
-            last: at most so many, the newest; 0 for all.
+            by: Only lines with this `by` field; "" for all.
+            last: Only this many of the newest lines; 0 for all.
         """
         found = (line for line in self._lines() if not by or _by(line) == by)
         return iter(deque(found, last)) if last else found
@@ -186,10 +184,11 @@ def _check(
     bytes_max: int,
     on_line: Callable[[bytes], None],
 ) -> Checked:
-    """
+    """Verify the hash chain.
+
     Args:
-        files: older first, each with its size.
-        newest: digest of the newest line; None if unknown.
+        files: The files with their sizes, oldest first.
+        newest: The digest of the newest line; None if unknown.
     """
     count, faults = 0, list[str]()
     before: str | None = None
@@ -198,7 +197,7 @@ def _check(
             for number, line in enumerate(file, 1):
                 size -= len(line)
                 if size < 0:
-                    break  # It was written since.
+                    break  # This line was appended after the check began.
                 found = _CHAINED.fullmatch(line)
                 if found is None:
                     faults.append(f"{path.name}, line {number}: it has no digest")

@@ -1,5 +1,4 @@
-"""Limits how many calls and streams each client has open, so that one cannot use up the limits that
-are for all of them."""
+"""Limits the open calls and streams per user, so that one cannot exhaust the shared limits."""
 
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
@@ -16,7 +15,7 @@ _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 class TooManyCalls(Exception):
-    """The client has to end calls first; the text contains the numbers."""
+    """A user has too many open calls."""
 
 
 class ClientCalls:
@@ -32,7 +31,7 @@ class ClientCalls:
 
     @contextmanager
     def counting(self, principal: Principal) -> Iterator[None]:
-        """Count a call until it ends. Raises TooManyCalls."""
+        """Count a call while it is open. Raises TooManyCalls."""
         if not is_limited(principal):
             yield
             return
@@ -51,7 +50,7 @@ class ClientCalls:
 
     @web.middleware
     async def middleware(self, request: web.Request, handler: _Handler) -> web.StreamResponse:
-        """Mount it inside of the middleware that identifies clients."""
+        """Enforce the limit. Install this after the authentication middleware."""
         try:
             with self.counting(current_principal()):
                 return await handler(request)
@@ -60,7 +59,7 @@ class ClientCalls:
             return json_error(429, str(why))
 
     def limiting(self, handler: _Handler) -> _Handler:
-        """The handler of a single route, whose requests are limited for each client."""
+        """Wrap the handler of a single route with the per-user limit."""
 
         async def limited(request: web.Request) -> web.StreamResponse:
             return await self.middleware(request, handler)
@@ -69,11 +68,11 @@ class ClientCalls:
 
 
 def is_limited(principal: Principal) -> bool:
-    """Whether it is a client of the cluster, and no operator."""
+    """Return whether the principal is an enrolled user who is not an operator."""
     grant = principal.grant
     return principal.is_enrolled and (grant is None or not grant.is_operator)
 
 
-def part_for(principal: Principal, limit: int) -> int:
-    """How much of a limit for all clients this one can use; the rest is for operators."""
+def usable_limit(principal: Principal, limit: int) -> int:
+    """Return how much of a shared limit the principal may use; the rest is for operators."""
     return limit - limit // OPERATOR_RESERVE_DIVISOR if is_limited(principal) else limit

@@ -1,42 +1,39 @@
-"""Limits how often an address, or a client, may fail before it has to wait."""
+"""Rate-limits failed attempts by address or user."""
 
 from collections.abc import Callable
 from ipaddress import IPv6Address, ip_address
 from typing import Final
 
-AT_ONCE_MAX: Final = 20
-"""An address may fail so many times at once, and then once in `EVERY_S`."""
+BURST_MAX: Final = 20
+"""The burst of failures that is allowed. After it, one is allowed every `EVERY_S`."""
 EVERY_S: Final = 1.0
 ADDRESSES_MAX: Final = 10_000
-"""Above it, the address that has been quiet for the longest time is forgotten."""
+"""Beyond this number, the address with the oldest failure is evicted."""
 _NETWORK_BITS: Final = 64
-"""Of an IPv6 address: whoever has one has the rest of its network."""
+"""IPv6 addresses are grouped by this prefix length, since a host controls its whole network."""
 
 
 class FailedAttempts:
-    """
-    Args:
-        now_s: a monotonic clock.
-    """
+    """A rate limiter for failures. `now_s` is a monotonic clock."""
 
     def __init__(self, now_s: Callable[[], float]) -> None:
         self._now_s = now_s
         self._free_at_s: dict[str, float] = {}
 
     def wait_s(self, address: str | None) -> float:
-        """Seconds until this address may try again; 0 if it may now.
+        """Return the seconds until this address may try again, or 0 if it may now.
 
         Args:
-            address: or the name of a client; None if it has disconnected.
+            address: An address or a user name; None if the client has disconnected.
         """
         free_at_s = self._free_at_s.get(_network(address), 0.0)
-        return max(0.0, free_at_s - self._now_s() - (AT_ONCE_MAX - 1) * EVERY_S)
+        return max(0.0, free_at_s - self._now_s() - (BURST_MAX - 1) * EVERY_S)
 
     def note(self, address: str | None) -> None:
-        """Call it for each attempt that has failed."""
+        """Record a failed attempt."""
         network, now_s = _network(address), self._now_s()
         free_at_s = max(now_s, self._free_at_s.pop(network, 0.0)) + EVERY_S
-        self._free_at_s[network] = free_at_s  # At the end: the order is that of the last failures.
+        self._free_at_s[network] = free_at_s  # Keep the entries ordered by last failure.
         while len(self._free_at_s) > ADDRESSES_MAX:
             del self._free_at_s[next(iter(self._free_at_s))]
 

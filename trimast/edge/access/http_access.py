@@ -7,13 +7,13 @@ from weakref import WeakKeyDictionary
 
 from aiohttp import web
 
-from trimast.edge.access.access_log import asked_from, current_peer, note_read, note_refused
+from trimast.edge.access.access_log import current_peer, note_read, note_refused, set_forwarded_peer
 from trimast.edge.access.principal import Principal, Unidentified, acting_for
 from trimast.edge.http_server import json_error
 from trimast.model.access import Verb
 from trimast.model.identity import IdentityKind
 
-if TYPE_CHECKING:  # It needs `cryptography`, and only those with certificates use it.
+if TYPE_CHECKING:  # It imports `cryptography`, which only clusters with certificates need.
     from trimast.edge.access.identifying import Identifier
 
 _PREFIXES: Final = re.compile(r"^/(master|slave\(1\))(?=/|$)")
@@ -22,20 +22,20 @@ _PLACEHOLDERS: Final = re.compile(r"\{[^}]*\}")
 _UNKNOWN: Final = "this port needs a certificate: see `trimast login` and `trimast web`"
 
 ON_BEHALF_OF: Final = "Trimast-On-Behalf-Of"
-"""The client whose request another master forwards."""
+"""The header with the user whose request another master forwards."""
 ASKED_FROM: Final = "Trimast-Asked-From"
-"""The IP address of that client."""
+"""The header with the IP address of that user."""
 
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 class Routes:
-    """The permission that each route needs. Others are refused, and `check` does not let them pass.
+    """The permission that each route requires. Routes without a rule are denied, and fail `check`.
 
     Args:
-        rules: pattern of the whole path, methods like "GET POST" ("" for all), and the permission;
-            None for everybody, also without a certificate. The first that matches counts. Paths
-            have no prefix of Mesos, no `.json` and no slash at the end.
+        rules: A pattern for the whole path, methods such as "GET POST" ("" for all), and the
+            permission, or None for a public route. The first match applies. Paths have no Mesos
+            prefix, no `.json` suffix and no trailing slash.
     """
 
     def __init__(self, rules: Iterable[tuple[str, str, Verb | None]]) -> None:
@@ -45,7 +45,7 @@ class Routes:
         ]
 
     def verb(self, method: str, path: str) -> Verb | None:
-        """Raises KeyError: no rule matches."""
+        """Return the required permission, or raise KeyError if no rule matches."""
         plain = _ENDINGS.sub("", _PREFIXES.sub("", path)) or "/"
         for pattern, methods, verb in self._rules:
             if (not methods or method in methods) and pattern.fullmatch(plain):
@@ -61,13 +61,14 @@ class Routes:
 
 
 class HttpAccess:
-    """
+    """Middleware that authenticates and authorizes HTTP requests.
+
     Args:
-        with_password: the client with the password of the request; None if that has no valid one.
-        owner_of: the client that has started the work that the request is about; None if it is
-            about something else, or the handler checks that.
-        is_missing: whether the request is about a task that has no files here, or not yet. Then a
-            client that may do this with its own tasks is told so, and no refusal is noted.
+        with_password: Returns the principal for the request's password; None if it is not valid.
+        owner_of: Returns the user who started the affected work; None if the request concerns
+            something else, or if the handler checks ownership.
+        is_missing: Returns whether the request is for a task that has no files here. A user who may
+            access their own tasks then gets a 404, and no denial is logged.
     """
 
     def __init__(
@@ -117,7 +118,7 @@ class HttpAccess:
             return await handler(request)
 
     def _principal(self, request: web.Request) -> Principal:
-        """Raises Unidentified."""
+        """Authenticate the request, or raise Unidentified."""
         connection = request.get_extra_info("ssl_object")
         certificate = None if connection is None else connection.getpeercert(binary_form=True)
         if certificate is not None:
@@ -125,7 +126,7 @@ class HttpAccess:
             self._connections[request.protocol] = certificate, principal
             client = request.headers.get(ON_BEHALF_OF)
             if client is not None and principal.kind is IdentityKind.MASTER:
-                asked_from(request.headers.get(ASKED_FROM, ""))
+                set_forwarded_peer(request.headers.get(ASKED_FROM, ""))
                 return self._with_password(request) or self._identifier.client(client)
             return principal
         with_password = self._with_password(request)
@@ -133,30 +134,30 @@ class HttpAccess:
             return with_password
         raise Unidentified(_UNKNOWN)
 
-    def end_outdated_connections(self) -> None:
-        """Called when identities or permissions have changed: streams may be open for days."""
-        for connection, shown in list(self._connections.items()):
-            is_outdated = self._identifier.validate_connection(*shown) is not None
+    def close_outdated_connections(self) -> None:
+        """Close connections whose identity or permissions changed; streams may last for days."""
+        for connection, presented in list(self._connections.items()):
+            is_outdated = self._identifier.validate_connection(*presented) is not None
             if is_outdated and connection.transport is not None:
                 connection.transport.abort()
 
 
 def on_behalf_of(client: str) -> dict[str, str]:
-    """Headers with which a master forwards the current request.
+    """Return the headers for forwarding the current request.
 
     Args:
-        client: "" if it has no certificate.
+        client: The user name; "" without a certificate.
     """
     return {ON_BEHALF_OF: client, ASKED_FROM: current_peer()}
 
 
 def _subject_of(request: web.Request) -> str:
-    """For the access log. Only `path` of the query says what is read."""
+    """Describe the request for the access log. Of the query, only `path` is included."""
     path = request.query.get("path", "")
     return f"{request.path}{' ' * bool(path)}{path}"
 
 
 def _unidentified(why: str) -> web.Response:
-    answer = json_error(401, why)
-    answer.headers["WWW-Authenticate"] = 'Basic realm="mesos-master-readwrite"'
-    return answer
+    response = json_error(401, why)
+    response.headers["WWW-Authenticate"] = 'Basic realm="mesos-master-readwrite"'
+    return response

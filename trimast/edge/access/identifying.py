@@ -1,4 +1,4 @@
-"""Finds out whose certificate a client has shown, and whether it still counts."""
+"""Authenticates clients by their certificates, and checks for expiry and revocation."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -14,30 +14,27 @@ from trimast.model.access import FULL_ACCESS, Grant
 from trimast.model.identity import Identity, IdentityKind
 
 CERTIFICATES_MAX: Final = 20_000
-"""Certificates whose contents are remembered: reading one takes 50 times as long as a lookup."""
+"""The size of the certificate cache. Parsing takes 50 times as long as a lookup."""
 
 
 class KnownIdentities(Protocol):
     """The identities and permissions that the cluster has given."""
 
     def knows(self, kind: IdentityKind, name: str, key: bytes) -> bool:
-        """Whether a certificate for this name and key is accepted."""
+        """Return whether a certificate for this name and key is accepted."""
 
     def grant_of(self, client: str) -> Grant | None: ...
 
 
 @dataclass(frozen=True, slots=True)
-class _Shown:
+class _ParsedCertificate:
     identity: Identity | None
     key: bytes
     not_after: datetime
 
 
 class Identifier:
-    """
-    Args:
-        cluster: others are refused, even if the same authority has signed them.
-    """
+    """Authenticates certificates. Those of other clusters are rejected, even from the same CA."""
 
     def __init__(self, cluster: str, known: KnownIdentities, now: Callable[[], datetime]) -> None:
         self._cluster = cluster
@@ -45,31 +42,29 @@ class Identifier:
         self._now = now
 
     def principal(self, certificate: bytes) -> Principal:
-        """
-        Args:
-            certificate: in DER or PEM format. TLS has checked its signature, but perhaps long ago:
-                connections stay open when a certificate expires or is revoked, and TLS sessions
-                can be resumed.
+        """Return the principal of a DER or PEM certificate, or raise Unidentified.
 
-        Raises:
-            Unidentified
+        TLS has verified the signature, but perhaps long ago: connections stay open when a
+        certificate expires or is revoked, and TLS sessions can be resumed.
         """
-        shown = _read(certificate)
-        identity = shown.identity
+        parsed = _parse(certificate)
+        identity = parsed.identity
         if identity is None or identity.cluster != self._cluster:
             whose = "no cluster" if identity is None else f"cluster {identity.cluster}"
             raise Unidentified(f"the certificate belongs to {whose}, and this is {self._cluster}")
-        if self._now() >= shown.not_after:
+        if self._now() >= parsed.not_after:
             raise Unidentified(
                 f"the certificate of {identity.name} has expired; any trimast command of its owner"
                 " renews it"
             )
-        if not self._known.knows(identity.kind, identity.name, shown.key):
+        if not self._known.knows(identity.kind, identity.name, parsed.key):
             raise Unidentified(f"{identity.kind} {identity.name} was revoked: join or log in again")
         return Principal(identity.kind, identity.name, self._grant_of(identity))
 
     def validate_connection(self, certificate: bytes, before: Principal) -> str | None:
-        """Why an open connection must end: its client was revoked, or has other permissions now."""
+        """Return why an open connection must close, such as revocation or new permissions, or
+        None.
+        """
         try:
             now = self.principal(certificate)
         except Unidentified as why:
@@ -77,7 +72,7 @@ class Identifier:
         return None if now == before else f"the permissions of {now.name} have changed"
 
     def client(self, name: str) -> Principal:
-        """A client that the caller has authenticated."""
+        """Return the principal of a user whom the caller has authenticated."""
         return Principal(IdentityKind.USER, name, self._known.grant_of(name))
 
     def _grant_of(self, identity: Identity) -> Grant | None:
@@ -91,9 +86,9 @@ class Identifier:
 
 
 @lru_cache(maxsize=CERTIFICATES_MAX)
-def _read(certificate: bytes) -> _Shown:
+def _parse(certificate: bytes) -> _ParsedCertificate:
     is_pem = certificate.startswith(b"-----")
     load = x509.load_pem_x509_certificate if is_pem else x509.load_der_x509_certificate
     read = load(certificate)
     facts = facts_of(read)
-    return _Shown(facts.identity, key_digest(read.public_key()), facts.not_after)
+    return _ParsedCertificate(facts.identity, key_digest(read.public_key()), facts.not_after)

@@ -11,17 +11,18 @@ from trimast.model.identity import IdentityKind
 
 
 class Unidentified(Exception):
-    """The client is not served at all; the text contains reason and remedy."""
+    """The client could not be authenticated. The message gives the reason and the remedy."""
 
 
 @dataclass(frozen=True, slots=True)
 class Principal:
-    """
+    """An authenticated client.
+
     Attributes:
-        kind: None for a user of this machine, who may also run agents and masters.
-        name: "" where clients are not identified.
+        kind: None for a local user, who may also run agents and masters.
+        name: "" where clients are not authenticated.
         grant: None for no permissions.
-        has_password: `grant` follows from a password, and not from the registry.
+        has_password: Whether `grant` comes from a password instead of the registry.
     """
 
     kind: IdentityKind | None
@@ -31,34 +32,33 @@ class Principal:
 
     @property
     def is_enrolled(self) -> bool:
-        """Whether it is a client whose permissions are in the registry."""
+        """Whether this is a user whose permissions are in the registry."""
         return self.kind is IdentityKind.USER and not self.has_password
 
     @property
     def by(self) -> str:
-        """For logs, and as the owner of work: machines may have the names of people."""
+        """The name for logs and ownership. Machines get a prefix, so they cannot pass for users."""
         is_machine = self.kind in {IdentityKind.AGENT, IdentityKind.MASTER}
         return f"{self.kind} {self.name}" if is_machine else self.name
 
     def validate_permission(self, verb: Verb, owner: str | None = None) -> str | None:
-        """Why the client may not do this; None if it may.
+        """Return an error if the client may not perform this action, or None.
 
         Args:
-            owner: the client that has started the framework or job that it is about; None if it is
-                about something else.
+            owner: The user who started the affected framework or job; None for other objects.
         """
         if self.kind is IdentityKind.AGENT:
             return f"{self.by} may not do this: agents do not have the permission {verb}"
         return validate_permission(self.by, self.grant, verb, owner)
 
     def validate_any_permission(self, verb: Verb) -> str | None:
-        """Why the client may not do this, whatever it is about; None if it may sometimes."""
+        """Return an error if the client may not perform this action on any object, or None."""
         extent = Extent.NONE if self.grant is None else self.grant.extent(verb)
         return self.validate_permission(verb) if extent is Extent.NONE else None
 
 
 def unrestricted(name: str) -> Principal:
-    """A user of this machine, or anybody where clients are not identified."""
+    """Return a principal with full access, for a local user or an unauthenticated cluster."""
     return Principal(None, name, FULL_ACCESS)
 
 
@@ -70,14 +70,14 @@ def current_principal() -> Principal:
     return _current.get()
 
 
-def begin_call_of(principal: Principal) -> None:
-    """Make it the current principal of this asyncio task, which serves no other call."""
+def set_current_principal(principal: Principal) -> None:
+    """Set the principal of the current asyncio task, which serves only this call."""
     _current.set(principal)
 
 
 @contextmanager
 def acting_for(principal: Principal) -> Iterator[None]:
-    """Make it the current principal for a while: the same task serves the next HTTP request."""
+    """Set the principal temporarily, since the same task serves the next HTTP request."""
     token = _current.set(principal)
     try:
         yield

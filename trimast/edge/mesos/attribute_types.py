@@ -1,4 +1,4 @@
-"""Gives attributes of agents the types that they have in Mesos. Here, they are always text."""
+"""Converts agent attributes, which Trimast stores as strings, to their Mesos types."""
 
 import re
 from collections.abc import Iterable
@@ -13,7 +13,7 @@ _RANGES: Final = re.compile(rf"\[{_SPAN}(,{_SPAN})*\]")
 
 
 def attributes_document(attributes: Iterable[Attribute]) -> dict[str, str | float]:
-    """For the endpoints before the v1 API."""
+    """Return the attributes in the format of the pre-v1 endpoints."""
     return {
         each.name: float(each.text) if _NUMBER.fullmatch(each.text) else each.text
         for each in attributes

@@ -26,10 +26,10 @@ Steps = Iterator[None]
 
 
 class Refusal(Exception):
-    """An error response. Clients recognise errors by their text.
+    """An error response. Clients recognise errors by their message.
 
     Args:
-        methods: which the path has, if the request was for another one.
+        methods: The allowed methods, for a 405 response.
     """
 
     def __init__(self, status: int, text: str, methods: str = "") -> None:
@@ -43,10 +43,10 @@ class Refusal(Exception):
 
 
 def require(verb: Verb, action: str) -> None:
-    """For calls that may be about any task. Raises Refusal: the client lacks this permission.
+    """Raise Refusal unless the client has this permission for all tasks.
 
     Args:
-        action: for the access log.
+        action: A description for the access log.
     """
     error = current_principal().validate_permission(verb)
     if error is not None:
@@ -55,7 +55,7 @@ def require(verb: Verb, action: str) -> None:
 
 
 def check_method(request: web.Request, *methods: str) -> None:
-    """Raises Refusal."""
+    """Raise Refusal unless the request has one of these methods."""
     if request.method not in methods:
         expected = ", ".join(f"'{method}'" for method in methods)
         text = f"Expecting one of {{ {expected} }}, but received '{request.method}'"
@@ -63,20 +63,17 @@ def check_method(request: web.Request, *methods: str) -> None:
 
 
 async def read_call(request: web.Request, kind: type[_M]) -> _M:
-    """
-    Raises:
-        Refusal: not a POST request, or not a valid message of this kind.
-    """
+    """Read a call. Raise Refusal unless it is a POST request with a valid message."""
     check_method(request, "POST")
     content_type = request.headers.get("Content-Type")
     if content_type is None:
         raise Refusal(400, "Expecting 'Content-Type' to be present")
     body = await read_body(request)
-    return await read_input(len(body), call_in, body, content_type, kind)
+    return await read_input(len(body), parse_call, body, content_type, kind)
 
 
-def call_in(body: bytes, content_type: str, kind: type[_M]) -> _M:
-    """Raises Refusal."""
+def parse_call(body: bytes, content_type: str, kind: type[_M]) -> _M:
+    """Parse a call, or raise Refusal."""
     if content_type == JSON:
         try:
             return message_from_json(body, kind)
@@ -98,10 +95,7 @@ def call_in(body: bytes, content_type: str, kind: type[_M]) -> _M:
 
 
 async def read_body(request: web.Request) -> bytes:
-    """
-    Raises:
-        Refusal: the client was too slow, or the server has too many unfinished bodies.
-    """
+    """Read the body. Raise Refusal on a timeout, or if too many bodies are unfinished."""
     try:
         return await request.app[BODIES].read(request)
     except BodyRefused as refused:
@@ -109,10 +103,10 @@ async def read_body(request: web.Request) -> bytes:
 
 
 def accepted_type(request: web.Request) -> str:
-    """The content type for the response. JSON is preferred, and the default.
+    """Return the content type for the response, preferring JSON.
 
     Raises:
-        Refusal: the client accepts neither JSON nor protobuf.
+        Refusal: The client accepts neither JSON nor protobuf.
     """
     accept = request.headers.get("Accept", "*/*")
     kinds = {part.split(";")[0].strip().lower() for part in accept.split(",")}

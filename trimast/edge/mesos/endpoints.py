@@ -8,7 +8,7 @@ from aiohttp import web
 from trimast.edge.mesos.calls import Refusal
 from trimast.edge.mesos.json_pieces import Pieces, json_pieces
 from trimast.edge.mesos.rendering import Renderer
-from trimast.edge.mesos.responses import NOTHING_MORE, text_answer
+from trimast.edge.mesos.responses import NOTHING_MORE, text_response
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
@@ -19,49 +19,47 @@ def add_endpoint(app: web.Application, process: str, path: str, handler: Handler
     Args:
         process: `facts.MASTER` or `facts.AGENT`.
     """
-    handler = answering_refusals(handler)
+    handler = with_refusal_responses(handler)
     for prefix in ("", f"/{process}"):
         for ending in ("", ".json", "/{rest:.*}"):
             app.router.add_route("*", f"{prefix}{path}{ending}", handler)
 
 
-def answering_refusals(handler: Handler) -> Handler:
-    async def answer(request: web.Request) -> web.StreamResponse:
+def with_refusal_responses(handler: Handler) -> Handler:
+    async def respond(request: web.Request) -> web.StreamResponse:
         try:
             return await handler(request)
         except Refusal as refusal:
             return refusal.as_response()
 
-    return answer
+    return respond
 
 
-async def json_answer(
+async def json_response(
     request: web.Request, document: Any, more: Mapping[str, str] = NOTHING_MORE
 ) -> web.StreamResponse:
-    """
-    Args:
-        more: additional headers.
+    """Return a JSON response with the additional headers in `more`.
 
     Raises:
         Refusal: `jsonp` is not a valid function name.
     """
-    return await text_answer(request, "".join(json_pieces(document)).encode("ascii"), more)
+    return await text_response(request, "".join(json_pieces(document)).encode("ascii"), more)
 
 
-async def listing_answer(
+async def listing_response(
     request: web.Request, renderer: Renderer, key: Hashable, pieces: Callable[[], Pieces]
 ) -> web.StreamResponse:
-    """Like `json_answer`, for large documents that several clients may request at once.
+    """Like `json_response`, but for large documents that several clients may request at once.
 
     Args:
-        key: identifies the listing; requests for the same one share it.
-        pieces: called when it is this listing's turn.
+        key: Identifies the listing. Requests with the same key share one rendering.
+        pieces: Called when the rendering starts.
 
     Raises:
-        Refusal: too many listings are requested at once, or raised by `pieces`.
+        Refusal: Too many listings are requested at once, or `pieces` raised it.
     """
 
     def begin() -> Iterator[bytes]:
         return (piece.encode("ascii") for piece in pieces())
 
-    return await text_answer(request, await renderer.render(key, begin))
+    return await text_response(request, await renderer.render(key, begin))

@@ -1,15 +1,11 @@
-"""Shows the settings of a process as flags, which Mesos tools read as texts."""
+"""Presents the settings of a process as flags, which Mesos tools read as strings."""
 
 from dataclasses import fields
 from typing import Any
 
 
 def flags_of(config: Any, hidden: frozenset[str] = frozenset()) -> dict[str, str]:
-    """
-    Args:
-        config: a dataclass.
-        hidden: settings that may contain secrets.
-    """
+    """Return the fields of a dataclass as strings, except `hidden` ones, which may be secret."""
     names = (field.name for field in fields(config))
     return {name: _text(getattr(config, name)) for name in names if name not in hidden}
 

@@ -13,8 +13,10 @@ from trimast.model.resources import Resources, Span
 
 @lru_cache(maxsize=4096)
 def flat_resources(resources: Resources) -> Mapping[str, float | str]:
-    """Scalars as numbers, ranges and sets as text. Cached, as most tasks ask for the same: callers
-    must not change the result."""
+    """Return scalars as numbers, and ranges and sets as strings.
+
+    The result is cached, since most tasks request the same resources. Do not modify it.
+    """
     document: dict[str, float | str] = dict.fromkeys(RESOURCES, 0.0)
     flat = plain(resources)
     document.update((name, milli / 1000) for name, milli in flat.scalars)
@@ -36,11 +38,7 @@ def unreserved_resources(resources: Resources) -> Mapping[str, float | str]:
 
 
 def resource_documents(resources: Resources, role: str = "") -> list[dict[str, Any]]:
-    """In the shape of the v1 API.
-
-    Args:
-        role: who uses them; "" for nobody.
-    """
+    """Return the resources in the format of the v1 API, allocated to `role` unless it is ""."""
     rows: list[dict[str, Any]] = []
     for text, milli in resources.scalars:
         rows.append(_row(kind_of(text), "SCALAR", "scalar", {"value": milli / 1000}))
@@ -55,7 +53,7 @@ def resource_documents(resources: Resources, role: str = "") -> list[dict[str, A
 
 
 def reserved_documents(resources: Resources) -> dict[str, list[dict[str, Any]]]:
-    """By role."""
+    """Return the reserved resources by role."""
     documents: dict[str, list[dict[str, Any]]] = {}
     for row in resource_documents(resources):
         if row["role"] != DEFAULT_ROLE:

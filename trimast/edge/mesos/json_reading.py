@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
-from trimast.edge.mesos.json_values import DROPPED, Fault, reader_of
+from trimast.edge.mesos.json_values import DROPPED, FieldError, reader_of
 from trimast.edge.wire.bad_message import BadMessage
 
 BYTES_MAX: Final = 4 * 1024 * 1024
@@ -43,7 +43,7 @@ def message_from_json(data: bytes, kind: type[_M], *, bytes_max: int = BYTES_MAX
     message = kind()
     try:
         _fill(message, _parse(data), 0)
-    except Fault as fault:
+    except FieldError as fault:
         raise BadMessage(f"Failed to convert JSON into {what} protobuf: {fault}") from None
     if not message.IsInitialized():
         missing = ", ".join(_missing_fields(message)[:10])
@@ -54,7 +54,7 @@ def message_from_json(data: bytes, kind: type[_M], *, bytes_max: int = BYTES_MAX
 
 
 def _missing_fields(message: Any) -> list[str]:
-    """Paths of missing fields. protobuf has this method, but its type stubs do not."""
+    """Return the paths of missing fields. The type stubs of protobuf lack this method."""
     return list(message.FindInitializationErrors())
 
 
@@ -79,7 +79,7 @@ def _refuse_constant(name: str) -> None:
 
 def _fill(message: Any, value: dict[str, Any], depth: int) -> None:
     if depth > DEPTH_MAX:
-        raise Fault(f"more than {DEPTH_MAX} messages are nested in each other")
+        raise FieldError(f"more than {DEPTH_MAX} messages are nested in each other")
     plan = _plan_of(message.DESCRIPTOR)
     for key, item in value.items():
         field = plan.get(key)
@@ -87,7 +87,7 @@ def _fill(message: Any, value: dict[str, Any], depth: int) -> None:
             continue
         try:
             field.put(message, item, depth)
-        except Fault as fault:
+        except FieldError as fault:
             raise fault.within(key) from None
 
 
@@ -124,7 +124,7 @@ def _put_scalars(field: FieldDescriptor) -> _Put:
         for place, one in enumerate(_as_list(item)):
             try:
                 value = read(one)
-            except Fault as fault:
+            except FieldError as fault:
                 raise fault.within(place) from None
             if value is not DROPPED:
                 values.append(value)
@@ -147,7 +147,7 @@ def _put_messages(name: str) -> _Put:
         for place, one in enumerate(_as_list(item)):
             try:
                 _fill(parts.add(), _as_object(one), depth + 1)
-            except Fault as fault:
+            except FieldError as fault:
                 raise fault.within(place) from None
 
     return put
@@ -168,14 +168,14 @@ def _put_map(name: str, entry: Descriptor) -> _Put:
                     _fill(entries[read_key(key)], _as_object(one), depth + 1)
                 else:
                     entries[read_key(key)] = read_value(one)
-            except Fault as fault:
+            except FieldError as fault:
                 raise fault.within(key) from None
 
     return put
 
 
 def _as_list(item: Any) -> list[Any]:
-    """A single value counts as a list; null items are ignored."""
+    """Return the item as a list. A single value counts as a list, and nulls are ignored."""
     if not isinstance(item, list):
         return [item]
     return [one for one in item if one is not None]
@@ -183,5 +183,5 @@ def _as_list(item: Any) -> list[Any]:
 
 def _as_object(item: Any) -> dict[str, Any]:
     if not isinstance(item, dict):
-        raise Fault.expecting("an object", item)
+        raise FieldError.expecting("an object", item)
     return item

@@ -24,7 +24,7 @@ _BOUNDS: Final = {
 }
 
 
-class Fault(Exception):
+class FieldError(Exception):
     """An invalid value. Its path is added while the error propagates."""
 
     def __init__(self, text: str, path: str = "") -> None:
@@ -40,14 +40,14 @@ class Fault(Exception):
         return cls(f"expecting {what}, not {shown}")
 
     def within(self, place: str | int) -> "Fault":
-        """The same error, with one more part of the path."""
+        """Return the same error with one more path component."""
         outer = f"[{place}]" if isinstance(place, int) else place[:_SHOWN_CHARS_MAX]
         joint = "" if not self._path or self._path.startswith("[") else "."
-        return Fault(self._text, f"{outer}{joint}{self._path}")
+        return FieldError(self._text, f"{outer}{joint}{self._path}")
 
 
 def reader_of(field: FieldDescriptor) -> Callable[[Any], Any]:
-    """Returns the parser for values of `field`. It raises Fault."""
+    """Return the parser for values of `field`, which raises FieldError."""
     if field.enum_type is not None:
         return _enum_reader(field.enum_type)
     if field.type == FieldDescriptor.TYPE_BYTES:
@@ -68,7 +68,7 @@ def _enum_reader(kind: EnumDescriptor) -> Callable[[Any], Any]:
 
     def read(item: Any) -> Any:
         if not isinstance(item, str):
-            raise Fault.expecting(expected, item)
+            raise FieldError.expecting(expected, item)
         return numbers.get(item, DROPPED)
 
     return read
@@ -83,7 +83,7 @@ def _integer_reader(least: int, most: int) -> Callable[[Any], int]:
         if is_integral or (isinstance(item, str) and _INTEGER.fullmatch(item)):
             value = int(item)
         if type(value) is not int or not least <= value <= most:
-            raise Fault.expecting(expected, item)
+            raise FieldError.expecting(expected, item)
         return value
 
     return read
@@ -93,13 +93,13 @@ def _read_float(item: Any) -> float:
     if isinstance(item, str) and _NUMBER.fullmatch(item):
         return float(item)
     if isinstance(item, bool) or not isinstance(item, int | float):
-        raise Fault.expecting("a number", item)
+        raise FieldError.expecting("a number", item)
     try:
         value = float(item)
     except OverflowError:
         value = math.inf
     if math.isinf(value):
-        raise Fault('the number is too large; use "Infinity" for no limit')
+        raise FieldError('the number is too large; use "Infinity" for no limit')
     return value
 
 
@@ -108,24 +108,24 @@ def _read_bool(item: Any) -> bool:
         return True
     if item is False or item == "false":
         return False
-    raise Fault.expecting("true or false", item)
+    raise FieldError.expecting("true or false", item)
 
 
 def _read_string(item: Any) -> str:
     if not isinstance(item, str):
-        raise Fault.expecting("a string", item)
+        raise FieldError.expecting("a string", item)
     try:
         item.encode()
     except UnicodeEncodeError:
-        raise Fault("the string has half of a surrogate pair") from None
+        raise FieldError("the string has half of a surrogate pair") from None
     return item
 
 
 def _read_bytes(item: Any) -> bytes:
     if not isinstance(item, str):
-        raise Fault.expecting("a string in base64", item)
+        raise FieldError.expecting("a string in base64", item)
     text = "".join(item.split())
     try:
         return base64.b64decode(text + "=" * (-len(text) % 4), validate=True)
     except (binascii.Error, ValueError):
-        raise Fault.expecting("a string in base64", item) from None
+        raise FieldError.expecting("a string in base64", item) from None

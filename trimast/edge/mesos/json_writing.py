@@ -47,21 +47,17 @@ class _Plan(NamedTuple):
 
 
 def message_to_json(message: Message) -> bytes:
-    """Without line breaks."""
+    """Return the message as JSON without line breaks."""
     return _to_json(_to_object(message)).encode("ascii")
 
 
 def message_document(message: Message) -> dict[str, Any]:
-    """The same as an object, to be a part of another document."""
+    """Return the message as a JSON object, to be embedded in another document."""
     return _to_object(message)
 
 
 def json_pieces(message: Message, whole_bytes: int = 4096) -> Iterator[str]:
-    """The same in small pieces, for messages with many others inside.
-
-    Args:
-        whole_bytes: messages up to this protobuf size are written in one piece.
-    """
+    """Yield the JSON of a large message in small pieces."""
     if message.ByteSize() <= whole_bytes:
         yield _to_json(_to_object(message))
         return
@@ -162,7 +158,7 @@ def _convert_one_of(field: FieldDescriptor) -> _Convert | None:
 
 
 def _number(value: float) -> float | str:
-    """JSON has no infinite numbers, so protobuf's names for them are used."""
+    """Return the number, or its protobuf name if JSON cannot represent it."""
     if math.isfinite(value):
         return value
     return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"

@@ -48,13 +48,13 @@ def listed_status(update: StatusUpdate) -> mesos_pb2.TaskStatus:
 
 
 def user_named_by(info: TaskInfo) -> str:
-    """In its command, or in that of its executor; "" if it runs as the user of its framework."""
+    """Return the Unix user in the task's or executor's command, or "" for the framework's."""
     of_executor = None if info.executor is None else info.executor.command
     return (of_executor or info.command).user
 
 
 def put_description(message: mesos_pb2.Task, info: TaskInfo) -> None:
-    """Add what its framework has said about a task."""
+    """Add the framework's description of the task to the message."""
     if user := user_named_by(info):
         message.user = user
     if info.labels:
@@ -71,7 +71,7 @@ def put_description(message: mesos_pb2.Task, info: TaskInfo) -> None:
 
 
 def listed_framework(info: FrameworkInfo, framework_id: FrameworkId) -> mesos_pb2.FrameworkInfo:
-    """Omits what the framework has not set."""
+    """Return the framework for listings, without the fields that it has not set."""
     message = framework_info_to_proto(info)
     message.id.value = framework_id
     for name in _MAY_BE_EMPTY:

@@ -40,7 +40,7 @@ class LoggingLevel:
         self._end: asyncio.TimerHandle | None = None
 
     def change(self, level: int, duration_s: float) -> None:
-        """Raises Refusal: the client lacks the permission."""
+        """Change the level for a while. Raise Refusal if the client lacks the permission."""
         require(Verb.OPERATE, "set the logging level")
         if self._end is None:
             self._usual = logging.getLogger().level
@@ -48,9 +48,9 @@ class LoggingLevel:
             self._end.cancel()
         self.level = level
         set_level(logging.DEBUG if level else self._usual)
-        self._end = asyncio.get_running_loop().call_later(duration_s, self._change_back)
+        self._end = asyncio.get_running_loop().call_later(duration_s, self._restore)
 
-    def _change_back(self) -> None:
+    def _restore(self) -> None:
         self.level, self._end = 0, None
         set_level(self._usual)
 

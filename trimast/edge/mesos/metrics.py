@@ -16,7 +16,7 @@ _SYSTEM_STATS: Final = {
 
 
 def system_metrics() -> dict[str, float]:
-    """Load and memory of this machine."""
+    """Return the load and memory of this machine."""
     page_bytes = os.sysconf("SC_PAGE_SIZE")
     memory = [os.sysconf(name) * page_bytes for name in ("SC_PHYS_PAGES", "SC_AVPHYS_PAGES")]
     values = (*os.getloadavg(), os.cpu_count() or 1, *memory)
@@ -24,7 +24,7 @@ def system_metrics() -> dict[str, float]:
 
 
 def system_stats() -> dict[str, float]:
-    """The same by the names of `/system/stats`, where only loads have a fraction."""
+    """Return the system metrics as `/system/stats` names them; only loads have a fraction."""
     metrics = system_metrics()
     return {
         name: metrics[metric] if "load" in name else int(metrics[metric])

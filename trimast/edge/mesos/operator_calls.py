@@ -83,5 +83,5 @@ def not_supported(name: str) -> Refusal:
     return Refusal(501, f"{name} calls are not supported yet")
 
 
-def _invalid(process: str, fault: str) -> Refusal:
-    return Refusal(400, f"Failed to validate {process}::Call: {fault}")
+def _invalid(process: str, problem: str) -> Refusal:
+    return Refusal(400, f"Failed to validate {process}::Call: {problem}")

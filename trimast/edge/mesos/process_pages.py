@@ -1,16 +1,16 @@
-"""Serves what every process says of itself: flags, version, metrics, load and logging level."""
+"""Serves the endpoints that every process has: flags, version, metrics, load and log level."""
 
 from collections.abc import Callable, Mapping
 
 from aiohttp import web
 
-from trimast.edge.mesos.endpoints import Handler, add_endpoint, json_answer
+from trimast.edge.mesos.endpoints import Handler, add_endpoint, json_response
 from trimast.edge.mesos.facts import version_document
 from trimast.edge.mesos.logging_level import toggle
 from trimast.edge.mesos.metrics import system_stats
 
 
-def add_process_pages(
+def add_process_routes(
     app: web.Application,
     process: str,
     *,
@@ -24,7 +24,7 @@ def add_process_pages(
 
     def showing(document: Callable[[], object]) -> Handler:
         async def show(request: web.Request) -> web.StreamResponse:
-            return await json_answer(request, document())
+            return await json_response(request, document())
 
         return show
 
@@ -37,7 +37,7 @@ def add_process_pages(
 
 
 async def _help(_request: web.Request) -> web.StreamResponse:
-    """Mesos describes each endpoint here, for people."""
+    """Serve `/help`, where Mesos documents its endpoints."""
     return web.Response(
         text="This is Trimast. Its docs/mesos-compatibility.md lists the endpoints of Mesos.\n"
     )

@@ -28,7 +28,7 @@ class RecordReader:
 
     @property
     def is_between_records(self) -> bool:
-        """True if the stream may end here."""
+        """Whether the stream may end here."""
         return not self._rest and self._length is None
 
     def feed(self, data: bytes) -> list[bytes]:
@@ -49,7 +49,7 @@ class RecordReader:
         return records
 
     def _read_length(self, begin: int) -> int:
-        """Start of the record, if its length is complete."""
+        """Return the start of the record if its length prefix is complete."""
         end = self._rest.find(b"\n", begin, begin + _DIGITS_MAX + 1)
         digits = bytes(
             self._rest[begin : begin + _DIGITS_MAX + 1] if end < 0 else self._rest[begin:end]

@@ -73,10 +73,10 @@ class Renderer:
         async with self._turn:
             del self._waiting[key]
             with self._duration.time():
-                return await put_together(begin(), self._slice_s, self._rest_s)
+                return await join_pieces(begin(), self._slice_s, self._rest_s)
 
 
-async def put_together(
+async def join_pieces(
     pieces: Iterator[bytes], slice_s: float = SLICE_S, rest_s: float = REST_S
 ) -> bytes:
     """Join all pieces, with a pause after each slice."""

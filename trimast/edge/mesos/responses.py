@@ -1,4 +1,4 @@
-"""Sends JSON pages: with JSONP on request, compressed, and large ones in chunks."""
+"""Sends JSON responses, with optional JSONP and compression, and large ones in chunks."""
 
 import asyncio
 import gzip
@@ -22,7 +22,7 @@ _FAST: Final = 1
 _FUNCTION: Final = re.compile(r"[A-Za-z_$][A-Za-z0-9_$.]{0,127}")
 
 
-async def text_answer(
+async def text_response(
     request: web.Request, body: bytes, more: Mapping[str, str] = NOTHING_MORE
 ) -> web.StreamResponse:
     """
@@ -43,10 +43,10 @@ async def text_answer(
     if len(body) >= COMPRESSED_FROM_BYTES and accepts_gzip(request):
         headers["Content-Encoding"] = "gzip"
         body = await _compressed(body)
-    return await whole_answer(request, body, headers)
+    return await body_response(request, body, headers)
 
 
-async def whole_answer(
+async def body_response(
     request: web.Request, body: bytes, headers: dict[str, str]
 ) -> web.StreamResponse:
     """Large bodies are sent in chunks, as the client reads them. Otherwise a copy would stay in

@@ -38,7 +38,7 @@ def container_status_document(status: ContainerStatus) -> dict[str, Any]:
 
 
 def description_document(info: TaskInfo) -> dict[str, Any]:
-    """What its framework has said about it, as far as viewers may read it."""
+    """Return the parts of a task's description that viewers may read."""
     document: dict[str, Any] = {}
     if user := user_named_by(info):
         document["user"] = user

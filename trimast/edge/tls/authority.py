@@ -13,18 +13,17 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from trimast.model.identity import MEMBER_HOST, Identity, IdentityKind, host_name_of, is_name
 
 CLOCK_SKEW: Final = timedelta(days=2)
-"""Certificates start to be valid before now, since clocks of other machines may be behind, or this
-one ahead: by a time zone, or a day."""
+"""Certificates are backdated by this much, since clocks may be off by a time zone or a day."""
 _URI_OF_AUTHORITY: Final = "trimast://"
 
 
 DAYS: Final = {IdentityKind.MASTER: 90, IdentityKind.AGENT: 30, IdentityKind.USER: 30}
-"""How long certificates are valid that masters sign. They are renewed from half of this time on."""
+"""The lifetime of certificates. They are renewed after half of it."""
 AUTHORITY_DAYS: Final = 3650
 
 
 class NoAuthority(Exception):
-    """These files are not the certificate and key of an authority; the text contains the reason."""
+    """The certificate and key are not those of a valid certificate authority."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,10 +57,7 @@ class Authority:
 
     @classmethod
     def load(cls, certificate_pem: bytes, key_pem: bytes) -> "Authority":
-        """
-        Raises:
-            NoAuthority: they were not made by `create`.
-        """
+        """Load an authority that `create` made, or raise NoAuthority."""
         try:
             certificate = x509.load_pem_x509_certificate(certificate_pem)
             key = serialization.load_pem_private_key(key_pem, password=None)
@@ -90,10 +86,10 @@ class Authority:
     def certify(
         self, identity: Identity, key: CertificatePublicKeyTypes, *, now: datetime, days: int
     ) -> bytes:
-        """The certificate in PEM format, valid at most as long as the authority's own.
+        """Return a PEM certificate for the key that expires no later than the authority.
 
         Raises:
-            NoAuthority: it has expired, or the clock is wrong.
+            NoAuthority: The authority has expired, or the clock is wrong.
         """
         until = min(now + timedelta(days=days), self._certificate.not_valid_after_utc)
         if until <= now:
@@ -141,7 +137,7 @@ def _cluster_of(certificate: x509.Certificate) -> str:
         raise NoAuthority("it contains no cluster name") from error
     cluster = uri.removeprefix(_URI_OF_AUTHORITY)
     if not is_name(cluster):
-        raise NoAuthority(f"it is of {uri!r}")
+        raise NoAuthority(f"it belongs to {uri!r}")
     return cluster
 
 

@@ -9,7 +9,7 @@ from trimast.edge.tls.files import CA_FILE, CERTIFICATE_FILE, KEY_FILE
 
 
 def context_trusting(authorities_pem: bytes) -> ssl.SSLContext:
-    """For clients without a certificate."""
+    """Return a client context that trusts these CAs and has no client certificate."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.load_verify_locations(cadata=authorities_pem.decode("ascii"))
@@ -18,18 +18,18 @@ def context_trusting(authorities_pem: bytes) -> ssl.SSLContext:
 
 @dataclass(frozen=True, slots=True)
 class ClientCertificate:
-    """The certificate in a folder, as long as it needs no renewal: see `OwnIdentity`."""
+    """The certificate in a directory, without renewal; see `OwnIdentity` for that."""
 
     folder: Path
 
     def client_context(self) -> ssl.SSLContext:
-        """Raises OSError if a file is missing or invalid."""
+        """Return the TLS context, or raise OSError if a file is missing or invalid."""
         return _context_of(self.folder, (self.folder / CERTIFICATE_FILE).stat().st_mtime_ns)
 
 
 @cache
 def _context_of(folder: Path, _written_ns: int) -> ssl.SSLContext:
-    """A renewed certificate has another time."""
+    """Load the TLS context. The modification time invalidates the cache after a renewal."""
     context = context_trusting((folder / CA_FILE).read_bytes())
     context.load_cert_chain(folder / CERTIFICATE_FILE, folder / KEY_FILE)
     return context

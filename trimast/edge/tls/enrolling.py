@@ -1,4 +1,4 @@
-"""Asks masters for a certificate: with a token to join, or with the known key to renew."""
+"""Requests certificates from the masters: with a token to join, or with a known key to renew."""
 
 import json
 import ssl
@@ -26,19 +26,16 @@ _NO_LEADER: Final = 503
 
 
 class CannotEnroll(Exception):
-    """The text names the reason, of each master if they differ."""
+    """No master issued a certificate. The message lists their reasons."""
 
 
-class EnrollingRefused(CannotEnroll):
-    """The leader has answered, so the same request is not sent to other masters."""
+class EnrollmentRefused(CannotEnroll):
+    """The leader rejected the request, so it is not sent to other masters."""
 
 
 @dataclass(frozen=True, slots=True)
 class Enrolled:
-    """
-    Attributes:
-        registry_key, authority: only for masters: see `files.py`.
-    """
+    """The result of an enrollment. Only masters get `registry_key` and `authority`."""
 
     authorities_pem: bytes
     certificate_pem: bytes
@@ -47,11 +44,11 @@ class Enrolled:
     authority: bytes
 
 
-def kept_key(folder: Path) -> ec.EllipticCurvePrivateKey:
-    """The key in the folder, or a new one that is written there.
+def load_or_create_key(folder: Path) -> ec.EllipticCurvePrivateKey:
+    """Return the key in the directory, creating it if necessary. Raises OSError.
 
-    Use it to join: masters give the same key the same identity, so an answer that was lost does not
-    use up a second one. Raises OSError.
+    Masters give the same key the same identity, so a retry after a lost response does not use the
+    token a second time.
     """
     path = folder / KEY_FILE
     try:
@@ -69,11 +66,11 @@ def kept_key(folder: Path) -> ec.EllipticCurvePrivateKey:
 async def join(
     token: JoinToken, key: ec.EllipticCurvePrivateKey, *, name: str = "", addresses: str = ""
 ) -> Enrolled:
-    """Exchange the token for a certificate. Idempotent with the same key.
+    """Exchange the token for a certificate. This is idempotent for the same key.
 
     Args:
-        name: wanted; "" to let the leader choose.
-        addresses: of a master: "raft/grpc/http", host:port each.
+        name: The requested name; "" lets the leader choose.
+        addresses: For a master, "raft/grpc/http", each as host:port.
 
     Raises:
         CannotEnroll
@@ -81,16 +78,16 @@ async def join(
     failures: dict[str, str] = {}
     for address in token.addresses:
         try:
-            authority = await _authority_at(address, token)
-            question = {
+            authority = await _fetch_authority(address, token)
+            body = {
                 "secret": token.secret.hex(),
                 "kind": token.kind,
                 "name": name,
                 "addresses": addresses,
                 "request": request_for(key),
             }
-            return await _ask(address, JOIN_PATH, question, context_trusting(authority))
-        except EnrollingRefused:
+            return await _request_certificate(address, JOIN_PATH, body, context_trusting(authority))
+        except EnrollmentRefused:
             raise
         except (CannotEnroll, aiohttp.ClientError, OSError, TimeoutError) as error:
             failures[address] = str(error) or type(error).__name__
@@ -112,8 +109,10 @@ async def renew(
     context = context_trusting(authorities_pem)
     for address in addresses:
         try:
-            return await _ask(address, RENEW_PATH, {"request": request_for(key)}, context)
-        except EnrollingRefused:
+            return await _request_certificate(
+                address, RENEW_PATH, {"request": request_for(key)}, context
+            )
+        except EnrollmentRefused:
             raise
         except (CannotEnroll, aiohttp.ClientError, OSError, TimeoutError) as error:
             failures[address] = str(error) or type(error).__name__
@@ -121,21 +120,21 @@ async def renew(
 
 
 def request_for(key: ec.EllipticCurvePrivateKey) -> str:
-    """A signing request: its signature proves that the sender has the key."""
+    """Return a certificate signing request, which proves possession of the key."""
     builder = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([]))
     return builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM).decode()
 
 
-async def _authority_at(address: str, token: JoinToken) -> bytes:
-    """The authority, after comparing it with the token. The secret is not sent before."""
-    anybody = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    anybody.check_hostname = False
-    anybody.verify_mode = ssl.CERT_NONE
+async def _fetch_authority(address: str, token: JoinToken) -> bytes:
+    """Fetch the CA certificate and verify it against the token, before the secret is sent."""
+    unverified = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    unverified.check_hostname = False
+    unverified.verify_mode = ssl.CERT_NONE
     async with (
         aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(TIMEOUT_S)) as session,
-        session.get(f"https://{address}{AUTHORITY_PATH}", ssl=anybody) as answer,
+        session.get(f"https://{address}{AUTHORITY_PATH}", ssl=unverified) as response,
     ):
-        text = await answer.read()
+        text = await response.read()
     try:
         found = x509.load_pem_x509_certificates(text)
     except ValueError:
@@ -146,16 +145,16 @@ async def _authority_at(address: str, token: JoinToken) -> bytes:
     raise CannotEnroll("it has another authority than the token names, so nothing was sent to it")
 
 
-async def _ask(
-    address: str, path: str, question: Mapping[str, Any], context: ssl.SSLContext
+async def _request_certificate(
+    address: str, path: str, body: Mapping[str, Any], context: ssl.SSLContext
 ) -> Enrolled:
-    status, text, leader = await _post(address, path, question, context)
+    status, text, leader = await _post(address, path, body, context)
     if status == 307:
-        status, text, _ = await _post(leader, path, question, context)
+        status, text, _ = await _post(leader, path, body, context)
     try:
         document = json.loads(text)
         if status != 200:
-            kind = CannotEnroll if status == _NO_LEADER else EnrollingRefused
+            kind = CannotEnroll if status == _NO_LEADER else EnrollmentRefused
             raise kind(str(document.get("error", text[:200])))
         return Enrolled(
             document["authorities"].encode("ascii"),
@@ -169,21 +168,21 @@ async def _ask(
 
 
 async def _post(
-    address: str, path: str, question: Mapping[str, Any], context: ssl.SSLContext
+    address: str, path: str, body: Mapping[str, Any], context: ssl.SSLContext
 ) -> tuple[int, str, str]:
-    """Returns the status, the body, and the address of the leader if the answer names it."""
+    """Return the status, the body, and the leader's address if the response is a redirect."""
     async with (
         aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(TIMEOUT_S)) as session,
         session.post(
             f"https://{address}{path}",
-            json=question,
+            json=body,
             ssl=context,
             server_hostname=MASTER_HOST,
             allow_redirects=False,
-        ) as answer,
+        ) as response,
     ):
-        leader = answer.headers.get("Location", "").removeprefix("https://").partition("/")[0]
-        return answer.status, await answer.text(errors="replace"), leader
+        leader = response.headers.get("Location", "").removeprefix("https://").partition("/")[0]
+        return response.status, await response.text(errors="replace"), leader
 
 
 def _failed(failures: Mapping[str, str]) -> CannotEnroll:

@@ -10,10 +10,10 @@ MASTERS_FILE: Final = "masters.json"
 SEAL_FILE: Final = "registry.key"
 """Decrypts the key of the authority, which is in the registry. Only masters have it."""
 FOUNDING_FILE: Final = "founding"
-"""What the registry of a new cluster has to accept. Removed once it has."""
+"""The initial access records of a new cluster. Removed once the registry has them."""
 AUTHORITY_FILE: Final = "authority.json"
 """A copy of the authority in the registry, with which a master renews its own certificate."""
 
 
 class TlsFilesRefused(Exception):
-    """A certificate file is invalid; the text contains file, reason and remedy."""
+    """A certificate file is invalid. The message gives the file, the reason and the remedy."""

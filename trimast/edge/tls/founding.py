@@ -34,15 +34,13 @@ def found(
     *,
     days: int | None = None,
 ) -> JoinToken:
-    """
-    Args:
-        masters: folder of each master by its id, and its addresses: "raft", "grpc" and "http".
-        clients: folder and level of each by its name: one administrator, and viewers.
-        days: how long the certificates of clients and the returned token are valid. None: clients
-            renew their certificates themselves, and the token is not valid.
+    """Create a certificate authority and the first identities, and return a token for agents.
 
-    Returns:
-        a token with which agents join.
+    Args:
+        masters: The directory and the "raft", "grpc" and "http" addresses of each master, by id.
+        clients: The directory and level of each user, by name: one administrator, and viewers.
+        days: The lifetime of the user certificates and of the token. With None, users renew their
+            certificates themselves, and the token is not valid.
 
     Raises:
         OSError

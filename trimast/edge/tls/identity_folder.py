@@ -12,7 +12,7 @@ from trimast.edge.tls.files import CA_FILE, CERTIFICATE_FILE, KEY_FILE, MASTERS_
 FRESH_S: Final = 86_400.0
 
 Addresses = Mapping[str, Mapping[str, str]]
-"""Of each master by id: "grpc" and "http", host:port each."""
+"""The "grpc" and "http" host:port addresses of each master, by id."""
 
 
 def write_identity(
@@ -23,12 +23,9 @@ def write_identity(
     key_pem: bytes | None = None,
     masters: Addresses | None = None,
 ) -> None:
-    """
-    Args:
-        key_pem, masters: None to keep what is there.
+    """Write an identity directory, or raise OSError.
 
-    Raises:
-        OSError
+    If `key_pem` or `masters` is None, the existing file is kept.
     """
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     if key_pem is not None:
@@ -41,7 +38,7 @@ def write_identity(
 
 
 def write_private(path: Path, content: bytes) -> None:
-    """Replace a file; it is never readable by others, and never half written. Raises OSError."""
+    """Replace a file atomically with one that only its owner can read. Raises OSError."""
     draft = path.with_name(f".{path.name}.new")
     draft.unlink(missing_ok=True)
     descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
@@ -58,7 +55,7 @@ def write_private(path: Path, content: bytes) -> None:
 
 
 def are_fresh(folder: Path) -> bool:
-    """Whether a leader has confirmed the addresses of the masters within a day."""
+    """Return whether a leader has confirmed the addresses of the masters within a day."""
     try:
         return time.time() - (folder / MASTERS_FILE).stat().st_mtime < FRESH_S
     except OSError:
@@ -66,7 +63,7 @@ def are_fresh(folder: Path) -> bool:
 
 
 def masters_in(folder: Path) -> dict[str, dict[str, str]]:
-    """Empty if the folder has no addresses."""
+    """Return the stored addresses of the masters, or {} if there are none."""
     try:
         masters: dict[str, dict[str, str]] = json.loads((folder / MASTERS_FILE).read_bytes())
     except (OSError, ValueError):

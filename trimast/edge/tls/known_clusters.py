@@ -20,7 +20,7 @@ IDENTITY_VARIABLE: Final = "TRIMAST_IDENTITY"
 
 
 def clusters_folder() -> Path:
-    """Has a folder for each cluster."""
+    """Return the directory that has a subdirectory for each known cluster."""
     chosen = os.environ.get(VARIABLE)
     if chosen:
         return Path(chosen)
@@ -29,7 +29,10 @@ def clusters_folder() -> Path:
 
 
 def known_clusters() -> list[Path]:
-    """Folders, last login first. None if HOME belongs to another user, as after `su`."""
+    """Return the directories of known clusters, most recent login first.
+
+    The list is empty if HOME belongs to another user, as after `su`.
+    """
     try:
         certificates = clusters_folder().glob(f"*/{CERTIFICATE_FILE}")
         found = [(path.stat().st_mtime, path.parent) for path in certificates]
@@ -39,19 +42,16 @@ def known_clusters() -> list[Path]:
 
 
 def identity_for(address: str) -> "OwnIdentity | None":
-    """
-    Args:
-        address: gRPC or HTTP address of a master, host:port.
+    """Return the user's identity for the master with this gRPC or HTTP address.
 
-    Returns:
-        None if it belongs to no known cluster: then the connection is not encrypted.
+    Return None if the address belongs to no known cluster; the connection is then unencrypted.
     """
     folder = folder_for(address)
     return None if folder is None else _identity_in(folder)
 
 
 def folder_for(address: str) -> Path | None:
-    """The folder of `identity_for`."""
+    """Return the directory of the identity that `identity_for` uses."""
     if named := os.environ.get(IDENTITY_VARIABLE):  # In the container of a master or an agent.
         return Path(named)
     for folder in known_clusters():
@@ -63,7 +63,7 @@ def folder_for(address: str) -> Path | None:
 
 @lru_cache(maxsize=64)
 def _identity_in(folder: Path) -> "OwnIdentity | None":
-    """One object for each folder, so that all connections use a renewed certificate."""
+    """Load an identity once per directory, so that all connections see a renewed certificate."""
     from trimast.edge.tls.own_identity import OwnIdentity
 
     try:
@@ -72,7 +72,7 @@ def _identity_in(folder: Path) -> "OwnIdentity | None":
         return None
 
 
-def keep_masters(folder: Path, masters: "Iterable[cluster_pb2.MasterAddress]") -> None:
+def save_masters(folder: Path, masters: "Iterable[cluster_pb2.MasterAddress]") -> None:
     """Remember the addresses of all masters beside the certificate, for the next start."""
     now = {each.id: {"grpc": each.grpc, "http": each.http} for each in masters if each.grpc}
     known = masters_in(folder)

@@ -20,18 +20,17 @@ log = structlog.get_logger()
 
 
 class OwnIdentity:
-    """Reads its files again when `refresh` is called: a renewed certificate is used for new
-    connections, without a restart.
+    """The certificate of this process. After `refresh`, new connections use a renewed one.
 
     Args:
-        folder: as `write_identity` fills it.
+        folder: A directory that `write_identity` has written.
 
     Attributes:
-        identity: the name in the certificate.
-        version: counts the certificates. gRPC channels keep the one that they were opened with.
+        identity: The name in the certificate.
+        version: Increases with each reload. gRPC channels keep their original certificate.
 
     Raises:
-        TlsFilesRefused: the folder has no certificate with a name of a Trimast cluster.
+        TlsFilesRefused: The directory has no certificate of a Trimast cluster.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -65,7 +64,7 @@ class OwnIdentity:
             self.refresh()
 
     def refresh(self) -> None:
-        """Use files that were replaced. Keeps the old ones if the new ones are unusable."""
+        """Reload the files, keeping the old certificate if the new files are unusable."""
         before = self._authorities, self._certificate
         try:
             self._read()
@@ -86,7 +85,7 @@ class OwnIdentity:
         return grpc.ssl_channel_credentials(self._authorities, self._key, self._certificate)
 
     def server_credentials(self) -> grpc.ServerCredentials:
-        """Clients need a certificate of the same authority."""
+        """Return gRPC server credentials that require a client certificate from the same CA."""
         return grpc.dynamic_ssl_server_credentials(
             self._for_server(),
             self._take_new_for_server,  # type: ignore[arg-type]  # None keeps the present one.
@@ -94,7 +93,7 @@ class OwnIdentity:
         )
 
     def _take_new_for_server(self) -> grpc.ServerCertificateConfiguration | None:
-        """Called by gRPC in a thread of its own for each connection; None if nothing is new."""
+        """Return a new certificate once, or None. gRPC calls this in its thread per connection."""
         new, self._new_for_server = self._new_for_server, None
         return new
 
@@ -106,7 +105,7 @@ class OwnIdentity:
     # HTTPS
 
     def server_context(self) -> ssl.SSLContext:
-        """Clients may have a certificate: those that only have a password do not."""
+        """Return a server context. Client certificates are optional, to allow passwords."""
         context = self._new_server_context()
 
         def use_newest(connection: ssl.SSLObject, _name: str | None, _context: object) -> None:
@@ -116,7 +115,7 @@ class OwnIdentity:
         return context
 
     def client_context(self) -> ssl.SSLContext:
-        """Connect with `server_hostname=host_name_of(kind)`."""
+        """Return the client context. Connect with `server_hostname=host_name_of(kind)`."""
         return self._client_context
 
     def _new_server_context(self) -> ssl.SSLContext:
@@ -156,7 +155,9 @@ class OwnIdentity:
             ) from error
         facts = facts_of(read)
         if facts.identity is None:
-            raise TlsFilesRefused(f"the certificate in {self.folder} is of no Trimast cluster")
+            raise TlsFilesRefused(
+                f"the certificate in {self.folder} does not belong to a Trimast cluster"
+            )
         self.identity: Identity = facts.identity
         self._facts = facts
         self._public_key = read.public_key()
@@ -164,21 +165,24 @@ class OwnIdentity:
         self._authorities, self._certificate, self._key = authorities, certificate, key
 
     def is_renewal_due(self, now: datetime | None = None) -> bool:
-        """From half of its time on, when the cluster signs with another authority, and if the
-        certificate is from the future, because a clock was wrong."""
+        """Return whether the certificate should be renewed.
+
+        This is the case after half of its lifetime, after a CA rotation, and if a wrong clock has
+        dated it in the future.
+        """
         now = now or datetime.now(UTC)
         half = (self._facts.not_after - self._facts.not_before) / 2
         is_old = now >= self._facts.not_before + half
         return is_old or now < self._facts.not_before or not self._is_of_signing_authority
 
     def is_valid(self) -> bool:
-        """By the clock of this machine."""
+        """Return whether the certificate is valid by the local clock."""
         return self._facts.not_before <= datetime.now(UTC) < self._facts.not_after
 
 
 def identity_in(certificate_pem: bytes) -> Identity:
-    """Raises TlsFilesRefused."""
+    """Return the identity in a certificate, or raise TlsFilesRefused."""
     found = facts_of(x509.load_pem_x509_certificate(certificate_pem)).identity
     if found is None:
-        raise TlsFilesRefused("the certificate is of no Trimast cluster")
+        raise TlsFilesRefused("the certificate does not belong to a Trimast cluster")
     return found

@@ -45,7 +45,7 @@ def provision_cluster(
 
 
 def identity_to_json(folder: Path) -> bytes:
-    """All files of the folder. Raises OSError."""
+    """Return all files of an identity directory as JSON. Raises OSError."""
     files = {path.name: b64encode(path.read_bytes()).decode() for path in folder.iterdir()}
     return json.dumps(files, indent=2, sort_keys=True).encode()
 
@@ -65,7 +65,7 @@ def unpack_identity(provisioned: Path, folder: Path) -> None:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         for name, content in files.items():
             write_private(folder / Path(name).name, content)
-        # Last: an interrupted start begins again.
+        # Write the certificate last, so that an interrupted start is repeated.
         write_private(folder / CERTIFICATE_FILE, certificate)
     except (KeyError, ValueError, AttributeError, TypeError) as error:
         why = "this file was not written by `trimast tls provision`"

@@ -25,10 +25,7 @@ _FOR_GROUP_AND_OTHERS: Final = stat.S_IRWXG | stat.S_IRWXO
 
 @dataclass(frozen=True, slots=True)
 class CertificateFacts:
-    """
-    Attributes:
-        identity: None if the certificate contains none or several.
-    """
+    """The identity and validity of a certificate. `identity` is None unless it has exactly one."""
 
     identity: Identity | None
     not_before: datetime
@@ -80,16 +77,13 @@ def facts_of(certificate: x509.Certificate) -> CertificateFacts:
 
 
 def key_digest(key: CertificatePublicKeyTypes) -> bytes:
-    """SHA-256 of a public key: the cluster knows identities by it."""
+    """Return the SHA-256 of a public key, by which the cluster recognizes identities."""
     encoded = key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     return hashlib.sha256(encoded).digest()
 
 
 def key_digest_in(certificate: bytes) -> bytes:
-    """
-    Args:
-        certificate: in DER format.
-    """
+    """Return the key digest of a DER certificate."""
     return key_digest(x509.load_der_x509_certificate(certificate).public_key())
 
 
@@ -122,8 +116,11 @@ def _check_key(path: Path, certificate: Path, leaf: x509.Certificate) -> None:
 
 
 def is_private(status: os.stat_result) -> bool:
-    """Like PostgreSQL: root may hand a key to the group of a process that does not run as root.
-    Kubernetes does so with secrets and `fsGroup`."""
+    """Return whether a key file has safe permissions.
+
+    As in PostgreSQL, a file that root owns may be readable by the group of a non-root process.
+    Kubernetes mounts secrets that way with `fsGroup`.
+    """
     from_root = status.st_uid == 0 and os.geteuid() != 0
     allowed = stat.S_IRGRP if from_root else 0
     return not status.st_mode & _FOR_GROUP_AND_OTHERS & ~allowed
@@ -148,7 +145,7 @@ def is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> boo
 
 
 def _content(path: Path) -> tuple[bytes, os.stat_result]:
-    """The content and the status of the file, from one open file."""
+    """Return the content and the status of a file, both from the same descriptor."""
     try:
         with path.open("rb") as file:
             return file.read(), os.fstat(file.fileno())

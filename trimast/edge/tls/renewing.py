@@ -19,7 +19,7 @@ CHECK_EVERY_S: Final = 60.0
 
 
 async def keep_renewed(own: OwnIdentity) -> None:
-    """Also loads files that another program has replaced."""
+    """Renew the certificate whenever it is due, and load files that other programs replace."""
     while True:
         own.refresh()
         if own.is_renewal_due():
@@ -28,7 +28,7 @@ async def keep_renewed(own: OwnIdentity) -> None:
 
 
 async def renew_now(own: OwnIdentity) -> None:
-    """Failures are logged: the certificate may be valid for weeks."""
+    """Renew the certificate. Failures are only logged, since it may be valid for weeks."""
     addresses = [master["http"] for master in masters_in(own.folder).values()]
     try:
         new = await renew(_key_of(own), own.authorities_pem, addresses)
@@ -39,14 +39,14 @@ async def renew_now(own: OwnIdentity) -> None:
             masters=new.masters,
         )
     except (CannotEnroll, OSError) as error:
-        say = log.warning if own.is_valid() else log.error
-        say("certificate_not_renewed", identity=str(own.identity), why=str(error))
+        emit = log.warning if own.is_valid() else log.error
+        emit("certificate_not_renewed", identity=str(own.identity), why=str(error))
         return
     own.refresh()
 
 
 def _key_of(own: OwnIdentity) -> ec.EllipticCurvePrivateKey:
-    """Raises OSError."""
+    """Load the private key, or raise OSError."""
     key = serialization.load_pem_private_key((own.folder / KEY_FILE).read_bytes(), password=None)
     assert isinstance(key, ec.EllipticCurvePrivateKey), "`OwnIdentity` has loaded it"
     return key

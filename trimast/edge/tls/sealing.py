@@ -16,10 +16,7 @@ _NONCE_BYTES: Final = 12
 
 
 class Seal:
-    """
-    Args:
-        key: 32 bytes, which only the masters of the cluster have, each in a file.
-    """
+    """Encrypts secrets with a 32-byte key that only the masters have, each in a file."""
 
     def __init__(self, key: bytes) -> None:
         self.key: Final = key
@@ -27,7 +24,7 @@ class Seal:
 
     @classmethod
     def in_folder(cls, folder: Path) -> "Seal":
-        """Raises TlsFilesRefused."""
+        """Load the seal from an identity directory, or raise TlsFilesRefused."""
         path = folder / SEAL_FILE
         try:
             key = path.read_bytes()
@@ -42,7 +39,7 @@ class Seal:
         return nonce + self._cipher.encrypt(nonce, secret, None)
 
     def open(self, sealed: bytes) -> bytes:
-        """Raises TlsFilesRefused: another key has sealed it."""
+        """Decrypt a secret. Raise TlsFilesRefused if another key has sealed it."""
         try:
             return self._cipher.decrypt(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], None)
         except (InvalidTag, ValueError) as error:
@@ -52,18 +49,18 @@ class Seal:
 
 
 def sealed_authority(authority: Authority, seal: Seal) -> tuple[bytes, bytes]:
-    """Its certificate, and its encrypted key."""
+    """Return the certificate and the encrypted key of the authority."""
     return authority.certificate_pem, seal.close(authority.key_pem)
 
 
 def authority_to_json(certificate_pem: bytes, sealed_key: bytes) -> bytes:
-    """The contents of AUTHORITY_FILE."""
+    """Return the contents of AUTHORITY_FILE."""
     certificate = certificate_pem.decode("ascii")
     return json.dumps({"certificate": certificate, "sealed_key": sealed_key.hex()}).encode()
 
 
 def read_authority(folder: Path) -> tuple[bytes, bytes] | None:
-    """Certificate and encrypted key; None if the folder has no usable file."""
+    """Return the certificate and the encrypted key, or None if there is no usable file."""
     try:
         document = json.loads((folder / AUTHORITY_FILE).read_bytes())
         return document["certificate"].encode("ascii"), bytes.fromhex(document["sealed_key"])

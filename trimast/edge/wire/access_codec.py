@@ -15,7 +15,7 @@ def grant_to_proto(grant: Grant) -> access_pb2.Grant:
 
 
 def grant_from_proto(message: access_pb2.Grant) -> Grant:
-    """Raises ValueError."""
+    """Convert a grant, or raise ValueError."""
     return _GRANT.read(message)
 
 
@@ -25,7 +25,7 @@ def client_grant_to_proto(client: str, grant: Grant | None) -> access_pb2.Client
 
 
 def client_grant_from_proto(message: access_pb2.ClientGrant) -> tuple[str, Grant | None]:
-    """Raises ValueError."""
+    """Convert a user's grant, or raise ValueError."""
     has_grant = message.HasField("grant")
     return message.client, grant_from_proto(message.grant) if has_grant else None
 
@@ -44,7 +44,7 @@ def access_rules_to_proto(rules: AccessRules) -> agent_link_pb2.AccessRules:
 
 
 def access_rules_from_proto(message: agent_link_pb2.AccessRules) -> AccessRules:
-    """Raises ValueError."""
+    """Convert access rules, or raise ValueError."""
     identities = (
         KnownIdentity(IdentityKind(each.kind), each.name, tuple(each.keys))
         for each in message.identities

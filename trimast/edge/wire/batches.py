@@ -13,7 +13,7 @@ BATCH_BYTES_MAX: Final = 512 * 1024
 def in_batches(
     messages: Iterable[MessageT], *, bytes_max: int = BATCH_BYTES_MAX
 ) -> Iterator[list[MessageT]]:
-    """Non-empty batches in order. A message larger than `bytes_max` gets a batch of its own."""
+    """Yield non-empty batches in order. A message above `bytes_max` gets its own batch."""
     batch: list[MessageT] = []
     batch_bytes = 0
     for message in messages:

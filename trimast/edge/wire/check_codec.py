@@ -139,7 +139,7 @@ def check_result_from_proto(message: mesos_pb2.CheckStatusInfo) -> CheckResult |
 
 
 def _kind_of_health_check(message: mesos_pb2.HealthCheck) -> ProbeKind:
-    """The type, also for old clients, which do not send it."""
+    """Return the type of a health check, inferring it for old clients that do not send it."""
     if message.HasField("type"):
         kind = _KIND_OF_HEALTH.get(message.type)
         if kind is not None:
@@ -152,7 +152,7 @@ def _kind_of_health_check(message: mesos_pb2.HealthCheck) -> ProbeKind:
 
 
 def _require(kind: ProbeKind, present: set[str], what: str) -> None:
-    """As in Mesos, the settings for other types are ignored."""
+    """Require the settings for this type. As in Mesos, those for other types are ignored."""
     if kind.value not in present:
         raise BadMessage(f"Expecting '{kind.value}' to be set for {kind.name} {what}")
 
@@ -173,7 +173,7 @@ def _put_times(message: mesos_pb2.CheckInfo | mesos_pb2.HealthCheck, check: Chec
 
 
 def _ms(name: str, seconds: float) -> int:
-    """Frameworks send very large numbers to say "for ever"."""
+    """Convert seconds to milliseconds. Frameworks send very large numbers to mean "forever"."""
     if not math.isfinite(seconds) or seconds < 0:
         raise BadMessage(f"Expecting '{name}' to be non-negative, and finite")
     return round(min(seconds, _SECONDS_MAX) * 1000)

@@ -44,7 +44,7 @@ _KNOWN_OF_LINUX: Final = {
 
 
 def container_from_proto(message: mesos_pb2.ContainerInfo) -> ContainerInfo:
-    """Raises BadMessage."""
+    """Convert container settings, or raise BadMessage."""
     for field, _ in message.ListFields():
         if field.name not in _KNOWN:
             raise BadMessage(f"Task's container uses {field.name}, which is not supported yet")

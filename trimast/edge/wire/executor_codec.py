@@ -33,7 +33,7 @@ def executor_info_from_proto(message: mesos_pb2.ExecutorInfo) -> ExecutorInfo:
         raise BadMessage("'ExecutorInfo.command' must be set for 'CUSTOM' executor")
     if not is_custom and message.HasField("command"):
         raise BadMessage("'ExecutorInfo.command' must not be set for 'DEFAULT' executor")
-    if message.HasField("container") and not _asks_for_nothing(message.container):
+    if message.HasField("container") and not _is_empty_container(message.container):
         raise BadMessage("Executor uses container, which is not supported yet")
     return ExecutorInfo(
         executor_id=ExecutorId(message.executor_id.value),
@@ -77,8 +77,8 @@ def executor_info_to_proto(info: ExecutorInfo) -> mesos_pb2.ExecutorInfo:
     return message
 
 
-def _asks_for_nothing(container: mesos_pb2.ContainerInfo) -> bool:
-    """Some frameworks always name the containerizer of Mesos, also without an image."""
+def _is_empty_container(container: mesos_pb2.ContainerInfo) -> bool:
+    """Return whether the container has no settings. Some frameworks always send one."""
     try:
         return container_from_proto(container) == ContainerInfo()
     except BadMessage:

@@ -8,9 +8,9 @@ from trimast.edge.wire.labels_codec import labels_from_proto, labels_to_proto
 from trimast.model.framework import DEFAULT_ROLE, FrameworkInfo, validate_role
 
 _FAILOVER_TIMEOUT_S_MAX = 366 * 24 * 60 * 60
-"""Longer ones are shortened: frameworks send the largest integer to say "for ever"."""
+"""Longer timeouts are capped, since frameworks send the largest integer to mean "forever"."""
 _DURATION_S_MAX = 2**63 / 1e9
-"""Mesos refuses what is longer, in both directions."""
+"""Mesos rejects longer durations, whether positive or negative."""
 _CAPABILITY = mesos_pb2.FrameworkInfo.Capability.Type
 
 

@@ -39,7 +39,7 @@ _PARAMETER_CHARS_MAX: Final = 4096
 
 
 def image_from_proto(message: mesos_pb2.ContainerInfo) -> ImageInfo | None:
-    """Raises BadMessage."""
+    """Convert the image settings of a container, or raise BadMessage."""
     if message.type == _Container.DOCKER:
         return _of_docker(message)
     if message.mesos.HasField("image"):
@@ -123,7 +123,7 @@ def _of_mesos(message: mesos_pb2.ContainerInfo) -> ImageInfo:
 
 
 def _network(message: mesos_pb2.ContainerInfo) -> Network:
-    """The network from `docker`; if it has none, from `network_infos`."""
+    """Return the network from `docker`, or else from `network_infos`."""
     if not message.docker.HasField("network"):
         return network_from_proto(message)
     network = _NETWORKS.get(message.docker.network)
@@ -161,7 +161,7 @@ def _parameter(parameter: mesos_pb2.Parameter) -> tuple[str, str]:
 
 
 def _volumes(message: mesos_pb2.ContainerInfo) -> tuple[list[Volume], list[tuple[str, str]]]:
-    """Those of the machine or the sandbox, and named ones as parameters."""
+    """Return the host and sandbox volumes, and the named volumes as parameters."""
     named = [each for each in message.volumes if each.source.type == _Source.DOCKER_VOLUME]
     others = [_volume(each) for each in message.volumes if each not in named]
     return others, [(_VOLUME_KEY, _named_volume(each)) for each in named]
@@ -175,7 +175,7 @@ def _distinct(volumes: list[Volume]) -> tuple[Volume, ...]:
 
 
 def _named_volume(message: mesos_pb2.Volume) -> str:
-    """As in the option --volume of Docker."""
+    """Return a named volume in the syntax of Docker's --volume option."""
     source = message.source
     for field, _ in source.docker_volume.ListFields():
         if field.name not in {"name", "driver"}:
@@ -189,7 +189,7 @@ def _named_volume(message: mesos_pb2.Volume) -> str:
 
 
 def _volume_from_text(text: str) -> Volume:
-    """`/srv/data:/data:ro`, as in the option --volume of Docker."""
+    """Parse a volume in the syntax of Docker's --volume option, such as `/srv/data:/data:ro`."""
     host_path, _, rest = text.partition(":")
     container_path, _, mode = rest.partition(":")
     if mode not in {"", "ro", "rw"}:
@@ -214,7 +214,7 @@ def _volume(message: mesos_pb2.Volume) -> Volume:
 
 
 def _path_in(source: mesos_pb2.Volume.Source) -> str:
-    """Absolute, or below the sandbox."""
+    """Return the source path, which is absolute or relative to the sandbox."""
     if source.type == _Source.HOST_PATH and source.host_path.path.startswith("/"):
         return source.host_path.path
     path = source.sandbox_path

@@ -90,7 +90,7 @@ class MessageMap(Generic[ValueT, MessageT]):
         return message
 
     def _named(self, what: Any) -> str:
-        """A name for a function or table in the generated source."""
+        """Return a name by which the generated source can refer to a function or mapping."""
         name = f"_{len(self._names)}"
         self._names[name] = what
         return name
@@ -172,7 +172,7 @@ def _fields_of(kind: Any) -> tuple[Any, ...]:
 
 
 def _optional(kind: Any) -> Any:
-    """`X` for `X | None`; otherwise None."""
+    """Return `X` for `X | None`, and otherwise None."""
     if get_origin(kind) not in {Union, types.UnionType}:
         return None
     [inner] = [argument for argument in get_args(kind) if argument is not type(None)]

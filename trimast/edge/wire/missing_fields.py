@@ -4,7 +4,7 @@ from google.protobuf.message import EncodeError, Message
 
 
 def missing_fields(message: Message) -> str:
-    """ "" if there are none."""
+    """Return the missing required fields, or "" if there are none."""
     try:
         message.SerializeToString()
     except EncodeError as error:

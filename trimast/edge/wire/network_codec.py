@@ -12,14 +12,14 @@ _NETWORKS: Final = {
     **{network.value: network for network in Network},
 }
 _KNOWN: Final = {"name", "port_mappings", "labels", "groups"}
-"""The last two are for plugins of networks, of which there are none."""
+"""The last two are for network plugins, which Trimast does not have."""
 _PROTOCOLS: Final = ("tcp", "udp")
 _PORTS: Final = range(1, 65_536)
 _IPV4: Final = mesos_pb2.NetworkInfo.IPv4
 
 
 def network_from_proto(message: mesos_pb2.ContainerInfo) -> Network:
-    """Raises BadMessage."""
+    """Return the network of a container, or raise BadMessage."""
     if not message.network_infos:
         return Network.HOST
     if len(message.network_infos) > 1:
@@ -51,7 +51,7 @@ def ports_from_proto(message: mesos_pb2.ContainerInfo) -> tuple[PortMapping, ...
 
 
 def ports_to_proto(ports: tuple[PortMapping, ...], message: mesos_pb2.ContainerInfo) -> None:
-    """Called once the network is there."""
+    """Add the port mappings to a message whose network is already set."""
     if not ports:
         return
     if message.type != mesos_pb2.ContainerInfo.DOCKER and not message.network_infos:
@@ -73,6 +73,6 @@ def _port_mapping(message: mesos_pb2.ContainerInfo.DockerInfo.PortMapping) -> Po
 
 
 def _asks_for_any_address(field: str, info: mesos_pb2.NetworkInfo) -> bool:
-    """Some frameworks always ask for any IPv4 address."""
+    """Return whether the field requests any IPv4 address, as some frameworks always do."""
     is_choosy = any(each.ip_address or each.protocol != _IPV4 for each in info.ip_addresses)
     return field == "ip_addresses" and not is_choosy

@@ -53,7 +53,7 @@ def operation_to_proto(operation: Operation) -> _Message:
 
 
 def resources_of(message: _Message) -> Collection[mesos_pb2.Resource]:
-    """The resources of the operation, whatever its type."""
+    """Return the resources of an operation of any type."""
     if message.type == _Message.RESERVE:
         return message.reserve.resources
     if message.type == _Message.UNRESERVE:

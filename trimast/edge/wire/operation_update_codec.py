@@ -31,7 +31,7 @@ def operation_update_to_proto(update: OperationUpdate) -> mesos_pb2.OperationSta
 def operation_update_from_proto(
     message: mesos_pb2.OperationStatus, framework_id: FrameworkId
 ) -> OperationUpdate:
-    """Raises BadMessage if its resources are invalid."""
+    """Convert an operation status. Raise BadMessage if its resources are invalid."""
     return OperationUpdate(
         framework_id=framework_id,
         operation_id=OperationId(message.operation_id.value),

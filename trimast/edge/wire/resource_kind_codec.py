@@ -19,7 +19,7 @@ _KNOWN_OF_DISK: Final = {"persistence", "volume"}
 
 
 def kind_from_proto(message: mesos_pb2.Resource) -> Kind:
-    """Raises BadMessage."""
+    """Return the kind of a resource, or raise BadMessage."""
     fault = validate_resource_name(message.name)
     if fault is not None:
         raise BadMessage(f"resource {message.name!r} {fault}")

@@ -73,14 +73,14 @@ _read_before: Final = lru_cache(_REMEMBERED_MAX)(_read)
 
 
 def resources_to_proto(resources: Resources) -> Sequence[mesos_pb2.Resource]:
-    """Callers must copy the messages and never change them, since they are shared."""
+    """Return the resources as shared messages, which callers must copy and never modify."""
     if resources.ranges or resources.sets:
         return _written(resources)
     return _written_before(resources)
 
 
 def allocated_to_proto(resources: Resources, role: str) -> list[mesos_pb2.Resource]:
-    """Resources that are offered to a role, or used by it."""
+    """Return messages for resources that are offered to a role or used by it."""
     messages = []
     for shared in resources_to_proto(resources):
         message = mesos_pb2.Resource()
@@ -136,7 +136,7 @@ def _of_kind(text: str, shape: "mesos_pb2.Value.Type.ValueType") -> mesos_pb2.Re
 
 
 def scalar_milli(name: str, value: float) -> int:
-    """Raises BadMessage."""
+    """Convert a scalar to thousandths, or raise BadMessage."""
     if not math.isfinite(value) or value < 0:
         raise BadMessage(f"resource {name!r} must be a number that is not negative, not {value}")
     if value > SCALAR_MILLI_MAX / 1000:

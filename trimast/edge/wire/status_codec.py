@@ -47,7 +47,7 @@ def task_state_from_number(number: int) -> TaskState:
 
 
 def status_to_proto(update: StatusUpdate) -> mesos_pb2.TaskStatus:
-    """The status for frameworks, with exit code or signal in its labels."""
+    """Return the status for frameworks, with the exit code or signal in its labels."""
     message = mesos_pb2.TaskStatus(
         task_id=mesos_pb2.TaskID(value=update.task_id),
         state=_STATE_TO_PROTO[update.state],

@@ -108,7 +108,7 @@ def task_info_to_proto(task: TaskInfo) -> mesos_pb2.TaskInfo:
 
 
 def kill_grace_ms_from_proto(policy: mesos_pb2.KillPolicy) -> int | None:
-    """None if the policy has no grace period."""
+    """Return the grace period of a kill policy, or None if it has none."""
     if not policy.HasField("grace_period"):
         return None
     if policy.grace_period.nanoseconds < 0:

@@ -19,16 +19,16 @@ from google.protobuf.message_factory import GetMessageClass
 from trimast.edge.wire.bad_message import BadMessage
 
 MESSAGES_MAX: Final = 150_000
-"""Most nested messages in one."""
+"""The maximum number of nested messages in one message."""
 _MESSAGE_BYTES_MIN: Final = 2
-"""The tag and the length of an empty one."""
+"""The size of an empty nested message: its tag and its length."""
 
 _Parts = Callable[[Any], Iterable[Any]]
 """Returns the strings or messages in the value of a field."""
 
 
 def valid_text(text: str) -> str:
-    """The text of a field, which costs less than `check_text`. Raises BadMessage."""
+    """Return a string field, or raise BadMessage. This is cheaper than `check_text`."""
     if type(text) is not str:
         raise BadMessage(f"{text!r} is not valid UTF-8")
     return text
@@ -74,7 +74,7 @@ def _may_have_text(field: FieldDescriptor) -> bool:
 
 
 def _first_invalid(message: Message, visited: Iterator[int]) -> tuple[str, ...] | None:
-    """The names of the fields that lead to the first invalid string; None if there is none."""
+    """Return the path of field names to the first invalid string, or None."""
     if next(visited) > MESSAGES_MAX:
         raise BadMessage(f"it has more than {MESSAGES_MAX} messages in it")
     plan = _plan_of(message.DESCRIPTOR)

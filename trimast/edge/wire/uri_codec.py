@@ -8,7 +8,7 @@ from trimast.model.uri import URIS_MAX, Uri, validate_uri
 
 
 def uris_from_proto(messages: Iterable[mesos_pb2.CommandInfo.URI]) -> tuple[Uri, ...]:
-    """Raises BadMessage."""
+    """Convert the URIs of a command, or raise BadMessage."""
     uris = tuple(_uri(message) for message in messages)
     if len(uris) > URIS_MAX:
         raise BadMessage(f"Task's command has {len(uris)} uris; {URIS_MAX} are allowed")

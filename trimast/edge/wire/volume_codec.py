@@ -13,7 +13,7 @@ def held_volume_to_proto(volume: HeldVolume) -> agent_link_pb2.HeldVolume:
 
 
 def held_volume_from_proto(message: agent_link_pb2.HeldVolume) -> HeldVolume:
-    """Raises BadMessage."""
+    """Convert a held volume, or raise BadMessage."""
     fault = validate_id(message.persistence_id)
     if fault is not None:
         raise BadMessage(f"persistence id: {fault}")
@@ -31,5 +31,5 @@ def kept_volume_to_proto(record: VolumeRecord) -> agent_link_pb2.KeptVolume:
 
 
 def kept_volume_from_proto(message: agent_link_pb2.KeptVolume) -> VolumeRecord:
-    """Raises BadMessage."""
+    """Convert a volume record, or raise BadMessage."""
     return VolumeRecord(held_volume_from_proto(message.volume), message.is_doomed)

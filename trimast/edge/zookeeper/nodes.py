@@ -20,13 +20,13 @@ class Nodes:
     data: Mapping[str, bytes] = field(default_factory=lambda: {"/": b"", GROUP: b""})
 
     def children(self, path: str) -> list[str]:
-        """Their names."""
+        """Return the names of a node's children."""
         parent = path.rstrip("/") + "/"
         names = (node.removeprefix(parent) for node in self.data if node.startswith(parent))
         return [name for name in names if name and "/" not in name]
 
     def changed_at(self, path: str) -> int:
-        """The epoch in which the node or its children changed last."""
+        """Return the epoch in which the node or its children last changed."""
         return 0 if path == "/" else self.epoch
 
 

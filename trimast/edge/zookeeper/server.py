@@ -25,10 +25,10 @@ UNREAD_BYTES_MAX: Final = 64 * 1024
 FIRST_REQUEST_MAX_S: Final = 10.0
 TIMEOUT_MIN_MS: Final = 4_000
 TIMEOUT_MAX_MS: Final = 40_000
-"""A client chooses after which silence it is disconnected, within these limits."""
+"""A client chooses its session timeout within these limits."""
 LOG_EVERY_MS: Final = 10_000
 PORTION: Final = 50
-"""Clients that are notified in one event loop turn."""
+"""How many clients are notified in one event loop iteration."""
 
 
 class ZooKeeperServer:
@@ -66,7 +66,7 @@ class ZooKeeperServer:
             self._refused.labels(reason)
 
     async def start(self, host: str, port: int) -> str:
-        """Returns the address. Raises CannotListen."""
+        """Start listening and return the address, or raise CannotListen."""
         try:
             self._server = await asyncio.start_server(
                 self._accept, host, port, limit=REQUEST_BYTES_MAX
@@ -80,7 +80,7 @@ class ZooKeeperServer:
     def stop(self) -> None:
         if self._server is not None:
             self._server.close()
-        self.send_away()
+        self.disconnect_all()
 
     async def publish(self, nodes: Nodes) -> None:
         """Answer with these nodes from now on, and notify clients that watch for the change."""
@@ -95,7 +95,7 @@ class ZooKeeperServer:
                     writer.transport.abort()
             await rest()
 
-    def send_away(self) -> None:
+    def disconnect_all(self) -> None:
         """Disconnect all clients, and refuse new ones until `publish`. They try other masters."""
         self._is_open = False
         for writer in list(self._sessions):
@@ -153,7 +153,7 @@ class ZooKeeperServer:
 
 
 async def _next_request(reader: asyncio.StreamReader) -> bytes:
-    """Raises BadRequest, IncompleteReadError, ConnectionError."""
+    """Read one request. Raises BadRequest, IncompleteReadError or ConnectionError."""
     size = int.from_bytes(await reader.readexactly(4), signed=True)
     if not 0 <= size <= REQUEST_BYTES_MAX:
         raise BadRequest(f"a request of {size} bytes; at most {REQUEST_BYTES_MAX} are allowed")

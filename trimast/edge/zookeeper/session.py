@@ -53,7 +53,7 @@ class Session:
         """Paths of nodes whose children are watched."""
 
     def answer(self, request: bytes, nodes: Nodes) -> list[bytes]:
-        """Messages for the client, in their order. Raises BadRequest."""
+        """Return the responses to a request, in order. Raises BadRequest."""
         reading = RequestReader(request)
         xid, kind = reading.int32(), reading.int32()
         error, body = Error.NONE, b""
@@ -76,7 +76,7 @@ class Session:
         return [*events, wire.reply(xid, nodes.epoch, error, body)]
 
     def changed(self, before: Nodes, now: Nodes) -> list[bytes]:
-        """Events for what is watched."""
+        """Return the events for the watches that this change triggers."""
         events: dict[tuple[Event, str], None] = {}
         for path in list(self._nodes):
             if (path in before.data) != (path in now.data):
@@ -109,7 +109,7 @@ class Session:
                 return Error.NONE, wire.texts(nodes.children(path)) + stat
 
     def _renew_watches(self, reading: RequestReader, nodes: Nodes) -> list[bytes]:
-        """After a reconnection, the client names its watches and the last epoch that it saw."""
+        """Restore the watches of a reconnected client, given the last epoch that it saw."""
         seen_epoch = reading.int64()
         of_nodes, of_missing, of_children = reading.texts(), reading.texts(), reading.texts()
         events: list[tuple[Event, str]] = []

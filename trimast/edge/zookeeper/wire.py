@@ -9,7 +9,7 @@ from typing import Final
 from trimast.edge.zookeeper.nodes import Nodes
 
 PASSWORD: Final = bytes(16)
-"""Of each session. It protects nothing, since sessions own nothing."""
+"""The password of every session. It protects nothing, since sessions own nothing."""
 EVENT_XID: Final = -1
 _CONNECTED: Final = 3
 _REPLY: Final = struct.Struct("!iqi")
@@ -17,11 +17,11 @@ _STAT: Final = struct.Struct("!qqqqiiiqiiq")
 
 
 class BadRequest(Exception):
-    """Not a request of the protocol, or one that is too long. The text is for the log."""
+    """A request is malformed or too long. The message is for the log."""
 
 
 class RequestReader:
-    """The fields of one request, in their order. All raise BadRequest if it has ended."""
+    """Reads the fields of one request in order. Methods raise BadRequest if it is truncated."""
 
     def __init__(self, request: bytes) -> None:
         self._request = request
@@ -65,7 +65,7 @@ def message(body: bytes) -> bytes:
 
 
 def connected(session_id: int, timeout_ms: int, *, knows_read_only: bool) -> bytes:
-    """The answer to the first request of a connection."""
+    """Return the response to the first request of a connection."""
     answer = _int32(0) + _int32(timeout_ms) + session_id.to_bytes(8) + buffer(PASSWORD)
     return answer + b"\0" if knows_read_only else answer
 

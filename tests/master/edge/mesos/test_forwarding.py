@@ -19,7 +19,7 @@ from tests.master.edge.mesos.test_redirecting import M1, M2, Leadership, Log
 from trimast.edge.access.http_access import ON_BEHALF_OF
 from trimast.edge.access.principal import ANYBODY, Principal, acting_for
 from trimast.edge.http_server import HttpServer, new_application
-from trimast.edge.mesos.endpoints import answering_refusals
+from trimast.edge.mesos.endpoints import with_refusal_responses
 from trimast.edge.turns import Throttle
 from trimast.model.access import FULL_ACCESS
 from trimast.model.identity import IdentityKind
@@ -73,7 +73,7 @@ async def ask_follower(
         if hangs_up and request.transport is not None:
             request.transport.abort()
         with acting_for(principal):
-            return await answering_refusals(forwarding.forward)(request)
+            return await with_refusal_responses(forwarding.forward)(request)
 
     app.router.add_route("*", "/api/v1/scheduler", forward)
     app.on_cleanup.append(forwarding.close)

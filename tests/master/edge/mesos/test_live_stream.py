@@ -124,7 +124,7 @@ def test_a_client_that_does_not_read_a_large_response_is_disconnected(
     told: list[str] = []
 
     async def handler(request: web.Request) -> web.StreamResponse:
-        answer = await responses.whole_answer(request, ENDLESS, {"Content-Type": JSON})
+        answer = await responses.body_response(request, ENDLESS, {"Content-Type": JSON})
         told.append("slow")
         return answer
 
@@ -143,7 +143,7 @@ def test_a_large_response_is_complete() -> None:
     body = bytes(range(256)) * 4096
 
     async def handler(request: web.Request) -> web.StreamResponse:
-        return await responses.whole_answer(request, body, {"Content-Type": JSON})
+        return await responses.body_response(request, body, {"Content-Type": JSON})
 
     async def story() -> None:
         async with asked(handler) as (reader, writer):

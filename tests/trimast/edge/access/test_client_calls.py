@@ -6,7 +6,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import make_mocked_request
 
-from trimast.edge.access.client_calls import ClientCalls, TooManyCalls, part_for
+from trimast.edge.access.client_calls import ClientCalls, TooManyCalls, usable_limit
 from trimast.edge.access.principal import Principal, acting_for, unrestricted
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
@@ -32,11 +32,11 @@ def test_calls_are_counted_for_each_client_until_they_end() -> None:
 def test_operators_agents_and_local_users_have_no_limit(principal: Principal) -> None:
     calls = ClientCalls(1)
     with calls.counting(principal), calls.counting(principal):
-        assert part_for(principal, 500) == 500
+        assert usable_limit(principal, 500) == 500
 
 
 def test_a_part_is_left_to_operators() -> None:
-    assert (part_for(ANN, 500), part_for(ANN, 1)) == (450, 1)
+    assert (usable_limit(ANN, 500), usable_limit(ANN, 1)) == (450, 1)
 
 
 def test_http_requests_are_counted_until_their_answer_is_sent() -> None:

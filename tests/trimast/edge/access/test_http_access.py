@@ -179,7 +179,7 @@ def test_connections_of_outdated_clients_are_closed(tmp_path: Path, change: str)
             known.keys = {key: who for key, who in known.keys.items() if who[1] != "vera"}
         else:
             del known.grants["vera"]
-        access.end_outdated_connections()
+        access.close_outdated_connections()
         status = 401 if change == "revoked" else 403
         assert (await waiting[0])[0] == status, "the client has tried again by itself"
         assert not waiting[1].done()

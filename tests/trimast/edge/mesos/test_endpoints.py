@@ -7,7 +7,7 @@ from aiohttp import web
 from aiohttp.test_utils import make_mocked_request
 
 from tests.agent.edge.pages import giving_way, showing
-from trimast.edge.mesos.endpoints import add_endpoint, json_answer, listing_answer
+from trimast.edge.mesos.endpoints import add_endpoint, json_response, listing_response
 from trimast.edge.mesos.facts import AGENT
 from trimast.edge.mesos.json_pieces import json_pieces
 
@@ -25,7 +25,7 @@ def test_other_work_runs_between_the_rows_of_a_listing() -> None:
             return number
 
         request = make_mocked_request("GET", "/rows")
-        answer = await listing_answer(
+        answer = await listing_response(
             request, giving_way(), "rows", lambda: json_pieces(map(row, range(ROWS)))
         )
         assert isinstance(answer, web.Response)
@@ -36,7 +36,7 @@ def test_other_work_runs_between_the_rows_of_a_listing() -> None:
 
 
 async def _page(request: web.Request) -> web.StreamResponse:
-    return await json_answer(request, {"a": ["\u2028"]}, {"X-More": "yes"})
+    return await json_response(request, {"a": ["\u2028"]}, {"X-More": "yes"})
 
 
 @pytest.mark.parametrize("path", ["/page", "/page.json", "/slave(1)/page", "/page/more"])

@@ -8,11 +8,11 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from trimast.edge.mesos.calls import Refusal
-from trimast.edge.mesos.rendering import WAITING_MAX, Renderer, put_together
+from trimast.edge.mesos.rendering import WAITING_MAX, Renderer, join_pieces
 
 
 def test_pieces_are_joined() -> None:
-    assert asyncio.run(put_together(iter([b"a", b"", b"b"]))) == b"ab"
+    assert asyncio.run(join_pieces(iter([b"a", b"", b"b"]))) == b"ab"
 
 
 def test_other_work_runs_between_slices() -> None:
@@ -26,7 +26,7 @@ def test_other_work_runs_between_slices() -> None:
                 loop.call_soon(happened.append, f"other {number}")
                 yield b"x"
 
-        assert await put_together(pieces(), slice_s=0.0, rest_s=0.0) == b"xxx"
+        assert await join_pieces(pieces(), slice_s=0.0, rest_s=0.0) == b"xxx"
         return happened
 
     assert asyncio.run(story()) == [f"{who} {n}" for n in range(3) for who in ("piece", "other")]
@@ -36,7 +36,7 @@ def test_fast_pieces_are_rendered_in_one_turn() -> None:
     async def story() -> list[str]:
         happened: list[str] = []
         asyncio.get_running_loop().call_soon(happened.append, "other")
-        assert await put_together(iter([b"x"] * 3), slice_s=60.0) == b"xxx"
+        assert await join_pieces(iter([b"x"] * 3), slice_s=60.0) == b"xxx"
         return list(happened)
 
     assert asyncio.run(story()) == []

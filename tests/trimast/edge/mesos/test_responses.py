@@ -8,14 +8,14 @@ from aiohttp import web
 from aiohttp.test_utils import make_mocked_request
 
 from trimast.edge.mesos.calls import Refusal
-from trimast.edge.mesos.responses import COMPRESSED_FROM_BYTES, text_answer
+from trimast.edge.mesos.responses import COMPRESSED_FROM_BYTES, text_response
 
 LARGE = b"[" + b" " * COMPRESSED_FROM_BYTES + b"]"
 
 
 def answer(path: str, body: bytes, **headers: str) -> tuple[bytes, dict[str, str]]:
     named = {name.replace("_", "-"): value for name, value in headers.items()}
-    response = asyncio.run(text_answer(make_mocked_request("GET", path, named), body))
+    response = asyncio.run(text_response(make_mocked_request("GET", path, named), body))
     assert isinstance(response, web.Response)
     assert isinstance(response.body, bytes)
     return response.body, dict(response.headers)

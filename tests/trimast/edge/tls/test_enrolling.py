@@ -12,7 +12,7 @@ from cryptography import x509
 from tests.trimast.edge.access.certificates import authority, issued
 from trimast.edge.http_server import HttpServer, json_error, new_application
 from trimast.edge.tls.authority import key_to_pem, new_key
-from trimast.edge.tls.enrolling import CannotEnroll, Enrolled, join, kept_key
+from trimast.edge.tls.enrolling import CannotEnroll, Enrolled, join, load_or_create_key
 from trimast.edge.tls.files import KEY_FILE
 from trimast.edge.tls.identity_folder import write_identity
 from trimast.edge.tls.own_identity import OwnIdentity
@@ -95,8 +95,8 @@ def test_an_answer_has_all_that_a_machine_needs(tmp_path: Path) -> None:
 
 def test_the_key_of_the_first_try_is_kept(tmp_path: Path) -> None:
     folder = tmp_path / "identity"
-    first = key_to_pem(kept_key(folder))
-    assert key_to_pem(kept_key(folder)) == first
+    first = key_to_pem(load_or_create_key(folder))
+    assert key_to_pem(load_or_create_key(folder)) == first
     assert (folder / KEY_FILE).stat().st_mode & 0o77 == 0
     (folder / KEY_FILE).write_text("not a key")
-    assert key_to_pem(kept_key(folder)) != first
+    assert key_to_pem(load_or_create_key(folder)) != first

@@ -9,7 +9,7 @@ import pytest
 from protos.trimast.v1 import cluster_pb2
 from trimast.edge.tls.files import MASTERS_FILE
 from trimast.edge.tls.identity_folder import are_fresh
-from trimast.edge.tls.known_clusters import keep_masters
+from trimast.edge.tls.known_clusters import save_masters
 from trimast.jobs.masters import MASTERS_VARIABLE, find_default_cluster
 
 
@@ -17,11 +17,11 @@ def test_addresses_of_masters_are_fresh_once_a_leader_has_confirmed_them(tmp_pat
     """Then short commands may leave out the client that renews certificates."""
     master = cluster_pb2.MasterAddress(id="m1", grpc="a:1", http="a:2")
     assert not are_fresh(tmp_path)
-    keep_masters(tmp_path, [master])
+    save_masters(tmp_path, [master])
     assert are_fresh(tmp_path)
     os.utime(tmp_path / MASTERS_FILE, (0, 0))
     assert not are_fresh(tmp_path)
-    keep_masters(tmp_path, [master])
+    save_masters(tmp_path, [master])
     assert are_fresh(tmp_path)
 
 

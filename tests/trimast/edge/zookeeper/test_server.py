@@ -108,7 +108,7 @@ def test_a_master_without_a_leader_sends_its_clients_away() -> None:
     async def story(server: ZooKeeperServer, new_client: Callable[[], Awaitable[Client]]) -> None:
         client = await new_client()
         await client.ask(connect())
-        server.send_away()
+        server.disconnect_all()
         assert await client.is_disconnected()
         assert await (await new_client()).is_disconnected()
         await server.publish(nodes_for(6, b"{}"))
