@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from trimast.model.command import CommandInfo
-from trimast.model.filling_in import filled, has_placeholder
+from trimast.model.filling_in import substitute_item, has_placeholder
 from trimast.model.job import run_info, task_of
 from trimast.model.job_text import job_from_fields
 
@@ -21,12 +21,12 @@ from trimast.model.job_text import job_from_fields
 )
 def test_braces_stand_for_the_item(text: str, result: str) -> None:
     command = CommandInfo("run", shell=False, arguments=("run", text))
-    assert filled(command, "7").arguments == ("run", result)
+    assert substitute_item(command, "7").arguments == ("run", result)
     assert has_placeholder(command) is (text != result)
 
 
 def test_an_item_cannot_become_part_of_a_shell_line() -> None:
-    assert filled(CommandInfo("cat {}"), "a; rm b").value == "cat 'a; rm b'"
+    assert substitute_item(CommandInfo("cat {}"), "a; rm b").value == "cat 'a; rm b'"
 
 
 def test_jobs_of_older_logs_keep_their_braces() -> None:

@@ -43,8 +43,8 @@ def message_from_json(data: bytes, kind: type[_M], *, bytes_max: int = BYTES_MAX
     message = kind()
     try:
         _fill(message, _parse(data), 0)
-    except FieldError as fault:
-        raise BadMessage(f"Failed to convert JSON into {what} protobuf: {fault}") from None
+    except FieldError as error:
+        raise BadMessage(f"Failed to convert JSON into {what} protobuf: {error}") from None
     if not message.IsInitialized():
         missing = ", ".join(_missing_fields(message)[:10])
         raise BadMessage(
@@ -87,8 +87,8 @@ def _fill(message: Any, value: dict[str, Any], depth: int) -> None:
             continue
         try:
             field.put(message, item, depth)
-        except FieldError as fault:
-            raise fault.within(key) from None
+        except FieldError as error:
+            raise error.within(key) from None
 
 
 @cache
@@ -124,8 +124,8 @@ def _put_scalars(field: FieldDescriptor) -> _Put:
         for place, one in enumerate(_as_list(item)):
             try:
                 value = read(one)
-            except FieldError as fault:
-                raise fault.within(place) from None
+            except FieldError as error:
+                raise error.within(place) from None
             if value is not DROPPED:
                 values.append(value)
 
@@ -147,8 +147,8 @@ def _put_messages(name: str) -> _Put:
         for place, one in enumerate(_as_list(item)):
             try:
                 _fill(parts.add(), _as_object(one), depth + 1)
-            except FieldError as fault:
-                raise fault.within(place) from None
+            except FieldError as error:
+                raise error.within(place) from None
 
     return put
 
@@ -168,8 +168,8 @@ def _put_map(name: str, entry: Descriptor) -> _Put:
                     _fill(entries[read_key(key)], _as_object(one), depth + 1)
                 else:
                     entries[read_key(key)] = read_value(one)
-            except FieldError as fault:
-                raise fault.within(key) from None
+            except FieldError as error:
+                raise error.within(key) from None
 
     return put
 

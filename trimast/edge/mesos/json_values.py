@@ -33,13 +33,13 @@ class FieldError(Exception):
         self._path = path
 
     @classmethod
-    def expecting(cls, what: str, found: Any) -> "Fault":
+    def expecting(cls, what: str, found: Any) -> "FieldError":
         shown = json.dumps(found)
         if len(shown) > _SHOWN_CHARS_MAX:
             shown = shown[:_SHOWN_CHARS_MAX] + "..."
         return cls(f"expecting {what}, not {shown}")
 
-    def within(self, place: str | int) -> "Fault":
+    def within(self, place: str | int) -> "FieldError":
         """Return the same error with one more path component."""
         outer = f"[{place}]" if isinstance(place, int) else place[:_SHOWN_CHARS_MAX]
         joint = "" if not self._path or self._path.startswith("[") else "."

@@ -23,7 +23,7 @@ class RecordStream:
     Args:
         response: already prepared.
         content_type: of each record.
-        turns: shared by all streams, so that many of them do not block the event loop.
+        throttle: Shared by all streams, so that many of them do not block the event loop.
     """
 
     def __init__(

@@ -21,11 +21,11 @@ def command_from_proto(
     value, arguments = message.value, tuple(message.arguments)
     environment = tuple(map(_variable, message.environment.variables))
     for text in (value, *arguments):
-        if fault := validate_argument(text):
-            raise BadMessage(f"{whose}'s command has an argument that {fault}")
+        if error := validate_argument(text):
+            raise BadMessage(f"{whose}'s command has an argument that {error}")
     for name, text in environment:
-        if fault := validate_argument(f"{name}={text}"):
-            raise BadMessage(f"{whose}'s command has a variable {name!r} that {fault}")
+        if error := validate_argument(f"{name}={text}"):
+            raise BadMessage(f"{whose}'s command has a variable {name!r} that {error}")
     return CommandInfo(
         value=value,
         shell=message.shell,

@@ -22,9 +22,9 @@ def executor_info_from_proto(message: mesos_pb2.ExecutorInfo) -> ExecutorInfo:
     Raises:
         BadMessage: with the error text of Mesos, if it has one.
     """
-    fault = validate_id(message.executor_id.value)
-    if fault is not None:
-        raise BadMessage(f"Executor has invalid ID: {fault}")
+    error = validate_id(message.executor_id.value)
+    if error is not None:
+        raise BadMessage(f"Executor has invalid ID: {error}")
     kind = _KIND_FROM_PROTO.get(message.type) if message.HasField("type") else ExecutorKind.CUSTOM
     if kind is None:
         raise BadMessage("'ExecutorInfo.type' must be 'CUSTOM' or 'DEFAULT'")

@@ -72,7 +72,7 @@ def _roles(message: mesos_pb2.FrameworkInfo, is_multi_role: bool) -> tuple[str, 
     if len(set(roles)) != len(roles):
         raise BadMessage("'FrameworkInfo.roles' names a role twice")
     for role in roles:
-        fault = validate_role(role)
-        if fault is not None:
-            raise BadMessage(f"role {role!r} {fault}")
+        error = validate_role(role)
+        if error is not None:
+            raise BadMessage(f"role {role!r} {error}")
     return roles

@@ -76,14 +76,14 @@ def operation_from_number(
 def _id_of(message: _Message) -> OperationId | None:
     if not message.HasField("id"):
         return None
-    fault = validate_id(message.id.value)
-    if fault is not None:
-        raise BadMessage(f"Operation has invalid ID: {fault}")
+    error = validate_id(message.id.value)
+    if error is not None:
+        raise BadMessage(f"Operation has invalid ID: {error}")
     return OperationId(message.id.value)
 
 
 def _checked(operation: Operation) -> Operation:
-    fault = validate_operation(operation)
-    if fault is not None:
-        raise BadMessage(fault)
+    error = validate_operation(operation)
+    if error is not None:
+        raise BadMessage(error)
     return operation

@@ -20,9 +20,9 @@ _KNOWN_OF_DISK: Final = {"persistence", "volume"}
 
 def kind_from_proto(message: mesos_pb2.Resource) -> Kind:
     """Return the kind of a resource, or raise BadMessage."""
-    fault = validate_resource_name(message.name)
-    if fault is not None:
-        raise BadMessage(f"resource {message.name!r} {fault}")
+    error = validate_resource_name(message.name)
+    if error is not None:
+        raise BadMessage(f"resource {message.name!r} {error}")
     volume = _volume(message) if message.HasField("disk") else None
     kind = _reserved_kind(message)
     if volume is None:

@@ -34,9 +34,9 @@ def task_info_from_proto(message: mesos_pb2.TaskInfo) -> TaskInfo:
     Raises:
         BadMessage: with the error text of Mesos, if it has one.
     """
-    fault = validate_id(message.task_id.value)
-    if fault is not None:
-        raise BadMessage(f"Task has invalid ID: {fault}")
+    error = validate_id(message.task_id.value)
+    if error is not None:
+        raise BadMessage(f"Task has invalid ID: {error}")
     is_custom = message.HasField("executor") and message.executor.type != _DEFAULT
     has_command = message.HasField("command")
     if not has_command and not is_custom:

@@ -52,7 +52,7 @@ def check_text(message: Message) -> None:
 @cache
 def _strict_twin(root: Descriptor) -> type[Message]:
     """A message of proto3 with the strings of `root`. Its parser checks them many times faster than
-    `_first_invalid`, but does not say where the fault is."""
+    `_first_invalid`, but does not say where the error is."""
     file = FileDescriptorProto(name="twin.proto", syntax="proto3")
     kinds = [root]
     for number, kind in enumerate(kinds):  # The list grows meanwhile.

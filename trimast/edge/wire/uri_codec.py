@@ -13,9 +13,9 @@ def uris_from_proto(messages: Iterable[mesos_pb2.CommandInfo.URI]) -> tuple[Uri,
     if len(uris) > URIS_MAX:
         raise BadMessage(f"Task's command has {len(uris)} uris; {URIS_MAX} are allowed")
     for uri in uris:
-        fault = validate_uri(uri)
-        if fault is not None:
-            raise BadMessage(f"Task's command: {fault}")
+        error = validate_uri(uri)
+        if error is not None:
+            raise BadMessage(f"Task's command: {error}")
     return uris
 
 

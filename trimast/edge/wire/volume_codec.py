@@ -14,13 +14,13 @@ def held_volume_to_proto(volume: HeldVolume) -> agent_link_pb2.HeldVolume:
 
 def held_volume_from_proto(message: agent_link_pb2.HeldVolume) -> HeldVolume:
     """Convert a held volume, or raise BadMessage."""
-    fault = validate_id(message.persistence_id)
-    if fault is not None:
-        raise BadMessage(f"persistence id: {fault}")
+    error = validate_id(message.persistence_id)
+    if error is not None:
+        raise BadMessage(f"persistence id: {error}")
     # It becomes the name of a directory, with slashes replaced by spaces.
-    fault = validate_id(message.role.replace("/", " "))
-    if fault is not None:
-        raise BadMessage(f"role of a volume: {fault}")
+    error = validate_id(message.role.replace("/", " "))
+    if error is not None:
+        raise BadMessage(f"role of a volume: {error}")
     return HeldVolume(message.role, message.persistence_id, message.fence)
 
 
