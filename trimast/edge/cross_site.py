@@ -16,7 +16,9 @@ from trimast.model.addresses import origin_of
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 _ELSEWHERE: Final = frozenset({"cross-site", "same-site"})
 
-OTHER_NAME: Final = "The Host header has no name of this server: use its address, or see host_names"
+OTHER_NAME: Final = (
+    "The Host header is not a name of this server: use its address, or see host_names"
+)
 OTHER_SITE: Final = "Cross-site requests are refused"
 NO_JSONP: Final = "jsonp is only for pages of the origins in the setting jsonp_origins"
 

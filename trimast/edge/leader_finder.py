@@ -116,7 +116,7 @@ class LeaderFinder:
     ) -> None:
         named = list(dict.fromkeys(addresses))
         if not named:
-            raise ValueError("name at least one master, like 127.0.0.1:5052")
+            raise ValueError("specify at least one master, such as 127.0.0.1:5052")
         self._random = random
         self.identity = identity or next(filter(None, map(identity_for, named)), None)
         self._known = named

@@ -53,4 +53,6 @@ def check_origins(setting: str, origins: Iterable[str]) -> None:
     """Raise ValueError unless every origin has the form that browsers send."""
     for origin in origins:
         if origin_of(origin) != origin:
-            raise ValueError(f"{setting} must be like http://10.0.0.1:5050 each, not {origin!r}")
+            raise ValueError(
+                f"{setting} must contain origins such as http://10.0.0.1:5050, not {origin!r}"
+            )

@@ -23,7 +23,7 @@ _CHANGE_MS: Final = 3 * 3_600_000
 _VALID: Final = {
     "minute": "0 to 59",
     "hour": "0 to 23",
-    "day-of-month": "1 to 31, as far as the month has them",
+    "day-of-month": "1 to 31, depending on the month",
     "month": "1 to 12, or jan to dec",
     "day-of-week": "0 to 7, or sun to sat",
 }

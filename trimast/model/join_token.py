@@ -59,13 +59,13 @@ def token_from_text(text: str) -> JoinToken:
     head, at, where = text.strip().partition("@")
     parts = head.split("-")
     if not at or len(parts) != 3 or parts[0] != _VERSION or parts[1] not in _KINDS:
-        raise BadToken(f"a token looks like {_VERSION}-a-…@10.0.0.1, and this does not")
+        raise BadToken(f"malformed token; a token looks like {_VERSION}-a-…@10.0.0.1")
     try:
         data = base64.b32decode(parts[2].upper() + "=" * (-len(parts[2]) % 8))
     except binascii.Error:
         data = b""
     if len(data) != DIGEST_BYTES + SECRET_BYTES:
-        raise BadToken("a part of the token is missing: copy it as a whole")
+        raise BadToken("the token is incomplete; copy the whole token")
     addresses = tuple(_with_port(address) for address in where.split(",") if address)
     if not addresses:
         raise BadToken("the token names no master after its @")

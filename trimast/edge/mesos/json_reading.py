@@ -33,10 +33,7 @@ class _Field(NamedTuple):
 
 
 def message_from_json(data: bytes, kind: type[_M], *, bytes_max: int = BYTES_MAX) -> _M:
-    """
-    Raises:
-        BadMessage: names the invalid field and the expected value.
-    """
+    """Parse a message, or raise a BadMessage that names the invalid field."""
     if len(data) > bytes_max:
         raise BadMessage(f"Failed to parse body into JSON: more than {bytes_max} bytes")
     what = kind.DESCRIPTOR.name

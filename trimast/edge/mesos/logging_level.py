@@ -29,10 +29,7 @@ _DURATION: Final = re.compile(rf"(\d{{1,9}}(?:\.\d{{1,9}})?)({'|'.join(_SECONDS)
 
 
 class LoggingLevel:
-    """
-    Attributes:
-        level: the number that a client has set.
-    """
+    """The logging level of this process. `level` is the number that a client has set."""
 
     def __init__(self) -> None:
         self.level = 0
@@ -60,13 +57,7 @@ LOGGING_LEVEL: Final = LoggingLevel()
 
 
 def set_by_call(call: Any) -> web.Response:
-    """
-    Args:
-        call: SET_LOGGING_LEVEL, of a master or an agent.
-
-    Raises:
-        Refusal
-    """
+    """Handle a SET_LOGGING_LEVEL call to a master or an agent. Raises Refusal."""
     asked = call.set_logging_level
     LOGGING_LEVEL.change(asked.level, asked.duration.nanoseconds / 1e9)
     return web.Response()

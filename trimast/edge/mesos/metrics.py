@@ -35,10 +35,7 @@ def system_stats() -> dict[str, float]:
 def resource_metrics(
     process: str, name: str, total: float, used: float
 ) -> Iterator[tuple[str, float]]:
-    """
-    Args:
-        process: "master" or "slave".
-    """
+    """Return the resource metrics for a process named "master" or "slave"."""
     yield f"{process}/{name}_total", total
     yield f"{process}/{name}_used", used
     yield f"{process}/{name}_percent", used / total if total else 0.0

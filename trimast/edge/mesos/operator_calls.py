@@ -19,14 +19,7 @@ def name_of(call: Any) -> str:
 
 
 def check_call(call: Any, process: str) -> None:
-    """
-    Args:
-        call: of a master or an agent.
-        process: its name in error messages.
-
-    Raises:
-        Refusal: a required field is missing.
-    """
+    """Raise Refusal if a required field is missing. `process` is named in the message."""
     if not call.HasField("type"):
         raise _invalid(process, "Expecting 'type' to be present")
     name = name_of(call)

@@ -17,10 +17,7 @@ def add_process_routes(
     flags: Mapping[str, str],
     metrics: Callable[[], Mapping[str, float]],
 ) -> None:
-    """
-    Args:
-        process: `facts.MASTER` or `facts.AGENT`.
-    """
+    """Add the common endpoints for `facts.MASTER` or `facts.AGENT`."""
 
     def showing(document: Callable[[], object]) -> Handler:
         async def show(request: web.Request) -> web.StreamResponse:

@@ -19,10 +19,11 @@ class NotRead(Exception):
 
 
 class RecordStream:
-    """
+    """Writes RecordIO records to an HTTP response.
+
     Args:
-        response: already prepared.
-        content_type: of each record.
+        response: Must already be prepared.
+        content_type: The content type of each record.
         throttle: Shared by all streams, so that many of them do not block the event loop.
     """
 
@@ -40,10 +41,11 @@ class RecordStream:
         self._taken_within_s = taken_within_s
 
     async def write(self, message: Message) -> None:
-        """
+        """Write a message as one record.
+
         Raises:
-            NotRead: the client is too slow; the stream cannot be continued.
-            ConnectionError: the client has disconnected.
+            NotRead: The client is too slow, and the stream cannot continue.
+            ConnectionError: The client has disconnected.
         """
         await self._throttle.acquire()
         await self._put(to_record(encoded(message, self._content_type)), self._taken_within_s)

@@ -49,13 +49,14 @@ class Renderer:
         )
 
     async def render(self, key: Hashable, begin: Callable[[], Iterator[bytes]]) -> bytes:
-        """
+        """Return a rendered listing.
+
         Args:
-            key: identifies the listing.
-            begin: called when rendering starts; yields small pieces.
+            key: Identifies the listing.
+            begin: Called when rendering starts; yields small pieces.
 
         Raises:
-            Refusal: too many listings are waiting, or raised by `begin`.
+            Refusal: Too many listings are waiting, or `begin` raised it.
         """
         self._asked.inc()
         task = self._waiting.get(key)

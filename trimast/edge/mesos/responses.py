@@ -25,13 +25,14 @@ _FUNCTION: Final = re.compile(r"[A-Za-z_$][A-Za-z0-9_$.]{0,127}")
 async def text_response(
     request: web.Request, body: bytes, more: Mapping[str, str] = NOTHING_MORE
 ) -> web.StreamResponse:
-    """
+    """Send a JSON body, wrapped in JSONP if the request asks for it.
+
     Args:
-        body: ASCII, so that it is also valid in a script.
-        more: additional headers.
+        body: Must be ASCII, so that it is also valid in a script.
+        more: Additional headers.
 
     Raises:
-        Refusal: the parameter `jsonp` is not the name of a function.
+        Refusal: The parameter `jsonp` is not a valid function name.
     """
     function = request.query.get("jsonp")
     headers = {**more, "Content-Type": JSON}

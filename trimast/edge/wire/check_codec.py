@@ -17,10 +17,7 @@ _KIND_OF_HEALTH: Final = {number: kind for kind, number in _TYPE_OF_HEALTH.items
 
 
 def check_from_proto(message: mesos_pb2.CheckInfo) -> Check:
-    """
-    Raises:
-        BadMessage: with the error text of Mesos, if it has one.
-    """
+    """Convert a check, or raise BadMessage with Mesos's message where there is one."""
     kind = _KIND_OF_CHECK.get(message.type) if message.HasField("type") else None
     if kind is None:
         raise BadMessage("CheckInfo must specify 'type'")
@@ -40,10 +37,7 @@ def check_from_proto(message: mesos_pb2.CheckInfo) -> Check:
 
 
 def health_check_from_proto(message: mesos_pb2.HealthCheck) -> HealthCheck:
-    """
-    Raises:
-        BadMessage: with the error text of Mesos, if it has one.
-    """
+    """Convert a health check, or raise BadMessage with Mesos's message where there is one."""
     kind = _kind_of_health_check(message)
     _require(kind, {field.name for field, _ in message.ListFields()}, "health check")
     match kind:

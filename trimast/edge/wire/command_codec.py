@@ -12,10 +12,7 @@ from trimast.model.command import CommandInfo
 def command_from_proto(
     message: mesos_pb2.CommandInfo, whose: str = "Task", *, has_image: bool = False
 ) -> CommandInfo:
-    """
-    Args:
-        has_image: the command may be empty then, and the image's entry point runs.
-    """
+    """Convert a command. With `has_image`, it may be empty to run the image's entry point."""
     if not message.value and (message.shell or not has_image):
         raise BadMessage(f"{whose}'s command has no value")
     value, arguments = message.value, tuple(message.arguments)

@@ -18,10 +18,7 @@ _KIND_TO_PROTO = {kind: number for number, kind in _KIND_FROM_PROTO.items()}
 
 
 def executor_info_from_proto(message: mesos_pb2.ExecutorInfo) -> ExecutorInfo:
-    """
-    Raises:
-        BadMessage: with the error text of Mesos, if it has one.
-    """
+    """Convert an executor, or raise BadMessage with Mesos's message where there is one."""
     error = validate_id(message.executor_id.value)
     if error is not None:
         raise BadMessage(f"Executor has invalid ID: {error}")

@@ -15,9 +15,10 @@ _CAPABILITY = mesos_pb2.FrameworkInfo.Capability.Type
 
 
 def framework_info_from_proto(message: mesos_pb2.FrameworkInfo) -> FrameworkInfo:
-    """
+    """Convert a framework's description.
+
     Raises:
-        BadMessage: roles do not fit the capabilities, or a value is out of bounds.
+        BadMessage: The roles do not match the capabilities, or a value is out of range.
     """
     capabilities = frozenset(_CAPABILITY.Name(c.type) for c in message.capabilities)
     asked_s = message.failover_timeout

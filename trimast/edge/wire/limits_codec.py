@@ -13,9 +13,10 @@ LIMITED: Final = ("cpus", "mem")
 
 
 def limits_from_proto(limits: Mapping[str, mesos_pb2.Value.Scalar], resources: Resources) -> Limits:
-    """
+    """Convert the resource limits of a task.
+
     Raises:
-        BadMessage: the resource cannot be limited, or the limit is below the task's request.
+        BadMessage: A resource cannot be limited, or its limit is below the task's request.
     """
     return tuple((name, _milli(name, limits[name].value, resources)) for name in sorted(limits))
 

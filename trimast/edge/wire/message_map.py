@@ -39,15 +39,16 @@ NOTHING_MORE: Final[Converters] = types.MappingProxyType({})
 
 
 class MessageMap(Generic[ValueT, MessageT]):
-    """
+    """Converts between one value type and its protobuf message.
+
     Args:
-        converters: for types within the value. Other values within it are converted alike.
-        besides: fields that only one side has, and that the caller takes care of.
+        converters: Custom converters for nested types. Other nested values are mapped by name.
+        besides: Fields that only one side has, and that the caller handles.
 
     Attributes:
-        value_type: as given.
-        fill: writes a value into an empty message.
-        read: makes a value from a message. Raises ValueError or KeyError.
+        value_type: The type of the values.
+        fill: Writes a value into an empty message.
+        read: Builds a value from a message. Raises ValueError or KeyError.
     """
 
     def __init__(

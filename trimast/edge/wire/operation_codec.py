@@ -24,10 +24,11 @@ class UnsupportedOperation(BadMessage):
 
 
 def operation_from_proto(message: _Message) -> Operation:
-    """
+    """Convert an operation.
+
     Raises:
-        UnsupportedOperation: this release does not support it.
-        BadMessage: it is invalid.
+        UnsupportedOperation: This release does not support it.
+        BadMessage: It is invalid.
     """
     if message.type not in _FROM_NUMBER:
         kind = _Message.Type.Name(message.type)

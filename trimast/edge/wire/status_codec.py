@@ -39,10 +39,7 @@ def task_state_to_proto(state: TaskState) -> "mesos_pb2.TaskState.ValueType":
 
 
 def task_state_from_number(number: int) -> TaskState:
-    """
-    Raises:
-        KeyError: a state that this release does not know.
-    """
+    """Return the task state with this number, or raise KeyError if it is unknown."""
     return _STATE_FROM_NUMBER[number]
 
 
@@ -95,9 +92,10 @@ def status_from_proto(
     sequence: int = 0,
     fence: int = 0,
 ) -> StatusUpdate:
-    """
+    """Convert a task status.
+
     Raises:
-        BadMessage: the uuid has a wrong length, or a number or the limitation is invalid.
+        BadMessage: The uuid has the wrong length, or a number or the limitation is invalid.
     """
     if message.uuid and len(message.uuid) != UUID_BYTES:
         raise BadMessage(f"a status uuid has {UUID_BYTES} bytes, this one {len(message.uuid)}")
@@ -150,10 +148,7 @@ def status_report_to_proto(update: StatusUpdate) -> agent_link_pb2.StatusReport:
 
 
 def status_report_from_proto(message: agent_link_pb2.StatusReport) -> StatusUpdate:
-    """
-    Raises:
-        BadMessage: the report has no uuid or no sequence number.
-    """
+    """Convert a status report. Raise BadMessage if it has no uuid or no sequence number."""
     if len(message.status.uuid) != UUID_BYTES or not message.sequence:
         raise BadMessage("an agent's report has a uuid of 16 bytes and a sequence number from 1")
     return status_from_proto(

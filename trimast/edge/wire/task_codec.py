@@ -30,10 +30,7 @@ _DEFAULT = mesos_pb2.ExecutorInfo.DEFAULT
 
 
 def task_info_from_proto(message: mesos_pb2.TaskInfo) -> TaskInfo:
-    """
-    Raises:
-        BadMessage: with the error text of Mesos, if it has one.
-    """
+    """Convert a task, or raise BadMessage with Mesos's message where there is one."""
     error = validate_id(message.task_id.value)
     if error is not None:
         raise BadMessage(f"Task has invalid ID: {error}")

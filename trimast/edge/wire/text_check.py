@@ -35,10 +35,7 @@ def valid_text(text: str) -> str:
 
 
 def check_text(message: Message) -> None:
-    """
-    Raises:
-        BadMessage: a string is invalid, or the message has too many parts.
-    """
+    """Raise BadMessage if a string is invalid, or if the message has too many parts."""
     data = message.SerializePartialToString()
     if len(data) < _MESSAGE_BYTES_MIN * MESSAGES_MAX:
         with suppress(DecodeError):

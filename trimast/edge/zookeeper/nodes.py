@@ -31,8 +31,5 @@ class Nodes:
 
 
 def nodes_for(epoch: int, leader: bytes) -> Nodes:
-    """
-    Args:
-        leader: its MasterInfo as JSON.
-    """
+    """Return the tree for a leader, given its MasterInfo as JSON."""
     return Nodes(epoch, {**Nodes().data, f"{GROUP}/json.info_{epoch:010d}": leader})

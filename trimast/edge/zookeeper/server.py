@@ -119,7 +119,8 @@ class ZooKeeperServer:
             writer.close()
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """
+        """Serve one session.
+
         Raises:
             BadRequest, TimeoutError, ConnectionError, IncompleteReadError
         """
