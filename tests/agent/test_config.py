@@ -17,7 +17,10 @@ CONFIG = AgentConfig(masters=("127.0.0.1:5052",), work_dir=Path("w"))
         ({"masters": ("h:0",)}, "masters must be host:port"),
         ({"masters": ("h:70000",)}, "masters must be host:port"),
         ({"http_port": -1}, "http_port must be between 0 and 65535"),
-        ({"jsonp_origins": ("m1:5050",)}, "jsonp_origins must be like http://10.0.0.1:5050 each"),
+        (
+            {"jsonp_origins": ("m1:5050",)},
+            "jsonp_origins must contain origins such as http://10.0.0.1:5050",
+        ),
         ({"resources": "cpus"}, "resources: resource 'cpus' has no name or no amount"),
         ({"gpus": "all"}, "gpus must be auto, none, or numbers like 0,2, not 'all'"),
         ({"gpus": "0", "resources": "gpus:2"}, "gpus names fewer devices than resources has"),

@@ -37,7 +37,10 @@ def test_invalid_peers_are_named(tmp_path: Path) -> None:
 def test_invalid_origins_are_named(tmp_path: Path) -> None:
     ended = started(tmp_path, NEAR, "--jsonp-origins", "m1:5050")
     assert ended.code == 2
-    assert "jsonp_origins must be like http://10.0.0.1:5050 each, not 'm1:5050'" in ended.err
+    assert (
+        "jsonp_origins must contain origins such as http://10.0.0.1:5050, not 'm1:5050'"
+        in ended.err
+    )
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry
 
 from master.edge.authenticating import Authentication, authenticate, request_principal
 from master.edge.credentials import Credentials
-from trimast.edge.access.failed_attempts import AT_ONCE_MAX, EVERY_S
+from trimast.edge.access.failed_attempts import BURST_MAX, EVERY_S
 from trimast.edge.access.principal import Principal
 
 KNOWN = Credentials({"alice": "s3cret"})
@@ -70,7 +70,7 @@ def test_passwords_cannot_be_guessed_quickly() -> None:
         headers = {"Authorization": basic(f"alice:{password}")}
         return authentication.principal(make_mocked_request("GET", "/state", headers))
 
-    for number in range(AT_ONCE_MAX):
+    for number in range(BURST_MAX):
         assert principal(f"guess {number}") is None
     with pytest.raises(web.HTTPTooManyRequests, match="try again in 1 s"):
         principal("s3cret")

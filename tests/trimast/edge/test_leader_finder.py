@@ -216,5 +216,5 @@ def test_a_refused_client_fails_at_once_and_an_agent_keeps_trying() -> None:
 
 
 def test_without_addresses_the_search_fails() -> None:
-    with pytest.raises(ValueError, match="name at least one master"):
+    with pytest.raises(ValueError, match="specify at least one master"):
         LeaderFinder([], random=Random(1))

@@ -54,7 +54,7 @@ def test_origins_have_the_form_that_browsers_send(url: str, origin: str | None) 
 def test_origins_in_settings_must_have_that_form() -> None:
     check_origins("jsonp_origins", ["http://10.0.0.1:5050", "https://m1.example"])
     for wrong in ("http://m1:5050/", "m1:5050", "http://M1", "*"):
-        with pytest.raises(ValueError, match="jsonp_origins must be like http://"):
+        with pytest.raises(ValueError, match="jsonp_origins must contain origins such as http://"):
             check_origins("jsonp_origins", [wrong])
 
 

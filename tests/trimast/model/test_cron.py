@@ -99,7 +99,10 @@ def test_the_newest_of_many_missed_times_is_found() -> None:
         (cron_of("5-1 * * * *"), "has an invalid minute"),
         (cron_of("* x * * *"), "has an invalid hour: write 0 to 23"),
         (cron_of("* * * * mo"), "has an invalid day-of-week: write 0 to 7, or sun to sat"),
-        (cron_of("0 0 30 2 *"), "has an invalid day-of-month: write 1 to 31, as far as the month"),
+        (
+            cron_of("0 0 30 2 *"),
+            "has an invalid day-of-month: write 1 to 31, depending on the month",
+        ),
         (cron_of("0 0 31 2,4 */2"), "has an invalid day-of-month"),
         (cron_of("0 0 */30 2 6#5"), "is never due"),
         (cron_of("@daily", "Europe/Atlantis"), "unknown time zone 'Europe/Atlantis'"),

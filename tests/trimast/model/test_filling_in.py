@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from trimast.model.command import CommandInfo
-from trimast.model.filling_in import substitute_item, has_placeholder
+from trimast.model.filling_in import has_placeholder, substitute_item
 from trimast.model.job import run_info, task_of
 from trimast.model.job_text import job_from_fields
 

@@ -27,8 +27,8 @@ def test_the_port_may_be_left_out() -> None:
         (str(TOKEN).replace("-a-", "-x-"), "looks like"),
         (str(TOKEN).partition("@")[0], "looks like"),
         (str(TOKEN).partition("@")[0] + "@", "names no master"),
-        (str(TOKEN).replace("@", "", 1)[:40] + "@h", "a part of the token is missing"),
-        (str(TOKEN)[:30] + "!" + str(TOKEN)[31:], "a part of the token is missing"),
+        (str(TOKEN).replace("@", "", 1)[:40] + "@h", "the token is incomplete"),
+        (str(TOKEN)[:30] + "!" + str(TOKEN)[31:], "the token is incomplete"),
     ],
 )
 def test_an_invalid_token_is_refused_with_the_reason(text: str, fault: str) -> None:

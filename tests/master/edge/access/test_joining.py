@@ -17,7 +17,7 @@ from master.registry.access.identities import CreateToken
 from master.registry.access.state import AccessState
 from master.registry.command import Command
 from tests.trimast.edge.access.certificates import NOW
-from trimast.edge.access.failed_attempts import AT_ONCE_MAX, EVERY_S
+from trimast.edge.access.failed_attempts import BURST_MAX, EVERY_S
 from trimast.edge.http_server import HttpServer, new_application
 from trimast.edge.tls.authority import new_key
 from trimast.edge.tls.enrolling import request_for
@@ -162,8 +162,8 @@ def test_an_address_that_fails_too_often_has_to_wait() -> None:
 
     async def story(post: Post) -> None:
         bad = good | {"secret": "00"}
-        answers = [(await post(JOIN_PATH, bad))[0] for _ in range(AT_ONCE_MAX + 1)]
-        assert answers == [403] * AT_ONCE_MAX + [429]
+        answers = [(await post(JOIN_PATH, bad))[0] for _ in range(BURST_MAX + 1)]
+        assert answers == [403] * BURST_MAX + [429]
         assert (await post(RENEW_PATH, good))[0] == 429
         master.now_s += EVERY_S
         assert (await post(JOIN_PATH, good))[0] == 200

@@ -4,8 +4,14 @@ import json
 from pathlib import Path
 from typing import Any
 
-from trimast.edge.access.access_log import AGAIN_S, AccessLog, note_read, note_refused, note_run
-from trimast.edge.access.failed_attempts import AT_ONCE_MAX
+from trimast.edge.access.access_log import (
+    REPEAT_INTERVAL_S,
+    AccessLog,
+    note_read,
+    note_refused,
+    note_run,
+)
+from trimast.edge.access.failed_attempts import BURST_MAX
 from trimast.edge.access.principal import acting_for, unrestricted
 
 
@@ -53,15 +59,15 @@ def test_following_an_output_is_one_entry(tmp_path: Path) -> None:
     log, clock = an_access_log(tmp_path)
     for _ in range(3):
         note_read("t1", owner="bob")
-        clock.now_s += AGAIN_S / 2
+        clock.now_s += REPEAT_INTERVAL_S / 2
     assert len(records(log)) == 2
 
 
 def test_a_client_cannot_push_out_entries_with_refused_requests(tmp_path: Path) -> None:
     log, clock = an_access_log(tmp_path)
-    for number in range(AT_ONCE_MAX + 5):
+    for number in range(BURST_MAX + 5):
         note_refused(f"cancel job {number}", "no")
     clock.now_s += 1
     note_refused("cancel job x", "no")
-    assert len(records(log)) == AT_ONCE_MAX + 1
+    assert len(records(log)) == BURST_MAX + 1
     assert records(log)[-1]["omitted"] == 5
