@@ -15,13 +15,14 @@ from trimast.edge.settings import settings_command
 from trimast.edge.visible_tokens import hide_tokens
 
 NEW_OBJECTS_MAX: Final = 10_000
-"""Between two garbage collections."""
+"""The number of new objects that triggers a garbage collection."""
 
 
 def run(config: AgentConfig) -> None:
     hide_tokens()
     set_up_logs(config.log_level, config.log_json)
-    # Objects of short tasks are gone before a collection looks at them, and code is never visited.
+    # Objects of short tasks are freed before a collection runs, and startup objects are never
+    # scanned.
     gc.freeze()
     gc.set_threshold(NEW_OBJECTS_MAX)
     sys.exit(asyncio.run(run_agent(config)))

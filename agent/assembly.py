@@ -1,4 +1,4 @@
-"""Puts an agent together and runs it until it is asked to stop."""
+"""Assembles an agent from its components and runs it until it is asked to stop."""
 
 import asyncio
 import signal
@@ -41,7 +41,7 @@ from agent.edge.stamps import RealStamps
 from agent.edge.usage_metrics import UsageMetrics
 from agent.edge.work_dir import WorkDir, WorkDirUnusable, open_work_dir
 from agent.effects import AgentEffect
-from agent.giving_up import one_by_one, tasks_of
+from agent.giving_up import split_suspect_order, tasks_of
 from agent.held.hosting import host_of_task, sandboxes_in_use
 from agent.journaling import records_of
 from trimast.edge.clock import monotonic_ms
@@ -66,7 +66,7 @@ KILLED_TWICE: Final = 130
 
 
 async def run_agent(config: AgentConfig) -> int:
-    """Returns the exit code once the agent has ended."""
+    """Run the agent until it stops, and return its exit code."""
     make_failed_asserts_fatal(asyncio.get_running_loop())
     try:
         work_dir = open_work_dir(config.work_dir)
@@ -75,7 +75,7 @@ async def run_agent(config: AgentConfig) -> int:
 
             await join_if_new(config, work_dir.journal)
         agent = RunningAgent(config, work_dir, after_failure=start_again)
-        # Before others learn that it is ready, and may ask it to stop.
+        # Install the handlers first: a stop signal may arrive as soon as the agent is ready.
         _stop_on_signals(agent)
         await agent.start()
     except (
@@ -95,15 +95,15 @@ async def run_agent(config: AgentConfig) -> int:
 
 
 class RunningAgent:
-    """An agent: its core, the sources of its events, and what performs its effects.
+    """An agent: its core, its event sources, and the components that perform its effects.
 
-    Raises CheckpointsUnusable, Reconfigured, OSError.
+    The constructor raises CheckpointsUnusable, Reconfigured or OSError.
 
     Args:
-        after_failure: called after an exception in the core, with the event that has caused it.
+        after_failure: Called after an exception in the core, with the event that caused it.
 
     Attributes:
-        ended: the exit code, once the agent is to end.
+        ended: Resolves to the exit code when the agent should exit.
     """
 
     def __init__(
@@ -256,7 +256,7 @@ class RunningAgent:
         return self._http.address
 
     async def start(self) -> None:
-        """Raises CannotListen, LauncherUnusable, OSError."""
+        """Start all components, or raise CannotListen, LauncherUnusable or OSError."""
         await self._gpus.begin()
         await self._http.start()
         if self._for_executors is not self._http:
@@ -271,7 +271,7 @@ class RunningAgent:
         for effect in self._first_effects:
             self._performer.perform(effect)
         self._containerizer.end_unknown()
-        self._keeping = [
+        self._background_tasks = [
             start_critical_task(self._disk_space.keep_looking()),
             start_critical_task(self._gpus.keep_checking()),
             start_critical_task(self._sandboxes.keep_collecting(held)),
@@ -281,9 +281,9 @@ class RunningAgent:
         if self._access.identity is not None:
             from trimast.edge.tls.renewing import keep_renewed  # See `agent_access.py`.
 
-            self._keeping.append(start_critical_task(keep_renewed(self._access.identity)))
+            self._background_tasks.append(start_critical_task(keep_renewed(self._access.identity)))
         if self._config.enforce_container_disk_quota or self._config.sandbox_bytes_max:
-            self._keeping.append(start_critical_task(self._disk.keep_watching()))
+            self._background_tasks.append(start_critical_task(self._disk.keep_watching()))
         log.info(
             "agent_started",
             agent_id=self._state.agent_id,
@@ -302,12 +302,15 @@ class RunningAgent:
         self._systemd.ready()
 
     def submit(self, event: ev.AgentEvent) -> None:
-        """Events are dropped once the agent closes: after a restart it continues from the disk."""
+        """Pass an event to the core, or drop it if the agent is closing.
+
+        Dropping is safe because a restarted agent recovers from its journal.
+        """
         if not self._is_closing:
             self._runner.submit(event)
 
     def end(self, exit_code: int) -> None:
-        """End at once, without waiting for tasks or reports."""
+        """Exit immediately, without waiting for tasks or reports."""
         if not self.ended.done():
             self.ended.set_result(exit_code)
 
@@ -317,8 +320,8 @@ class RunningAgent:
         self._loop_watch.stop()
         self._systemd.stop()
         self._runner.stop()
-        for keeping in self._keeping:
-            keeping.cancel()
+        for task in self._background_tasks:
+            task.cancel()
         await self._link.stop()
         stopping = self._state.stopping
         await self._containerizer.close(end=stopping is not None and stopping.end_tasks)
@@ -338,8 +341,10 @@ class RunningAgent:
     def _on_core_failed(self, event: ev.AgentEvent, error: Exception) -> None:
         may_start_again = self._failures.add(tasks_of(event, self._state))
         is_stopping = isinstance(event, ev.StopAsked) or self._state.stopping is not None
-        go_on = self._after_failure if may_start_again and not is_stopping else abort_after_failure
-        go_on(event, error)
+        handle_failure = (
+            self._after_failure if may_start_again and not is_stopping else abort_after_failure
+        )
+        handle_failure(event, error)
 
     def _on_link_event(self, event: LinkEvent) -> None:
         order = event.order if isinstance(event, ev.OrderReceived) else None
@@ -350,7 +355,7 @@ class RunningAgent:
             # The disk may have filled up since the last check.
             self._disk_space.look()
         if isinstance(event, ev.OrderReceived):
-            for part in one_by_one(event.order, self._failures.suspects):
+            for part in split_suspect_order(event.order, self._failures.suspects):
                 self.submit(replace(event, order=part))
         else:
             self.submit(event)
@@ -370,9 +375,9 @@ class RunningAgent:
 
 
 def _stop_on_signals(agent: RunningAgent) -> None:
-    """The first signal stops the agent in order, the second one at once.
+    """Install signal handlers: the first signal stops gracefully, the second immediately.
 
-    Tasks keep running, unless the signal is SIGUSR1: that ends them first, as in Mesos.
+    Tasks keep running unless the signal is SIGUSR1, which terminates them first, as in Mesos.
     """
     asked = False
 
@@ -391,6 +396,6 @@ def _stop_on_signals(agent: RunningAgent) -> None:
 
 
 def _endpoint(server: HttpServer) -> str:
-    """The address at which processes on this machine reach the server."""
+    """Return the address at which processes on this machine reach the server."""
     host = "127.0.0.1" if server.host in {"", "0.0.0.0", "::"} else server.host
     return f"{host}:{server.port}"

@@ -1,4 +1,4 @@
-"""Container ids for tools of Mesos. The directory of a task's run has the same name."""
+"""Container ids for Mesos tools. A task's run directory has the same name."""
 
 from zlib import crc32
 
@@ -8,12 +8,12 @@ _DIGITS_MAX = 20
 
 
 def container_id(key: TaskKey, fence: int) -> str:
-    """Unique in the cluster: tasks that were launched together have the same fence."""
+    """Return an id that is unique in the cluster, even among tasks that share a fence."""
     return f"{fence}-{crc32(f'{key.framework_id}/{key.task_id}'.encode()):08x}"
 
 
 def fence_of(name: str, key: TaskKey) -> int | None:
-    """The fence in a container id of this task, or in the name of a run directory; else None."""
+    """Return the fence in a container id or run directory name of this task, or None."""
     digits = name.partition("-")[0]
     if not (digits.isascii() and digits.isdecimal() and len(digits) <= _DIGITS_MAX):
         return None

@@ -1,4 +1,4 @@
-"""Notes whether the disk is nearly full. Then the agent accepts no new tasks; others go on."""
+"""Tracks whether the disk is nearly full, in which case the agent rejects new tasks."""
 
 from agent.effects import AgentEffect
 from agent.events import DiskSpaceChanged

@@ -16,7 +16,7 @@ from agent.events import (
 from agent.executors.ending import (
     on_executor_ended,
     on_executor_kill_due,
-    on_executor_silent,
+    on_subscription_timeout,
     shut_down,
     watch_idle_executors,
 )
@@ -63,7 +63,7 @@ def executor_at(
     | ev.ProcessVanished
     | ev.ProcessMissing,
 ) -> Executor | None:
-    """The executor that has this process; None if the process is a task's own."""
+    """Return the executor that owns this process, or None if it belongs to a task."""
     key = ExecutorKey(event.key.framework_id, ExecutorId(event.key.task_id))
     executor = state.executors.get(key)
     return executor if executor is not None and executor.fence == event.fence else None
@@ -84,7 +84,7 @@ class Agent:
         return effects
 
     def next_deadline_ms(self) -> int | None:
-        """When `DeadlinePassed` is due, in milliseconds of the clock that `handle` gets."""
+        """Return when `DeadlinePassed` is due, on the clock that `handle` receives."""
         return self.state.timers.next_ms()
 
     def _react(self, event: ev.AgentEvent, now_ms: int) -> list[AgentEffect]:
@@ -201,7 +201,7 @@ def _on_deadline_passed(state: AgentState, stamps: Stamps, now_ms: int) -> list[
                 effects += on_probe_due(state, state.tasks[timer.key], of, now_ms)
             case TimerKind.EXECUTOR_SILENT:
                 assert isinstance(timer.key, ExecutorKey)
-                effects += on_executor_silent(state.executors[timer.key], now_ms)
+                effects += on_subscription_timeout(state.executors[timer.key], now_ms)
             case TimerKind.EXECUTOR_KILL:
                 assert isinstance(timer.key, ExecutorKey)
                 effects += on_executor_kill_due(state.executors[timer.key])

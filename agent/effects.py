@@ -1,4 +1,4 @@
-"""Effects: what the agent's core orders its edge to do."""
+"""Effects: the actions that the agent's core requests from its I/O layer."""
 
 from agent.checkpoints.records import Record
 from agent.executor_messages import ExecutorMessage
@@ -16,10 +16,10 @@ from trimast.model.volume import VolumeRecord
 
 
 class OpenLink(Value):
-    """Find the leader and connect to it. Retry until there is a link.
+    """Find the leader and connect to it, retrying until a link is open.
 
     Attributes:
-        epoch_min: masters that lead an earlier epoch were replaced.
+        epoch_min: The lowest acceptable epoch. Leaders of earlier epochs are deposed.
     """
 
     epoch_min: int
@@ -31,20 +31,20 @@ class CloseLink(Value):
 
 
 class WriteRecords(Value):
-    """Append them to the journal in order. `RecordsWritten` follows once they are on disk."""
+    """Append records to the journal in order. `RecordsWritten` follows once they are on disk."""
 
     batch_id: int
     records: tuple[Record, ...]
 
 
 class StartProcess(Value):
-    """Ordered at most once for a key and fence, ever.
+    """Start a process. This is emitted at most once for each key and fence.
 
     Attributes:
-        group: tasks with the same group and fence share a directory.
-        predecessor: start it as soon as that task has succeeded, with that fence; None: at once.
-        gpus: numbers of those that are its own.
-        is_executor: then its tasks may get further GPUs later.
+        group: Tasks with the same group and fence share a directory.
+        predecessor: The launch that must succeed first, or None to start immediately.
+        gpus: The indexes of the GPUs assigned to the process.
+        is_executor: True for an executor, whose tasks may get more GPUs later.
     """
 
     agent_id: AgentId
@@ -74,10 +74,10 @@ class FindProcess(Value):
 
 
 class TerminateProcess(Value):
-    """Send SIGTERM to all its processes.
+    """Send SIGTERM to all processes of a task.
 
     Attributes:
-        by_order: a framework has killed it; False if the agent stops.
+        by_order: True if a framework killed the task, False if the agent is stopping.
     """
 
     key: TaskKey
@@ -86,14 +86,14 @@ class TerminateProcess(Value):
 
 
 class KillProcess(Value):
-    """Send SIGKILL to all its processes."""
+    """Send SIGKILL to all processes of a task."""
 
     key: TaskKey
     fence: int
 
 
 class PauseProcess(Value):
-    """Pause or resume all its processes. `ProcessPaused` follows."""
+    """Pause or resume all processes of a task. `ProcessPaused` follows."""
 
     key: TaskKey
     fence: int
@@ -110,14 +110,14 @@ class ResizeProcess(Value):
 
 
 class CancelStart(Value):
-    """Do not start it after all. `StartFailed` follows, unless it has started already."""
+    """Cancel a pending start. `StartFailed` follows unless the process has already started."""
 
     key: TaskKey
     fence: int
 
 
 class ReleaseSandbox(Value):
-    """The masters know the end of the task, so its files may be removed when they are old."""
+    """Allow garbage collection of a sandbox, because the masters know that its task finished."""
 
     key: TaskKey
     fence: int
@@ -129,7 +129,7 @@ class EndAgent(Value):
 
 
 class KeepAccessRules(Value):
-    """Apply them to the HTTP port, and keep them for a restart."""
+    """Apply access rules to the HTTP server, and persist them across restarts."""
 
     rules: AccessRules
 
@@ -144,8 +144,8 @@ class LinkVolumes(Value):
     """Link volumes into the sandbox of an executor. `VolumesLinked` follows.
 
     Attributes:
-        key, fence: of the task that uses the volumes.
-        volumes: each with the role that it is reserved for.
+        key, fence: Identify the task that uses the volumes.
+        volumes: Pairs of the reservation's role and the volume name.
     """
 
     agent_id: AgentId
@@ -168,11 +168,11 @@ class CloseExecutorStream(Value):
 
 
 class RunProbe(Value):
-    """`ProbeEnded` follows, at the latest after the timeout.
+    """Run a check once. `ProbeEnded` follows, at the latest after the timeout.
 
     Attributes:
-        environment, user, group: for a command.
-        address: of the task; "" if it has that of the machine.
+        environment, user, group: The context in which a command check runs.
+        address: The task's IP address, or "" if it uses the host's.
     """
 
     agent_id: AgentId

@@ -38,11 +38,11 @@ class PauseTasks(Value):
 
 
 class UnreadableOrder(Value):
-    """An order that this version cannot read, or cannot read completely.
+    """An order that this version cannot decode, in whole or in part.
 
     Attributes:
-        faults: one for each part that is left out.
-        rest: None if nothing is left.
+        faults: An error message for each part that was skipped.
+        rest: The decodable remainder, or None if there is none.
     """
 
     faults: tuple[str, ...]
@@ -79,18 +79,18 @@ class RecordsWritten(Value):
 
 
 class StopReason(StrEnum):
-    """Why a process was first asked to end. The launcher keeps it with the process."""
+    """The reason why a process was first asked to terminate. The launcher stores it."""
 
     BY_ORDER = "by_order"
     AGENT_STOPS = "to_stop"
 
 
 class ProcessStarted(Value):
-    """The process runs. After a restart of the agent, it was found again.
+    """The process is running: it just started, or was found again after an agent restart.
 
     Attributes:
-        asked: set if it was asked to end before the restart.
-        address: of its own; "" if it has none.
+        asked: Set if the process was asked to terminate before the restart.
+        address: The task's own IP address, or "" if it has none.
     """
 
     key: TaskKey
@@ -102,7 +102,7 @@ class ProcessStarted(Value):
 
 
 class ProcessPaused(Value):
-    """All its processes are paused; or, if not `paused`, were resumed."""
+    """All processes of a task were paused, or resumed if `paused` is False."""
 
     key: TaskKey
     fence: int
@@ -110,11 +110,10 @@ class ProcessPaused(Value):
 
 
 class StartFailed(Value):
-    """The process could not start. There will be no other event about it.
+    """The process could not start. No other event about it follows.
 
     Attributes:
-        is_revoked: nothing is wrong with it: it was to start behind another task, which has not
-            succeeded; or it was cancelled in time.
+        is_revoked: True if the start was cancelled or the task's predecessor did not succeed.
     """
 
     key: TaskKey
@@ -124,11 +123,11 @@ class StartFailed(Value):
 
 
 class MemoryExceeded(Value):
-    """In bytes.
+    """The memory statistics of a task that exceeded its limit, in bytes.
 
     Attributes:
-        limit: None if it was removed since.
-        usage: by the other processes when the first one had ended.
+        limit: None if the limit has since been removed.
+        usage: The usage of the remaining processes when the main process exited.
     """
 
     limit: int | None
@@ -137,10 +136,10 @@ class MemoryExceeded(Value):
 
 
 class ProcessExited(Value):
-    """All processes of the task have ended. Either `exit_code` or `signal` is set.
+    """All processes of the task have exited. Either `exit_code` or `signal` is set.
 
     Attributes:
-        memory: set if the kernel has killed one of them for exceeding the memory limit.
+        memory: Set if the kernel killed a process for exceeding the memory limit.
     """
 
     key: TaskKey
@@ -159,7 +158,7 @@ class VanishReason(StrEnum):
 
 
 class ProcessVanished(Value):
-    """The process has ended, and its exit status is unknown."""
+    """The process has exited, and its exit status is unknown."""
 
     key: TaskKey
     fence: int
@@ -174,7 +173,7 @@ class ProcessMissing(Value):
 
 
 class DiskExceeded(Value):
-    """The sandbox of a task is larger than the disk that it asked for."""
+    """The sandbox of a task exceeds the disk space that the task requested."""
 
     key: TaskKey
     fence: int
@@ -182,20 +181,21 @@ class DiskExceeded(Value):
 
 
 class DiskSpaceChanged(Value):
-    """The disk of the work directory has too little space for new tasks, or enough again.
+    """The work directory's disk has become too full for new tasks, or has recovered.
 
     Attributes:
-        shortage: free and required space, for people; "" if there is enough.
+        shortage: A description of the free and required space, or "" if there is enough.
     """
 
     shortage: str
 
 
 class GpusChecked(Value):
-    """
+    """A GPU health check has completed.
+
     Attributes:
-        broken: all that must not get a new task now.
-        places: by number, as far as known: see `isolation/gpu_neighbours.py`.
+        broken: The GPUs that must not get new tasks.
+        places: The known topology path of each GPU; see `isolation/gpu_neighbours.py`.
     """
 
     broken: tuple[BrokenGpu, ...]
@@ -212,7 +212,7 @@ class VolumesLinked(Value):
     """The volumes of a task were linked into the sandbox of its executor.
 
     Attributes:
-        why_not: the reason if that has failed; else "".
+        why_not: The error message if linking failed, otherwise "".
     """
 
     key: TaskKey
@@ -224,7 +224,7 @@ class StopAsked(Value):
     """An operator has asked the agent to stop.
 
     Attributes:
-        end_tasks: end all tasks first; otherwise they keep running until the agent restarts.
+        end_tasks: True to terminate all tasks first; otherwise they keep running.
     """
 
     end_tasks: bool = False
@@ -235,10 +235,11 @@ class DeadlinePassed(Value):
 
 
 class ExecutorSubscribed(Value):
-    """
+    """An executor has opened its event stream.
+
     Attributes:
-        tasks: those that it has not reported about, or without an acknowledgement.
-        statuses: those that it has sent without getting an acknowledgement.
+        tasks: The tasks for which the executor has no acknowledged status.
+        statuses: The statuses that it has sent but that were not acknowledged.
     """
 
     key: ExecutorKey
@@ -258,17 +259,18 @@ class ExecutorReported(Value):
 
 
 class ExecutorMessageReceived(Value):
-    """Data for its framework."""
+    """An executor has sent a message for its framework."""
 
     key: ExecutorKey
     data: bytes
 
 
 class ProbeEnded(Value):
-    """
+    """A check has completed.
+
     Attributes:
-        number: as in `RunProbe`.
-        detail: why it is not healthy, for people.
+        number: The number from `RunProbe`.
+        detail: A description of why the task is unhealthy.
     """
 
     key: TaskKey

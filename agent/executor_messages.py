@@ -13,10 +13,11 @@ from trimast.model.task_lifecycle import TaskState
 
 @dataclass(frozen=True, slots=True)
 class ExecutorStatus:
-    """
+    """A task status that an executor reports.
+
     Attributes:
-        uuid: 16 bytes, chosen by the executor. A repeated status has the same.
-        ip_address: of the task, if the executor has given it one.
+        uuid: 16 bytes chosen by the executor. A resent status has the same uuid.
+        ip_address: The task's IP address, if the executor assigned one.
     """
 
     task_id: TaskId
@@ -38,7 +39,7 @@ class Subscribed:
     """The first message of a stream.
 
     Attributes:
-        fence: of the executor, for its container id.
+        fence: The executor's fence, from which its container id is derived.
     """
 
     framework_id: FrameworkId
@@ -53,16 +54,17 @@ class Launch:
 
 @dataclass(frozen=True, slots=True)
 class LaunchGroup:
-    """The executor must start all of them or none."""
+    """A group of tasks, of which the executor must start all or none."""
 
     tasks: tuple[TaskInfo, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class EndTask:
-    """
+    """A request to kill a task.
+
     Attributes:
-        grace_ms: None for the task's own.
+        grace_ms: The grace period, or None to use the task's own.
     """
 
     task_id: TaskId
@@ -82,7 +84,7 @@ class FrameworkMessage:
 
 @dataclass(frozen=True, slots=True)
 class Shutdown:
-    """The executor must end its tasks, then exit."""
+    """A request that the executor kill its tasks and then exit."""
 
 
 ExecutorMessage = (

@@ -1,9 +1,9 @@
-"""Gives up tasks at which the agent itself has failed.
+"""Abandons tasks that crash the agent.
 
-An exception in the core is a bug, and leaves its state inconsistent. So the agent starts again from
-its journal. But the master then repeats its order, and the agent would fail at it for ever. So it
-notes which task it was working on, and after the restart it ends this one, and no other. If the
-order was about several tasks, the agent first handles them one by one to find the task.
+An exception in the core is a bug and leaves the state inconsistent, so the agent restarts from its
+journal. The master then resends its order, which would cause a crash loop. The agent therefore
+records which task it was handling and fails only that task after the restart. If the order covered
+several tasks, the agent first handles them one at a time to find the culprit.
 """
 
 from collections.abc import Collection, Iterable
@@ -20,13 +20,13 @@ from trimast.model.ids import LaunchId, TaskKey
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 
-WHY: Final = (
+CRASH_MESSAGE: Final = (
     "refused: the agent has failed at this task because of a bug: see core_failed in its log"
 )
 
 
 def tasks_of(event: ev.AgentEvent, state: AgentState) -> list[LaunchId]:
-    """The tasks that an event is about; empty if it is about none, or about an executor."""
+    """Return the tasks that an event concerns, excluding executors."""
     match event:
         case ev.OrderReceived():
             return _tasks_of_order(event.order, state)
@@ -45,8 +45,8 @@ def tasks_of(event: ev.AgentEvent, state: AgentState) -> list[LaunchId]:
             return []
 
 
-def one_by_one(order: ev.Order, suspects: Collection[TaskKey]) -> list[ev.Order]:
-    """Splits an order if it is about a task that was in an order at which the core has failed."""
+def split_suspect_order(order: ev.Order, suspects: Collection[TaskKey]) -> list[ev.Order]:
+    """Split an order into one per task if any of its tasks is suspected of causing a crash."""
     match order:
         case ev.RunTasks() if any(run.key in suspects for run in order.tasks):
             return [ev.RunTasks((run,)) for run in order.tasks]
@@ -61,14 +61,14 @@ def one_by_one(order: ev.Order, suspects: Collection[TaskKey]) -> list[ev.Order]
 def give_up(
     state: AgentState, failed: Iterable[LaunchId], first_effects: list[AgentEffect], stamps: Stamps
 ) -> list[AgentEffect]:
-    """Called after a restart.
+    """Fail the tasks that crashed the agent before its restart.
 
     Args:
-        first_effects: of `recover`.
+        first_effects: The effects returned by `recover`.
 
     Returns:
-        The same effects, but without those that find the processes of these tasks again. The agent
-        ends all processes that it does not ask for.
+        These effects, without the ones that would find the failed tasks' processes. The agent kills
+            every process that it does not look for.
     """
     if state.agent_id is None:
         return first_effects
@@ -78,15 +78,15 @@ def give_up(
         if state.ended.get(key, 0) >= fence:
             continue
         if key not in state.tasks:
-            # The agent has failed before it had recorded the task. Not done by `on_run_tasks`,
-            # which may be what fails.
+            # The agent crashed before it recorded the task. Avoid `on_run_tasks`, which may be the
+            # cause.
             state.tasks[key] = Task(key, fence, Phase.ACCEPTED)
             ends.append(write(state, [TaskAccepted(key, fence)]))
         task = state.tasks[key]
         if task.fence == fence and task.is_live and task.metadata.executor_id is None:
             given_up.add((key, fence))
             reason = StatusReason.TASK_INVALID
-            ends += end_by_agent(state, stamps, task, TaskState.ERROR, reason, WHY)
+            ends += end_by_agent(state, stamps, task, TaskState.ERROR, reason, CRASH_MESSAGE)
     others = [
         effect
         for effect in first_effects

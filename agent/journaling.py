@@ -11,9 +11,10 @@ from agent.state import AgentState, Consequence
 def write(
     state: AgentState, records: Iterable[Record], consequences: Iterable[Consequence] = ()
 ) -> WriteRecords:
-    """
+    """Return the effect that writes these records, preceded by any deferred records.
+
     Args:
-        consequences: returned by `written` once these records, and all earlier ones, are on disk.
+        consequences: Released once these records and all earlier ones are on disk.
     """
     deferred, state.deferred = state.deferred, []
     state.batch_id += 1
@@ -22,7 +23,7 @@ def write(
 
 
 def written(state: AgentState, batch_id: int) -> list[Consequence]:
-    """The consequences of all batches up to `batch_id`, in order."""
+    """Remove and return the consequences of all batches up to `batch_id`, in order."""
     consequences: list[Consequence] = []
     while state.unwritten and state.unwritten[0][0] <= batch_id:
         consequences += state.unwritten.popleft()[1]
@@ -30,7 +31,11 @@ def written(state: AgentState, batch_id: int) -> list[Consequence]:
 
 
 def records_of(state: AgentState) -> list[rec.Record]:
-    """Includes state that is not on disk yet. Its records may follow again, which is harmless."""
+    """Return the records that reproduce the state, for compaction.
+
+    They include state that is not on disk yet. Its records may be appended again, which is
+    harmless.
+    """
     records: list[rec.Record] = []
     if state.agent_id is not None:
         records.append(rec.AgentRegistered(state.agent_id))

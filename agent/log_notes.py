@@ -22,10 +22,10 @@ class OrderRefusal(StrEnum):
 
 
 class RefuseOrder(Value):
-    """Log that an order of a master was not executed.
+    """Log that an order from a master was not executed.
 
     Attributes:
-        detail: more about the reason, for people.
+        detail: A human-readable addition to the reason.
     """
 
     reason: OrderRefusal
@@ -39,7 +39,7 @@ class NoteAdmitted(Value):
     """Log that a master has registered the agent.
 
     Attributes:
-        distrusted: what the agent claims that it is not trusted with.
+        distrusted: The agent's claims that the master does not trust.
     """
 
     agent_id: AgentId

@@ -52,7 +52,7 @@ def on_order_received(
         state.epoch_seen = event.epoch
         effects.append(write(state, [EpochSeen(event.epoch)], [EpochWritten(event.epoch)]))
     if event.epoch == state.epoch_written and not state.held_orders:
-        return effects + _obey(state, event, stamps, now_ms)
+        return effects + _execute(state, event, stamps, now_ms)
     if len(state.held_orders) >= state.rules.held_orders_max:
         return effects + close_link(state, "too many orders arrived while the disk was busy")
     state.held_orders.append(event)
@@ -65,11 +65,11 @@ def on_epoch_written(
     state.epoch_written = max(state.epoch_written, written.epoch)
     effects: list[fx.AgentEffect] = []
     while state.held_orders and state.held_orders[0].epoch <= state.epoch_written:
-        effects += _obey(state, state.held_orders.popleft(), stamps, now_ms)
+        effects += _execute(state, state.held_orders.popleft(), stamps, now_ms)
     return effects
 
 
-def _obey(
+def _execute(
     state: AgentState, event: ev.OrderReceived, stamps: Stamps, now_ms: int
 ) -> list[fx.AgentEffect]:
     link = state.link
@@ -84,7 +84,7 @@ def _obey(
         case TurnedAway() as order:
             return _on_rejected(state, order, stamps, now_ms)
         case ev.UnreadableOrder() as order:
-            return _obey_rest(state, event, order, stamps, now_ms)
+            return _execute_remainder(state, event, order, stamps, now_ms)
         case ReportsTaken() as order:
             return on_reports_acknowledged(state, order)
         case ev.RunTasks() | ev.KillTasks() | ev.PauseTasks() if not is_registered:
@@ -112,20 +112,23 @@ def _obey(
             assert_never(event.order)
 
 
-def _obey_rest(
+def _execute_remainder(
     state: AgentState,
     event: ev.OrderReceived,
     order: ev.UnreadableOrder,
     stamps: Stamps,
     now_ms: int,
 ) -> list[fx.AgentEffect]:
-    """A master repeats its orders to an agent that reconnects. So the link stays open."""
+    """Execute the decodable part of an order, and log the errors.
+
+    The link stays open, because the master would resend the order after a reconnect.
+    """
     refusals: list[fx.AgentEffect] = [
-        RefuseOrder(OrderRefusal.UNREADABLE, event.epoch, detail=fault) for fault in order.faults
+        RefuseOrder(OrderRefusal.UNREADABLE, event.epoch, detail=error) for error in order.faults
     ]
     if order.rest is None:
         return refusals
-    return refusals + _obey(state, replace(event, order=order.rest), stamps, now_ms)
+    return refusals + _execute(state, replace(event, order=order.rest), stamps, now_ms)
 
 
 def _on_rejected(

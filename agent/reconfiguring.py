@@ -10,7 +10,7 @@ from trimast.model.resources_text import resources_from_text
 
 
 class Reconfiguration(StrEnum):
-    """Which changes are allowed while tasks run. Without tasks, all are."""
+    """The changes that are allowed while tasks run. Without tasks, any change is allowed."""
 
     EQUAL = "equal"
     ADDITIVE = "additive"
@@ -18,22 +18,22 @@ class Reconfiguration(StrEnum):
 
 
 def forbidden_changes(state: AgentState, allowed: Reconfiguration) -> str:
-    """A description of the changes that are not allowed; "" if there are none."""
+    """Return a description of the changes that are not allowed, or "" if there are none."""
     before, now = state.described, _description(state)
     has_tasks = any(task.is_live for task in state.tasks.values())
     if before is None or before == now or not has_tasks or allowed is Reconfiguration.ANY:
         return ""
-    faults: list[str] = []
+    errors: list[str] = []
     had, has = resources_from_text(before.resources), state.info.resources
     is_less = not has.covers(had)
     if is_less or (allowed is Reconfiguration.EQUAL and has != had):
-        faults.append(f"resources were {before.resources} and are now {now.resources}")
+        errors.append(f"resources were {before.resources} and are now {now.resources}")
     old, new = set(before.attributes), set(now.attributes)
     gone, added = sorted(old - new), sorted(new - old)
-    faults += [f"attribute {name}:{text} was removed" for name, text in gone]
+    errors += [f"attribute {name}:{text} was removed" for name, text in gone]
     if allowed is Reconfiguration.EQUAL:
-        faults += [f"attribute {name}:{text} is new" for name, text in added]
-    return "; ".join(faults)
+        errors += [f"attribute {name}:{text} is new" for name, text in added]
+    return "; ".join(errors)
 
 
 def describe(state: AgentState) -> list[AgentEffect]:

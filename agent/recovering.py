@@ -21,28 +21,29 @@ from trimast.model.ids import ExecutorId, ExecutorKey, TaskKey
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 
-_Begun = dict[tuple[TaskKey, int], rec.ProcessSpawned]
+_Spawned = dict[tuple[TaskKey, int], rec.ProcessSpawned]
 
 
 def recover(
     records: Iterable[rec.Record], rules: AgentRules, info: AgentInfo
 ) -> tuple[AgentState, list[AgentEffect]]:
-    """
+    """Replay the journal.
+
     Returns:
-        The restored state, and the first effects: find the tasks that ran, and the leader.
+        The restored state, and the initial effects, which find running tasks and the leader.
     """
     state = AgentState(rules, info)
-    begun: _Begun = {}
+    spawned: _Spawned = {}
     for record in records:
-        _replay(state, record, begun)
+        _replay(state, record, spawned)
     state.epoch_written = state.epoch_seen
 
     for task in state.tasks.values():
         if task.is_live and task.metadata.ends_with_agent:
-            # Its framework does not checkpoint, so the task ends with the agent.
+            # Its framework does not checkpoint, so the task terminates with the agent.
             task.kill = Kill(due_ms=0, by_order=False)
     effects: list[AgentEffect] = [
-        _find_executor(state, executor, begun.get((executor.key.process_key, executor.fence)))
+        _find_executor(state, executor, spawned.get((executor.key.process_key, executor.fence)))
         for executor in state.executors.values()
     ]
     for task in state.tasks.values():
@@ -54,9 +55,9 @@ def recover(
         if executor_id is not None and (task.key.framework_id, executor_id) in state.executors:
             _rejoin(state, task, executor_id)
         else:
-            # A task that was refused may have no executor. It is then found not to have run.
+            # A rejected task may have no executor. The lookup then shows that it never ran.
             task.metadata = replace(task.metadata, executor_id=None)
-            effects.append(_find(state, task, begun.get((task.key, task.fence))))
+            effects.append(_find(state, task, spawned.get((task.key, task.fence))))
     return state, [*effects, OpenLink(epoch_min=state.epoch_seen)]
 
 
@@ -68,8 +69,8 @@ def _find(state: AgentState, task: Task, process: rec.ProcessSpawned | None) -> 
     task.pid, task.start_ticks, task.boot_id = process.pid, process.start_ticks, process.boot_id
     # Its process was recorded together with the report that it runs.
     task.state = TaskState.RUNNING
-    place = (process.pid, process.start_ticks, process.boot_id)
-    return FindProcess(state.agent_id, task.key, task.fence, *place)
+    identity = (process.pid, process.start_ticks, process.boot_id)
+    return FindProcess(state.agent_id, task.key, task.fence, *identity)
 
 
 def _find_executor(
@@ -81,21 +82,21 @@ def _find_executor(
         executor.ending = Kill(due_ms=0, by_order=False)
     if process is None:
         return FindProcess(state.agent_id, executor.key.process_key, executor.fence)
-    place = (process.pid, process.start_ticks, process.boot_id)
-    executor.pid, executor.start_ticks, executor.boot_id = place
-    return FindProcess(state.agent_id, executor.key.process_key, executor.fence, *place)
+    identity = (process.pid, process.start_ticks, process.boot_id)
+    executor.pid, executor.start_ticks, executor.boot_id = identity
+    return FindProcess(state.agent_id, executor.key.process_key, executor.fence, *identity)
 
 
 def _rejoin(state: AgentState, task: Task, executor_id: ExecutorId) -> None:
-    """Its state is known once its executor has subscribed again."""
+    """Attach a task to its executor. Its state is unknown until the executor resubscribes."""
     task.phase = Phase.RECOVERING
     if task.stream.made and task.state is TaskState.STAGING:
         task.state = TaskState.RUNNING  # It was reported, and the report was acknowledged.
     state.executors[ExecutorKey(task.key.framework_id, executor_id)].tasks[task.key] = None
 
 
-def _replay(state: AgentState, record: rec.Record, begun: _Begun) -> None:
-    """Idempotent, because a compacted journal may repeat records."""
+def _replay(state: AgentState, record: rec.Record, spawned: _Spawned) -> None:
+    """Apply a record idempotently, because a compacted journal may repeat records."""
     match record:
         case rec.AgentRegistered():
             state.agent_id = record.agent_id
@@ -108,7 +109,7 @@ def _replay(state: AgentState, record: rec.Record, begun: _Begun) -> None:
         case rec.TaskAccepted():
             _replay_accepted(state, record)
         case rec.ProcessSpawned():
-            begun[record.key, record.fence] = record
+            spawned[record.key, record.fence] = record
         case rec.ExecutorAccepted():
             _replay_executor(state, record)
         case rec.ExecutorEnded():

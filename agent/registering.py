@@ -1,4 +1,4 @@
-"""Registers the agent with the leading master, and closes the link if that stays silent."""
+"""Registers the agent with the leader, and closes the link if the leader is unresponsive."""
 
 from agent import effects as fx
 from agent.checkpoints.records import AgentRegistered
@@ -36,7 +36,7 @@ def on_link_opened(state: AgentState, event: LinkOpened, now_ms: int) -> list[fx
 def on_link_closed(state: AgentState, event: LinkClosed) -> list[fx.AgentEffect]:
     if state.link is None or state.link.link_id != event.link_id:
         return []  # The agent itself has closed it.
-    return _without_link(state)
+    return _reconnect(state)
 
 
 def on_welcome(state: AgentState, order: Welcome, epoch: int, now_ms: int) -> list[fx.AgentEffect]:
@@ -61,27 +61,30 @@ def on_welcome(state: AgentState, order: Welcome, epoch: int, now_ms: int) -> li
 
 
 def on_id_written(state: AgentState, written: IdWritten) -> list[fx.AgentEffect]:
-    """Only now may the master send tasks."""
+    """Send the inventory now that the agent id is on disk. The master may then send tasks."""
     if state.link is None or state.link.link_id != written.link_id:
         return []
     return [agent_link.Inventory(written.link_id, inventory(state))]
 
 
 def on_silence_due(state: AgentState, now_ms: int) -> list[fx.AgentEffect]:
-    """The timer is not set again with every message, so it may be due too early."""
+    """Close the link if the master is unresponsive.
+
+    The timer is not reset for every message, so it may fire early.
+    """
     link = state.link
     if link is None:
         return []
-    silent_ms = now_ms - link.last_message_ms
-    if silent_ms < link.silence_max_ms:
+    idle_ms = now_ms - link.last_message_ms
+    if idle_ms < link.silence_max_ms:
         state.timers.set(Timer(TimerKind.SILENCE), link.last_message_ms + link.silence_max_ms)
         return []
-    return close_link(state, f"the master has been silent for {silent_ms} ms")
+    return close_link(state, f"the master has been silent for {idle_ms} ms")
 
 
 def close_link(state: AgentState, why: str) -> list[fx.AgentEffect]:
     assert state.link is not None
-    return [fx.CloseLink(state.link.link_id, why), *_without_link(state)]
+    return [fx.CloseLink(state.link.link_id, why), *_reconnect(state)]
 
 
 def inventory(state: AgentState) -> tuple[HeldTask, ...]:
@@ -91,7 +94,7 @@ def inventory(state: AgentState) -> tuple[HeldTask, ...]:
     )
 
 
-def _without_link(state: AgentState) -> list[fx.AgentEffect]:
+def _reconnect(state: AgentState) -> list[fx.AgentEffect]:
     state.link = None
     state.held_orders.clear()
     state.timers.cancel(Timer(TimerKind.SILENCE))

@@ -24,10 +24,10 @@ class Stamps(Protocol):
     """Sources of time and randomness. Tests and simulations replace them."""
 
     def report_uuid(self) -> bytes:
-        """16 bytes, unique for each report."""
+        """Return 16 bytes that are unique to one report."""
 
     def token(self) -> str:
-        """A secret for an executor."""
+        """Return a new secret for an executor."""
 
     def wall_ms(self) -> int: ...
 
@@ -49,16 +49,17 @@ class AgentRules(Value):
     task_users: TaskUsers = EVERY_USER
     gpus: tuple[str, ...] = ()
     has_gpus: bool = False
-    """The machine has some, though they may be those of other agents."""
+    """True if the machine has GPUs, even if they belong to other agents."""
     can_bridge: bool = False
 
 
 @dataclass(slots=True)
 class Link:
-    """
+    """The connection to the leader.
+
     Attributes:
-        last_message_ms: when the last message of the master arrived.
-        master_id: set once the master has registered the agent.
+        last_message_ms: When the last message from the master arrived.
+        master_id: Set once the master has registered the agent.
     """
 
     link_id: LinkId
@@ -69,10 +70,11 @@ class Link:
 
 @dataclass(slots=True)
 class Stopping:
-    """
+    """The progress of a graceful shutdown.
+
     Attributes:
-        end_tasks: end all tasks, too.
-        flush_until_ms: how long to wait for acknowledgements; set once no task runs any more.
+        end_tasks: True to terminate all tasks as well.
+        flush_until_ms: The deadline for acknowledgements, set once no task is running.
     """
 
     exit_code: int
@@ -88,9 +90,10 @@ class EpochWritten(Value):
 
 
 class IdWritten(Value):
-    """
+    """The agent id is on disk.
+
     Attributes:
-        link_id: of the master that has given the id, and waits for the inventory.
+        link_id: The link to the master that assigned the id and is waiting for the inventory.
     """
 
     link_id: LinkId
@@ -118,10 +121,10 @@ Consequence = EpochWritten | IdWritten | StartAllowed | ReportsWritten | Executo
 
 @dataclass(slots=True)
 class HeldReports:
-    """Reports about one task that a busy agent has not written yet; see `report_batching.py`.
+    """Reports about one task that a busy agent has not written yet; see `batching.py`.
 
     Attributes:
-        rounds: how often held reports were written since the first of these.
+        rounds: The number of write rounds since the first of these reports was held.
     """
 
     records: list[Record] = field(default_factory=list)
@@ -131,29 +134,29 @@ class HeldReports:
 
 @dataclass(slots=True)
 class AgentState:
-    """
+    """The complete state of the agent's core.
+
     Attributes:
-        described: the recorded resources and attributes.
-        epoch_seen, epoch_written: the highest epoch in a master's message, and that on disk.
-        held_orders: orders whose epoch is not on disk yet.
-        tasks: live tasks, and ended ones until their last report is acknowledged; oldest first.
-        executors: from their first task until their process is gone.
-        frameworks: descriptions of those whose tasks came since the agent started; newest last.
-        disk_shortage: why new tasks are rejected; "" if the disk has enough space.
-        broken_gpus: those that get no new task.
-        gpu_places: where each GPU is in the machine, as far as known.
-        endpoint: `ip:port` at which executors reach the agent; "" until it listens.
-        address: at which other machines reach this one; "" if unknown.
-        broken_groups: groups with a failed or killed task, whose other tasks must end.
-        by_uuid: the task of each unacknowledged report.
-        ended: forgotten tasks, with the fence of each; bounded, oldest first.
-        completed: some of the same tasks with more details, for operators. A compacted journal does
-            not contain them.
-        unwritten: batches of records that are not on disk yet, oldest first.
-        held_reports: reports by task that a busy agent writes a little later.
-        holds_an_end: whether one of these is the end of a task.
-        ends_written_ms: when such ones were written last.
-        deferred: records that nothing waits for; they are written with the next batch.
+        described: The recorded resources and attributes.
+        epoch_seen, epoch_written: The highest epoch received, and the highest epoch on disk.
+        held_orders: Orders whose epoch is not on disk yet.
+        tasks: Live tasks, and finished tasks with unacknowledged reports, oldest first.
+        executors: Each executor, from its first task until its process exits.
+        frameworks: The frameworks that sent tasks since the agent started, newest last.
+        disk_shortage: Why new tasks are rejected, or "" if the disk has enough space.
+        broken_gpus: The GPUs that get no new tasks.
+        gpu_places: The topology path of each GPU, where known.
+        endpoint: The `ip:port` at which executors reach the agent, or "" until it listens.
+        address: The address at which other machines reach this one, or "" if unknown.
+        broken_groups: Groups with a failed or killed task, whose other tasks must be killed.
+        by_uuid: The task of each unacknowledged report.
+        ended: A bounded mapping from forgotten tasks to their fences, oldest first.
+        completed: Details of recently finished tasks, for operators. Compaction drops them.
+        unwritten: Batches of records that are not on disk yet, oldest first.
+        held_reports: The reports that a busy agent writes after a short delay, by task.
+        holds_terminal_report: True if a held report is terminal.
+        terminal_written_ms: When held terminal reports were last written.
+        deferred: Records that nothing waits for. They are written with the next batch.
     """
 
     rules: AgentRules
@@ -179,8 +182,8 @@ class AgentState:
     unwritten: deque[tuple[int, tuple[Consequence, ...]]] = field(default_factory=deque)
     batch_id: int = 0
     held_reports: dict[TaskKey, HeldReports] = field(default_factory=dict)
-    holds_an_end: bool = False
-    ends_written_ms: int = -1_000_000
+    holds_terminal_report: bool = False
+    terminal_written_ms: int = -1_000_000
     deferred: list[Record] = field(default_factory=list)
     timers: Timers = field(default_factory=Timers)
     stopping: Stopping | None = None

@@ -1,4 +1,4 @@
-"""Stops the agent: ends its tasks if asked to, sends their last reports, then exits."""
+"""Stops the agent: terminates its tasks if asked to, sends their last reports, and exits."""
 
 from agent.effects import AgentEffect, EndAgent
 from agent.events import StopAsked
@@ -10,7 +10,7 @@ from agent.tasks.killing import end_task, revoke
 from agent.timers import Timer, TimerKind
 
 GIVE_UP_AFTER_MS = 5_000
-"""Added to the grace period. Then the agent exits even if a process or the disk hangs."""
+"""The time beyond the grace period after which the agent exits even if a process or disk hangs."""
 
 
 def on_stop_asked(
@@ -23,9 +23,10 @@ def on_stop_asked(
 def begin_stopping(
     state: AgentState, stamps: Stamps, now_ms: int, *, exit_code: int, why: str, end_tasks: bool
 ) -> list[AgentEffect]:
-    """
+    """Begin a graceful shutdown.
+
     Args:
-        end_tasks: False to leave them running until the agent restarts.
+        end_tasks: False to leave the tasks running.
     """
     if state.stopping is not None:
         return []
@@ -39,7 +40,7 @@ def begin_stopping(
             effects += shut_down(state, executor, now_ms, by_order=False)
     for task in list(state.tasks.values()):
         if task.metadata.executor_id is not None and task.phase is not Phase.ACCEPTED:
-            continue  # It ends with its executor.
+            continue  # The task terminates with its executor.
         if task.is_live and (end_tasks or task.metadata.ends_with_agent):
             effects += end_task(state, task, grace_ms, stamps, now_ms, by_order=False)
         elif task.is_live and task.predecessor is not None:
@@ -48,7 +49,7 @@ def begin_stopping(
 
 
 def continue_stopping(state: AgentState, now_ms: int) -> list[AgentEffect]:
-    """Called after every event: ends the agent once nothing is pending."""
+    """Exit once nothing is pending. This is called after every event."""
     stopping = state.stopping
     if stopping is None or stopping.is_done:
         return []
@@ -73,7 +74,10 @@ def continue_stopping(state: AgentState, now_ms: int) -> list[AgentEffect]:
 
 
 def _is_awaited(stopping: Stopping, task: Task) -> bool:
-    """Also waits for tasks that are about to start: otherwise a restarted agent would drop them."""
+    """Return whether the shutdown must wait for this task.
+
+    It waits for tasks that are about to start, because a restarted agent would drop them.
+    """
     if stopping.end_tasks or task.metadata.ends_with_agent:
         return task.is_live
     return task.phase in {Phase.ACCEPTED, Phase.STARTING, Phase.RECOVERING}

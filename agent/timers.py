@@ -31,14 +31,14 @@ class Timer(NamedTuple):
 
 @dataclass(slots=True)
 class Timers:
-    """A heap of times. Entries that were replaced or cancelled are skipped when they are due."""
+    """A heap of deadlines. Replaced and cancelled entries are removed lazily."""
 
     _due_ms: dict[Timer, int] = field(default_factory=dict)
     _heap: list[tuple[int, int, Timer]] = field(default_factory=list)
     _pushed: int = 0
 
     def set(self, timer: Timer, at_ms: int) -> None:
-        """Replaces an earlier time."""
+        """Set a timer, replacing its previous deadline."""
         if self._due_ms.get(timer) == at_ms:
             return
         self._due_ms[timer] = at_ms

@@ -19,11 +19,11 @@ class AgentRegistered(Value, tag=True):
 
 
 class AgentConfigured(Value, tag=True):
-    """The resources and attributes that the agent last had.
+    """The agent's most recent resources and attributes.
 
     Attributes:
-        resources: as text.
-        attributes: name and text, sorted.
+        resources: The resources as a string.
+        attributes: Sorted pairs of name and value.
     """
 
     resources: str
@@ -31,16 +31,16 @@ class AgentConfigured(Value, tag=True):
 
 
 class EpochSeen(Value, tag=True):
-    """On disk before an order of that epoch is executed."""
+    """A new epoch. The record is on disk before any order of that epoch is executed."""
 
     epoch: int
 
 
 class TaskAccepted(Value, tag=True):
-    """On disk before the task is started.
+    """A new task. The record is on disk before the task is started.
 
     Attributes:
-        settled: sequence number up to which all reports about it are acknowledged.
+        settled: The sequence number up to which all of the task's reports are acknowledged.
     """
 
     key: TaskKey
@@ -50,11 +50,11 @@ class TaskAccepted(Value, tag=True):
 
 
 class ProcessSpawned(Value, tag=True):
-    """Identifies a process, even if its pid is used again later.
+    """The identity of a process, which stays unique even if its pid is reused.
 
     Attributes:
-        start_ticks: when the process started, in clock ticks after the kernel did.
-        boot_id: of the kernel at that time.
+        start_ticks: When the process started, in clock ticks since boot.
+        boot_id: The kernel's boot id at that time.
     """
 
     key: TaskKey
@@ -65,7 +65,7 @@ class ProcessSpawned(Value, tag=True):
 
 
 class StatusReported(Value, tag=True):
-    """On disk before the report is sent."""
+    """A status report. The record is on disk before the report is sent."""
 
     update: StatusUpdate
 
@@ -83,7 +83,7 @@ class TasksForgotten(Value, tag=True):
 
 
 class ExecutorAccepted(Value, tag=True):
-    """On disk before the executor is started. `ProcessSpawned` records its process."""
+    """A new executor, recorded before it is started. `ProcessSpawned` records its process."""
 
     key: ExecutorKey
     fence: int
@@ -91,14 +91,14 @@ class ExecutorAccepted(Value, tag=True):
 
 
 class ExecutorEnded(Value, tag=True):
-    """The process of the executor has ended."""
+    """The executor's process has exited."""
 
     key: ExecutorKey
     fence: int
 
 
 class StatusesAcknowledged(Value, tag=True):
-    """Statuses of a task's executor that masters have acknowledged, but that it may repeat."""
+    """Acknowledged statuses that a task's executor may still resend."""
 
     key: TaskKey
     fence: int

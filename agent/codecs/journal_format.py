@@ -51,11 +51,13 @@ def check_version(data: bytes) -> None:
 
 
 def read_frames(data: bytes) -> tuple[list[bytes], int]:
-    """Returns the payloads, and the position after the last complete frame.
+    """Return the payloads and the offset after the last complete frame.
 
-    What follows that position is an incomplete write.
+    Anything after that offset is a torn write.
 
-    Raises JournalDamagedError, JournalVersionError.
+    Raises:
+        JournalDamagedError: A frame is corrupt.
+        JournalVersionError: The journal has another format.
     """
     check_version(data)
     payloads: list[bytes] = []
@@ -71,14 +73,15 @@ def read_frames(data: bytes) -> tuple[list[bytes], int]:
     return payloads, offset
 
 
-def sound_frames(data: bytes) -> tuple[list[tuple[int, bytes]], int, list[int]]:
-    """Like `read_frames`, but skips damaged frames. For journals whose frames are independent.
+def read_intact_frames(data: bytes) -> tuple[list[tuple[int, bytes]], int, list[int]]:
+    """Read a journal whose frames are independent, skipping damaged frames.
 
     Returns:
-        The position and payload of each sound frame, the position after the last one, and the
-        positions of damaged frames.
+        The offset and payload of each intact frame, the offset after the last one, and the offsets
+            of the damaged frames.
 
-    Raises JournalVersionError.
+    Raises:
+        JournalVersionError: The journal has another format.
     """
     check_version(data)
     frames: list[tuple[int, bytes]] = []
@@ -101,7 +104,7 @@ def sound_frames(data: bytes) -> tuple[list[tuple[int, bytes]], int, list[int]]:
 
 
 def _payload_at(data: bytes, offset: int) -> bytes | None:
-    """None if there is no sound frame."""
+    """Return the payload of the frame at `offset`, or None if the frame is invalid."""
     length = _payload_bytes(data, offset)
     if length is None:
         return None
@@ -112,7 +115,7 @@ def _payload_at(data: bytes, offset: int) -> bytes | None:
 
 
 def _payload_bytes(data: bytes, offset: int) -> int | None:
-    """The length in the frame's first line; None if that line is damaged."""
+    """Return the payload length from the frame's header, or None if the header is damaged."""
     header = _HEADER.match(data, offset)
     if header is None:
         return None
@@ -122,11 +125,10 @@ def _payload_bytes(data: bytes, offset: int) -> int | None:
 
 
 def _is_torn(data: bytes, offset: int) -> bool:
-    """Whether the invalid frame at `offset` can be an incomplete last write."""
+    """Return whether the invalid frame at `offset` could be a torn final write."""
     length = _payload_bytes(data, offset)
     if length is None:
-        # Its first line is incomplete: it was cut short, or a sector is missing. After a last write
-        # there is no sound frame.
+        # The header is truncated or lacks a sector. No intact frame can follow a torn write.
         is_short = len(data) - offset < HEADER_BYTES
         return is_short or (
             _has_missing_sector(data, offset, len(data)) and _next_frame(data, offset) is None
@@ -147,10 +149,10 @@ def _has_missing_sector(data: bytes, begin: int, end: int) -> bool:
 
 
 def _next_frame(data: bytes, offset: int) -> int | None:
-    """The position of the first sound frame after `offset`."""
-    place = data.find(MAGIC, offset + 1)
-    while place != -1:
-        if _payload_at(data, place) is not None:
-            return place
-        place = data.find(MAGIC, place + 1)
+    """Return the offset of the first intact frame after `offset`, or None."""
+    position = data.find(MAGIC, offset + 1)
+    while position != -1:
+        if _payload_at(data, position) is not None:
+            return position
+        position = data.find(MAGIC, position + 1)
     return None

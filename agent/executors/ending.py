@@ -1,4 +1,4 @@
-"""Shuts executors down, and reports the end of all their tasks when their process ends."""
+"""Shuts executors down, and reports their tasks as terminated when their process exits."""
 
 from signal import strsignal
 from typing import Final
@@ -28,23 +28,23 @@ from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 
-_TOO_LATE: Final = {
+_TIMEOUT_DETAILS: Final = {
     StatusReason.EXECUTOR_REGISTRATION_TIMEOUT: "within --executor-registration-ms",
     StatusReason.EXECUTOR_REREGISTRATION_TIMEOUT: (
         "again within --executor-return-ms after a restart of the agent"
     ),
 }
 
-EndOfProcess = ev.ProcessExited | ev.ProcessVanished | ev.ProcessMissing | ev.StartFailed
+ProcessOutcome = ev.ProcessExited | ev.ProcessVanished | ev.ProcessMissing | ev.StartFailed
 
 
 def shut_down(
     state: AgentState, executor: Executor, now_ms: int, *, by_order: bool
 ) -> list[AgentEffect]:
-    """If it is asked twice, the first deadline applies.
+    """Shut an executor down. If this is called twice, the first deadline applies.
 
     Args:
-        by_order: on behalf of its framework, or because it is idle; False if the agent stops.
+        by_order: True if its framework asked or it is idle, False if the agent is stopping.
     """
     if executor.ending is not None or executor.phase is Phase.ACCEPTED:
         return []
@@ -77,12 +77,12 @@ def on_executor_kill_due(executor: Executor) -> list[AgentEffect]:
     return [KillProcess(executor.key.process_key, executor.fence)]
 
 
-def on_executor_silent(executor: Executor, now_ms: int) -> list[AgentEffect]:
-    """It has not subscribed in time."""
-    is_back = executor.is_recovered
+def on_subscription_timeout(executor: Executor, now_ms: int) -> list[AgentEffect]:
+    """Kill an executor that did not subscribe in time."""
+    is_recovered = executor.is_recovered
     executor.verdict = (
         StatusReason.EXECUTOR_REREGISTRATION_TIMEOUT
-        if is_back
+        if is_recovered
         else StatusReason.EXECUTOR_REGISTRATION_TIMEOUT
     )
     executor.ending = executor.ending or Kill(now_ms, by_order=True)
@@ -93,7 +93,7 @@ def on_executor_silent(executor: Executor, now_ms: int) -> list[AgentEffect]:
 
 
 def watch_idle_executors(state: AgentState, now_ms: int) -> list[AgentEffect]:
-    """Called after every event: starts the timers that shut idle executors down."""
+    """Start the timers that shut idle executors down. This is called after every event."""
     effects: list[AgentEffect] = []
     for executor in list(state.executors.values()):
         if executor.tasks or executor.ending is not None:
@@ -109,16 +109,16 @@ def watch_idle_executors(state: AgentState, now_ms: int) -> list[AgentEffect]:
 
 
 def on_executor_ended(
-    state: AgentState, executor: Executor, event: EndOfProcess, stamps: Stamps
+    state: AgentState, executor: Executor, event: ProcessOutcome, stamps: Stamps
 ) -> list[AgentEffect]:
-    """Its process has ended, and all its tasks with it."""
-    message = _how_it_ended(event)
+    """Handle the exit of an executor's process, which terminates all of its tasks."""
+    message = _describe_exit(event)
     if executor.verdict is not None:
-        message = f"Executor terminated: it did not subscribe {_TOO_LATE[executor.verdict]}"
+        message = f"Executor terminated: it did not subscribe {_TIMEOUT_DETAILS[executor.verdict]}"
     effects: list[AgentEffect] = []
     for key in list(executor.tasks):
         task = state.tasks[key]
-        task_state, reason = _meaning(executor, task, event, state.info.boot_id)
+        task_state, reason = _terminal_state(executor, task, event, state.info.boot_id)
         effects += end_by_agent(
             state, stamps, task, task_state, reason, message, limitation=_limitation(event, reason)
         )
@@ -140,14 +140,14 @@ def _forget(state: AgentState, executor: Executor) -> list[AgentEffect]:
         effects.append(CloseExecutorStream(key, executor.stream_id))
     return [
         *effects,
-        # The ends of its tasks come first: after a restart, nothing else could tell them.
+        # Write the tasks' terminal reports first, because a restart could not reconstruct them.
         *(write_everything(state) if state.held_reports else ()),
         write(state, [ExecutorEnded(key, fence)], [ExecutorEndWritten(key.process_key, fence)]),
     ]
 
 
-def _meaning(
-    executor: Executor, task: Task, event: EndOfProcess, boot_id: str
+def _terminal_state(
+    executor: Executor, task: Task, event: ProcessOutcome, boot_id: str
 ) -> tuple[TaskState, StatusReason | None]:
     if task.kill is not None and task.kill.by_order:
         return TaskState.KILLED, StatusReason.EXECUTOR_TERMINATED
@@ -168,14 +168,14 @@ def _meaning(
     return TaskState.FAILED, StatusReason.EXECUTOR_TERMINATED
 
 
-def _limitation(event: EndOfProcess, reason: StatusReason | None) -> Resources | None:
+def _limitation(event: ProcessOutcome, reason: StatusReason | None) -> Resources | None:
     if reason is not StatusReason.CONTAINER_LIMITATION_MEMORY:
         return None
     assert isinstance(event, ev.ProcessExited)
     return None if event.memory is None else memory_limitation(event.memory)
 
 
-def _how_it_ended(event: EndOfProcess) -> str:
+def _describe_exit(event: ProcessOutcome) -> str:
     match event:
         case ev.StartFailed():
             return event.why
@@ -191,7 +191,7 @@ def _how_it_ended(event: EndOfProcess) -> str:
             return f"Executor terminated by signal {strsignal(event.signal)}"
 
 
-def _status(event: EndOfProcess) -> int:
+def _status(event: ProcessOutcome) -> int:
     if not isinstance(event, ev.ProcessExited):
         return -1
     return event.signal if event.signal is not None else (event.exit_code or 0) << 8

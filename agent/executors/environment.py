@@ -9,7 +9,7 @@ SUBSCRIPTION_BACKOFF_MAX = "2secs"
 
 
 def executor_environment(state: AgentState, executor: Executor) -> tuple[tuple[str, str], ...]:
-    """In addition to the variables of every task."""
+    """Return the variables that an executor gets in addition to those of every task."""
     metadata = executor.metadata
     variables = [
         ("MESOS_AGENT_ENDPOINT", state.endpoint),
@@ -37,7 +37,7 @@ def shutdown_grace_ms(state: AgentState, executor: Executor) -> int:
 
 
 def duration_text(milliseconds: int) -> str:
-    """In the format of Mesos: a whole number of the largest possible unit."""
+    """Format a duration as Mesos does: a whole number of the largest possible unit."""
     for unit_ms, unit in (
         (86_400_000, "days"),
         (3_600_000, "hrs"),

@@ -1,4 +1,4 @@
-"""Hands tasks to their executors, and starts an executor for its first task."""
+"""Delivers tasks to their executors, and starts an executor for its first task."""
 
 from msgspec.structs import replace
 
@@ -29,11 +29,12 @@ from trimast.model.task_lifecycle import TaskState
 def assign_executor(
     state: AgentState, run: RunTask, task: Task, stamps: Stamps
 ) -> tuple[list[Record], str]:
-    """Assign a new task to its executor, which is created if necessary.
+    """Assign a new task to its executor, creating the executor if necessary.
 
     Returns:
-        Records to write with that of the task; and why the task must be rejected, if its executor
-        finds no GPUs, is about to end, or is a different one with the same id.
+        The records to write with the task's record, and a rejection message or "". The task is
+            rejected if its executor lacks GPUs, is shutting down, or differs from one with the same
+            id.
     """
     info = run.task.executor
     assert info is not None
@@ -63,7 +64,7 @@ def assign_executor(
 
 
 def _has_lost_its_group(state: AgentState, task: Task) -> bool:
-    """Other tasks of its group have ended already, as when the agent was killed between them."""
+    """Return whether another task of the group has finished, as after an agent crash."""
     if task.launched_with is None:
         return False
     framework_id, _, fence = task.launched_with
@@ -76,8 +77,8 @@ def _has_lost_its_group(state: AgentState, task: Task) -> bool:
     )
 
 
-def hand_over(state: AgentState, task: Task) -> list[AgentEffect]:
-    """Called once the record of the task is on disk."""
+def dispatch_to_executor(state: AgentState, task: Task) -> list[AgentEffect]:
+    """Start the task's executor or deliver the task to it, once the task's record is on disk."""
     executor = executor_of(state, task)
     task.phase = Phase.STARTING
     if executor.phase is Phase.ACCEPTED:
@@ -101,12 +102,12 @@ def deliver_waiting(state: AgentState, executor: Executor) -> list[AgentEffect]:
         if task.metadata.group_size:
             groups.setdefault(task.fence, []).append(task)
             continue
-        message = Launch(_begun(task))
+        message = Launch(_mark_delivered(task))
         effects.append(SendToExecutor(executor.key, executor.stream_id, message))
     for tasks in groups.values():
         if len(tasks) == tasks[0].metadata.group_size:  # Otherwise some have not arrived yet.
-            together = LaunchGroup(tuple(map(_begun, tasks)))
-            effects.append(SendToExecutor(executor.key, executor.stream_id, together))
+            launch_group = LaunchGroup(tuple(map(_mark_delivered, tasks)))
+            effects.append(SendToExecutor(executor.key, executor.stream_id, launch_group))
     return effects
 
 
@@ -116,7 +117,7 @@ def _lacks_volumes(task: Task) -> bool:
 
 
 def _link(state: AgentState, executor: Executor, task: Task) -> list[AgentEffect]:
-    """Order the links to the volumes of a task, once."""
+    """Request the links to a task's volumes, at most once."""
     if task.wants_links:
         return []
     task.wants_links = True
@@ -127,7 +128,7 @@ def _link(state: AgentState, executor: Executor, task: Task) -> list[AgentEffect
     return [LinkVolumes(state.agent_id, task.key, task.fence, *place, volumes)]
 
 
-def _begun(task: Task) -> TaskInfo:
+def _mark_delivered(task: Task) -> TaskInfo:
     assert task.info is not None
     task.phase = Phase.RUNNING
     return replace(task.info, labels=task.info.labels + gpu_labels(task.metadata.gpus))
@@ -149,7 +150,7 @@ def _start(state: AgentState, executor: Executor) -> list[AgentEffect]:
     # The containerizer starts tasks, so the executor is described as one. Its limits include the
     # resources of its tasks.
     executor.is_resized = False
-    what = TaskInfo(
+    task_info = TaskInfo(
         TaskId(info.executor_id),
         info.name or info.executor_id,
         state.agent_id,
@@ -157,29 +158,35 @@ def _start(state: AgentState, executor: Executor) -> list[AgentEffect]:
         command,
         limits=limits_of(state, executor),
     )
-    order = (state.agent_id, executor.key.process_key, executor.fence, what, executor.metadata.user)
+    order = (
+        state.agent_id,
+        executor.key.process_key,
+        executor.fence,
+        task_info,
+        executor.metadata.user,
+    )
     return [StartProcess(*order, gpus=executor.metadata.gpus, is_executor=True)]
 
 
 def on_executor_started(
     state: AgentState, executor: Executor, event: ProcessStarted, now_ms: int
 ) -> list[AgentEffect]:
-    is_back = executor.phase is Phase.RECOVERING
-    is_news = executor.pid == 0
+    is_recovered = executor.phase is Phase.RECOVERING
+    is_new = executor.pid == 0
     executor.phase = Phase.RUNNING
     executor.pid, executor.start_ticks = event.pid, event.start_ticks
     executor.boot_id = state.info.boot_id
     effects: list[AgentEffect] = [
-        NoteExecutor(executor.key, executor.fence, "found" if is_back else "started")
+        NoteExecutor(executor.key, executor.fence, "found" if is_recovered else "started")
     ]
-    if is_news:
+    if is_new:
         place = (event.pid, event.start_ticks, executor.boot_id)
         effects.append(
             write(state, [ProcessSpawned(executor.key.process_key, executor.fence, *place)])
         )
     if executor.stream_id is None:
         rules = state.rules
-        timeout_ms = rules.executor_return_ms if is_back else rules.executor_registration_ms
+        timeout_ms = rules.executor_return_ms if is_recovered else rules.executor_registration_ms
         state.timers.set(Timer(TimerKind.EXECUTOR_SILENT, executor.key), now_ms + timeout_ms)
     if event.asked is not None and executor.ending is None:
         due_ms = now_ms + shutdown_grace_ms(state, executor)
@@ -187,16 +194,16 @@ def on_executor_started(
         return effects + force_when_due(state, executor, now_ms)
     if executor.ending is not None:
         return effects + terminate(state, executor, now_ms)
-    if not executor.tasks and not is_back:
+    if not executor.tasks and not is_recovered:
         return effects + shut_down(state, executor, now_ms, by_order=True)
     return effects
 
 
 def on_volumes_linked(state: AgentState, event: VolumesLinked, stamps: Stamps) -> list[AgentEffect]:
-    """Hand the task over, now that its volumes are in the sandbox of its executor."""
+    """Deliver the task now that its volumes are in the sandbox of its executor."""
     task = state.tasks.get(event.key)
     if task is None or task.fence != event.fence or task.phase is not Phase.STARTING:
-        return []  # It was killed meanwhile, or its executor has ended.
+        return []  # The task was killed in the meantime, or its executor has exited.
     if not event.why_not:
         task.has_volumes = True
         return deliver_waiting(state, executor_of(state, task))

@@ -23,15 +23,17 @@ from trimast.model.status_update import GPUS_LABEL, StatusSource, StatusUpdate
 
 def on_executor_reported(state: AgentState, event: ExecutorReported) -> list[AgentEffect]:
     executor = state.executors.get(event.key)
-    return [] if executor is None else take_status(state, executor, event.status)
+    return [] if executor is None else accept_status(state, executor, event.status)
 
 
-def take_status(state: AgentState, executor: Executor, status: ExecutorStatus) -> list[AgentEffect]:
+def accept_status(
+    state: AgentState, executor: Executor, status: ExecutorStatus
+) -> list[AgentEffect]:
     if status.uuid in state.by_uuid:
-        return []  # Being sent; it is acknowledged once the masters have it.
+        return []  # The status is in flight, and is acknowledged once the masters have it.
     task = state.tasks.get(TaskKey(executor.key.framework_id, status.task_id))
     if task is None or task.metadata.executor_id != executor.executor_id or not task.is_live:
-        # The task was forgotten, or ended by the agent, so this status no longer matters.
+        # The agent has forgotten or terminated the task, so this status no longer matters.
         return acknowledge(executor, status.task_id, status.uuid)
     if status.uuid in task.acknowledged:
         return acknowledge(executor, status.task_id, status.uuid)
@@ -42,7 +44,7 @@ def take_status(state: AgentState, executor: Executor, status: ExecutorStatus) -
 
 
 def acknowledge(executor: Executor, task_id: TaskId, uuid: bytes) -> list[AgentEffect]:
-    """If the executor is not subscribed, it repeats the status later."""
+    """Acknowledge a status. An executor that is not subscribed resends the status later."""
     if executor.stream_id is None:
         return []
     return [SendToExecutor(executor.key, executor.stream_id, Acknowledged(task_id, uuid))]
@@ -52,7 +54,7 @@ def _report(
     state: AgentState, executor: Executor, task: Task, status: ExecutorStatus
 ) -> StatusReported:
     assert state.agent_id is not None
-    labels = tuple(label for label in status.labels if label[0] != GPUS_LABEL)  # Only we know.
+    labels = tuple(label for label in status.labels if label[0] != GPUS_LABEL)  # Set by the agent.
     container = status_of_executor(state, executor)
     update = StatusUpdate(
         framework_id=task.key.framework_id,

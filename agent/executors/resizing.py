@@ -14,7 +14,10 @@ LIMITED = ("cpus", "mem")
 
 
 def resize_executors(state: AgentState) -> list[AgentEffect]:
-    """Called after every event, so that the limits grow before the executor gets a new task."""
+    """Update the limits of executors whose tasks have changed.
+
+    This is called after every event, so that limits grow before an executor gets a new task.
+    """
     effects: list[AgentEffect] = []
     for executor in state.executors.values():
         # If it is starting or recovering, its limits are set once it runs.
@@ -32,7 +35,10 @@ def share_of(state: AgentState, executor: Executor) -> Resources:
 
 
 def limits_of(state: AgentState, executor: Executor) -> Limits:
-    """As in Mesos, if any task has a limit, the resources of the others count as their limits."""
+    """Return an executor's limits.
+
+    As in Mesos, if any task has a limit, the requests of the other tasks count as their limits.
+    """
     tasks = [
         (_resources_of(task), dict(task.metadata.limits)) for task in _tasks_of(state, executor)
     ]

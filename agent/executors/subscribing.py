@@ -5,7 +5,7 @@ from agent.events import ExecutorSubscribed, ExecutorUnsubscribed
 from agent.executor_messages import EndTask, Shutdown, Subscribed
 from agent.executors.ending import shut_down
 from agent.executors.launching import deliver_waiting
-from agent.executors.reporting import take_status
+from agent.executors.reporting import accept_status
 from agent.held.executor import Executor
 from agent.held.task import Phase
 from agent.log_notes import NoteExecutor
@@ -21,7 +21,7 @@ def on_executor_subscribed(
 ) -> list[AgentEffect]:
     executor = state.executors.get(event.key)
     if executor is None:
-        return [CloseExecutorStream(event.key, event.stream_id)]  # It has ended meanwhile.
+        return [CloseExecutorStream(event.key, event.stream_id)]  # The executor has exited.
     effects: list[AgentEffect] = []
     if executor.stream_id is not None:
         effects.append(CloseExecutorStream(executor.key, executor.stream_id))
@@ -34,7 +34,7 @@ def on_executor_subscribed(
     ]
     _forget_acknowledged(state, executor, event)
     for status in event.statuses:
-        effects += take_status(state, executor, status)
+        effects += accept_status(state, executor, status)
     effects += _reconcile_recovered_tasks(state, executor, event, stamps)
     is_new = not (executor.was_subscribed or executor.is_recovered)
     executor.was_subscribed, executor.is_recovered = True, False
@@ -47,7 +47,7 @@ def on_executor_subscribed(
 
 
 def on_executor_unsubscribed(state: AgentState, event: ExecutorUnsubscribed) -> list[AgentEffect]:
-    """It may subscribe again. If its process ends, that is a separate event."""
+    """Handle a closed stream. The executor may resubscribe; its exit is a separate event."""
     executor = state.executors.get(event.key)
     if executor is None or executor.stream_id != event.stream_id:
         return []
@@ -56,7 +56,7 @@ def on_executor_unsubscribed(state: AgentState, event: ExecutorUnsubscribed) -> 
 
 
 def _forget_acknowledged(state: AgentState, executor: Executor, event: ExecutorSubscribed) -> None:
-    """It repeats all unacknowledged statuses when it subscribes, so the others can be forgotten."""
+    """Forget the acknowledged statuses that the executor did not resend when it subscribed."""
     repeated = {status.uuid for status in event.statuses}
     for key in executor.tasks:
         task = state.tasks[key]

@@ -1,1 +1,1 @@
-"""Tasks and executors as the agent knows them."""
+"""The agent's model of its tasks and executors."""

@@ -1,4 +1,4 @@
-"""Remembers ended tasks and executors, so that operators can find their sandboxes.
+"""Remembers finished tasks and executors, so that operators can find their sandboxes.
 
 The limits are those of Mesos. Large parts of a task, like its command and data, are not kept.
 """
@@ -21,17 +21,18 @@ from trimast.model.value import Value
 
 FRAMEWORKS_MAX: Final = 50
 EXECUTORS_MAX: Final = 150
-"""For each framework. A task without an executor counts as one."""
+"""The limit per framework. A task without an executor counts as one executor."""
 TASKS_MAX: Final = 200
-"""For each executor."""
+"""The limit per executor."""
 CHARS_MAX: Final = 2_000
 
 
 class CompletedExecutor(Value):
-    """
+    """An executor that has exited, or a finished task that had no executor.
+
     Attributes:
-        key: of its process and sandbox.
-        executor: None for a task without an executor of its framework.
+        key: The key of its process and sandbox.
+        executor: None for a task without a custom executor.
     """
 
     key: TaskKey
@@ -42,16 +43,13 @@ class CompletedExecutor(Value):
 
 @dataclass(slots=True)
 class Completed:
-    """The ended executors of each framework, oldest first, as are the frameworks."""
+    """The completed executors of each framework. Both are ordered oldest first."""
 
     frameworks: dict[FrameworkId, deque[CompletedExecutor]] = field(default_factory=dict)
     _tasks_of_live: dict[ExecutorKey, deque[Task]] = field(default_factory=dict)
 
     def add_task(self, task: Task, last: StatusUpdate | None, *, is_executor_live: bool) -> None:
-        """
-        Args:
-            last: the last report about it.
-        """
+        """Remember a finished task and `last`, its final report."""
         ended = _without_large_parts(task, last)
         if task.metadata.executor_id is None:
             self._add(CompletedExecutor(task.key, task.fence, None, deque([ended])))
@@ -71,7 +69,7 @@ class Completed:
         self._add(CompletedExecutor(key, executor.fence, executor, tasks))
 
     def tasks_of(self, executor: Executor) -> tuple[Task, ...]:
-        """The ended tasks of a live executor."""
+        """Return the finished tasks of a live executor."""
         return tuple(self._tasks_of_live.get(executor.key, ()))
 
     def _add(self, completed: CompletedExecutor) -> None:
@@ -91,15 +89,15 @@ def _without_large_parts(task: Task, last: StatusUpdate | None) -> Task:
         Phase.ENDED,
         task.state,
         replace(task.metadata, watch=None) if task.metadata.watch else task.metadata,
-        info=None if task.info is None else _outline(task.info),
+        info=None if task.info is None else _summarize(task.info),
         user=task.user,
         role=task.role,
         stream=UpdateStream(reports, statuses=task.stream.statuses),
     )
 
 
-def _outline(info: TaskInfo) -> TaskInfo:
-    """The name of its image; its labels and what is for discovery, if they are short."""
+def _summarize(info: TaskInfo) -> TaskInfo:
+    """Return a summary of a task, keeping its labels and discovery info only if they are short."""
     labels, discovery = info.labels, info.discovery
     if labels and len(str(labels)) > CHARS_MAX:
         labels = ()

@@ -1,4 +1,4 @@
-"""An executor as its agent knows it, from its first task until its process has ended."""
+"""The agent's view of an executor, from its first task until its process exits."""
 
 from dataclasses import dataclass, field
 
@@ -11,13 +11,13 @@ from trimast.model.value import Value
 
 
 class ExecutorMetadata(Value):
-    """The recorded part of an executor.
+    """The part of an executor that is written to the journal.
 
     Attributes:
-        token: authenticates its calls.
-        boot_id: of the kernel when it was accepted.
-        ends_with_agent: its framework does not checkpoint.
-        gpus: the numbers of those that it has asked for itself; its tasks have their own.
+        token: The secret that authenticates its calls.
+        boot_id: The kernel's boot id when the executor was accepted.
+        ends_with_agent: True if its framework does not checkpoint.
+        gpus: The indexes of the executor's own GPUs, excluding those of its tasks.
     """
 
     info: ExecutorInfo
@@ -31,16 +31,17 @@ class ExecutorMetadata(Value):
 
 @dataclass(slots=True)
 class Executor:
-    """
+    """A custom executor on this agent.
+
     Attributes:
-        fence: of its first task.
-        tasks: those that have not ended.
+        fence: The fence of its first task.
+        tasks: Its live tasks.
         stream_id: None while it is not subscribed.
-        was_subscribed: since the agent started.
-        is_recovered: it was started before the agent restarted, and has not subscribed since.
-        ending: set once it was asked to shut down.
-        is_resized: its tasks have changed since its limits were set.
-        verdict: why the agent has killed it, for the reports about its tasks.
+        was_subscribed: True if it has subscribed since the agent started.
+        is_recovered: True if it predates an agent restart and has not subscribed since.
+        ending: Set once it was asked to shut down.
+        is_resized: True if its tasks have changed since its limits were set.
+        verdict: Why the agent killed it, for the reports about its tasks.
     """
 
     key: ExecutorKey

@@ -11,10 +11,12 @@ Launch = tuple[TaskKey, int]
 
 
 def host_of_task(state: AgentState, key: TaskKey, fence: int | None) -> Launch | None:
-    """None if the task has a process of its own, or ended before the agent started.
+    """Return the launch of the executor in whose sandbox a task runs.
+
+    Return None if the task has its own process, or finished before the agent started.
 
     Args:
-        fence: of a launch of the task; None for the newest.
+        fence: Selects a launch of the task; None selects the newest.
     """
     task = state.tasks.get(key)
     if task is not None and fence in {None, task.fence}:

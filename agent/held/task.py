@@ -1,4 +1,4 @@
-"""A task as its agent knows it, from the launch until its last report is acknowledged."""
+"""The agent's view of a task, from its launch until its last report is acknowledged."""
 
 from dataclasses import dataclass, field
 from enum import StrEnum
@@ -18,23 +18,24 @@ GroupName = tuple[FrameworkId, ExecutorId, int]
 
 class Phase(StrEnum):
     ACCEPTED = "accepted"
-    """Its record is being written. It may not start before that is on disk."""
+    """The task's record is being written. It must not start before the record is on disk."""
     STARTING = "starting"
-    """Its process was ordered, and may run already."""
+    """The launcher was asked to start the process, which may already be running."""
     RECOVERING = "recovering"
-    """It ran before the agent restarted. The agent is finding out whether it still does."""
+    """The task predates an agent restart, and the agent is checking whether it still runs."""
     RUNNING = "running"
     ENDED = "ended"
-    """Its last report was made, but not acknowledged yet."""
+    """The terminal report exists but is not acknowledged yet."""
 
 
 @dataclass(slots=True)
 class Kill:
-    """
+    """A kill in progress.
+
     Attributes:
-        due_ms: when SIGKILL follows.
-        by_order: a framework has killed it; False if the agent did.
-        verdict: why the agent has killed it, if not because it stops.
+        due_ms: When SIGKILL follows.
+        by_order: True if a framework killed the task, False if the agent did.
+        verdict: Why the agent killed the task, unless it did so because it is stopping.
     """
 
     due_ms: int
@@ -46,7 +47,7 @@ class TaskMonitoring(Value):
     """The checks and the time limit of a task.
 
     Attributes:
-        environment, user: of the task, for the commands of its checks.
+        environment, user: The context in which command checks run.
     """
 
     check: Check | None = None
@@ -57,7 +58,7 @@ class TaskMonitoring(Value):
 
 
 class OverDisk(Value):
-    """The size of a sandbox, and the disk that the task asked for."""
+    """The size of a sandbox, and the disk space that the task requested."""
 
     used_bytes: int
     limit_bytes: int
@@ -96,8 +97,7 @@ class TaskMetadata(Value):
 
 NO_METADATA: Final = TaskMetadata()
 ACKNOWLEDGED_MAX: Final = 1_000
-"""Acknowledged statuses to remember for each task, because its executor may repeat them after its
-connection broke."""
+"""The number of acknowledged statuses to remember per task, in case its executor resends them."""
 
 
 class ProbeOf(StrEnum):
@@ -106,12 +106,13 @@ class ProbeOf(StrEnum):
 
 
 @dataclass(slots=True)
-class Probing:
-    """
+class ProbeState:
+    """The state of one of a task's checks.
+
     Attributes:
-        tries: how many were started.
-        failures: in a row.
-        was_healthy: at any time.
+        tries: The number of probes started.
+        failures: The number of consecutive failures.
+        was_healthy: True if any probe has succeeded.
     """
 
     began_ms: int
@@ -122,22 +123,23 @@ class Probing:
 
 @dataclass(slots=True)
 class Task:
-    """
+    """A task on this agent.
+
     Attributes:
-        fence: log index of the accept that launched it.
-        state: as in the newest report.
-        metadata: the recorded part of its description.
-        info: its full description; None after a restart of the agent.
-        role: the role to which its resources were offered; "" if unknown.
-        predecessor: the task whose resources it inherits; None once it has them.
-        is_revoked: the masters want it back, unless it has started.
-        over_disk: set if the agent kills it for exceeding its disk.
-        wants_links, has_volumes: of a task that an executor runs: links to its volumes in the
-            sandbox of the executor were ordered, and exist.
-        healthy, check: the last results of its checks.
-        acknowledged: statuses that masters have acknowledged, but its executor may repeat.
-        pid, start_ticks, boot_id: identify its first process; 0 while there is none.
-        address: of its own, behind the bridge of the machine; "" if it has none.
+        fence: The log index of the accept that launched it.
+        state: The state in its newest report.
+        metadata: The part of its description that is written to the journal.
+        info: Its full description, or None after an agent restart.
+        role: The role to which its resources were offered, or "" if unknown.
+        predecessor: The task whose resources it inherits, or None once it has them.
+        is_revoked: True if the masters revoked it. This has no effect once it has started.
+        over_disk: Set if the agent is killing it for exceeding its disk limit.
+        wants_links, has_volumes: Whether links to its volumes in its executor's sandbox were
+            requested, and whether they exist.
+        healthy, check: The latest results of its checks.
+        acknowledged: Acknowledged statuses that its executor may still resend.
+        pid, start_ticks, boot_id: Identify its main process; pid is 0 while there is none.
+        address: Its own IP address on the bridge network, or "" if it has none.
     """
 
     key: TaskKey
@@ -161,7 +163,7 @@ class Task:
     has_volumes: bool = False
     healthy: bool | None = None
     check: CheckResult | None = None
-    probes: dict[ProbeOf, Probing] = field(default_factory=dict)
+    probes: dict[ProbeOf, ProbeState] = field(default_factory=dict)
     stream: UpdateStream = field(default_factory=UpdateStream)
     acknowledged: dict[bytes, None] = field(default_factory=dict)
 
@@ -178,14 +180,14 @@ class Task:
 
     @property
     def launched_with(self) -> GroupName | None:
-        """The tasks that its executor must get together with it."""
+        """The group of tasks that its executor must receive together, if any."""
         if self.metadata.executor_id is None or not self.metadata.group_size:
             return None
         return self.key.framework_id, self.metadata.executor_id, self.fence
 
     @property
-    def is_handed_over(self) -> bool:
-        """Its process or its executor may have got it."""
+    def is_dispatched(self) -> bool:
+        """Whether its process may have started, or its executor may have received it."""
         return self.phase not in {Phase.ACCEPTED, Phase.STARTING}
 
     @property

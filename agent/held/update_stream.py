@@ -12,15 +12,14 @@ STATES_MAX: Final = 6
 
 @dataclass(slots=True)
 class UpdateStream:
-    """Reports are sent in order, each only after it is on disk.
+    """The reports about one task, which are sent in order and only after they are on disk.
 
     Attributes:
-        made: sequence number of the newest report; the first has 1.
-        written: reports up to this sequence number are on disk.
-        sent: reports up to this sequence number were sent over the present link.
-        attempts: how often they were repeated without an acknowledgement.
-        statuses: the newest report of each state since the agent started, for listings. Without
-            data.
+        made: The sequence number of the newest report, starting at 1.
+        written: Reports up to this sequence number are on disk.
+        sent: Reports up to this sequence number were sent over the current link.
+        attempts: The number of resends without an acknowledgement.
+        statuses: The newest report of each state since the agent started, without its data.
     """
 
     unacknowledged: list[StatusUpdate] = field(default_factory=list)
@@ -55,26 +54,26 @@ class UpdateStream:
             self._note(update)
 
     def mark_written(self, sequence: int) -> None:
-        """Reports up to `sequence` are on disk."""
+        """Record that the reports up to `sequence` are on disk."""
         assert sequence <= self.made
         self.written = max(self.written, sequence)
 
     def next_to_send(self) -> list[StatusUpdate]:
-        """Reports that are on disk and were not sent. They count as sent from now on."""
+        """Return the unsent reports that are on disk, and mark them as sent."""
         ready = [u for u in self.unacknowledged if self.sent < u.sequence <= self.written]
         if ready:
             self.sent = ready[-1].sequence
         return ready
 
     def rewind(self) -> None:
-        """Send all unacknowledged reports again."""
+        """Mark all unacknowledged reports as unsent."""
         self.sent = 0
 
     def take(self, uuid: bytes) -> StatusUpdate | None:
-        """Remove and return an acknowledged report. None if it is unknown, or not on disk."""
-        for place, update in enumerate(self.unacknowledged):
+        """Remove and return an acknowledged report, or None if it is unknown or not on disk."""
+        for index, update in enumerate(self.unacknowledged):
             if update.uuid == uuid and update.sequence <= self.written:
-                return self.unacknowledged.pop(place)
+                return self.unacknowledged.pop(index)
         return None
 
     def _note(self, update: StatusUpdate) -> None:

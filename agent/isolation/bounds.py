@@ -9,7 +9,7 @@ from agent.launcher.cgroups.contract import PERIOD_US, Bounds
 from trimast.model.resources import Resources
 from trimast.model.task import Limits
 
-SHARES_A_CORE: Final = 1024
+SHARES_PER_CORE: Final = 1024
 SHARES_MIN: Final = 2
 QUOTA_US_MIN: Final = 1_000
 MEM_BYTES_MIN: Final = 32 * 1024 * 1024
@@ -19,28 +19,28 @@ _MIB: Final = 1024 * 1024
 
 @dataclass(frozen=True, slots=True)
 class BoundsRules:
-    """See `config.py`.
+    """The settings that affect cgroup limits; see `config.py`.
 
     Attributes:
-        pids_max: 0 for no limit.
-        enforce_cpu: limit tasks without a CPU limit to what they ask for.
+        pids_max: The process limit, or 0 for no limit.
+        enforce_cpu: True to limit tasks without a CPU limit to their request.
     """
 
     pids_max: int = 4_096
     enforce_cpu: bool = False
 
 
-@lru_cache(64)  # Most tasks are like those before them.
+@lru_cache(64)  # Most tasks have the same resources as recent tasks.
 def bounds_of(resources: Resources, limits: Limits, rules: BoundsRules) -> Bounds:
     resources = resources.amounts
     cpus_milli = resources.scalar_milli("cpus")
-    asked_bytes = max(MEM_BYTES_MIN, _mib_milli_to_bytes(resources.scalar_milli("mem")))
+    requested_bytes = max(MEM_BYTES_MIN, _mib_milli_to_bytes(resources.scalar_milli("mem")))
     named = dict(limits)
     return Bounds(
-        cpu_shares=max(SHARES_MIN, cpus_milli * SHARES_A_CORE // 1000),
+        cpu_shares=max(SHARES_MIN, cpus_milli * SHARES_PER_CORE // 1000),
         cpu_quota_us=_quota_us(cpus_milli, named, rules),
-        mem_bytes=_hard_bytes(asked_bytes, named),
-        mem_soft_bytes=asked_bytes,
+        mem_bytes=_hard_bytes(requested_bytes, named),
+        mem_soft_bytes=requested_bytes,
         pids_max=rules.pids_max or None,
     )
 
@@ -52,11 +52,11 @@ def _quota_us(cpus_milli: int, named: Mapping[str, int | None], rules: BoundsRul
     return max(QUOTA_US_MIN, limit_milli * PERIOD_US // 1000)
 
 
-def _hard_bytes(asked_bytes: int, named: Mapping[str, int | None]) -> int | None:
+def _hard_bytes(requested_bytes: int, named: Mapping[str, int | None]) -> int | None:
     if "mem" not in named:
-        return asked_bytes
+        return requested_bytes
     limit_milli = named["mem"]
-    return None if limit_milli is None else max(asked_bytes, _mib_milli_to_bytes(limit_milli))
+    return None if limit_milli is None else max(requested_bytes, _mib_milli_to_bytes(limit_milli))
 
 
 def _mib_milli_to_bytes(milli: int) -> int:

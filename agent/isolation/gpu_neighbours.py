@@ -1,7 +1,7 @@
-"""Chooses GPUs that are near each other, since these exchange data fastest.
+"""Chooses GPUs that are close in the machine's topology, since they exchange data fastest.
 
-The place of a GPU is the way to it: its NUMA node, and then each bridge of the PCI bus. So GPUs are
-the nearer, the longer the common beginning of their places is.
+A GPU's place is its topology path: its NUMA node, followed by each PCI bridge. The longer the
+common prefix of two paths, the closer the GPUs are.
 """
 
 from collections.abc import Mapping, Sequence
@@ -10,20 +10,22 @@ Place = tuple[str, ...]
 
 
 def nearest(free: Sequence[str], number: int, places: Mapping[str, Place]) -> tuple[str, ...]:
-    """The first ones if no place is known. There must be so many.
+    """Return the `number` closest free GPUs, or the first ones if the topology is unknown.
 
-    Of equally near groups, it takes the one with the fewest free GPUs around it. So small tasks
-    leave whole switches and nodes to large ones.
+    `free` must contain at least `number` GPUs. Among equally close groups, the one with the fewest
+    free GPUs around it wins, so that small tasks leave whole switches and nodes to large tasks.
     """
-    behind: dict[Place, list[str]] = {}
+    by_prefix: dict[Place, list[str]] = {}
     for gpu in free:
         place = places.get(gpu, ())
         for length in range(len(place) + 1):
-            behind.setdefault(place[:length], []).append(gpu)
+            by_prefix.setdefault(place[:length], []).append(gpu)
 
-    def rank(way: Place) -> tuple[int, list[int]]:
-        return -len(way), [len(behind[way[:length]]) for length in range(len(way), 0, -1)]
+    def rank(prefix: Place) -> tuple[int, list[int]]:
+        return -len(prefix), [
+            len(by_prefix[prefix[:length]]) for length in range(len(prefix), 0, -1)
+        ]
 
-    best = min((way for way, gpus in behind.items() if len(gpus) >= number), key=rank)
-    chosen = sorted(behind[best], key=lambda gpu: places.get(gpu, ()))[:number]
+    best = min((prefix for prefix, gpus in by_prefix.items() if len(gpus) >= number), key=rank)
+    chosen = sorted(by_prefix[best], key=lambda gpu: places.get(gpu, ()))[:number]
     return tuple(gpu for gpu in free if gpu in chosen)

@@ -1,6 +1,6 @@
-"""Gives each task GPUs of its own, by their numbers.
+"""Assigns dedicated GPUs to tasks.
 
-A task keeps them until it has ended, also over restarts of its agent.
+A task keeps its GPUs until it finishes, even across agent restarts.
 """
 
 from typing import Final
@@ -24,11 +24,14 @@ GPU_VARIABLES: Final = (
 
 
 class TooFewGpus(Exception):
-    """Fewer are free than the task needs."""
+    """Fewer GPUs are free than the task needs."""
 
 
 def on_gpus_checked(state: AgentState, event: GpusChecked) -> list[AgentEffect]:
-    """Tasks that have a broken GPU go on: they may need it no more, or save their work."""
+    """Record the result of a GPU check.
+
+    Tasks on a broken GPU keep running: they may no longer need it, or may save their work.
+    """
     state.gpu_places = dict(event.places)
     if event.broken == state.broken_gpus:
         return []
@@ -39,15 +42,15 @@ def on_gpus_checked(state: AgentState, event: GpusChecked) -> list[AgentEffect]:
 
 
 def choose_gpus(state: AgentState, needed: Resources) -> tuple[str, ...]:
-    """Free ones that work, near each other. None if the agent only counts `gpus`.
+    """Return free, healthy GPUs that are close to each other, or raise TooFewGpus.
 
-    Raises TooFewGpus.
+    The result is empty if the agent only counts `gpus` and manages no devices.
     """
     number = -(-needed.amounts.scalar_milli("gpus") // 1_000)
     if not number or not state.rules.gpus:
         return ()
-    closed = gpus_in_use(state).union(each.gpu for each in state.broken_gpus)
-    free = [gpu for gpu in state.rules.gpus if gpu not in closed]
+    unavailable = gpus_in_use(state).union(each.gpu for each in state.broken_gpus)
+    free = [gpu for gpu in state.rules.gpus if gpu not in unavailable]
     if len(free) < number:
         why = f"{number} GPUs are needed, and the agent has {len(free)} free ones"
         raise TooFewGpus(f"{why} that work" if state.broken_gpus else why)
@@ -60,10 +63,10 @@ def gpus_in_use(state: AgentState) -> set[str]:
 
 
 def gpu_variables(gpus: tuple[str, ...]) -> tuple[tuple[str, str], ...]:
-    """Environment variables for a task with these GPUs.
+    """Return the environment variables for a task with these GPUs.
 
-    By default, CUDA counts the fastest GPU first. NVIDIA's other tools, which also give containers
-    their devices, go by the place on the bus.
+    By default, CUDA numbers the fastest GPU first. NVIDIA's other tools, including those that give
+    containers their devices, use PCI bus order.
     """
     if not gpus:
         return ()
@@ -74,8 +77,10 @@ def gpu_variables(gpus: tuple[str, ...]) -> tuple[tuple[str, str], ...]:
 
 
 def hiding_variables(state: AgentState, info: TaskInfo) -> tuple[tuple[str, str], ...]:
-    """Environment variables that keep a task that has asked for no GPU from those of others: CUDA
-    and ROCm would take the first one. An image sees only the devices that it is given anyway."""
+    """Return the environment variables that hide all GPUs from a task that requested none.
+
+    CUDA and ROCm would otherwise use the first GPU. A container sees only its own devices anyway.
+    """
     has_image = info.container is not None and info.container.image is not None
     if not state.rules.has_gpus or has_image or info.resources.amounts.scalar_milli("gpus"):
         return ()
@@ -83,5 +88,5 @@ def hiding_variables(state: AgentState, info: TaskInfo) -> tuple[tuple[str, str]
 
 
 def gpu_labels(gpus: tuple[str, ...]) -> tuple[tuple[str, str], ...]:
-    """Labels of a task with these GPUs: for its reports, and for its executor."""
+    """Return the labels that list a task's GPUs in its reports and for its executor."""
     return ((GPUS_LABEL, ",".join(gpus)),) if gpus else ()

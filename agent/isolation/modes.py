@@ -5,8 +5,8 @@ from enum import StrEnum
 
 class Isolation(StrEnum):
     AUTO = "auto"
-    """With cgroups if the agent may use them; otherwise as with PROCESS."""
+    """Use cgroups if the agent is allowed to, and otherwise behave like PROCESS."""
     CGROUP = "cgroup"
-    """With cgroups. Without them, the agent does not start."""
+    """Require cgroups. The agent does not start without them."""
     PROCESS = "process"
     """Tasks have only process groups, which limit nothing."""

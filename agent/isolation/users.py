@@ -1,4 +1,4 @@
-"""Decides which users tasks may run as on this agent."""
+"""Decides which Unix users tasks may run as on this agent."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -10,26 +10,29 @@ from trimast.model.executor import ExecutorKind
 from trimast.model.value import Value
 
 CLIENT: Final = "client:"
-"""Begins the name of a user that the agent makes for a client, as in `client:ann`. No user of a
-machine has a colon in the name."""
+"""The prefix of the Unix user that the agent creates for a cluster user, as in `client:ann`.
+
+Real user names never contain a colon.
+"""
 
 
 class TaskUsers(Value):
-    """
+    """The policy for the Unix users of tasks.
+
     Attributes:
-        allowed: their names; None for every user of the machine.
-        default: the user of tasks that name none; "" for the agent's own.
-        per_client: give the tasks of each client that name none a user of their own instead.
+        allowed: The allowed user names, or None to allow every local user.
+        default: The user for tasks that name none, or "" for the agent's own user.
+        per_client: True to give each cluster user a dedicated Unix user instead of `default`.
     """
 
     allowed: tuple[str, ...] | None = None
     default: str = ""
     per_client: bool = False
 
-    def why_not(self, user: str) -> str:
-        """ "" if tasks may run as this user; "" as a user is the default, and always allowed."""
+    def validate_user(self, user: str) -> str | None:
+        """Return an error if tasks may not run as this user. The default, "", is always allowed."""
         if not user or self.allowed is None or user in self.allowed:
-            return ""
+            return None
         return (
             f"Tasks may not run as user '{user}' on this agent, only as {', '.join(self.allowed)}:"
             " name one of these, or none, or change the agent's --task-users"
@@ -39,12 +42,12 @@ class TaskUsers(Value):
         user = run.user or self._default_of(run)
         return run if user == run.user else replace(run, user=user)
 
-    def why_not_run(self, run: RunTask) -> str:
-        """The same for a task: for its command or its executor's, and for those of its checks."""
+    def validate_task(self, run: RunTask) -> str | None:
+        """Return an error if a task's command, executor or checks name a forbidden user."""
         if self.allowed is None:
-            return ""
+            return None
         named = (user for user in _users_in(run) if user != self._default_of(run))
-        return next(filter(None, map(self.why_not, named)), "")
+        return next(filter(None, map(self.validate_user, named)), None)
 
     def _default_of(self, run: RunTask) -> str:
         return f"{CLIENT}{run.owner}" if self.per_client and run.owner else self.default

@@ -19,7 +19,7 @@ from agent.launcher.spawning import UMASK
 from agent.launcher.task_cgroups import TaskCgroups
 
 FAILED = 1
-ANOTHER = 75
+ALREADY_RUNNING = 75
 _IGNORED_BY_PYTHON = {signal.SIGPIPE, signal.SIGXFSZ}
 
 
@@ -28,7 +28,7 @@ def main(folder: str, idle_s: str, root: str = "") -> int:
     for number in signal.valid_signals():
         if signal.getsignal(number) is signal.SIG_IGN and number not in _IGNORED_BY_PYTHON:
             signal.signal(number, signal.SIG_DFL)
-    # Signals for the agent, or for its terminal, must not end the launcher.
+    # Signals meant for the agent or its terminal must not terminate the launcher.
     for number in (signal.SIGHUP, signal.SIGINT):
         signal.signal(number, signal.SIG_IGN)
     # Tasks must not inherit the agent's open files, nor its umask.
@@ -52,10 +52,10 @@ def main(folder: str, idle_s: str, root: str = "") -> int:
         _report_ready()
         Launcher(listener, journal, TaskCgroups(groups), idle_s=float(idle_s)).serve()
     except AnotherLauncher:
-        return ANOTHER
+        return ALREADY_RUNNING
     except (OSError, JournalVersionError) as error:
-        # After a failed fsync the content of the disk is unknown. The tasks keep running, and the
-        # next launcher finds them by what the disk holds.
+        # After a failed fsync, the disk's contents are unknown. The tasks keep running, and the
+        # next launcher recovers them from the journal.
         log("launcher_failed", error=str(error))
         return FAILED
     log("launcher_ended")
@@ -63,10 +63,10 @@ def main(folder: str, idle_s: str, root: str = "") -> int:
 
 
 def _report_ready() -> None:
-    nothing = os.open(os.devnull, os.O_WRONLY)
+    devnull = os.open(os.devnull, os.O_WRONLY)
     os.write(1, b"!")
-    os.dup2(nothing, 1)
-    os.close(nothing)
+    os.dup2(devnull, 1)
+    os.close(devnull)
 
 
 if __name__ == "__main__":

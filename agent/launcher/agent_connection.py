@@ -9,7 +9,7 @@ from agent.launcher.messages import BadMessage, Order, Report
 from agent.launcher.wire import ORDERS, FrameReader, to_frame
 
 UNSENT_BYTES_MAX: Final = 16 * 1024 * 1024
-"""An agent that reads too slowly is disconnected; it asks for the state of its tasks again."""
+"""The backlog at which a slow agent is disconnected. It then queries its tasks again."""
 _READ_BYTES: Final = 256 * 1024
 _CREDENTIALS: Final = struct.Struct("3i")
 """Pid, uid and gid of the peer, as the kernel returns them."""
@@ -22,9 +22,10 @@ def peer_pid(connection: socket.socket) -> int:
 
 
 class AgentConnection:
-    """
+    """A non-blocking connection to the agent.
+
     Attributes:
-        pid: of the agent.
+        pid: The agent's pid.
     """
 
     def __init__(self, connection: socket.socket) -> None:
@@ -40,7 +41,7 @@ class AgentConnection:
         return bool(self._unsent)
 
     def receive(self) -> list[Order] | None:
-        """None if the agent has disconnected, or sent an invalid message."""
+        """Return the orders received, or None if the agent disconnected or sent invalid data."""
         try:
             data = self.connection.recv(_READ_BYTES)
         except BlockingIOError:
@@ -58,11 +59,11 @@ class AgentConnection:
     def send(self, report: Report) -> None:
         try:
             self._unsent += to_frame(report)
-        except BadMessage as error:  # A list of very many tasks; the agent does without.
+        except BadMessage as error:  # A huge task list, which the agent can do without.
             log("report_not_sent", report=type(report).__name__, error=str(error))
 
     def flush(self) -> bool:
-        """Send what the socket accepts. False if the agent has gone or reads too slowly."""
+        """Send what the socket accepts. Return False if the agent is gone or reads too slowly."""
         while self._unsent:
             try:
                 sent = self.connection.send(self._unsent)

@@ -9,7 +9,7 @@ agent is told the name of the copy, and the sound records remain in use.
 import os
 from typing import Final
 
-from agent.codecs.journal_format import frame, sound_frames
+from agent.codecs.journal_format import frame, read_intact_frames
 from agent.codecs.json_codec import DecodeError, Decoder, encode
 from agent.launcher.durable_files import sync_folder, write_all
 from agent.launcher.launch import Launch
@@ -101,7 +101,7 @@ class Journal:
         self._bytes_max = self._limit = bytes_max
         self._file = os.open(self._path, _FLAGS, 0o600)
         data = _read_all(self._file)
-        payloads, good_bytes, damaged = sound_frames(data)
+        payloads, good_bytes, damaged = read_intact_frames(data)
         damaged += self._replay(payloads)
         if damaged:
             self._keep_copy(data, damaged)

@@ -1,1 +1,1 @@
-"""Status updates: made once, sent in their order, and repeated until a master has taken them."""
+"""Status reports, which are sent in order and resent until a master acknowledges them."""

@@ -5,12 +5,12 @@ every write of the agent's journal costs an fsync. So there are short delays:
 
 * STARTING is written with the launch, but sent with the next report. If there is none in time (an
   image is pulled, a file is fetched), STARTING is sent alone.
-* A busy agent writes reports every 20 ms: those about tasks that have ended, and others once they
+* A busy agent writes reports every 20 ms: those about finished tasks, and others once they
   have waited for two rounds. So all reports of a short task share one fsync and one message. On an
   idle agent only STARTING waits.
 * Reports about instances of jobs are always held like that, and only the newest is written, because
   no framework waits for each of them. But the end of one is written at once, unless others were in
-  the last 20 ms: its cores stand still until a master knows.
+  the last 20 ms: its cores are idle until a master knows.
 * The acknowledgement of a report is written with the next batch, or a second later.
 """
 
@@ -28,19 +28,19 @@ from trimast.model.task_lifecycle import TaskState
 
 STARTING_DELAY_MS: Final = 50
 STARTING_DELAY_BUSY_MS: Final = 500
-"""Starts wait for each other on a busy agent."""
+"""The longer delay for a busy agent, on which starts queue up."""
 ROUND_MS: Final = 20
 ROUNDS_MAX: Final = 2
 BUSY_REPORTS: Final = 16
 """An agent is busy while more reports than this are not acknowledged by a master."""
-TAKEN_DELAY_MS: Final = 1_000
+ACK_DELAY_MS: Final = 1_000
 
 
 def write_report(state: AgentState, task: Task, *records: Record) -> list[AgentEffect]:
     """Write `records`, the last of which is the newest report about `task`, then send it.
 
-    If earlier ones about the task are held, this one joins them, even if the agent is idle again:
-    otherwise it could be on disk, and sent, before them.
+    If earlier reports about the task are held, this one joins them even if the agent is idle again.
+    Otherwise it could be written and sent out of order.
     """
     reported = ReportsWritten(task.key, task.fence, task.stream.made)
     held = state.held_reports.get(task.key)
@@ -52,12 +52,12 @@ def write_report(state: AgentState, task: Task, *records: Record) -> list[AgentE
     held.consequences.append(reported)
     if task.state.is_terminal:
         held.rounds = ROUNDS_MAX
-        state.holds_an_end = True
+        state.holds_terminal_report = True
     return []
 
 
 def drop_superseded(state: AgentState, task: Task) -> None:
-    """Forget held reports about an instance of a job that is about to report its end."""
+    """Discard the held reports about a job instance that is about to send its terminal report."""
     held = state.held_reports.get(task.key)
     if held is None or task.key.framework_id != JOBS:
         return
@@ -70,7 +70,7 @@ def drop_superseded(state: AgentState, task: Task) -> None:
 
 
 def waits_for_next_report(state: AgentState, task: Task, now_ms: int) -> bool:
-    """True if the newest report about `task` is STARTING, which is sent with the one after it."""
+    """Return whether the newest report is STARTING, and if so, delay it until the next one."""
     if task.state is not TaskState.STARTING:
         return False
     delay_ms = STARTING_DELAY_BUSY_MS if _is_busy(state) else STARTING_DELAY_MS
@@ -82,16 +82,16 @@ def set_delays(state: AgentState, now_ms: int) -> None:
     """Set the timers that bound the delays. Called after every event."""
     if state.held_reports and not state.timers.is_set(_ROUND):
         state.timers.set(_ROUND, now_ms + ROUND_MS)
-    if state.holds_an_end:
-        state.timers.set(_ROUND, max(now_ms, state.ends_written_ms + ROUND_MS))
+    if state.holds_terminal_report:
+        state.timers.set(_ROUND, max(now_ms, state.terminal_written_ms + ROUND_MS))
     if state.deferred and not state.timers.is_set(_DEFERRED):
-        state.timers.set(_DEFERRED, now_ms + TAKEN_DELAY_MS)
+        state.timers.set(_DEFERRED, now_ms + ACK_DELAY_MS)
 
 
 def write_complete(state: AgentState, now_ms: int) -> list[AgentEffect]:
-    """Write the reports about tasks that have ended, and those that have waited long enough."""
-    if state.holds_an_end:
-        state.holds_an_end, state.ends_written_ms = False, now_ms
+    """Write the reports about finished tasks, and those that have waited long enough."""
+    if state.holds_terminal_report:
+        state.holds_terminal_report, state.terminal_written_ms = False, now_ms
     due = [key for key, held in state.held_reports.items() if held.rounds >= ROUNDS_MAX]
     for held in state.held_reports.values():
         held.rounds += 1
@@ -99,12 +99,12 @@ def write_complete(state: AgentState, now_ms: int) -> list[AgentEffect]:
 
 
 def write_deferred(state: AgentState) -> list[AgentEffect]:
-    """Does nothing if a later batch has already included the deferred records."""
+    """Write the deferred records, unless a later batch has already included them."""
     return [write(state, [])] if state.deferred else []
 
 
 def write_everything(state: AgentState) -> list[AgentEffect]:
-    """Write all that is delayed."""
+    """Write all held reports and deferred records."""
     if not state.held_reports and not state.deferred:
         return []
     return _write_held(state, list(state.held_reports))

@@ -13,6 +13,6 @@ def status_of_task(state: AgentState, task: Task) -> ContainerStatus:
 
 
 def status_of_executor(state: AgentState, executor: Executor) -> ContainerStatus:
-    """Also applies to its tasks, which run in the same container."""
+    """Return the container status of an executor, which its tasks share."""
     name = container_id(executor.key.process_key, executor.fence)
     return ContainerStatus(name, executor.pid, state.address)

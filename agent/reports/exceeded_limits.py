@@ -1,4 +1,4 @@
-"""Ends tasks that exceed their disk, and words the reports about exceeded limits as Mesos does."""
+"""Kills tasks that exceed their disk limit, and describes exceeded limits as Mesos does."""
 
 from agent.effects import AgentEffect, KillProcess
 from agent.events import DiskExceeded, MemoryExceeded
@@ -8,7 +8,7 @@ from trimast.model.resources import Resources
 
 
 def on_disk_exceeded(state: AgentState, event: DiskExceeded) -> list[AgentEffect]:
-    """The task may have ended while its sandbox was measured."""
+    """Kill the task, unless it finished while its sandbox was being measured."""
     task = state.tasks.get(event.key)
     if task is None or task.fence != event.fence or task.phase is not Phase.RUNNING:
         return []
@@ -19,7 +19,7 @@ def on_disk_exceeded(state: AgentState, event: DiskExceeded) -> list[AgentEffect
 
 
 def disk_message(over: OverDisk) -> str:
-    """The same text as in Mesos."""
+    """Return the message that Mesos uses for an exceeded disk quota."""
     return f"Disk usage ({_mib(over.used_bytes)}) exceeds quota ({_mib(over.limit_bytes)})"
 
 
@@ -28,12 +28,12 @@ def disk_limitation(over: OverDisk) -> Resources:
 
 
 def memory_limitation(memory: MemoryExceeded) -> Resources:
-    """The peak usage, not the limit, as in Mesos."""
+    """Return the peak usage rather than the limit, as Mesos does."""
     return Resources.of({"mem": _mib_milli(memory.peak)})
 
 
 def memory_message(memory: MemoryExceeded) -> str:
-    """The same text as in Mesos."""
+    """Return the message that Mesos uses for an exceeded memory limit."""
     limit = "none" if memory.limit is None else _mib(memory.limit)
     return (
         f"Memory limit exceeded: Requested: {limit} Maximum Used: {_mib(memory.peak)}"

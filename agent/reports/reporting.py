@@ -1,4 +1,4 @@
-"""Makes, records and sends reports about tasks, and repeats them until a master acknowledges."""
+"""Creates, records and sends task reports, and resends them until they are acknowledged."""
 
 from collections.abc import Iterable
 
@@ -35,7 +35,7 @@ def make_report(
     signal: int | None = None,
     limitation: Resources | None = None,
 ) -> StatusReported:
-    """The next report about `task`. It may be sent only after the caller has recorded it."""
+    """Create the next report about `task`. The caller must record it before it is sent."""
     assert state.agent_id is not None
     if task_state.is_terminal:
         drop_superseded(state, task)
@@ -50,7 +50,7 @@ def make_report(
         sequence=task.stream.made + 1,
         fence=task.fence,
         reason=reason,
-        message=_as_text(message),
+        message=_replace_surrogates(message),
         exit_code=exit_code,
         signal=signal,
         executor_id=task.metadata.executor_id or task.metadata.group,
@@ -67,8 +67,8 @@ def make_report(
     return StatusReported(update)
 
 
-def _as_text(message: str) -> str:
-    """A message may name a file whose name is not UTF-8, which no report could contain."""
+def _replace_surrogates(message: str) -> str:
+    """Replace the surrogates of non-UTF-8 file names, which a report cannot contain."""
     return message.encode("utf-8", "replace").decode("utf-8")
 
 
@@ -82,7 +82,7 @@ def end_by_agent(
     *,
     limitation: Resources | None = None,
 ) -> list[fx.AgentEffect]:
-    """End a task, and report that in the name of the agent."""
+    """Mark a task as finished, and report that with the agent as the source."""
     report = make_report(
         state,
         stamps,
@@ -97,7 +97,7 @@ def end_by_agent(
 
 
 def report_end(state: AgentState, task: Task, report: StatusReported) -> list[fx.AgentEffect]:
-    """`report` is the last about `task`."""
+    """Mark a task as finished, and write `report`, its terminal report."""
     assert report.update.state.is_terminal
     task.phase = Phase.ENDED
     task.kill = None
@@ -129,12 +129,12 @@ def send_ready(state: AgentState, tasks: Iterable[Task], now_ms: int) -> list[fx
     for task in tasks:
         ready += task.stream.next_to_send()
         state.timers.cancel(Timer(TimerKind.STARTING, task.key))
-        _watch(state, task, now_ms)
+        _schedule_resend(state, task, now_ms)
     return [agent_link.StatusReports(link.link_id, tuple(ready))] if ready else []
 
 
 def send_all_again(state: AgentState, now_ms: int) -> list[fx.AgentEffect]:
-    """A new leader may not have received them."""
+    """Resend all unacknowledged reports, which a new leader may not have received."""
     for task in state.tasks.values():
         task.stream.attempts = 0
         state.timers.cancel(Timer(TimerKind.RESEND, task.key))
@@ -149,30 +149,30 @@ def on_resend_due(state: AgentState, tasks: list[Task], now_ms: int) -> list[fx.
 
 def on_reports_acknowledged(state: AgentState, order: ReportsTaken) -> list[fx.AgentEffect]:
     effects: list[fx.AgentEffect] = []
-    taken: list[bytes] = []
+    acknowledged: list[bytes] = []
     for uuid in order.uuids:
         key = state.by_uuid.get(uuid)
         update = state.tasks[key].stream.take(uuid) if key is not None else None
         if update is None or key is None:
             continue  # Acknowledged before.
-        taken.append(uuid)
+        acknowledged.append(uuid)
         del state.by_uuid[uuid]
         if update.source is StatusSource.EXECUTOR:
             effects += _acknowledge(state, state.tasks[key], uuid)
         if update.state.is_terminal:
             effects += forget(state, state.tasks[key], update)
-    if taken:
+    if acknowledged:
         # If this record is lost, the report is sent and acknowledged once more.
-        state.deferred.append(ReportsAcknowledged(tuple(taken)))
-        effects.append(NoteTaken(len(taken)))
+        state.deferred.append(ReportsAcknowledged(tuple(acknowledged)))
+        effects.append(NoteTaken(len(acknowledged)))
     return effects
 
 
 def forget(state: AgentState, task: Task, last: StatusUpdate | None = None) -> list[fx.AgentEffect]:
-    """Forget a task whose end the masters know.
+    """Forget a task whose terminal state the masters know.
 
     Args:
-        last: the report about its end, if that was just acknowledged.
+        last: The terminal report, if it was just acknowledged.
     """
     del state.tasks[task.key]
     state.completed.add_task(task, last, is_executor_live=_executor_of(state, task) is not None)
@@ -219,12 +219,12 @@ def _send_again(state: AgentState, tasks: Iterable[Task], now_ms: int) -> list[f
     for task in tasks:
         task.stream.rewind()
         ready += task.stream.next_to_send()
-        _watch(state, task, now_ms)
+        _schedule_resend(state, task, now_ms)
     return [agent_link.StatusReports(link.link_id, tuple(ready), again=True)] if ready else []
 
 
-def _watch(state: AgentState, task: Task, now_ms: int) -> None:
-    """Set the timer that repeats unacknowledged reports: after 10 s, 20 s, 40 s, ..."""
+def _schedule_resend(state: AgentState, task: Task, now_ms: int) -> None:
+    """Set the timer that resends unacknowledged reports with exponential backoff."""
     timer = Timer(TimerKind.RESEND, task.key)
     if not task.stream.unacknowledged or state.timers.is_set(timer):
         return

@@ -22,10 +22,10 @@ class UnsentReports:
             self._count += 1
 
     def take(self, count_max: int) -> list[StatusUpdate]:
-        """The reports for one message, oldest task first.
+        """Remove and return the reports for one message, oldest task first.
 
-        The reports about a task are neighbours, and are split only if they alone are too many:
-        masters commit together what arrives together.
+        A task's reports stay in one message unless they alone exceed `count_max`, because the
+        masters commit the reports of one message together.
         """
         taken: list[StatusUpdate] = []
         while self._by_task:

@@ -11,17 +11,22 @@ Environment = tuple[tuple[str, str], ...]
 def task_environment(
     state: AgentState, info: TaskInfo, role: str, gpus: tuple[str, ...] = ()
 ) -> Environment:
-    """Variables of the task itself take precedence, but not over the GPUs that it was given.
+    """Return a task's environment. Its own variables take precedence, except for GPU variables.
 
     Args:
-        info: of a task without an executor of its framework.
-        role: the role to which its resources were offered; "" if unknown.
+        info: A task without a custom executor.
+        role: The role to which its resources were offered, or "" if unknown.
     """
-    told: list[tuple[str, str]] = []
+    variables: list[tuple[str, str]] = []
     if role:
-        told.append(("MESOS_ALLOCATION_ROLE", role))
+        variables.append(("MESOS_ALLOCATION_ROLE", role))
     # As in Mesos, only for tasks of groups. Without the host's network a task has no address.
     is_of_group = info.executor is not None
     if is_of_group and network_of(info) is Network.HOST and state.address:
-        told.append(("MESOS_CONTAINER_IP", state.address))
-    return (*told, *info.command.environment, *gpu_variables(gpus), *hiding_variables(state, info))
+        variables.append(("MESOS_CONTAINER_IP", state.address))
+    return (
+        *variables,
+        *info.command.environment,
+        *gpu_variables(gpus),
+        *hiding_variables(state, info),
+    )

@@ -15,7 +15,7 @@ from trimast.model.ids import ExecutorKey
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 
-_HANDED_OVER: Final = {Phase.RUNNING, Phase.RECOVERING}
+_DELIVERED: Final = {Phase.RUNNING, Phase.RECOVERING}
 
 
 def on_kill_tasks(
@@ -25,14 +25,14 @@ def on_kill_tasks(
     for kill in order.tasks:
         task = state.tasks.get(kill.key)
         if task is None:
-            # Never here, or forgotten. If the master's registry still has it, the difference is
-            # resolved by the inventory, and only there.
+            # The task is unknown or forgotten. If the master's registry still has it, only the
+            # inventory resolves the difference.
             effects.append(RefuseOrder(OrderRefusal.TASK_UNKNOWN, epoch, kill.key))
         elif kill.unless_started:
             if task.predecessor is not None:
                 effects += revoke(state, task, stamps)
         elif task.is_live:
-            if task.metadata.executor_id is not None and task.phase in _HANDED_OVER:
+            if task.metadata.executor_id is not None and task.phase in _DELIVERED:
                 effects += _ask_executor(state, task, kill.grace_ms, now_ms)
                 continue
             grace_ms = grace_of(state, task) if kill.grace_ms is None else kill.grace_ms
@@ -43,7 +43,7 @@ def on_kill_tasks(
 def end_task(
     state: AgentState, task: Task, grace_ms: int, stamps: Stamps, now_ms: int, *, by_order: bool
 ) -> list[fx.AgentEffect]:
-    """If the task is killed twice, the earlier deadline applies."""
+    """Terminate a task. If it is killed twice, the earlier deadline applies."""
     is_waiting = task.metadata.executor_id is not None and task.phase is Phase.STARTING
     if task.phase is Phase.ACCEPTED or is_waiting:
         return _end_unstarted(state, task, stamps, by_order)
@@ -55,17 +55,16 @@ def end_task(
         task.kill.due_ms = min(task.kill.due_ms, due_ms)
         task.kill.by_order = task.kill.by_order or by_order
     if task.phase is Phase.STARTING:
-        # If its process starts all the same, `terminate_started` ends it.
+        # If its process starts anyway, `terminate_started` terminates it.
         return [fx.CancelStart(task.key, task.fence)] if is_first else []
     if task.phase is Phase.RECOVERING:
-        return []  # `terminate_started` ends the process once it is found.
+        return []  # `terminate_started` handles the process once it is found.
     effects = [_terminate(task, task.kill)] if is_first else []
     return effects + force_when_due(state, task, now_ms)
 
 
 def revoke(state: AgentState, task: Task, stamps: Stamps) -> list[fx.AgentEffect]:
-    """Return a task to the masters that waits for another one. If it starts at this moment, it
-    runs."""
+    """Return a prefetched task to the masters, unless it is already starting."""
     if task.phase is not Phase.ACCEPTED:
         task.is_revoked = True
         return [fx.CancelStart(task.key, task.fence)]
@@ -74,7 +73,7 @@ def revoke(state: AgentState, task: Task, stamps: Stamps) -> list[fx.AgentEffect
 
 
 def terminate_started(state: AgentState, task: Task, now_ms: int) -> list[fx.AgentEffect]:
-    """Called when a process has started or was found: the task may have been killed meanwhile."""
+    """Terminate a process that just started or was found, if its task was killed meanwhile."""
     if task.kill is None:
         return []
     return [_terminate(task, task.kill), *force_when_due(state, task, now_ms)]

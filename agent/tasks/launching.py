@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from agent import effects as fx
 from agent.checkpoints.records import ProcessSpawned, Record, TaskAccepted
 from agent.events import ProcessStarted, RunTasks, StartFailed, StopReason
-from agent.executors.launching import assign_executor, hand_over
+from agent.executors.launching import assign_executor, dispatch_to_executor
 from agent.held.task import Kill, Phase, Task, TaskMetadata, TaskMonitoring
 from agent.isolation.gpus import TooFewGpus, choose_gpus
 from agent.journaling import write
@@ -33,8 +33,8 @@ from trimast.model.status_update import StatusReason
 from trimast.model.task import network_of
 from trimast.model.task_lifecycle import TaskState
 
-_End = tuple[TaskState, StatusReason, str]
-"""How a task ends that must not start: state, reason and message."""
+_Rejection = tuple[TaskState, StatusReason, str]
+"""The terminal state, reason and message of a task that must not start."""
 
 
 def on_run_tasks(
@@ -43,7 +43,7 @@ def on_run_tasks(
     effects: list[fx.AgentEffect] = []
     records: list[Record] = []
     consequences: list[Consequence] = []
-    refused: list[tuple[Task, _End]] = []
+    refused: list[tuple[Task, _Rejection]] = []
     for run in map(state.rules.task_users.with_default, order.tasks):
         key, refusal = run.key, _refusal(state, run)
         if refusal is not None:
@@ -51,14 +51,14 @@ def on_run_tasks(
             continue
         settled = state.tasks.get(key)
         if settled is not None:
-            # The id of an ended task is used again. Masters allow that only once they know its end,
-            # so its reports are no longer needed.
+            # The id of a finished task is being reused. Masters allow that only once they know its
+            # terminal state, so its reports are no longer needed.
             effects += forget(state, settled)
-        too_few = ""
+        shortage = ""
         try:
             gpus = choose_gpus(state, run.task.resources)
         except TooFewGpus as error:
-            gpus, too_few = (), str(error)
+            gpus, shortage = (), str(error)
         metadata = _metadata(state, run, gpus)
         task = Task(key, run.fence, Phase.ACCEPTED, metadata=metadata, info=run.task, user=run.user)
         task.role = run.role
@@ -71,9 +71,9 @@ def on_run_tasks(
             task.check = CheckResult(run.task.check.probe.kind)
         state.tasks[key] = task
         records.append(TaskAccepted(key, run.fence, metadata=metadata))
-        why_not = _why_not_start(state, run, too_few)
-        if why_not is not None:
-            refused.append((task, why_not))
+        rejection = _validate_start(state, run, shortage)
+        if rejection is not None:
+            refused.append((task, rejection))
             continue
         consequences.append(StartAllowed(key, run.fence))
         if metadata.executor_id is None:
@@ -88,45 +88,46 @@ def on_run_tasks(
                 refused.append((task, (TaskState.DROPPED, StatusReason.EXECUTOR_TERMINATED, why)))
     if records:
         effects.append(write(state, records, consequences))
-    # Only now: batches of records have to be written in the order in which they were made.
+    # This comes last because batches must be written in the order in which they were created.
     for task, end in refused:
         effects += end_by_agent(state, stamps, task, *end)
     return effects
 
 
-def _why_not_start(state: AgentState, run: RunTask, too_few: str) -> _End | None:
-    """
+def _validate_start(state: AgentState, run: RunTask, shortage: str) -> _Rejection | None:
+    """Return the rejection of a task that must not start, or None.
+
     Args:
-        too_few: what the agent has too little of for this task; "" for nothing.
+        shortage: A description of the resource that the agent lacks, or "".
     """
     if run.fault:
         return TaskState.ERROR, StatusReason.TASK_INVALID, f"refused: {run.fault}"
-    if not too_few and state.disk_shortage:
-        too_few = f"The agent accepts no new tasks: {state.disk_shortage}"
-    if too_few:
-        return TaskState.DROPPED, StatusReason.CONTAINER_LAUNCH_FAILED, too_few
-    why_not = state.rules.task_users.why_not_run(run)
-    return (TaskState.ERROR, StatusReason.TASK_UNAUTHORIZED, why_not) if why_not else None
+    if not shortage and state.disk_shortage:
+        shortage = f"The agent accepts no new tasks: {state.disk_shortage}"
+    if shortage:
+        return TaskState.DROPPED, StatusReason.CONTAINER_LAUNCH_FAILED, shortage
+    rejection = state.rules.task_users.validate_task(run)
+    return (TaskState.ERROR, StatusReason.TASK_UNAUTHORIZED, rejection) if rejection else None
 
 
 def start(state: AgentState, allowed: StartAllowed) -> list[fx.AgentEffect]:
-    """Called once the record of the task is on disk."""
+    """Start a task once its record is on disk."""
     task = state.tasks.get(allowed.key)
     if task is None or task.fence != allowed.fence or task.phase is not Phase.ACCEPTED:
         return []  # Killed while it was being recorded.
     if task.metadata.executor_id is not None:
-        return hand_over(state, task)
+        return dispatch_to_executor(state, task)
     assert state.agent_id is not None
     assert task.info is not None
     task.phase = Phase.STARTING
     environment = task_environment(state, task.info, task.role, task.metadata.gpus)
-    what = replace(task.info, command=replace(task.info.command, environment=environment))
+    task_info = replace(task.info, command=replace(task.info.command, environment=environment))
     group, before = (
         task.metadata.group,
         None if task.predecessor is None else state.tasks.get(task.predecessor),
     )
     predecessor = None if before is None else LaunchId(before.key, before.fence)
-    order = (state.agent_id, task.key, task.fence, what, task.user, group, predecessor)
+    order = (state.agent_id, task.key, task.fence, task_info, task.user, group, predecessor)
     return [fx.StartProcess(*order, gpus=task.metadata.gpus)]
 
 
@@ -136,22 +137,22 @@ def on_process_started(
     task = state.tasks[event.key]
     assert task.fence == event.fence
     assert task.phase in {Phase.STARTING, Phase.RECOVERING}
-    was_lost_sight_of = task.phase is Phase.RECOVERING
-    is_news = task.pid == 0
+    is_recovered = task.phase is Phase.RECOVERING
+    is_new = task.pid == 0
     task.phase, task.predecessor = Phase.RUNNING, None
     task.pid, task.start_ticks, task.boot_id = event.pid, event.start_ticks, state.info.boot_id
     task.address = event.address
     effects: list[fx.AgentEffect] = []
-    if was_lost_sight_of:
+    if is_recovered:
         effects.append(NoteFound(task.key, task.fence, event.pid))
-    if is_news:
-        begun = ProcessSpawned(task.key, task.fence, event.pid, event.start_ticks, task.boot_id)
+    if is_new:
+        spawned = ProcessSpawned(task.key, task.fence, event.pid, event.start_ticks, task.boot_id)
         running = make_report(state, stamps, task, TaskState.RUNNING)
-        effects += write_report(state, task, begun, running)
-    begin_watching(state, task, now_ms, is_back=was_lost_sight_of)
+        effects += write_report(state, task, spawned, running)
+    begin_watching(state, task, now_ms, is_recovered=is_recovered)
     if event.asked is not None and task.kill is None:
-        # Before a restart of the agent. Many programs take a second SIGTERM as an order to exit at
-        # once, so it is not repeated.
+        # SIGTERM was sent before the agent restarted. It is not repeated, because many programs
+        # exit immediately on a second SIGTERM.
         task.kill = Kill(now_ms + grace_of(state, task), event.asked is StopReason.BY_ORDER)
         if event.asked is StopReason.AGENT_STOPS and is_time_up(task, now_ms):
             task.kill.verdict = StatusReason.MAX_COMPLETION_TIME_REACHED
@@ -175,7 +176,7 @@ def on_start_failed(state: AgentState, event: StartFailed, stamps: Stamps) -> li
 
 
 def _is_custom(run: RunTask) -> bool:
-    """Whether an executor of its framework runs it."""
+    """Return whether a custom executor runs the task."""
     executor = run.task.executor
     return executor is not None and executor.kind is ExecutorKind.CUSTOM
 
@@ -186,7 +187,7 @@ def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMet
         state.info.boot_id,
         info.kill_grace_ms,
         info.name,
-        _as_noted(info.resources),
+        _format_resources(info.resources),
         run.ends_with_agent,
         info.executor.executor_id if info.executor is not None and is_custom else None,
         None if is_custom else _monitoring(state, run, gpus),
@@ -199,8 +200,11 @@ def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMet
 
 
 @lru_cache(64)
-def _as_noted(resources: Resources) -> str:
-    """Persistent volumes are outside the sandbox, so they do not count for its disk limit."""
+def _format_resources(resources: Resources) -> str:
+    """Format resources for the journal, without persistent volumes.
+
+    Volumes are outside the sandbox, so they do not count toward its disk limit.
+    """
     return str(plain(without_volumes(resources)))
 
 
@@ -215,7 +219,7 @@ def _monitoring(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskM
 
 
 def _refusal(state: AgentState, run: RunTask) -> OrderRefusal | None:
-    """Why this task must not be started; None if it may."""
+    """Return the reason to ignore this order, or None if it is acceptable."""
     if state.stopping is not None:
         return OrderRefusal.STOPPING
     if run.task.agent_id != state.agent_id and not run.fault:

@@ -10,7 +10,7 @@ from agent.state import AgentState, Stamps
 from trimast.model.task_lifecycle import TaskState
 
 PAUSED = "Paused"
-GOES_ON = "Resumed"
+RESUMED = "Resumed"
 
 
 def on_pause_tasks(state: AgentState, order: PauseTasks, epoch: int) -> list[AgentEffect]:
@@ -27,12 +27,12 @@ def on_pause_tasks(state: AgentState, order: PauseTasks, epoch: int) -> list[Age
 
 
 def on_process_paused(state: AgentState, event: ProcessPaused, stamps: Stamps) -> list[AgentEffect]:
-    """Mesos has no state for paused tasks. So they are reported as RUNNING, with a message."""
+    """Report a pause or resume as RUNNING with a message, because Mesos has no paused state."""
     task = state.tasks[event.key]
     assert task.fence == event.fence
     if task.phase is not Phase.RUNNING or task.is_paused == event.paused:
         return []
     task.is_paused = event.paused
-    message = PAUSED if event.paused else GOES_ON
+    message = PAUSED if event.paused else RESUMED
     report = make_report(state, stamps, task, TaskState.RUNNING, message=message)
     return write_report(state, task, report)

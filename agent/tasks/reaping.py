@@ -1,4 +1,4 @@
-"""Decides the final state of a task from how its process has ended."""
+"""Determines the terminal state of a task from how its process exited."""
 
 from signal import strsignal
 from typing import Final
@@ -22,8 +22,8 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
     task = state.tasks[event.key]
     assert task.fence == event.fence
     assert task.phase is Phase.RUNNING
-    task_state, reason = _meaning(task.kill, event)
-    message = _how_it_ended(event)
+    task_state, reason = _terminal_state(task.kill, event)
+    message = _describe_exit(event)
     limitation = None
     if reason is StatusReason.CONTAINER_LIMITATION_MEMORY and event.memory is not None:
         limitation = memory_limitation(event.memory)
@@ -52,7 +52,7 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
 def on_process_vanished(
     state: AgentState, event: ProcessVanished, stamps: Stamps
 ) -> list[AgentEffect]:
-    """As in Mesos, a task is FAILED if its executor has gone, and LOST if the machine restarted."""
+    """Report a task as FAILED if its executor is gone, or LOST after a reboot, as Mesos does."""
     task = state.tasks[event.key]
     assert task.fence == event.fence
     assert task.phase in {Phase.STARTING, Phase.RECOVERING, Phase.RUNNING}
@@ -64,13 +64,13 @@ def on_process_vanished(
         task_state, reason = TaskState.LOST, StatusReason.AGENT_RESTARTED
     else:
         task_state, reason = TaskState.FAILED, StatusReason.EXECUTOR_TERMINATED
-    return end_by_agent(state, stamps, task, task_state, reason, _WHY_UNKNOWN[event.why])
+    return end_by_agent(state, stamps, task, task_state, reason, _VANISH_MESSAGES[event.why])
 
 
 def on_process_missing(
     state: AgentState, event: ProcessMissing, stamps: Stamps
 ) -> list[AgentEffect]:
-    """The agent ended after it had accepted the task, and before it had started it."""
+    """Report a task that the agent had accepted but not yet started when it exited."""
     task = state.tasks[event.key]
     assert task.fence == event.fence
     assert task.phase is Phase.RECOVERING
@@ -89,7 +89,7 @@ def on_process_missing(
     )
 
 
-_WHY_UNKNOWN: Final = {
+_VANISH_MESSAGES: Final = {
     VanishReason.LAUNCHER_DIED: "The task has ended, but its exit status is unknown because its"
     " launcher had died",
     VanishReason.MACHINE_RESTARTED: "The task has ended because the machine was restarted",
@@ -98,9 +98,11 @@ _WHY_UNKNOWN: Final = {
 }
 
 
-def _meaning(kill: Kill | None, event: ProcessExited) -> tuple[TaskState, StatusReason | None]:
+def _terminal_state(
+    kill: Kill | None, event: ProcessExited
+) -> tuple[TaskState, StatusReason | None]:
     if kill is not None:
-        # Even with exit code 0: it may not have finished its work when it was asked to end.
+        # This applies even with exit code 0, because the task may not have completed its work.
         if kill.by_order:
             return TaskState.KILLED, None
         if kill.verdict is not None:
@@ -113,14 +115,14 @@ def _meaning(kill: Kill | None, event: ProcessExited) -> tuple[TaskState, Status
     return TaskState.FAILED, StatusReason.COMMAND_EXECUTOR_FAILED
 
 
-def _how_it_ended(event: ProcessExited) -> str:
-    """The same texts as in Mesos."""
+def _describe_exit(event: ProcessExited) -> str:
+    """Describe an exit with the same messages as Mesos."""
     if event.memory is not None:
-        return f"{memory_message(event.memory)}; {_how_the_first_ended(event)}"
-    return _how_the_first_ended(event)
+        return f"{memory_message(event.memory)}; {_describe_main_exit(event)}"
+    return _describe_main_exit(event)
 
 
-def _how_the_first_ended(event: ProcessExited) -> str:
+def _describe_main_exit(event: ProcessExited) -> str:
     if event.signal is None:
         return f"Command exited with status {event.exit_code}"
     return f"Command terminated with signal {strsignal(event.signal)}"

@@ -2,7 +2,7 @@
 
 from agent.effects import AgentEffect, RunProbe
 from agent.events import ProbeEnded
-from agent.held.task import Phase, ProbeOf, Probing, Task, TaskMonitoring
+from agent.held.task import Phase, ProbeOf, ProbeState, Task, TaskMonitoring
 from agent.reports.batching import write_report
 from agent.reports.reporting import make_report
 from agent.state import AgentState, Stamps
@@ -18,30 +18,31 @@ TICK_MS = 10
 TIMER_OF = {ProbeOf.HEALTH: TimerKind.HEALTH_CHECK, ProbeOf.CHECK: TimerKind.CHECK}
 
 
-def begin_watching(state: AgentState, task: Task, now_ms: int, *, is_back: bool) -> None:
-    """
+def begin_watching(state: AgentState, task: Task, now_ms: int, *, is_recovered: bool) -> None:
+    """Start the timers for a task's checks and time limit.
+
     Args:
-        is_back: it was started before the agent restarted.
+        is_recovered: True if the task was started before the agent restarted.
     """
     watch = task.metadata.watch
     if watch is None:
         return
     if watch.check is not None and task.check is None:
         task.check = CheckResult(watch.check.probe.kind)
-    began_ms = min(now_ms, task.start_ticks * TICK_MS) if is_back else now_ms
+    began_ms = min(now_ms, task.start_ticks * TICK_MS) if is_recovered else now_ms
     if watch.max_completion_ms is not None:
         due_ms = began_ms + watch.max_completion_ms
         state.timers.set(Timer(TimerKind.COMPLETION, task.key), due_ms)
     for of in ProbeOf:
         check = _check_of(watch, of)
         if check is not None:
-            task.probes[of] = Probing(began_ms)
-            delay_ms = 0 if is_back else check.delay_ms
+            task.probes[of] = ProbeState(began_ms)
+            delay_ms = 0 if is_recovered else check.delay_ms
             state.timers.set(Timer(TIMER_OF[of], task.key), now_ms + delay_ms)
 
 
 def on_time_up(state: AgentState, task: Task, stamps: Stamps, now_ms: int) -> list[AgentEffect]:
-    """Its maximum run time is over."""
+    """Kill a task that has reached its maximum run time."""
     effects = end_task(state, task, grace_of(state, task), stamps, now_ms, by_order=False)
     if task.kill is not None and not task.kill.by_order:
         task.kill.verdict = StatusReason.MAX_COMPLETION_TIME_REACHED
@@ -49,7 +50,7 @@ def on_time_up(state: AgentState, task: Task, stamps: Stamps, now_ms: int) -> li
 
 
 def is_time_up(task: Task, now_ms: int) -> bool:
-    """Whether the maximum run time of a task was over before the agent restarted."""
+    """Return whether a recovered task has reached its maximum run time."""
     watch = task.metadata.watch
     if watch is None or watch.max_completion_ms is None:
         return False
@@ -57,23 +58,23 @@ def is_time_up(task: Task, now_ms: int) -> bool:
 
 
 def on_probe_due(state: AgentState, task: Task, of: ProbeOf, now_ms: int) -> list[AgentEffect]:
-    watch, probing = task.metadata.watch, task.probes.get(of)
-    if watch is None or probing is None or task.kill is not None:
+    watch, probe_state = task.metadata.watch, task.probes.get(of)
+    if watch is None or probe_state is None or task.kill is not None:
         return []  # It is being killed, so its health does not matter.
     check = _check_of(watch, of)
     assert check is not None
     assert state.agent_id is not None
     if task.is_paused:
-        # A paused task cannot answer.
+        # A paused task cannot respond.
         state.timers.set(Timer(TIMER_OF[of], task.key), now_ms + check.interval_ms)
         return []
-    probing.tries += 1
+    probe_state.tries += 1
     probe = RunProbe(
         state.agent_id,
         task.key,
         task.fence,
         of,
-        probing.tries,
+        probe_state.tries,
         check.probe,
         check.timeout_ms,
         watch.environment,
@@ -90,22 +91,27 @@ def on_probe_ended(
     task = state.tasks.get(event.key)
     if task is None or task.fence != event.fence or task.phase is not Phase.RUNNING:
         return []
-    watch, probing = task.metadata.watch, task.probes.get(event.of)
-    if watch is None or probing is None or probing.tries != event.number or task.kill is not None:
+    watch, probe_state = task.metadata.watch, task.probes.get(event.of)
+    if (
+        watch is None
+        or probe_state is None
+        or probe_state.tries != event.number
+        or task.kill is not None
+    ):
         return []
     check = _check_of(watch, event.of)
     assert check is not None
     state.timers.set(Timer(TIMER_OF[event.of], task.key), now_ms + check.interval_ms)
     if event.of is ProbeOf.CHECK:
-        return _take_result(state, task, event.result, stamps)
+        return _record_result(state, task, event.result, stamps)
     assert watch.health_check is not None
     if event.is_healthy:
-        probing.failures, probing.was_healthy = 0, True
-        return _take_health(state, task, True, "", stamps)
-    return _take_failure(state, task, watch.health_check, event.detail, stamps, now_ms)
+        probe_state.failures, probe_state.was_healthy = 0, True
+        return _record_health(state, task, True, "", stamps)
+    return _record_failure(state, task, watch.health_check, event.detail, stamps, now_ms)
 
 
-def _take_failure(
+def _record_failure(
     state: AgentState,
     task: Task,
     health: HealthCheck,
@@ -113,18 +119,18 @@ def _take_failure(
     stamps: Stamps,
     now_ms: int,
 ) -> list[AgentEffect]:
-    probing = task.probes[ProbeOf.HEALTH]
-    if not probing.was_healthy and now_ms - probing.began_ms <= health.grace_ms:
+    probe_state = task.probes[ProbeOf.HEALTH]
+    if not probe_state.was_healthy and now_ms - probe_state.began_ms <= health.grace_ms:
         return []
-    probing.failures += 1
-    effects = _take_health(state, task, False, detail, stamps)
-    if probing.failures >= health.failures_max:
+    probe_state.failures += 1
+    effects = _record_health(state, task, False, detail, stamps)
+    if probe_state.failures >= health.failures_max:
         grace_ms = grace_of(state, task)
         effects += end_task(state, task, grace_ms, stamps, now_ms, by_order=True)
     return effects
 
 
-def _take_health(
+def _record_health(
     state: AgentState, task: Task, is_healthy: bool, detail: str, stamps: Stamps
 ) -> list[AgentEffect]:
     if task.healthy is is_healthy:
@@ -134,7 +140,7 @@ def _take_health(
     return _report(state, task, reason, detail, stamps)
 
 
-def _take_result(
+def _record_result(
     state: AgentState, task: Task, result: CheckResult, stamps: Stamps
 ) -> list[AgentEffect]:
     if task.check == result:

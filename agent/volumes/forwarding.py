@@ -11,7 +11,7 @@ def on_keep_volumes(order: KeepVolumes) -> list[AgentEffect]:
 
 
 def on_volumes_gone(state: AgentState, event: VolumesGone) -> list[AgentEffect]:
-    """Dropped without a link: the next leader repeats its order."""
+    """Report destroyed volumes. Without a link, the next leader resends its order instead."""
     if state.link is None or not state.is_registered:
         return []
     return [VolumesDestroyed(state.link.link_id, event.volumes)]

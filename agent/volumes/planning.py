@@ -7,28 +7,31 @@ from trimast.model.volume import VolumeRecord
 
 class Step(StrEnum):
     KEEP = "keep"
-    """It exists."""
+    """The volume exists."""
     MAKE = "make"
-    """It was never created completely."""
+    """The volume was never fully created."""
     MAKE_ANEW = "make_anew"
-    """Its directory contains other files. Nothing has ordered their removal, so move them aside."""
+    """The directory contains other files. Nobody asked to remove them, so they are moved aside."""
     MISS = "miss"
-    """It existed, and its directory was removed. An empty one in its place would hide that."""
+    """The volume existed, but its directory was removed. Creating an empty one would hide the
+    loss.
+    """
     REMOVE = "remove"
     FORGET = "forget"
-    """It must be destroyed, and does not exist."""
+    """The volume must be destroyed, but does not exist."""
 
 
 def plan(record: VolumeRecord, made_fence: int | None, has_files: bool | None) -> Step:
-    """
+    """Return the step that reconciles a volume with its record.
+
     Args:
-        made_fence: fence of the volume that was last created under this name; None if there is
-            none. has_files: whether its directory contains anything; None if there is no directory.
+        made_fence: The fence of the volume last created under this name, or None.
+        has_files: Whether its directory contains anything, or None if it does not exist.
     """
-    is_it = made_fence == record.volume.fence
+    is_same_volume = made_fence == record.volume.fence
     if record.is_doomed:
-        return Step.REMOVE if is_it else Step.FORGET
-    if is_it:
+        return Step.REMOVE if is_same_volume else Step.FORGET
+    if is_same_volume:
         return Step.MISS if has_files is None else Step.KEEP
     # Tasks start only after the creation of their volume is recorded. So without that record, files
     # in the directory do not belong to this volume.

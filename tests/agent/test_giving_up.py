@@ -5,7 +5,7 @@ import pytest
 from agent import events as ev
 from agent.dispatch import Agent
 from agent.effects import AgentEffect, FindProcess
-from agent.giving_up import WHY, give_up, one_by_one, tasks_of
+from agent.giving_up import WHY, give_up, split_suspect_order, tasks_of
 from agent.journaling import records_of
 from agent.recovering import recover
 from tests.agent.one_agent import (
@@ -57,10 +57,10 @@ def test_an_event_is_about_tasks(event: ev.AgentEvent, tasks: list[LaunchId]) ->
 
 def test_an_order_with_a_suspect_is_handled_one_by_one() -> None:
     both = ev.RunTasks(run_order().tasks + run_order(OTHER, 8).tasks)
-    assert one_by_one(both, [OTHER]) == [run_order(), run_order(OTHER, 8)]
-    assert one_by_one(KILL, [KEY]) == [ev.KillTasks((kill,)) for kill in KILL.tasks]
-    assert one_by_one(both, []) == [both]
-    assert one_by_one(welcome(), [KEY]) == [welcome()]
+    assert split_suspect_order(both, [OTHER]) == [run_order(), run_order(OTHER, 8)]
+    assert split_suspect_order(KILL, [KEY]) == [ev.KillTasks((kill,)) for kill in KILL.tasks]
+    assert split_suspect_order(both, []) == [both]
+    assert split_suspect_order(welcome(), [KEY]) == [welcome()]
 
 
 def test_a_task_that_was_never_recorded_is_refused() -> None:

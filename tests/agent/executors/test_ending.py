@@ -8,7 +8,7 @@ from agent.dispatch import Agent
 from agent.effects import KillProcess, ReleaseSandbox, TerminateProcess
 from agent.events import ExecutorUnsubscribed
 from agent.executor_messages import Launch, Shutdown
-from agent.executors.ending import EndOfProcess
+from agent.executors.ending import ProcessOutcome
 from tests.agent.executors.one_executor import (
     EXECUTOR,
     FENCE,
@@ -72,7 +72,7 @@ def last_of(agent: Agent) -> tuple[TaskState, StatusReason | None]:
     ],
 )
 def test_the_tasks_end_with_their_executor(
-    end: EndOfProcess, state: TaskState, reason: StatusReason
+    end: ProcessOutcome, state: TaskState, reason: StatusReason
 ) -> None:
     agent = agent_with_executor()
     agent.handle(end, 0)

@@ -7,12 +7,12 @@ from agent.checkpoints.records import Record, ReportsAcknowledged, StatusReporte
 from agent.dispatch import Agent
 from agent.effects import WriteRecords
 from agent.reports.batching import (
+    ACK_DELAY_MS,
     BUSY_REPORTS,
     ROUND_MS,
     ROUNDS_MAX,
     STARTING_DELAY_BUSY_MS,
     STARTING_DELAY_MS,
-    TAKEN_DELAY_MS,
 )
 from tests.agent.one_agent import (
     FINISHED,
@@ -143,8 +143,8 @@ def test_an_acknowledgement_is_written_with_the_next_batch() -> None:
 def test_an_acknowledgement_is_written_within_a_second() -> None:
     agent = agent_with_running_task()
     said(agent, ReportsTaken((uuid(1),)))
-    assert records_in(agent.handle(ev.DeadlinePassed(), TAKEN_DELAY_MS - 1)) == []
-    written = records_in(agent.handle(ev.DeadlinePassed(), TAKEN_DELAY_MS))
+    assert records_in(agent.handle(ev.DeadlinePassed(), ACK_DELAY_MS - 1)) == []
+    written = records_in(agent.handle(ev.DeadlinePassed(), ACK_DELAY_MS))
     assert written == [ReportsAcknowledged((uuid(1),))]
 
 
@@ -152,7 +152,7 @@ def test_deferred_records_are_written_once() -> None:
     agent = agent_with_running_task()
     said(agent, ReportsTaken((uuid(1),)))
     agent.handle(ev.ProcessExited(KEY, 7, 0, None), 0)
-    assert of_type(agent.handle(ev.DeadlinePassed(), TAKEN_DELAY_MS), WriteRecords) == []
+    assert of_type(agent.handle(ev.DeadlinePassed(), ACK_DELAY_MS), WriteRecords) == []
 
 
 @pytest.mark.parametrize("end_tasks", [False, True])
