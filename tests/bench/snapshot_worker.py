@@ -83,7 +83,7 @@ def fill(registry: Any, tasks: int, kind: str) -> None:
 
 def write(folder: Path, tasks: int, kind: str) -> dict[str, float]:
     registry = find("master", "RegistryLog")()
-    directory, writer_type = (
+    directory_type, writer_type = (
         find("replication", "OsDirectory"),
         find("replication", "SnapshotWriter"),
     )
@@ -93,7 +93,7 @@ def write(folder: Path, tasks: int, kind: str) -> dict[str, float]:
     memory = resident_bytes() - before
     gc.disable()  # A master freezes old objects, so they do not slow its collections down.
     began = time.process_time()
-    writer = writer_type(directory(folder).create(SNAPSHOT), 1, 1)
+    writer = writer_type(directory_type(folder).create(SNAPSHOT), 1, 1)
     for chunk in registry.capture().chunks():
         writer.append(chunk)
     size = writer.finish().size_bytes
