@@ -9,7 +9,7 @@ from master.registry.outcome import APPLIED, Outcome, refused
 from master.registry.records import AgentRecord, AgentState, Drain
 from master.registry.state import RegistryState
 from trimast.model.agent import AgentInfo, AgentTraits, BrokenGpu
-from trimast.model.attributes import text_of
+from trimast.model.attributes import format_attributes
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId
 from trimast.model.refusal import RefusalReason, Refused
@@ -84,7 +84,7 @@ class TrustAgent(Command):
 
     def __str__(self) -> str:
         said = self.trusted
-        what = " ".join(filter(None, (str(said.resources), text_of(said.attributes))))
+        what = " ".join(filter(None, (str(said.resources), format_attributes(said.attributes))))
         return f"trust agent {self.agent_id} with {what}"
 
 

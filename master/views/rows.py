@@ -17,7 +17,7 @@ from master.registry.records import (
 from master.registry.state import RegistryState
 from master.views.cluster_counts import agent_state
 from master.views.gpus import broken_gpus, gpus_in_use
-from trimast.model.attributes import text_of
+from trimast.model.attributes import format_attributes
 from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId
 from trimast.model.job import JOBS, task_id_of
 from trimast.model.resources import Resources
@@ -245,7 +245,7 @@ def _agent_row(registry: RegistryState, agent: AgentRecord, state: str) -> Agent
         used=str(registry.used_on(agent.agent_id)),
         tasks=registry.number_holding_on(agent.agent_id),
         version=info.version,
-        attributes=text_of(info.attributes),
+        attributes=format_attributes(info.attributes),
         changed_at_ms=agent.changed_at_ms,
         distrusted=agent.distrusted,
         gpus=gpus_in_use(registry, agent),

@@ -36,7 +36,7 @@ from trimast.edge.leader_finder import LeaderFinder
 from trimast.edge.open_files import raise_open_files_limit
 from trimast.edge.tls.authority import DAYS, Authority
 from trimast.edge.tls.files import FOUNDING_FILE
-from trimast.edge.tls.founding import found
+from trimast.edge.tls.founding import bootstrap_identities
 from trimast.edge.tls.known_clusters import IDENTITY_VARIABLE
 from trimast.edge.tls.own_identity import OwnIdentity
 from trimast.edge.tls.reading import key_digest
@@ -82,7 +82,7 @@ class Quorum:
         """Create all certificates, including those of simulated agents."""
         assert self.identity is not None
         masters = {name: (self._folder / name, where) for name, where in self._where.items()}
-        found(CLUSTER, masters, {"admin": (self.identity, Level.ADMIN)})
+        bootstrap_identities(CLUSTER, masters, {"admin": (self.identity, Level.ADMIN)})
         one = self._folder / MASTERS[0]
         kept = read_authority(one)
         assert kept is not None

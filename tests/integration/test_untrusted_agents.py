@@ -10,7 +10,7 @@ from tests.integration.joined_cluster import TOKEN, JoinedCluster, until
 from trimast.edge.tls.enrolling import join as enroll
 from trimast.edge.tls.enrolling import load_or_create_key
 from trimast.edge.tls.identity_folder import write_identity
-from trimast.model.join_token import token_from_text
+from trimast.model.join_token import parse_token
 
 pytestmark = pytest.mark.long
 
@@ -62,7 +62,7 @@ def test_an_agent_gets_more_work_only_when_an_operator_trusts_it(cluster: Joined
 def test_an_agent_with_the_name_of_a_person_is_told_apart_in_the_logs(
     cluster: JoinedCluster,
 ) -> None:
-    token, identity = token_from_text(cluster.token("agent")), cluster.folder / "evil"
+    token, identity = parse_token(cluster.token("agent")), cluster.folder / "evil"
     enrolled = asyncio.run(enroll(token, load_or_create_key(identity), name="root"))
     write_identity(
         identity,

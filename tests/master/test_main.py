@@ -7,7 +7,7 @@ import pytest
 
 from replication.engine.disk.data_directory import DataDirectory
 from tests.trimast.cli.command import Ended, trimast
-from trimast.edge.tls.founding import found
+from trimast.edge.tls.founding import bootstrap_identities
 from trimast.model.access import Level
 
 NEAR = "m1=127.0.0.1:5053/127.0.0.1:5052/127.0.0.1:5050,m2=127.0.0.1:6053/h:1/h:2"
@@ -63,7 +63,7 @@ def test_contradictory_settings_are_refused(tmp_path: Path, flag: str, words: st
 def test_certificates_of_another_master_are_refused(
     tmp_path: Path, folder: str, words: str
 ) -> None:
-    found(
+    bootstrap_identities(
         "blue",
         {"m2": (tmp_path / "tls" / "m2", {"http": "h:2"})},
         {"ann": (tmp_path / "ann", Level.ADMIN)},

@@ -102,12 +102,12 @@ def _convert_error(error: Exception) -> Failed | None:
     from trimast.cli.hidden_leader import LeaderUnreachable
     from trimast.edge.content import ContentRefused
     from trimast.edge.leader_finder import NoLeader
-    from trimast.edge.next_leader import Unanswered
+    from trimast.edge.next_leader import NoResponse
 
     match error:
         case NoLeader() | LeaderUnreachable():
             return LeaderMissing(str(error))
-        case Unanswered() | ContentRefused():
+        case NoResponse() | ContentRefused():
             return Failed(str(error))
         case grpc.aio.AioRpcError():
             return Failed(_format_rpc_error(error))

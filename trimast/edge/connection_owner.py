@@ -229,11 +229,11 @@ def _at_port_in_proc(port: int) -> Iterator[_Socket]:
 
 def _socket_in_line(line: str) -> _Socket:
     _, own, other, state, _, _, _, uid, _, inode, *_ = line.split()
-    ends = _Endpoints(*_address_in_text(own), *_address_in_text(other))
+    ends = _Endpoints(*_parse_proc_address(own), *_parse_proc_address(other))
     return _Socket(ends, int(state, 16), int(uid), int(inode))
 
 
-def _address_in_text(text: str) -> tuple[bytes, int]:
+def _parse_proc_address(text: str) -> tuple[bytes, int]:
     """Parse an address of /proc/net: 32-bit words in host byte order, and a port."""
     words, _, port = text.partition(":")
     starts = range(0, len(words), 8)

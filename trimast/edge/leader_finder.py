@@ -23,7 +23,7 @@ from trimast.model.ids import MasterId
 if TYPE_CHECKING:  # See `http_peer.py`.
     from trimast.edge.tls.own_identity import OwnIdentity
 
-ASK_TIMEOUT_S: Final = 0.5
+QUERY_TIMEOUT_S: Final = 0.5
 SECOND_OPINION_S: Final = 0.02
 """How long to wait for other responses after one master claims to lead, since another one may
 lead a later epoch.
@@ -58,7 +58,7 @@ class LeaderAddress:
     epoch: int = 0
 
 
-class AnswerKind(enum.Enum):
+class ResponseKind(enum.Enum):
     SERVES = enum.auto()
     """The master responded with what it knows about the leader."""
     REFUSES = enum.auto()
@@ -66,10 +66,10 @@ class AnswerKind(enum.Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class MasterResponse:
     """The last response or error of a master."""
 
-    kind: AnswerKind
+    kind: ResponseKind
     text: str
 
 
@@ -81,7 +81,7 @@ class NoLeader(Exception):
         is_refusal: The masters deny access to this user, so waiting does not help.
     """
 
-    def __init__(self, answers: Mapping[str, Answer]) -> None:
+    def __init__(self, answers: Mapping[str, MasterResponse]) -> None:
         details = "; ".join(f"{address} {answer.text}" for address, answer in answers.items())
         self.is_refusal = _are_refusals(answers)
         what = "no master serves this user" if self.is_refusal else "no master leads"
@@ -129,7 +129,7 @@ class LeaderFinder:
         self._port_owners = None if allow_users is None else PortOwners(allow_users)
         self._channels: dict[str, grpc.aio.Channel] = {}
         self._stubs: dict[str, cluster_pb2_grpc.ClusterStub] = {}
-        self._answers: dict[str, Answer] = {}
+        self._answers: dict[str, MasterResponse] = {}
         self._leader_unreachable_since_ms: int | None = None
 
     @property
@@ -196,9 +196,9 @@ class LeaderFinder:
             left_s = None if end_ms is None else (end_ms - monotonic_ms()) / 1000
             if left_s is not None and left_s <= 0 and rounds:
                 raise self.no_leader()
-            leader = await self._ask_all(
+            leader = await self._query_all(
                 self._addresses_to_query(rounds),
-                _at_most(ASK_TIMEOUT_S, left_s),
+                _at_most(QUERY_TIMEOUT_S, left_s),
                 epoch_min,
                 STRAGGLERS_S * (rounds + 1),
             )
@@ -219,7 +219,7 @@ class LeaderFinder:
             await channel.close()
 
     def _wait_ms(self, rounds: int) -> int:
-        eager = _has(AnswerKind.SERVES, self._answers) and rounds < EAGER_ROUNDS
+        eager = _has(ResponseKind.SERVES, self._answers) and rounds < EAGER_ROUNDS
         return retry_delay_ms(
             rounds,
             self._random,
@@ -235,14 +235,14 @@ class LeaderFinder:
     def _addresses_to_query(self, rounds: int) -> list[str]:
         return (self.connected() if rounds < CONNECTED_ROUNDS else []) or self._known
 
-    async def _ask_all(
+    async def _query_all(
         self, addresses: list[str], timeout_s: float, epoch_min: int, stragglers_s: float
     ) -> LeaderAddress | None:
         """Query these masters, and those that they name, once.
 
         After a leader has responded, wait only briefly for slow masters.
         """
-        asked = {a: asyncio.create_task(self._ask(a, timeout_s)) for a in addresses}
+        asked = {a: asyncio.create_task(self._query(a, timeout_s)) for a in addresses}
         leaders: list[LeaderAddress] = []
         named, heard = set[str](), set[str]()
         waiting = set(asked.values())
@@ -268,7 +268,7 @@ class LeaderFinder:
                         grace_s = SECOND_OPINION_S
                     for address in (*self._learn(reply), reply.leader_grpc):
                         if address and address not in asked:
-                            asked[address] = asyncio.create_task(self._ask(address, timeout_s))
+                            asked[address] = asyncio.create_task(self._query(address, timeout_s))
                             waiting.add(asked[address])
         finally:
             for task in waiting:
@@ -279,10 +279,10 @@ class LeaderFinder:
             self._leader_unreachable_since_ms = monotonic_ms()
         return max(leaders, key=lambda leader: leader.epoch, default=None)
 
-    async def _ask(self, address: str, timeout_s: float) -> cluster_pb2.WhoLeadsReply | None:
+    async def _query(self, address: str, timeout_s: float) -> cluster_pb2.WhoLeadsReply | None:
         why = self.validate_port_owner(address, is_connected=False)
         if why is not None:
-            self._answers[address] = Answer(AnswerKind.FAILS, why)
+            self._answers[address] = MasterResponse(ResponseKind.FAILS, why)
             return None
         stub = self.stub(address)
         request = cluster_pb2.WhoLeadsRequest(
@@ -292,12 +292,12 @@ class LeaderFinder:
             reply = await stub.WhoLeads(request, timeout=timeout_s)
         except grpc.aio.AioRpcError as error:
             is_late = error.code() is grpc.StatusCode.DEADLINE_EXCEEDED
-            if is_late and timeout_s < ASK_TIMEOUT_S and address in self._answers:
+            if is_late and timeout_s < QUERY_TIMEOUT_S and address in self._answers:
                 # `find` shortened the timeout, so the previous response is more informative.
                 return None
             self._answers[address] = _failure(error)
             return None
-        self._answers[address] = Answer(AnswerKind.SERVES, _describe_reply(reply))
+        self._answers[address] = MasterResponse(ResponseKind.SERVES, _describe_reply(reply))
         return reply
 
     def validate_port_owner(self, address: str, *, is_connected: bool) -> str | None:
@@ -320,19 +320,19 @@ class LeaderFinder:
         return new
 
 
-def _has(kind: AnswerKind, answers: Mapping[str, Answer]) -> bool:
+def _has(kind: ResponseKind, answers: Mapping[str, MasterResponse]) -> bool:
     return any(answer.kind is kind for answer in answers.values())
 
 
-def _are_refusals(answers: Mapping[str, Answer]) -> bool:
+def _are_refusals(answers: Mapping[str, MasterResponse]) -> bool:
     """Return whether a master denies access to this user and no other master allows it."""
-    return _has(AnswerKind.REFUSES, answers) and not _has(AnswerKind.SERVES, answers)
+    return _has(ResponseKind.REFUSES, answers) and not _has(ResponseKind.SERVES, answers)
 
 
-def _failure(error: grpc.aio.AioRpcError) -> Answer:
+def _failure(error: grpc.aio.AioRpcError) -> MasterResponse:
     if error.code() is grpc.StatusCode.PERMISSION_DENIED:
-        return Answer(AnswerKind.REFUSES, f"refuses: {error.details()}")
-    return Answer(AnswerKind.FAILS, f"cannot be reached ({error.code().name})")
+        return MasterResponse(ResponseKind.REFUSES, f"refuses: {error.details()}")
+    return MasterResponse(ResponseKind.FAILS, f"cannot be reached ({error.code().name})")
 
 
 def _leader_of(

@@ -56,11 +56,11 @@ class Outcome(enum.Enum):
     UNKNOWN = "it is unknown whether it was carried out"
 
 
-class Unanswered(Exception):
+class NoResponse(Exception):
     """A request got no response and is not retried. The message describes its outcome."""
 
 
-class LeadersFailed(Unanswered):
+class LeadersFailed(NoResponse):
     """The leaders with these ids failed while they handled a request."""
 
     def __init__(self, leaders: list[str], outcome: Outcome = Outcome.UNKNOWN) -> None:
@@ -147,7 +147,7 @@ async def _send_once(finder: LeaderFinder, ask: Request[ReplyT], timeout_s: floa
             async with asyncio.timeout(timeout_s):
                 return await ask(finder.channel(leader.grpc))
         except TimeoutError:
-            raise Unanswered(
+            raise NoResponse(
                 f"{leader.master_id} leads, but has not answered for {timeout_s:g} s; before you"
                 " repeat a request, look what became of it"
             ) from None

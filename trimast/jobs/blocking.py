@@ -16,7 +16,7 @@ import grpc.aio
 from trimast.cli.local_cluster.cluster_file import BadClusterFile
 from trimast.edge.content import ContentRefused
 from trimast.edge.leader_finder import NoLeader
-from trimast.edge.next_leader import Unanswered
+from trimast.edge.next_leader import NoResponse
 from trimast.jobs.client import JobClient
 from trimast.jobs.errors import ClusterError, ClusterUnreachable
 from trimast.jobs.masters import FoundCluster, find_default_cluster
@@ -87,7 +87,7 @@ class Connection:
 
         try:
             return run(send())
-        except (NoLeader, Unanswered) as error:
+        except (NoLeader, NoResponse) as error:
             raise ClusterUnreachable(str(error)) from None
         except ContentRefused as error:
             raise ClusterError(str(error)) from None

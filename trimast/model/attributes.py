@@ -13,7 +13,7 @@ class Attribute(Value):
         return f"{self.name}:{self.text}"
 
 
-def text_of(attributes: Iterable[Attribute]) -> str:
+def format_attributes(attributes: Iterable[Attribute]) -> str:
     return ";".join(map(str, attributes))
 
 

@@ -54,7 +54,7 @@ class JoinToken:
         return f"{_VERSION}-{_LETTERS[self.kind]}-{text}@{','.join(self.addresses)}"
 
 
-def token_from_text(text: str) -> JoinToken:
+def parse_token(text: str) -> JoinToken:
     """Parse a token, or raise BadToken."""
     head, at, where = text.strip().partition("@")
     parts = head.split("-")

@@ -94,29 +94,29 @@ def validate_uri(uri: Uri) -> str | None:
     if len(value) > VALUE_CHARS_MAX:
         return f"a uri has more than {VALUE_CHARS_MAX} characters"
     if any(ord(character) < 0x20 or ord(character) == 0x7F for character in value):
-        return f"uri {shown(value)} has a control character"
+        return f"uri {redact_uri(value)} has a control character"
     scheme = _scheme_of(value)
     if scheme not in SCHEMES:
         return (
-            f"uri {shown(value)} has the scheme {scheme[:40]!r}; http, https, file and absolute"
+            f"uri {redact_uri(value)} has the scheme {scheme[:40]!r}; http, https, file and absolute"
             " paths are supported"
         )
     try:
         parts = urlsplit(value)
         host, _ = parts.hostname, parts.port
     except ValueError as error:
-        return f"uri {shown(value)} cannot be read: {error}"
+        return f"uri {redact_uri(value)} cannot be read: {error}"
     if scheme == "trimast":
         if uri.source != STORED_FILE_URI or uri.checksum is None or uri.checksum[0] != "sha256":
-            return f"uri {shown(value)} must look like {STORED_FILE_URI}#sha256=<hex>"
+            return f"uri {redact_uri(value)} must look like {STORED_FILE_URI}#sha256=<hex>"
     elif scheme != "file" and not host:
-        return f"uri {shown(value)} names no host"
+        return f"uri {redact_uri(value)} names no host"
     if scheme == "file" and host not in {None, "", "localhost"}:
-        return f"uri {shown(value)} names a host; a file is one of the agent's own machine"
+        return f"uri {redact_uri(value)} names a host; a file is one of the agent's own machine"
     return _validate_checksum(value) or _validate_path(uri)
 
 
-def shown(value: str) -> str:
+def redact_uri(value: str) -> str:
     """Return the URI shortened and redacted, for logs and errors that viewers can see.
 
     The password, query and fragment are removed, since they may contain secrets.
@@ -152,15 +152,17 @@ def _validate_checksum(value: str) -> str | None:
     if not separator or not name.lower().startswith(("sha", "md5")):
         return None  # Other fragments are not checksums.
     if name not in _HEX_DIGITS:
-        return f"uri {shown(value)} has a checksum {name[:20]!r}; sha256 and sha512 are supported"
+        return (
+            f"uri {redact_uri(value)} has a checksum {name[:20]!r}; sha256 and sha512 are supported"
+        )
     if re.fullmatch(f"[0-9a-fA-F]{{{_HEX_DIGITS[name]}}}", digits) is None:
-        return f"uri {shown(value)} needs {_HEX_DIGITS[name]} hexadecimal digits after {name}="
+        return f"uri {redact_uri(value)} needs {_HEX_DIGITS[name]} hexadecimal digits after {name}="
     return None
 
 
 def _validate_path(uri: Uri) -> str | None:
     path = uri.path
-    where = f"output_file {path[:200]!r}" if uri.output_file else f"uri {shown(uri.value)}"
+    where = f"output_file {path[:200]!r}" if uri.output_file else f"uri {redact_uri(uri.value)}"
     if not path:
         return f"{where} does not end in a name; give it an output_file"
     if path.startswith("/"):

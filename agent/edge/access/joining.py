@@ -13,7 +13,7 @@ from agent.edge.checkpoint_files import read_journal
 from trimast.edge.tls.enrolling import CannotEnroll, Enrolled, join, load_or_create_key
 from trimast.edge.tls.files import CERTIFICATE_FILE, TlsFilesRefused
 from trimast.edge.tls.identity_folder import write_identity
-from trimast.model.join_token import BadToken, JoinToken, token_from_text
+from trimast.model.join_token import BadToken, JoinToken, parse_token
 
 log = structlog.get_logger()
 
@@ -33,7 +33,7 @@ async def join_if_new(config: AgentConfig, journal: Path) -> None:
     if folder is None or not config.join or (folder / CERTIFICATE_FILE).exists():
         return
     try:
-        token = token_from_text(_text(config.join))
+        token = parse_token(_text(config.join))
     except (BadToken, OSError) as error:
         raise TlsFilesRefused(f"join: {error}") from error
     enrolled = await _join(token, load_or_create_key(folder), _id_in(journal))

@@ -13,7 +13,7 @@ from agent.edge.fetcher.addresses import AddressRefused, GuardedResolver, check_
 from agent.edge.fetcher.copying import PIECE_BYTES, CheckedWriter, check_length
 from agent.edge.fetcher.rules import FetchFailed, FetchRules
 from agent.edge.fetcher.stopping import Stop, run_stoppable
-from trimast.model.uri import shown
+from trimast.model.uri import redact_uri
 
 REDIRECTS_MAX: Final = 10
 _REDIRECTS: Final = {301, 302, 303, 307, 308}
@@ -63,7 +63,9 @@ class Downloader:
 
     def _check(self, url: URL) -> None:
         if url.scheme not in {"http", "https"} or not url.host:
-            raise FetchFailed(f"it was redirected to {shown(str(url))}, which is not http or https")
+            raise FetchFailed(
+                f"it was redirected to {redact_uri(str(url))}, which is not http or https"
+            )
         try:
             check_host(url.host, allow_loopback=self._rules.allow_loopback)
         except AddressRefused as refused:

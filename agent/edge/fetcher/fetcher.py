@@ -21,7 +21,7 @@ from agent.edge.fetcher.sandbox_tree import Owner, SandboxTree
 from agent.edge.fetcher.stopping import Stop, run_stoppable
 from agent.edge.fetcher.unpacking import unpack
 from trimast.edge.content import ContentMissing
-from trimast.model.uri import STORED_FILE_URI, Uri, shown
+from trimast.model.uri import STORED_FILE_URI, Uri, redact_uri
 
 log = structlog.get_logger()
 
@@ -90,12 +90,12 @@ class Fetcher:
                 for uri in uris:
                     await self._fetch(uri, tree)
         except FetchFailed as error:
-            raise FetchFailed(f"cannot fetch {shown(uri.value)}: {error}") from None
+            raise FetchFailed(f"cannot fetch {redact_uri(uri.value)}: {error}") from None
         except TimeoutError:
             why = f"fetching all uris took longer than {self._rules.timeout_ms} ms"
-            raise FetchFailed(f"cannot fetch {shown(uri.value)}: {why}") from None
+            raise FetchFailed(f"cannot fetch {redact_uri(uri.value)}: {why}") from None
         except OSError as error:
-            raise FetchFailed(f"cannot fetch {shown(uri.value)}: {error.strerror}") from None
+            raise FetchFailed(f"cannot fetch {redact_uri(uri.value)}: {error.strerror}") from None
         finally:
             tree.close()
 

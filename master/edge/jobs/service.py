@@ -19,7 +19,7 @@ from master.registry.jobs.records import JobRecord
 from master.views.job_rows import explanation, has_ended, job_details, job_rows, warnings_about
 from master.views.role_rows import RoleRow, role_rows
 from protos.trimast.v1 import jobs_pb2, jobs_pb2_grpc
-from trimast.model.attributes import text_of
+from trimast.model.attributes import format_attributes
 
 _Context = grpc.aio.ServicerContext[Any, Any]
 _Result = TypeVar("_Result")
@@ -121,7 +121,7 @@ class JobService(jobs_pb2_grpc.JobsServicer):
             context,
         )
         return jobs_pb2.TrustAgentReply(
-            resources=str(trusted.resources), attributes=text_of(trusted.attributes)
+            resources=str(trusted.resources), attributes=format_attributes(trusted.attributes)
         )
 
     async def ListRoles(  # noqa: N802 - gRPC's name

@@ -15,9 +15,9 @@ from trimast.edge.leader_finder import LeaderAddress, LeaderFinder
 from trimast.edge.next_leader import (
     Heartbeats,
     LeadersFailed,
+    NoResponse,
     Outcome,
     Request,
-    Unanswered,
     next_leader,
     query_leader,
     submit_to_leader,
@@ -146,7 +146,7 @@ def test_requests_that_only_read_are_repeated_and_end_in_time() -> None:
             finder = LeaderFinder([fake.address], random=Random(1))
             ask, _ = answering(CLOSED, CLOSED, CLOSED, "row")
             assert await query_leader(finder, ask, timeout_s=5) == "row"
-            with pytest.raises(Unanswered, match=r"m1 leads, but has not answered for 0\.2 s"):
+            with pytest.raises(NoResponse, match=r"m1 leads, but has not answered for 0\.2 s"):
                 await query_leader(finder, lambda _: asyncio.Event().wait(), timeout_s=0.2)
             await finder.close()
 

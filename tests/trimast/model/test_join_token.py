@@ -3,7 +3,7 @@
 import pytest
 
 from trimast.model.identity import IdentityKind
-from trimast.model.join_token import BadToken, JoinToken, token_from_text
+from trimast.model.join_token import BadToken, JoinToken, parse_token
 
 TOKEN = JoinToken(IdentityKind.AGENT, b"a" * 20, b"s" * 16, ("10.0.0.1:5050", "[::1]:5050"))
 
@@ -11,12 +11,12 @@ TOKEN = JoinToken(IdentityKind.AGENT, b"a" * 20, b"s" * 16, ("10.0.0.1:5050", "[
 @pytest.mark.parametrize("kind", list(IdentityKind))
 def test_a_token_is_read_as_it_is_written(kind: IdentityKind) -> None:
     token = JoinToken(kind, bytes(range(20)), bytes(range(16)), ("m1.example:6000",))
-    assert token_from_text(f" {token}\n") == token
+    assert parse_token(f" {token}\n") == token
 
 
 def test_the_port_may_be_left_out() -> None:
     text = str(TOKEN).replace(":5050", "")
-    assert token_from_text(text).addresses == TOKEN.addresses
+    assert parse_token(text).addresses == TOKEN.addresses
 
 
 @pytest.mark.parametrize(
@@ -33,4 +33,4 @@ def test_the_port_may_be_left_out() -> None:
 )
 def test_an_invalid_token_is_refused_with_the_reason(text: str, fault: str) -> None:
     with pytest.raises(BadToken, match=fault):
-        token_from_text(text)
+        parse_token(text)

@@ -1,6 +1,6 @@
 import pytest
 
-from trimast.model.uri import ArchiveKind, Uri, shown, validate_uri
+from trimast.model.uri import ArchiveKind, Uri, redact_uri, validate_uri
 
 DIGEST = "0123456789ABCDEF" * 4
 
@@ -73,6 +73,6 @@ def test_the_checksum_is_not_sent_to_the_server() -> None:
 
 
 def test_passwords_are_hidden() -> None:
-    assert shown("https://me:secret@h/x") == "'https://***@h/x'"
-    assert shown("https://h/x?signature=secret#a") == "'https://h/x?***'"
-    assert shown("trimast:#sha256=secret") == "'trimast:#***'"
+    assert redact_uri("https://me:secret@h/x") == "'https://***@h/x'"
+    assert redact_uri("https://h/x?signature=secret#a") == "'https://h/x?***'"
+    assert redact_uri("trimast:#sha256=secret") == "'trimast:#***'"

@@ -6,7 +6,7 @@ from pathlib import Path
 import click
 
 from trimast.cli.failing import InvalidUsage
-from trimast.model.join_token import BadToken, JoinToken, token_from_text
+from trimast.model.join_token import BadToken, JoinToken, parse_token
 
 STANDARD_INPUT = "-"
 
@@ -32,7 +32,7 @@ def read_token(given: str) -> JoinToken:
     else:
         text = sys.stdin.readline()
     try:
-        return token_from_text(text)
+        return parse_token(text)
     except BadToken as error:
         raise InvalidUsage(str(error)) from error
 

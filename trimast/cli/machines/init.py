@@ -21,7 +21,7 @@ from trimast.cli.machines.folders import (
 from trimast.cli.machines.given_token import format_token_command
 from trimast.cli.machines.starting import start, start_command
 from trimast.edge.tls.files import CERTIFICATE_FILE
-from trimast.edge.tls.founding import found
+from trimast.edge.tls.founding import bootstrap_identities
 from trimast.edge.tls.known_clusters import clusters_folder
 from trimast.model.access import Level
 from trimast.model.identity import IdentityKind, is_name
@@ -50,7 +50,7 @@ def init(cluster: str, address: str | None, folder: Path | None) -> None:
     where = addresses_at(host)
     # Fail here, before this user gets an identity for a cluster that does not exist.
     here.identity.mkdir(mode=0o700, parents=True, exist_ok=True)
-    found(
+    bootstrap_identities(
         cluster,
         {FIRST_MASTER: (here.identity, where)},
         {own_name(): (clusters_folder() / cluster, Level.ADMIN)},

@@ -26,7 +26,7 @@ log = structlog.get_logger()
 BYTES_MAX: Final = 64 * 1024 * 1024
 """At this size, the file is rotated to `.1`, replacing the previous one."""
 LINE_BYTES_MAX: Final = 64 * 1024
-FAULTS_MAX: Final = 10
+PROBLEMS_MAX: Final = 10
 UNWRITTEN_MAX: Final = 10_000
 """How many lines are buffered while the disk is full. `check` reports any that are dropped."""
 _CHAINED: Final = re.compile(rb'(\{.*), "previous": "([0-9a-f]{64}|)"\}\n', re.DOTALL)
@@ -38,7 +38,7 @@ class Checked:
 
     Attributes:
         lines: The number of lines with a digest.
-        faults: Descriptions of the first FAULTS_MAX signs of tampering.
+        faults: Descriptions of the first PROBLEMS_MAX signs of tampering.
     """
 
     lines: int
@@ -217,7 +217,7 @@ def _check(
                 before = _digest(line)
     if newest is not None and newest != (before or ""):
         faults.append(f"{name}: the newest line was changed, or lines after it were removed")
-    return Checked(count, tuple(faults[:FAULTS_MAX]))
+    return Checked(count, tuple(faults[:PROBLEMS_MAX]))
 
 
 def _by(line: bytes) -> str:

@@ -27,7 +27,7 @@ from trimast.model.join_token import DIGEST_BYTES, SECRET_BYTES, JoinToken
 DAY_MS: Final = 24 * 60 * 60 * 1000
 
 
-def found(
+def bootstrap_identities(
     cluster: str,
     masters: Mapping[str, tuple[Path, Mapping[str, str]]],
     clients: Mapping[str, tuple[Path, Level]],

@@ -10,7 +10,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from trimast.edge.tls.files import CERTIFICATE_FILE, TlsFilesRefused
-from trimast.edge.tls.founding import found
+from trimast.edge.tls.founding import bootstrap_identities
 from trimast.edge.tls.identity_folder import write_private
 from trimast.model.access import Level
 
@@ -38,7 +38,7 @@ def provision_cluster(
     }
     with TemporaryDirectory() as temporary:
         identities = {name: (Path(temporary, name), where) for name, where in masters.items()}
-        token = found(cluster, identities, clients, days=days)
+        token = bootstrap_identities(cluster, identities, clients, days=days)
         for name, (directory, _) in identities.items():
             write_private(target / "masters" / name, identity_to_json(directory))
     write_private(target / "agents" / "token", f"{token}\n".encode())

@@ -7,7 +7,7 @@ from cryptography import x509
 from msgspec import msgpack
 
 from trimast.edge.tls.files import FOUNDING_FILE
-from trimast.edge.tls.founding import found
+from trimast.edge.tls.founding import bootstrap_identities
 from trimast.edge.tls.own_identity import OwnIdentity
 from trimast.edge.tls.reading import key_digest
 from trimast.model.access import Level
@@ -23,7 +23,7 @@ def test_masters_and_clients_have_certificates_that_the_registry_will_know(tmp_p
     masters = {name: (tmp_path / name, WHERE[name]) for name in WHERE}
     levels = {"alice": Level.ADMIN, "vera": Level.VIEWER}
     clients = {name: (tmp_path / name, level) for name, level in levels.items()}
-    token = found("prod", masters, clients, days=100)
+    token = bootstrap_identities("prod", masters, clients, days=100)
     access = msgpack.decode((tmp_path / "m2" / FOUNDING_FILE).read_bytes(), type=InitialAccess)
     keys = {each.name: list(each.keys) for each in access.identities}
     for name in (*masters, *clients):
@@ -38,14 +38,18 @@ def test_masters_and_clients_have_certificates_that_the_registry_will_know(tmp_p
 def test_clients_that_cannot_renew_have_certificates_for_as_long_as_asked(tmp_path: Path) -> None:
     for days, expected in ((None, 30), (400, 400)):
         folder = tmp_path / str(days)
-        found("prod", {"m1": (folder / "m1", WHERE["m1"])}, {"a": (folder, Level.ADMIN)}, days=days)
+        bootstrap_identities(
+            "prod", {"m1": (folder / "m1", WHERE["m1"])}, {"a": (folder, Level.ADMIN)}, days=days
+        )
         left = OwnIdentity(folder).facts.not_after - datetime.now(UTC)
         assert timedelta(days=expected) - left < timedelta(minutes=5)
 
 
 def test_one_name_is_valid_for_masters_and_agents(tmp_path: Path) -> None:
     """For Prometheus, which expects one name of all targets."""
-    found("prod", {"m1": (tmp_path / "m1", WHERE["m1"])}, {"a": (tmp_path / "a", Level.ADMIN)})
+    bootstrap_identities(
+        "prod", {"m1": (tmp_path / "m1", WHERE["m1"])}, {"a": (tmp_path / "a", Level.ADMIN)}
+    )
     certificate = x509.load_pem_x509_certificate((tmp_path / "m1" / "cert.pem").read_bytes())
     names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     assert "member.trimast" in names.get_values_for_type(x509.DNSName)

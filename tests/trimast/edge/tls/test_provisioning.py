@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from trimast.edge.tls.files import CERTIFICATE_FILE, KEY_FILE, TlsFilesRefused
-from trimast.edge.tls.founding import found
+from trimast.edge.tls.founding import bootstrap_identities
 from trimast.edge.tls.own_identity import OwnIdentity
 from trimast.edge.tls.provisioning import identity_to_json, unpack_identity
 from trimast.model.access import Level
@@ -16,7 +16,9 @@ WHERE = {"raft": "m1:5053", "grpc": "m1:5052", "http": "m1:5050"}
 @pytest.fixture
 def provisioned(tmp_path: Path) -> Path:
     master = tmp_path / "master"
-    found("prod", {"m1": (master, WHERE)}, {"alice": (tmp_path / "alice", Level.ADMIN)}, days=9)
+    bootstrap_identities(
+        "prod", {"m1": (master, WHERE)}, {"alice": (tmp_path / "alice", Level.ADMIN)}, days=9
+    )
     path = tmp_path / "m1"
     path.write_bytes(identity_to_json(master))
     return path
