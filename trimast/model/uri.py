@@ -98,8 +98,8 @@ def validate_uri(uri: Uri) -> str | None:
     scheme = _scheme_of(value)
     if scheme not in SCHEMES:
         return (
-            f"uri {redact_uri(value)} has the scheme {scheme[:40]!r}; http, https, file and absolute"
-            " paths are supported"
+            f"uri {redact_uri(value)} has the scheme {scheme[:40]!r}; http, https, file and"
+            " absolute paths are supported"
         )
     try:
         parts = urlsplit(value)
