@@ -80,7 +80,7 @@ async def query_leader(finder: LeaderFinder, ask: Request[ReplyT], *, timeout_s:
 
     Raises:
         NoLeader: No leader was found in time.
-        Unanswered: The leader did not respond in time, or the last one failed.
+        NoResponse: The leader did not respond in time, or the last one failed.
         AioRpcError: The leader responded with an error.
     """
     now_s = asyncio.get_running_loop().time

@@ -266,7 +266,7 @@ class SchedulerDriver:
             FrameworkRefused: the leader rejects this framework permanently.
             NoLeader: no leader was found within `DriverSettings.leader_timeout_ms`, or in time to
                 receive the teardown.
-            Unanswered: no leader responded to the teardown.
+            NoResponse: no leader responded to the teardown.
         """
         assert not self._streams, "a driver can run only once"
         finder = LeaderFinder(self._addresses, random=self._random)

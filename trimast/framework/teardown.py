@@ -14,7 +14,7 @@ async def tear_down(finder: LeaderFinder, framework_id: FrameworkId, timeout_ms:
     """Tear down a framework. This is idempotent: an unknown framework counts as torn down.
 
     Raises:
-        NoLeader, Unanswered: no leader confirmed it in time.
+        NoLeader, NoResponse: no leader confirmed it in time.
         FrameworkRefused: the leader refuses the teardown.
     """
     request = cluster_pb2.TeardownRequest(framework_id=framework_id)

@@ -33,7 +33,7 @@ def refusal(description: str) -> str:
     return str(refused.value)
 
 
-def format_attributes(**fields: Any) -> str:
+def text_of(**fields: Any) -> str:
     return json.dumps({"name": "job", "command": ["true"], **fields})
 
 
@@ -43,24 +43,24 @@ def format_attributes(**fields: Any) -> str:
         ("{", "not valid JSON"),
         ("[" * 100_000, "not valid JSON"),
         ("[]", "must be a JSON object"),
-        (format_attributes(name=""), "name: is required"),
-        (format_attributes(name="../../etc"), "name: may contain only letters, digits"),
-        (format_attributes(name="x" * 201), "name: must have at most 200 characters"),
-        (format_attributes(name="a\u202eb"), "name: may contain only letters, digits"),
-        (format_attributes(count=1_000_001), "count: must be an integer from 1 to 1000000"),
-        (format_attributes(count=True), "count: must be an integer"),
-        (format_attributes(cpus=float("nan")), "cpus: must be a number"),
-        (format_attributes(cpus=1e308), "cpus: must be a number"),
-        (format_attributes(comand=1), "unknown field 'comand'; did you mean 'command'"),
-        (format_attributes(env={"A": "\0"}), "env: A has a NUL character"),
-        (format_attributes(role="\ud800"), "role: must be valid UTF-8"),
-        (format_attributes(command="caf\ud800"), "command: must be valid UTF-8"),
-        (format_attributes(uris=["/\ud800"]), "uris: must be valid UTF-8"),
-        (format_attributes(items=["x" * 131_100]), "items: number 0 has 131113 bytes"),
-        (format_attributes(network=["none"]), "network: must be one of"),
-        (format_attributes(user=["x" * 100_000]), "user: must be a string, not ['xxx"),
-        (format_attributes(items=["x" * ITEMS_BYTES_MAX, "y"]), "items: must have at most"),
-        (format_attributes(command=["x" * DESCRIPTION_BYTES_MAX]), "the description has more than"),
+        (text_of(name=""), "name: is required"),
+        (text_of(name="../../etc"), "name: may contain only letters, digits"),
+        (text_of(name="x" * 201), "name: must have at most 200 characters"),
+        (text_of(name="a\u202eb"), "name: may contain only letters, digits"),
+        (text_of(count=1_000_001), "count: must be an integer from 1 to 1000000"),
+        (text_of(count=True), "count: must be an integer"),
+        (text_of(cpus=float("nan")), "cpus: must be a number"),
+        (text_of(cpus=1e308), "cpus: must be a number"),
+        (text_of(comand=1), "unknown field 'comand'; did you mean 'command'"),
+        (text_of(env={"A": "\0"}), "env: A has a NUL character"),
+        (text_of(role="\ud800"), "role: must be valid UTF-8"),
+        (text_of(command="caf\ud800"), "command: must be valid UTF-8"),
+        (text_of(uris=["/\ud800"]), "uris: must be valid UTF-8"),
+        (text_of(items=["x" * 131_100]), "items: number 0 has 131113 bytes"),
+        (text_of(network=["none"]), "network: must be one of"),
+        (text_of(user=["x" * 100_000]), "user: must be a string, not ['xxx"),
+        (text_of(items=["x" * ITEMS_BYTES_MAX, "y"]), "items: must have at most"),
+        (text_of(command=["x" * DESCRIPTION_BYTES_MAX]), "the description has more than"),
     ],
 )
 def test_17_invalid_descriptions_are_refused_with_the_reason(description: str, why: str) -> None:
@@ -70,22 +70,22 @@ def test_17_invalid_descriptions_are_refused_with_the_reason(description: str, w
 def test_17_the_largest_jobs_are_accepted() -> None:
     edge = JobEdge()
     items = ["x" * (ITEMS_BYTES_MAX // 100)] * 100
-    assert submitted(edge, format_attributes(name="long", items=items)) == "long"
-    assert submitted(edge, format_attributes(name="many", items=[""] * 200_000)) == "many"
-    assert submitted(edge, format_attributes(name="count", count=1_000_000)) == "count"
+    assert submitted(edge, text_of(name="long", items=items)) == "long"
+    assert submitted(edge, text_of(name="many", items=[""] * 200_000)) == "many"
+    assert submitted(edge, text_of(name="count", count=1_000_000)) == "count"
     assert len(edge.cluster.registry.jobs.records) == 3
 
 
 def test_a_repeated_request_gives_the_same_answer() -> None:
     edge = JobEdge()
-    assert submitted(edge, format_attributes()) == submitted(edge, format_attributes()) == "job"
+    assert submitted(edge, text_of()) == submitted(edge, text_of()) == "job"
     with pytest.raises(JobRefused, match="there is another job job, and only services"):
-        submitted(edge, format_attributes(cpus=2))
+        submitted(edge, text_of(cpus=2))
 
 
 def test_orders_change_the_job_and_unknown_ones_are_refused() -> None:
     edge = JobEdge()
-    submitted(edge, format_attributes())
+    submitted(edge, text_of())
     with pytest.raises(JobRefused, match="there is no order 'stop'; use hold, release, cancel"):
         asyncio.run(edge.requests.order(edge.leader, "job", "stop", ""))
     with pytest.raises(JobRefused, match="why: has more than 1000 characters"):
@@ -102,14 +102,14 @@ def test_orders_change_the_job_and_unknown_ones_are_refused() -> None:
 
 def test_names_with_a_meaning_of_their_own_are_refused() -> None:
     for name in ("last", "first:any", "nightly@2026-11-23T01:30Z"):
-        assert refusal(format_attributes(name=name)).startswith("name: ")
+        assert refusal(text_of(name=name)).startswith("name: ")
 
 
 def test_last_is_the_newest_job_that_a_user_has_submitted() -> None:
     edge = JobEdge()
-    submitted(edge, format_attributes(name="nightly", cron="* * * * *"))
+    submitted(edge, text_of(name="nightly", cron="* * * * *"))
     for name in ("other", "build@feature"):
-        submitted(edge, format_attributes(name=name))
+        submitted(edge, text_of(name=name))
     edge.cluster.wait(61_000)
     assert list(edge.cluster.registry.jobs.records)[-1].startswith("nightly@")
     assert edge.requests.find(edge.leader, "last").info.name == "build@feature"
@@ -120,7 +120,7 @@ def test_last_is_the_newest_job() -> None:
     with pytest.raises(JobRefused, match="there is no job last"):
         edge.requests.find(edge.leader, "last")
     for name in ("b", "a"):
-        submitted(edge, format_attributes(name=name))
+        submitted(edge, text_of(name=name))
     assert edge.requests.find(edge.leader, "last").info.name == "a"
 
 
