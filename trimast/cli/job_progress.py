@@ -13,7 +13,7 @@ from trimast.cli.quick_jobs import HttpJobClient
 from trimast.cli.sandbox.agent_http import AgentUnreachable
 from trimast.cli.sandbox.task_output import TaskOutput
 from trimast.jobs.errors import remedy_for
-from trimast.jobs.polling import PollBackoff
+from trimast.jobs.polling import long_poll_waits_s
 from trimast.model.ids import JOBS
 from trimast.model.printable import printable, printable_lines
 
@@ -66,9 +66,9 @@ class JobWatch:
         return _exit_code(self.ended)
 
     def _wait(self) -> Row:
-        pauses, explained_s = PollBackoff(), time.monotonic()
+        waits_s, explained_s = long_poll_waits_s(), time.monotonic()
         while True:
-            shown = self._client.show(self._name, pauses.next_s())
+            shown = self._client.show(self._name, next(waits_s))
             self._name = shown["job"]["name"]  # `last` may be another job later.
             self._on_progress(shown)
             if shown["job"]["ended_at_ms"] is not None:
@@ -76,7 +76,6 @@ class JobWatch:
             if time.monotonic() - explained_s >= EXPLAIN_AFTER_S:
                 self._explain(shown["job"])
                 explained_s = time.monotonic()
-            time.sleep(pauses.left_s())
 
     def _on_progress(self, shown: Row) -> None:
         job = shown["job"]

@@ -1,7 +1,6 @@
 """One stream to one leader, which is closed if heartbeats are missed."""
 
 import asyncio
-import math
 from collections import deque
 from collections.abc import AsyncGenerator
 from dataclasses import dataclass
@@ -25,7 +24,6 @@ REFUSING_CODES: Final = frozenset(
         grpc.StatusCode.UNIMPLEMENTED,
     }
 )
-SETTLED_S: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +67,6 @@ class Subscription:
         self.end: StreamEnd | None = None
         self._settings = settings
         self._now_s = asyncio.get_running_loop().time
-        self._subscribed_s = math.inf
         self._has_confirmed = False
         self.heartbeats = Heartbeats(settings.first_event_timeout_ms / 1000)
         self._stream = scheduler_link_pb2_grpc.SchedulerLinkStub(channel).Converse()
@@ -88,10 +85,9 @@ class Subscription:
     def has_settled(self) -> bool:
         """Whether the leader has handled the calls that are retried with each new leader.
 
-        The leader confirms a state check after them. Older masters do not, so surviving for
-        SETTLED_S also counts.
+        The leader confirms a state check after them.
         """
-        return self._has_confirmed or self._now_s() - self._subscribed_s >= SETTLED_S
+        return self._has_confirmed
 
     def send(self, call: Call) -> None:
         """Queue a call, and close the stream if too many are queued."""
@@ -131,7 +127,6 @@ class Subscription:
                         interval_s = event.subscribed.heartbeat_interval_seconds or 15.0
                         idle_timeout_s = max(1.0, interval_s * self._settings.missed_heartbeats_max)
                         self.heartbeats.received(interval_s)
-                        self._subscribed_s = self._now_s()
                     if event.type != Event.HEARTBEAT:
                         yield event
                 if events.confirmed_checks:

@@ -137,7 +137,7 @@ class SubscriptionState:
     def _reconcile_with_backoff(self, attempt: int) -> None:
         """Reconcile, with backoff, the tasks that no state check covers.
 
-        After CHECK_ATTEMPTS, reconcile the others too, since older masters ignore state checks.
+        After CHECK_ATTEMPTS, also reconcile the tasks whose state check is still unconfirmed.
         """
         unanswered = self._tasks.unanswered()
         if not unanswered or not self.is_subscribed:

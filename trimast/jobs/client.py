@@ -18,7 +18,7 @@ from trimast.edge.next_leader import Outcome, query_leader, submit_to_leader
 from trimast.jobs.at_home import resolve_client_fields
 from trimast.jobs.bundling import bundle
 from trimast.jobs.description import NewName, check_description
-from trimast.jobs.polling import PollBackoff
+from trimast.jobs.polling import long_poll_waits_s
 from trimast.model.job_names import LAST
 from trimast.model.resources_text import resources_from_text
 
@@ -119,7 +119,7 @@ class JobClient:
 
         Args:
             number: show only this instance.
-            wait_s: how long the master may wait for the job to finish. Older masters do not wait.
+            wait_s: how long the master may wait for the job to finish.
         """
         wait_ms = round(wait_s * 1000)
         request = jobs_pb2.ShowJobRequest(name=name, number=number, wait_ms=wait_ms)
@@ -198,15 +198,14 @@ class JobClient:
         self, name: str, on_progress: Callable[[jobs_pb2.ShowJobReply], None] | None = None
     ) -> jobs_pb2.ShowJobReply:
         """Wait until the job has finished, polling with backoff."""
-        pauses = PollBackoff()
+        waits_s = long_poll_waits_s()
         name = await self._resolve_name(name)
         while True:
-            shown = await self.show(name, wait_s=pauses.next_s())
+            shown = await self.show(name, wait_s=next(waits_s))
             if on_progress is not None:
                 on_progress(shown)
             if shown.job.HasField("ended_at_ms"):
                 return shown
-            await asyncio.sleep(pauses.left_s())
 
     async def agents(self, *, unreachable: bool = False) -> list[HttpPeer]:
         """Return the reachable agents, or with `unreachable` only the unreachable ones."""

@@ -251,7 +251,7 @@ class FakeCluster(cluster_pb2_grpc.ClusterServicer):
         )
 
     async def WatchLeader(self, _request: Any, context: Any) -> cluster_pb2.WatchLeaderReply:  # noqa: N802
-        await context.abort(grpc.StatusCode.UNIMPLEMENTED, "as a master of an older release")
+        await context.abort(grpc.StatusCode.UNIMPLEMENTED, "this fake cannot be watched")
         raise AssertionError("aborted")
 
     # One row in each portion, so that clients must read all portions.

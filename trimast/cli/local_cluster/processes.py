@@ -150,7 +150,7 @@ def servers_under(folder: Path) -> Iterator[ProcessMark]:
 
 def launchers_under(folder: Path) -> Iterator[ProcessMark]:
     """Yield the launchers of the agents whose data is in this directory."""
-    yield from _running(LAUNCHER_MODULE, folder)  # Started without a keeper, or by an older agent.
+    yield from _running(LAUNCHER_MODULE, folder)  # Started without a keeper.
     yield from (each for each in _running(KEEPER_MODULE, folder) if _is_launcher(each.pid))
 
 
