@@ -3,7 +3,7 @@
 from master.jobs.peers import peers_of
 from master.leader.effects import SendOrder
 from master.leader.state import LeaderState
-from master.registry.ended import short_framework
+from master.registry.ended import truncate_framework_info
 from master.registry.jobs.records import JobRecord
 from master.registry.records import AgentRecord, TaskRecord
 from trimast.model.addresses import address_in
@@ -20,7 +20,7 @@ def run_task(state: LeaderState, link_id: LinkId, task: TaskRecord) -> SendOrder
     ends_with_agent = framework is not None and not framework.info.checkpoint
     info = None if framework is None else framework.info
     if info is not None and task.info.executor is None:
-        info = short_framework(info)  # Only for the agent's listings.
+        info = truncate_framework_info(info)  # Only for the agent's listings.
     return SendOrder(
         link_id,
         RunTask(

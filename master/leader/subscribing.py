@@ -16,7 +16,7 @@ from master.leader.state import LeaderState
 from master.leader.updating import abandon_updates, on_framework_updated
 from master.presence.frameworks import FrameworkStream, StreamId
 from master.registry.frameworks import (
-    OF_ANOTHER,
+    PRINCIPAL_CHANGED,
     AdmitFramework,
     MarkFrameworkDisconnected,
     RemoveFramework,
@@ -36,7 +36,7 @@ def on_framework_subscribed(
         return [CloseFrameworkStream(event.stream_id, "Framework has been removed")]
     known = state.registry.frameworks.get(framework_id)
     is_of_another = known is not None and known.info.principal != event.info.principal
-    why = OF_ANOTHER if is_of_another else _why_no_more(state, event, framework_id)
+    why = PRINCIPAL_CHANGED if is_of_another else _why_no_more(state, event, framework_id)
     if why is not None:
         return [CloseFrameworkStream(event.stream_id, why, is_refusal=True)]
     state.frameworks.streams[event.stream_id] = FrameworkStream(

@@ -10,7 +10,7 @@ from master.leader.proposing import propose
 from master.leader.requests import NOT_SUBSCRIBED, answer_request
 from master.leader.state import LeaderState
 from master.presence.frameworks import FrameworkStream, ProposedUpdate
-from master.registry.ended import short_framework
+from master.registry.ended import truncate_framework_info
 from master.registry.frameworks import AdmitFramework
 from master.registry.outcome import refused
 from trimast.model.agent_link import FrameworkChanged
@@ -53,7 +53,7 @@ def _tell_agents(state: LeaderState, stream: FrameworkStream, now_ms: int) -> li
     """Those with its tasks, a few at a time. One that is away learns it with its next task."""
     framework_id = stream.framework_id
     order = FrameworkChanged(
-        framework_id, short_framework(state.registry.frameworks[framework_id].info)
+        framework_id, truncate_framework_info(state.registry.frameworks[framework_id].info)
     )
     told: set[AgentId] = set()
 

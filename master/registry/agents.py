@@ -1,4 +1,4 @@
-"""Commands about agents: registration, how far they are trusted, and marking as unreachable."""
+"""Commands that register, trust, drain and remove agents, and mark them unreachable."""
 
 from typing import Final
 
@@ -26,8 +26,11 @@ class AdmitAgent(Command):
     info: AgentInfo
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
-        """An agent with a certificate is trusted with what it first registers with, unless an
-        operator has said something else."""
+        """Admit the agent, limited to the traits that it is trusted with.
+
+        An agent with a certificate is trusted with the traits of its first registration, unless an
+        operator has set others.
+        """
         known = state.agents.get(self.agent_id)
         identity = state.access.identities.get((IdentityKind.AGENT, self.agent_id))
         info, trusted = self.info, None
@@ -35,7 +38,7 @@ class AdmitAgent(Command):
             first = info if known is None else known.info
             trusted = (identity.trusted or AgentTraits()).completed(first.traits)
             info = info.within(trusted)
-        refusal = _why_too_little(state, self.agent_id, info.resources)
+        refusal = _validate_capacity(state, self.agent_id, info.resources)
         if refusal is not None:
             return refusal
         state.agents[self.agent_id] = AgentRecord(
@@ -58,7 +61,7 @@ class AdmitAgent(Command):
 
 
 class TrustAgent(Command):
-    """An operator says what an agent is believed about itself."""
+    """Sets the resources and attributes that an agent is trusted to claim."""
 
     agent_id: AgentId
     trusted: AgentTraits
@@ -73,7 +76,7 @@ class TrustAgent(Command):
             trusted = trusted.completed(known.info.traits)
             claimed = known.claimed_info
             info = claimed.within(trusted)
-            refusal = _why_too_little(state, self.agent_id, info.resources)
+            refusal = _validate_capacity(state, self.agent_id, info.resources)
             if refusal is not None:
                 return refusal
             state.agents[self.agent_id] = replace(
@@ -89,10 +92,10 @@ class TrustAgent(Command):
 
 
 class DrainAgent(Command):
-    """Starts or ends the drain of an agent.
+    """Starts or stops draining an agent.
 
     Attributes:
-        drain: None makes it accept tasks again.
+        drain: None makes the agent accept tasks again.
     """
 
     agent_id: AgentId
@@ -112,7 +115,7 @@ class DrainAgent(Command):
 
 
 class RecordBrokenGpus(Command):
-    """Keeps which GPUs an agent has reported as broken, so that every master can show them."""
+    """Records the GPUs that an agent reported as broken, so that every master can show them."""
 
     agent_id: AgentId
     gpus: tuple[BrokenGpu, ...]
@@ -132,13 +135,16 @@ class RecordBrokenGpus(Command):
 
 
 class RemoveAgent(Command):
-    """An unreachable agent will never return. While it has tasks, it is only marked: the leader
-    reports their end, and then repeats this command."""
+    """Permanently removes an unreachable agent.
+
+    An agent that still has tasks is only marked as removed. The leader reports those tasks as
+    terminated and then repeats this command.
+    """
 
     agent_id: AgentId
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
-        """What is on its disks is forgotten, too. If it returns all the same, it is a new agent."""
+        """Remove the agent and its volumes. If it does return, it counts as a new agent."""
         agent_id = self.agent_id
         agent = state.agents.get(agent_id)
         if agent is None:
@@ -182,10 +188,10 @@ class MarkAgentUnreachable(Command):
         return f"agent {self.agent_id} is unreachable"
 
 
-def _why_too_little(
+def _validate_capacity(
     state: RegistryState, agent_id: AgentId, resources: Resources
 ) -> Refused | None:
-    """None if these are enough for its reservations and tasks."""
+    """Return a refusal if `resources` do not cover the agent's reservations and tasks."""
     used = state.used_on(agent_id)
     reserved = state.reserved.get(agent_id, NOTHING)
     if not resources.covers(plain(reserved)):

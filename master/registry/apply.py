@@ -14,12 +14,10 @@ from trimast.model.refusal import RefusalReason
 
 
 def apply(state: RegistryState, index: int, entry: Entry) -> Outcome:
-    """
-    Args:
-        index: of the entry in the log.
+    """Apply the entry at log position `index` and return its outcome.
 
     Raises:
-        Exception: a bug of ours. The state is as before.
+        Exception: The command has a bug. The state is rolled back.
     """
     command, version = entry.command, state.command_version
     if entry.epoch != state.epoch and not isinstance(command, BeginEpoch):
@@ -35,6 +33,6 @@ def apply(state: RegistryState, index: int, entry: Entry) -> Outcome:
         commit = Commit(index, entry.at_ms, entry.by, entry.budget, entry.is_enrolled)
         return command.apply(state, commit)
     except Exception:
-        state.changes.take_back()
+        state.changes.rollback()
         state.command_version = version
         raise

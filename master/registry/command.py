@@ -1,4 +1,4 @@
-"""Base of all commands of the registry: each has a rule, words for people, and a version."""
+"""The base class of registry commands, and the log entry that carries a command."""
 
 from typing import ClassVar, Final
 
@@ -7,20 +7,20 @@ from master.registry.outcome import Outcome
 from master.registry.state import RegistryState
 from trimast.model.value import Value
 
-ALONE: Final = 1_000_000
+EXCLUSIVE_WEIGHT: Final = 1_000_000
 """The weight of a command that shares its log entry with no other."""
 
 
 class Commit(Value):
-    """Where and when a command was committed.
+    """The context in which a command was committed.
 
     Attributes:
-        index: of its entry in the log, which it may share with others. It is the fence of what the
-            command launches: unique together with the id of a task, but not alone.
-        at_ms: wall clock of the leader. Only tokens end by it; otherwise for display.
-        by: the client that has asked for it; "" if no client has.
-        budget: how many jobs there may be; None is without limit.
-        is_enrolled: see `Entry`.
+        index: The index of its log entry, which other commands may share. It is the fence of the
+            tasks that the command launches, and is unique only together with a task id.
+        at_ms: The leader's wall clock. Tokens expire by it; otherwise it is for display.
+        by: The user who requested the command, or "" if no user did.
+        budget: The limits on jobs, or None for no limits.
+        is_enrolled: See `Entry`.
     """
 
     index: int
@@ -41,14 +41,14 @@ class Command(Value, tag=True):
     """The first command version that has this command: see `versions.py`."""
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
-        """Change the state, or refuse to, from whatever state there is.
+        """Apply the command to any state, or return a refusal.
 
-        Every master must come to the same result: no clock, no randomness, no I/O.
+        Every master must reach the same result, so use no clock, randomness or I/O.
         """
         raise NotImplementedError
 
     def __str__(self) -> str:
-        """What it does, for the audit log and for `trimast recover`."""
+        """Describe the command for the audit log and for `trimast recover`."""
         raise NotImplementedError
 
     @property
@@ -57,19 +57,19 @@ class Command(Value, tag=True):
 
     @property
     def weight(self) -> int:
-        """How long it takes to apply, in units of about 0.1 ms."""
+        """The estimated time to apply the command, in units of about 0.1 ms."""
         return 1
 
 
 class Entry(Value):
-    """A command as it stands in the log.
+    """A command as it is stored in the log.
 
     Attributes:
-        epoch: in which the leader decided; for `BeginEpoch`, the last epoch it knew.
-        at_ms, by, budget: as in `Commit`.
-        is_enrolled: `by` is a client with a certificate, so the registry has its permissions, and
-            they are checked again when the command is applied. Others, like users of the leader's
-            machine, may do all that the leader has let them do.
+        epoch: The epoch of the proposing leader. For `BeginEpoch`, the last epoch that it knew.
+        at_ms, by, budget: See `Commit`.
+        is_enrolled: Whether `by` is a user with a certificate. The registry stores the permissions
+            of such users and checks them again when it applies the command. For others, such as
+            local users of the leader's machine, only the leader checks.
     """
 
     epoch: int

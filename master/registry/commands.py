@@ -1,4 +1,4 @@
-"""Every kind of command, by the subjects that they belong to."""
+"""The list of all command classes, collected from the modules that define them."""
 
 from typing import Any, Final, TypeGuard
 

@@ -11,11 +11,12 @@ from master.registry.snapshot import RegistrySnapshot
 
 @dataclass(frozen=True, slots=True)
 class RegistryCounts:
-    """
+    """The number of records of each kind in a registry.
+
     Attributes:
-        agents, frameworks: by state.
-        tasks: by state, until their end is acknowledged.
-        ended_tasks: kept only for listings.
+        agents, frameworks: Counts by state.
+        tasks: Counts by state. A task counts until its terminal update is acknowledged.
+        ended_tasks: The number of finished tasks, which are kept only for listings.
     """
 
     epoch: int
@@ -44,19 +45,16 @@ def count(snapshot: RegistrySnapshot) -> RegistryCounts:
     )
 
 
-def counts_as_text(fields: Mapping[str, Any]) -> str:
-    """
-    Args:
-        fields: from `RegistryCounts.as_fields`.
-    """
-    things = ", ".join(_thing(name, fields.get(name, {})) for name in _NOUNS)
+def format_counts(fields: Mapping[str, Any]) -> str:
+    """Format the result of `RegistryCounts.as_fields` as one line."""
+    things = ", ".join(_format_count(name, fields.get(name, {})) for name in _NOUNS)
     return f"epoch {fields.get('epoch', 0)}, {things}, {fields.get('ended_tasks', 0)} ended tasks"
 
 
 _NOUNS = ("agents", "frameworks", "tasks")
 
 
-def _thing(name: str, by_state: Mapping[str, int]) -> str:
+def _format_count(name: str, by_state: Mapping[str, int]) -> str:
     total = sum(by_state.values())
     states = ", ".join(f"{number} {state}" for state, number in by_state.items())
     return f"{total} {name} ({states})" if total else f"no {name}"

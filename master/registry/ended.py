@@ -1,5 +1,6 @@
-"""Shortens tasks and frameworks that have ended. Masters keep thousands of them for listings, and
-clients choose what they contain.
+"""Truncation of the records of finished tasks and removed frameworks.
+
+Masters keep thousands of these records for listings, and users control their contents.
 """
 
 from typing import Final
@@ -26,25 +27,25 @@ ITEMS_MAX: Final = 10
 _Labels = tuple[tuple[str, str], ...]
 
 
-def ended_task(task: TaskRecord) -> TaskRecord:
-    """What listings show of it. The same record if it is short, as most are.
+def truncate_task(task: TaskRecord) -> TaskRecord:
+    """Return the task truncated to what listings show, or the same record if it is small.
 
-    Its reports stay whole until they are acknowledged, and so does the latest one.
+    Status updates, including the latest one, stay intact until they are acknowledged.
     """
-    info, latest = _short_info(task.info), task.latest
+    info, latest = _truncate_info(task.info), task.latest
     if latest is not None and not task.reports:
-        latest = short_update(latest)
+        latest = truncate_update(latest)
     if info is task.info and latest is task.latest:
         return task
     return replace(task, info=info, latest=latest)
 
 
-def ended_framework(framework: FrameworkRecord) -> FrameworkRecord:
-    """What listings show of it. Its principal still owns its tasks."""
-    return replace(framework, info=short_framework(framework.info))
+def truncate_framework(framework: FrameworkRecord) -> FrameworkRecord:
+    """Return the framework truncated for listings. Its principal still owns its tasks."""
+    return replace(framework, info=truncate_framework_info(framework.info))
 
 
-def short_framework(info: FrameworkInfo) -> FrameworkInfo:
+def truncate_framework_info(info: FrameworkInfo) -> FrameworkInfo:
     return replace(
         info,
         name=info.name[:TEXT_CHARS_MAX],
@@ -52,12 +53,12 @@ def short_framework(info: FrameworkInfo) -> FrameworkInfo:
         roles=info.roles[:ITEMS_MAX],
         hostname=info.hostname[:TEXT_CHARS_MAX],
         webui_url=info.webui_url[:TEXT_CHARS_MAX],
-        labels=_short_labels(info.labels),
+        labels=_truncate_labels(info.labels),
     )
 
 
-def _short_info(info: TaskInfo) -> TaskInfo:
-    command, resources = _short_command(info.command), _short_resources(info.resources)
+def _truncate_info(info: TaskInfo) -> TaskInfo:
+    command, resources = _truncate_command(info.command), _truncate_resources(info.resources)
     container, executor = info.container, info.executor
     has_more = bool(info.data or info.labels or container or executor or info.discovery)
     has_more = has_more or bool(info.check or info.health_check)
@@ -68,7 +69,7 @@ def _short_info(info: TaskInfo) -> TaskInfo:
         image = container.image
         container = ContainerInfo(image=image and ImageInfo(image.name, is_docker=image.is_docker))
     if executor is not None:
-        program = executor.command and _short_command(executor.command)
+        program = executor.command and _truncate_command(executor.command)
         executor = ExecutorInfo(executor.executor_id, executor.kind, program)
     return TaskInfo(
         info.task_id,
@@ -77,16 +78,16 @@ def _short_info(info: TaskInfo) -> TaskInfo:
         resources,
         command,
         info.kill_grace_ms,
-        _short_labels(info.labels),
+        _truncate_labels(info.labels),
         limits=info.limits,
         container=container,
         executor=executor,
         max_completion_ms=info.max_completion_ms,
-        discovery=_short_discovery(info.discovery),
+        discovery=_truncate_discovery(info.discovery),
     )
 
 
-def _short_command(command: CommandInfo) -> CommandInfo:
+def _truncate_command(command: CommandInfo) -> CommandInfo:
     has_more = command.arguments or command.environment or command.uris
     if not has_more and len(command.value) + len(command.user) <= TEXT_CHARS_MAX:
         return command
@@ -99,8 +100,8 @@ def _short_command(command: CommandInfo) -> CommandInfo:
     )
 
 
-def short_update(update: StatusUpdate) -> StatusUpdate:
-    """What listings show of it, without its data."""
+def truncate_update(update: StatusUpdate) -> StatusUpdate:
+    """Return the update truncated for listings, without its data."""
     has_more = update.data or update.labels or update.limitation
     if not has_more and len(update.message) <= TEXT_CHARS_MAX:
         return update
@@ -108,23 +109,23 @@ def short_update(update: StatusUpdate) -> StatusUpdate:
         update,
         message=update.message[:TEXT_CHARS_MAX],
         data=b"",
-        labels=_short_labels(update.labels),
-        limitation=update.limitation and _short_resources(update.limitation),
+        labels=_truncate_labels(update.labels),
+        limitation=update.limitation and _truncate_resources(update.limitation),
     )
 
 
-def _short_labels(labels: _Labels) -> _Labels:
-    """All of them, or none."""
+def _truncate_labels(labels: _Labels) -> _Labels:
+    """Return the labels, or no labels if they are too large."""
     return labels if size_of_texts(labels) <= LABELS_BYTES_MAX else ()
 
 
-def _short_discovery(info: DiscoveryInfo | None) -> DiscoveryInfo | None:
-    """All of it, or nothing."""
+def _truncate_discovery(info: DiscoveryInfo | None) -> DiscoveryInfo | None:
+    """Return the discovery info, or None if it is too large."""
     return info if size_of_texts(info) <= LABELS_BYTES_MAX else None
 
 
-def _short_resources(resources: Resources) -> Resources:
-    """If there are very many, their amounts, and some of the ports and items."""
+def _truncate_resources(resources: Resources) -> Resources:
+    """Truncate very long resources to their amounts and the first few ports and items."""
     if len(str(resources)) <= RESOURCES_CHARS_MAX:
         return resources
     amounts = plain(resources)

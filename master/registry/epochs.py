@@ -26,7 +26,7 @@ class BeginEpoch(Command):
 
 
 class ConfirmQuorum(Command):
-    """Changes nothing. That it is committed proves a working quorum."""
+    """A no-op whose commit proves that the leader has a quorum."""
 
     def apply(self, _state: RegistryState, _commit: Commit) -> Outcome:
         return APPLIED

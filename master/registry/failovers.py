@@ -1,4 +1,4 @@
-"""The report of a new leader about its takeover."""
+"""A new leader's record of the failover that elected it."""
 
 from master.registry.command import Command, Commit
 from master.registry.outcome import APPLIED, Outcome
@@ -11,7 +11,7 @@ class Reconnection(Value):
     """An agent or a framework that has reconnected to the new leader.
 
     Attributes:
-        after_ms: since the last heartbeat of the old leader, as all times of a failover.
+        after_ms: The time since the old leader's last heartbeat, like all times of a failover.
     """
 
     id: str
@@ -20,12 +20,13 @@ class Reconnection(Value):
 
 
 class Reconnections(Value):
-    """
+    """The progress of agents or frameworks in reconnecting to the new leader.
+
     Attributes:
-        expected: clients that were connected to the old leader.
-        returned: how many of them have reconnected.
-        last_ms: when the newest of them did.
-        first: the first of them by name, for display.
+        expected: How many were connected to the old leader.
+        returned: How many of them have reconnected.
+        last_ms: The time of the latest reconnection.
+        first: The first reconnections, with names, for display.
     """
 
     expected: int
@@ -39,14 +40,14 @@ class Reconnections(Value):
 
 
 class RecordFailover(Command):
-    """Publishes the course of a failover to all masters. Changes nothing in the registry.
+    """Publishes the timeline of a failover to all masters. Changes nothing in the registry.
 
     The new leader commits one right after its takeover, and newer ones for the same epoch while
     agents and frameworks reconnect. All times are milliseconds since the last heartbeat of the old
     leader, on the clock of the new one.
 
     Attributes:
-        is_handover: the old leader has transferred its leadership, it did not fail.
+        is_handover: the old leader transferred its leadership instead of failing.
         began_at_ms: wall clock of that last heartbeat; for display only.
         candidate_ms: the new leader started the election.
         elected_ms: it had a majority of votes.

@@ -13,7 +13,7 @@ from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.refusal import RefusalReason
 
-OF_ANOTHER: Final = "Changing framework's principal is not allowed."
+PRINCIPAL_CHANGED: Final = "Changing framework's principal is not allowed."
 
 
 class AdmitFramework(Command):
@@ -33,7 +33,7 @@ class AdmitFramework(Command):
             )
             return APPLIED
         if known.info.principal != info.principal:
-            return refused(RefusalReason.INVALID, OF_ANOTHER)
+            return refused(RefusalReason.INVALID, PRINCIPAL_CHANGED)
         # Running tasks were started with the old user and checkpoint setting, so both stay.
         kept = replace(info, user=known.info.user, checkpoint=known.info.checkpoint)
         state.frameworks[framework_id] = replace(
@@ -80,7 +80,7 @@ class RemoveFramework(Command):
     subscription: int | None
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
-        """Its tasks keep their resources until their agents report that they have ended."""
+        """Remove the framework. Its tasks hold resources until they are reported terminated."""
         known = state.frameworks.get(self.framework_id)
         if known is None:
             return refused(RefusalReason.FRAMEWORK_UNKNOWN, self.framework_id)
@@ -97,7 +97,7 @@ class RemoveFramework(Command):
 
 
 class RetireTasks(Command):
-    """Retires tasks of a removed framework: kills running ones, forgets those that have ended."""
+    """Kills the running tasks of a removed framework and drops its finished ones."""
 
     framework_id: FrameworkId
     task_ids: tuple[TaskId, ...]
@@ -116,7 +116,7 @@ def _retire(state: RegistryState, framework_id: FrameworkId, task_ids: Iterable[
     for task_id in task_ids:
         task = state.tasks.get(TaskKey(framework_id, task_id))
         if task is None:
-            continue  # It has ended in the meantime.
+            continue  # The task has finished in the meantime.
         if task.state.is_terminal:
             state.complete_task(replace(task, reports=()))
         else:

@@ -1,4 +1,4 @@
-"""Indexes: for each owner, its keys in the order in which they were added."""
+"""Helpers for indexes that map each owner to its keys, in insertion order."""
 
 from typing import TypeVar
 
@@ -15,7 +15,7 @@ def add_key(index: dict[_Owner, dict[_Key, None]], owner: _Owner, key: _Key) -> 
 
 
 def drop_key(index: dict[_Owner, dict[_Key, _Value]], owner: _Owner, key: _Key) -> None:
-    """Does nothing if it is not there. Owners without keys are dropped, too."""
+    """Remove a key if it is present, and remove its owner if no keys remain."""
     keys = index.get(owner)
     if keys is not None and key in keys:
         del keys[key]

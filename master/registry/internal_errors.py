@@ -1,4 +1,4 @@
-"""The notice of a leader about a request that it could not handle because of a bug."""
+"""A leader's record of a request that it could not handle because of a bug."""
 
 from master.registry.command import Command, Commit
 from master.registry.outcome import APPLIED, Outcome

@@ -1,8 +1,8 @@
-"""Launches of tasks, each alone or as a group."""
+"""Commands that launch tasks and task groups."""
 
 from itertools import islice
 
-from master.registry.command import ALONE, Command, Commit
+from master.registry.command import EXCLUSIVE_WEIGHT, Command, Commit
 from master.registry.outcome import APPLIED, Applied, Outcome, refused
 from master.registry.records import AgentState, TaskRecord, executor_key
 from master.registry.reservations import fault_of_parts
@@ -16,13 +16,13 @@ from trimast.model.task import TaskInfo
 
 
 class LaunchTask(Command):
-    """Launches a task on resources of an accepted offer.
+    """Launches a task on the resources of an accepted offer.
 
     Attributes:
-        task: its fence is the log index of this command.
-        shares_executor: the executor already runs other tasks and holds its own resources. Refused
-            if it has ended since.
-        role: whose share of the cluster it uses.
+        task: The task. Its fence is the log index of this command.
+        shares_executor: Whether the executor already runs other tasks and holds its own resources.
+            The launch is refused if the executor has terminated since.
+        role: The role whose share the task counts against.
     """
 
     framework_id: FrameworkId
@@ -43,7 +43,7 @@ class LaunchTask(Command):
         return (self.task,)
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
-        refusal = _refusal_of_launch(state, self)
+        refusal = _validate_launch(state, self)
         if refusal is not None:
             return refusal
         record = TaskRecord(
@@ -79,7 +79,7 @@ class LaunchGroup(Command):
         return total if executor is None or self.shares_executor else total + executor.resources
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
-        refusal = _refusal_of_launch(state, self)
+        refusal = _validate_launch(state, self)
         if refusal is not None:
             return refusal
         executor = self.tasks[0].executor
@@ -104,12 +104,15 @@ class LaunchGroup(Command):
 
     @property
     def weight(self) -> int:
-        """Agents know the tasks of a group by executor and fence. With the same fence, two groups
-        of an executor would be one: it would never be complete, or end as a whole."""
-        return ALONE
+        """A weight that gives each group its own log entry, and so its own fence.
+
+        Agents identify a group by executor and fence. Two groups with the same executor and fence
+        would merge into one, which would never be complete or would terminate as a whole.
+        """
+        return EXCLUSIVE_WEIGHT
 
 
-def _refusal_of_launch(state: RegistryState, command: LaunchTask | LaunchGroup) -> Refused | None:
+def _validate_launch(state: RegistryState, command: LaunchTask | LaunchGroup) -> Refused | None:
     first = command.tasks[0]
     if command.framework_id not in state.frameworks:
         return refused(RefusalReason.FRAMEWORK_UNKNOWN, command.framework_id)

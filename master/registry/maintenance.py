@@ -1,6 +1,6 @@
-"""Machines whose maintenance is planned or under way, as tools for Mesos order it.
+"""Commands for the Mesos maintenance schedule.
 
-Agents are taken out of service by commands of their own: see `agents.py`.
+Separate commands take agents out of service; see `agents.py`.
 """
 
 from msgspec.structs import replace
@@ -13,10 +13,10 @@ from trimast.model.refusal import RefusalReason
 
 
 class ScheduleMaintenance(Command):
-    """Replaces the schedule.
+    """Replaces the maintenance schedule.
 
     Attributes:
-        machines: each once. Those that are down stay down.
+        machines: The machines, without duplicates. Machines that are down stay down.
     """
 
     machines: tuple[MachineRecord, ...]
@@ -33,7 +33,7 @@ class ScheduleMaintenance(Command):
             state.machines[planned.machine] = replace(planned, is_down=is_down)
         return APPLIED
 
-    def fault(self, state: RegistryState) -> str | None:
+    def validate(self, state: RegistryState) -> str | None:
         planned = {each.machine for each in self.machines}
         for each in state.machines.values():
             if each.is_down and each.machine not in planned:
@@ -46,10 +46,10 @@ class ScheduleMaintenance(Command):
 
 
 class SetMachineMode(Command):
-    """Begins or ends the maintenance of all these machines, or of none.
+    """Atomically starts or stops the maintenance of several machines.
 
     Attributes:
-        is_down: False removes them from the schedule.
+        is_down: False removes the machines from the schedule.
     """
 
     machines: tuple[MachineId, ...]
@@ -66,7 +66,7 @@ class SetMachineMode(Command):
                 del state.machines[machine]
         return APPLIED
 
-    def fault(self, state: RegistryState) -> str | None:
+    def validate(self, state: RegistryState) -> str | None:
         mode, way = ("DRAINING", "down") if self.is_down else ("DOWN", "up")
         for machine in self.machines:
             planned = state.machines.get(machine)

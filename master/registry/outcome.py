@@ -11,15 +11,15 @@ from trimast.model.value import Value
 
 
 class Applied(Value):
-    """The command took effect.
+    """The outcome of a command that took effect.
 
     Attributes:
-        task: the changed task, if the command was about one.
-        freed: resources that the task released by ending.
-        reports: new reports about tasks. Those of a framework are to be delivered to it.
-        tasks: tasks of a job that the command started or stopped.
-        freed_on: resources released by tasks of jobs: on which agent, and whose share they were.
-        began: tasks of jobs that took over the resources of others.
+        task: The changed task, if the command concerned a single task.
+        freed: The resources that the task released when it terminated.
+        reports: New status updates. Those of a framework must be delivered to it.
+        tasks: The job tasks that the command started or stopped.
+        freed_on: The resources that job tasks released, with their agent and participant.
+        began: The prefetched tasks that took over the resources of their predecessors.
     """
 
     task: TaskRecord | None = None

@@ -17,7 +17,7 @@ from trimast.model.value import Value
 
 
 class Participant(NamedTuple):
-    """Who has a share of the cluster: a framework in one of its roles, or the jobs of a role.
+    """The holder of a fair share: a framework in one of its roles, or the jobs of a role.
 
     Attributes:
         framework_id: `JOBS` for jobs.
@@ -40,7 +40,7 @@ class AgentExecutorKey(NamedTuple):
 
 
 def executor_key(framework_id: FrameworkId, task: TaskInfo) -> AgentExecutorKey | None:
-    """None if the task has no executor of its own."""
+    """Return the key of the task's executor, or None if it has no executor of its own."""
     if task.executor is None:
         return None
     return AgentExecutorKey(task.agent_id, framework_id, task.executor.executor_id)
@@ -52,26 +52,27 @@ class AgentState(StrEnum):
 
 
 class Drain(Value):
-    """An order to move all work away from an agent.
+    """A request to move all work off an agent.
 
     Attributes:
-        deadline_ms: when remaining tasks are killed, wall clock; None: never.
+        deadline_ms: The wall clock time at which remaining tasks are killed, or None for never.
     """
 
     deadline_ms: int | None
 
 
 class AgentRecord(Value):
-    """
+    """A registered agent.
+
     Attributes:
-        info: as far as the agent is trusted.
-        is_removed: an operator has declared it gone for good, and its tasks are being ended.
-        drain: if it takes no new tasks, because an operator drains it.
-        admitted_at_ms, changed_at_ms: wall clock; for display only.
-        claimed: what the agent says about itself, if it is not trusted with all of it.
-        last_port: the one that an instance of a job has got last; 0 for none. Its task may have
-            ended, and the next leader must not use the port again at once.
-        broken_gpus: as the agent has reported them last; for display only.
+        info: The agent's description, limited to the traits that it is trusted with.
+        is_removed: Whether an operator has removed it and its tasks are being marked terminated.
+        drain: Set while an operator drains the agent, which then accepts no new tasks.
+        admitted_at_ms, changed_at_ms: Wall clock times, for display only.
+        claimed: The traits that the agent claims, if it is not trusted with all of them.
+        last_port: The port most recently assigned to a job instance, or 0. Its task may have
+            finished, but the next leader must not reuse the port immediately.
+        broken_gpus: The broken GPUs that the agent last reported, for display only.
     """
 
     agent_id: AgentId
@@ -87,12 +88,12 @@ class AgentRecord(Value):
 
     @property
     def claimed_info(self) -> AgentInfo:
-        """As the agent has sent it."""
+        """The description as the agent sent it."""
         return self.info if self.claimed is None else self.info.with_traits(self.claimed)
 
     @property
     def distrusted(self) -> str:
-        """What it claims that it is not trusted with, for people."""
+        """A readable list of the agent's claims that it is not trusted with."""
         return "" if self.claimed is None else self.claimed.beyond(self.info.traits)
 
 
@@ -103,11 +104,12 @@ class FrameworkState(StrEnum):
 
 
 class FrameworkRecord(Value):
-    """
+    """A registered framework.
+
     Attributes:
-        subscription: number of times the framework has subscribed.
-        changed_at_ms: wall clock of the last change of `state`; for display only. Leaders measure
-            the failover timeout by their own monotonic clock.
+        subscription: The number of times that the framework has subscribed.
+        changed_at_ms: The wall clock time of the last change of `state`, for display only. Leaders
+            measure the failover timeout with their own monotonic clock.
     """
 
     framework_id: FrameworkId
@@ -119,32 +121,34 @@ class FrameworkRecord(Value):
 
 
 class KillRequest(Value):
-    """
+    """A pending request to kill a task.
+
     Attributes:
-        grace_ms: None: as the task says, else the agent's default.
+        grace_ms: The grace period. None selects the task's own, or else the agent's default.
     """
 
     grace_ms: int | None
 
 
 class TaskRecord(Value):
-    """
+    """A launched task.
+
     Attributes:
-        fence: log index of the launch. It tells two launches of the same task id apart.
-        state: last state that the agent reported; STAGING before the first report.
+        fence: The log index of the launch. It distinguishes launches with the same task id.
+        state: The last state that the agent reported, or STAGING before the first update.
             `RegistryState.state_of` also considers whether the agent is reachable.
-        reports: not yet acknowledged by the framework, oldest first.
-        latest: the newest report, acknowledged or not.
-        earlier: the newest report of each state that the task had before, oldest first. Shortened.
-        sequence: number of the newest report accepted from the agent; 0 before the first.
-        kill: set once the task is to be killed.
-        group_size: number of tasks that the executor must receive together; 0 for a single task.
-        role: whose share of the cluster it uses.
-        may_lack_reports: the cluster was restored from a backup, which may lack reports. The next
-            report may have any later number.
-        behind: the task before it on its agent, whose resources it gets when that one has ended;
-            None once it has them. See `jobs/lining_up.py`.
-        job_instance: None for a task of a framework.
+        reports: The status updates that the framework has not acknowledged, oldest first.
+        latest: The newest update, acknowledged or not.
+        earlier: The newest update of each previous state, truncated, oldest first.
+        sequence: The number of the newest update accepted from the agent, or 0.
+        kill: Set once a kill has been requested.
+        group_size: The number of tasks that the executor must receive at once; 0 for a single task.
+        role: The role whose share the task counts against.
+        may_lack_reports: Whether the cluster was restored from a backup that may lack updates.
+            The next update may then have any higher sequence number.
+        behind: For a prefetched task, the predecessor whose resources it takes over when that task
+            finishes. None once it has them. See `PrefetchInstances`.
+        job_instance: The job instance that the task runs, or None for a framework's task.
     """
 
     framework_id: FrameworkId
@@ -171,7 +175,7 @@ class TaskRecord(Value):
 
     @property
     def gpus(self) -> str:
-        """Their numbers, like 0,2. Empty if it has none, or has not been reported yet."""
+        """The task's GPU numbers, such as "0,2", or "" if none have been reported."""
         labels = () if self.latest is None else self.latest.labels
         return next((value for name, value in labels if name == GPUS_LABEL), "")
 
@@ -206,14 +210,13 @@ class TaskRecord(Value):
 
 
 class RoleRecord(Value):
-    """What operators have set for a role. All of it also concerns the roles below it: `eng/ml` is
-    one of those below `eng`.
+    """The settings of a role, which also cover its sub-roles (`eng/ml` is a sub-role of `eng`).
 
     Attributes:
-        weight_milli: thousandths. With twice the weight, a role gets twice the share.
-        limit: it never uses more than that.
-        guarantee: kept free for it.
-        set_by: the client that has changed it last.
+        weight_milli: The weight in thousandths. Twice the weight gives twice the share.
+        limit: The quota limit, which the role never exceeds.
+        guarantee: The quota guarantee, which is set aside for the role.
+        set_by: The user who last changed the role.
     """
 
     name: str
@@ -234,7 +237,7 @@ class MachineId(Value):
     ip: str = ""
 
     def __str__(self) -> str:
-        """As in the messages of Mesos."""
+        """Format the id as Mesos does in its messages."""
         parts = (("hostname", self.hostname), ("ip", self.ip))
         return "{" + ",".join(f'"{name}":"{text}"' for name, text in parts if text) + "}"
 
@@ -243,10 +246,10 @@ class MachineRecord(Value):
     """A machine whose maintenance is planned or under way.
 
     Attributes:
-        window: number of the window in the schedule, with the same times for all its machines.
-        start_ns: of the maintenance, since 1970.
-        duration_ns: None: it has no planned end.
-        is_down: the maintenance has begun.
+        window: The number of its maintenance window. All machines of a window share its times.
+        start_ns: The start of the maintenance, since the Unix epoch.
+        duration_ns: The planned duration, or None if it is open-ended.
+        is_down: Whether the maintenance has begun.
     """
 
     machine: MachineId
@@ -272,19 +275,19 @@ class OperationRecord(Value):
 
     @property
     def uuid(self) -> bytes:
-        """Derived from the record, so that every leader sends the same one."""
+        """A UUID derived from the record, so that every leader sends the same one."""
         name = f"{self.framework_id}\n{self.operation.operation_id}\n{self.fence}"
         return hashlib.sha256(name.encode()).digest()[:16]
 
 
 def unreachable_since_ms(agent: AgentRecord | None) -> int:
-    """By the wall clock; 0 if it is reachable or unknown."""
+    """Return the wall clock time at which the agent became unreachable, or 0 if it is not."""
     is_away = agent is not None and agent.state is AgentState.UNREACHABLE
     return agent.changed_at_ms if agent is not None and is_away else 0
 
 
 def visible_state(state: TaskState, agent: AgentRecord | None) -> TaskState:
-    """State of a task as clients see it: UNREACHABLE while its agent is."""
+    """Return the task state that clients see, which is UNREACHABLE while the agent is."""
     if state.is_terminal or (agent is not None and agent.state is not AgentState.UNREACHABLE):
         return state
     return TaskState.UNREACHABLE

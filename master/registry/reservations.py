@@ -26,11 +26,11 @@ class ConvertResources(Command):
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         agent_id, operation = self.agent_id, self.operation
-        refusal = _refusal(state, self)
+        refusal = _validate_conversion(state, self)
         if refusal is not None:
             return refusal
         total = state.total_on(agent_id) - operation.consumed + operation.converted
-        _put(state, agent_id, reserved_part(total))
+        _set_reserved(state, agent_id, reserved_part(total))
         named = [(role, volume.persistence_id) for role, volume in volumes_in(operation.resources)]
         kept = state.volumes.get(agent_id, ())
         if operation.kind is OperationKind.CREATE:
@@ -55,7 +55,7 @@ class ConvertResources(Command):
 
 
 class RemoveDestroyedVolumes(Command):
-    """The agent has deleted these volumes."""
+    """Records that an agent has deleted these volumes."""
 
     agent_id: AgentId
     volumes: tuple[HeldVolume, ...]
@@ -79,11 +79,11 @@ class RemoveDestroyedVolumes(Command):
 
 
 def fault_of_volumes(operation: Operation, available: Resources, known: Resources) -> str | None:
-    """Reason why these volumes cannot be created or destroyed.
+    """Return an error if the operation cannot create or destroy its volumes, or None.
 
     Args:
-        available: resources that the operation may use.
-        known: all resources of the agent.
+        available: The resources that the operation may use.
+        known: All resources of the agent.
     """
     if operation.kind is OperationKind.CREATE:
         taken = {(role, volume.persistence_id) for role, volume in volumes_in(known)}
@@ -98,7 +98,7 @@ def fault_of_volumes(operation: Operation, available: Resources, known: Resource
 
 
 def fault_of_parts(wanted: Resources, available: Resources) -> str | None:
-    """Volumes are indivisible: a task or operation takes all of a volume, or nothing."""
+    """Return an error if `wanted` includes only part of a volume, or None."""
     if not volumes_in(wanted):
         return None
     for name, milli in wanted.scalars:
@@ -107,7 +107,7 @@ def fault_of_parts(wanted: Resources, available: Resources) -> str | None:
     return None
 
 
-def _refusal(state: RegistryState, command: ConvertResources) -> Refused | None:
+def _validate_conversion(state: RegistryState, command: ConvertResources) -> Refused | None:
     agent_id, operation = command.agent_id, command.operation
     if command.framework_id and command.framework_id not in state.frameworks:
         return refused(RefusalReason.FRAMEWORK_UNKNOWN, command.framework_id)
@@ -128,7 +128,7 @@ def _refusal(state: RegistryState, command: ConvertResources) -> Refused | None:
     return None if fault is None else refused(RefusalReason.INVALID, fault)
 
 
-def _put(state: RegistryState, agent_id: AgentId, reserved: Resources) -> None:
+def _set_reserved(state: RegistryState, agent_id: AgentId, reserved: Resources) -> None:
     if reserved.is_empty:
         state.reserved.pop(agent_id, None)
     else:

@@ -25,12 +25,12 @@ numbers, so that storage can refuse the old ones."""
 
 
 def begin_restored_cluster(kept: RegistrySnapshot) -> RegistrySnapshot:
-    """The same agents, frameworks and tasks, in an epoch that no agent has seen yet."""
+    """Return the snapshot advanced to an epoch that no agent has seen yet."""
     return dataclasses.replace(
         kept,
         epoch=kept.epoch + EPOCHS_SKIPPED,
         leader_id=None,
-        tasks=[_of_a_lost_life(task) for task in kept.tasks],
+        tasks=[_restore_task(task) for task in kept.tasks],
         jobs=[(_with_new_attempts(job), instances) for job, instances in kept.jobs],
     )
 
@@ -39,7 +39,7 @@ def _with_new_attempts(job: JobRecord) -> JobRecord:
     return replace(job, first_attempt=job.highest_attempt + ATTEMPTS_SKIPPED)
 
 
-def _of_a_lost_life(task: TaskRecord) -> TaskRecord:
+def _restore_task(task: TaskRecord) -> TaskRecord:
     if task.state.is_terminal:
         return task
     # Whether the agent received this launch is unknown, and it may have run the task to its end. In

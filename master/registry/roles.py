@@ -1,4 +1,4 @@
-"""Rules for roles: weights, limits and guarantees, as operators set them."""
+"""Commands that set the weights and quotas of roles."""
 
 from collections.abc import Mapping
 from typing import Annotated, Any
@@ -18,7 +18,7 @@ from trimast.model.value import Value
 
 
 class RoleChange(Value):
-    """None leaves a setting as it is."""
+    """A change to a role's settings. A field that is None leaves its setting unchanged."""
 
     name: str
     weight_milli: int | None = None
@@ -42,10 +42,10 @@ class RoleChange(Value):
 
 
 class SetRoles(Command):
-    """Changes all of these roles, or none.
+    """Changes several roles atomically.
 
     Attributes:
-        is_forced: a limit may be below what the role uses now. The leader decides about that.
+        is_forced: Whether a limit may be below the role's current usage. The leader checks this.
     """
 
     changes: tuple[RoleChange, ...]
@@ -75,7 +75,7 @@ class SetRoles(Command):
 
 
 def fault_of_roles(roles: Mapping[str, RoleRecord]) -> str | None:
-    """A guarantee that a limit makes impossible; None if there is none."""
+    """Return an error if a guarantee exceeds a limit that applies to it, or None."""
     for role in roles.values():
         for name in (role.name, *ancestor_roles(role.name)):
             limit = roles[name].limit if name in roles else None
@@ -97,7 +97,7 @@ class _RoleSpec(Spec, frozen=True, kw_only=True):
 
 
 def change_from_fields(name: str, given: Mapping[str, Any]) -> SetRoles:
-    """Read `weight`, `limit`, `guarantee` and `force` as clients give them.
+    """Read `weight`, `limit`, `guarantee` and `force` from a user's request.
 
     Raises:
         ValueError: names the invalid field.
@@ -117,7 +117,7 @@ def change_from_fields(name: str, given: Mapping[str, Any]) -> SetRoles:
 
 
 def check_role(name: str) -> None:
-    """Raises ValueError."""
+    """Raise ValueError if `name` is not a valid role name."""
     fault = validate_role(name)
     if fault is None and len(name) > ROLE_CHARS_MAX:
         fault = f"has more than {ROLE_CHARS_MAX} characters"

@@ -6,12 +6,14 @@ from master.registry.jobs.sizes import size_of_texts
 from master.registry.records import OperationRecord, TaskRecord
 
 RECORD_BYTES: Final = 1_000
-"""What a task or an operation takes at least."""
+"""The minimum size of a task or an operation."""
 
 
 def extra_size_of(task: TaskRecord | None) -> int:
-    """How many bytes more than RECORD_BYTES a task takes, with the updates that its framework has
-    not acknowledged. 0 for most tasks, and quick for them."""
+    """Return the estimated bytes that a task needs in addition to `RECORD_BYTES`.
+
+    This includes unacknowledged updates. For most tasks the result is 0 and is cheap to compute.
+    """
     if task is None:
         return 0
     info, command = task.info, task.info.command

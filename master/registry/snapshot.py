@@ -21,7 +21,7 @@ from trimast.model.volume import VolumeRecord
 
 @dataclass(frozen=True, slots=True)
 class RegistrySnapshot:
-    """Lists keep the order of the state: its oldest entries are forgotten first."""
+    """A copy of the registry. Lists keep the state's order, which determines eviction."""
 
     epoch: int
     leader_id: MasterId | None

@@ -8,7 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from master.registry.access.state import AccessState
-from master.registry.ended import ended_framework, ended_task
+from master.registry.ended import truncate_framework, truncate_task
 from master.registry.indexes import add_key, drop_key, keep_newest
 from master.registry.jobs.state import JobsState
 from master.registry.records import (
@@ -26,7 +26,7 @@ from master.registry.records import (
 )
 from master.registry.sizes import RECORD_BYTES, extra_size_of, size_of_operation
 from master.registry.undo import Changes, add, add_to, undoable
-from master.registry.usage import Usage, UsageKey, count_use
+from master.registry.usage import Usage, UsageKey, record_usage
 from trimast.model.ids import AgentId, FrameworkId, JobName, MasterId, OperationId, TaskId, TaskKey
 from trimast.model.job import JOBS
 from trimast.model.resource_kind import plain
@@ -40,28 +40,30 @@ COMPLETED_FRAMEWORKS_MAX: Final = 1_000
 
 @dataclass(slots=True)
 class RegistryState:
-    """
+    """The replicated state and its indexes.
+
     Attributes:
-        tasks: tasks that run, or have reports that their framework has not acknowledged.
-        completed_tasks, completed_frameworks: tombstones, oldest first, bounded.
-        used: resources held by the tasks and executors on each agent.
-        held: scalar resources held by the tasks and executors of each framework, by role. Ports and
-            other ranges and sets are left out: each agent has its own, so they cannot be summed.
-        reserved: reserved resources of each agent, including volumes.
-        volumes: volumes that each agent must keep or destroy, oldest first.
-        operations: completed operations that are not acknowledged, by framework, oldest first.
-        tasks_of_executor: running tasks of each executor.
-        roles: those that operators have set up; all others have the defaults.
-        machines: those in the schedule of maintenance, in its order.
-        usage: of tasks that have ended.
-        states_of: number of tasks in each state, as agents have reported it, by framework.
-        at_ms: wall clock of the leader for the present command.
-        extra_bytes: memory of large tasks and of unacknowledged operations, by framework; see
-            `sizes.py`. Jobs have an account of their own.
-        next_of: the task of a job that is lined up behind each task of a job.
-        command_version: the newest one of all applied commands: every master has to know it.
-        rules_version: the version of the rules that commands follow; see `versions.py`.
-        changes: takes back those of a command that has failed halfway. All dicts note theirs.
+        tasks: Tasks that are running or have unacknowledged status updates.
+        completed_tasks, completed_frameworks: A bounded number of tombstones, oldest first.
+        used: The resources held by the tasks and executors on each agent.
+        held: The scalar resources held by each framework's tasks and executors, by role. Ranges
+            and sets, such as ports, are left out because they cannot be summed across agents.
+        reserved: The reserved resources of each agent, including volumes.
+        volumes: The volumes that each agent must keep or destroy, oldest first.
+        operations: Completed but unacknowledged operations, by framework, oldest first.
+        tasks_of_executor: The running tasks of each executor.
+        roles: The roles that operators have configured. All others have the defaults.
+        machines: The machines in the maintenance schedule, in schedule order.
+        usage: The resource usage of finished tasks.
+        states_of: The number of tasks in each reported state, by framework.
+        at_ms: The leader's wall clock for the current command.
+        extra_bytes: The memory of large tasks and unacknowledged operations, by framework; see
+            `sizes.py`. Jobs are accounted for separately.
+        next_of: Maps a job task to the task that is prefetched behind it.
+        command_version: The highest version of any applied command. Every master must support it.
+        rules_version: The version of the rules that commands follow; see `versions.py`.
+        changes: The undo log, in which all dicts record their changes so that a failed command can
+            be rolled back.
     """
 
     epoch: int = 0
@@ -112,18 +114,18 @@ class RegistryState:
         return [key[1] for key in self._keys_of_framework.get(framework_id, ())]
 
     def task_ids_with_reports(self, framework_id: FrameworkId) -> list[TaskId]:
-        """Tasks with unacknowledged reports, oldest first."""
+        """Return the ids of the tasks with unacknowledged updates, oldest first."""
         return list(self._with_reports_of.get(framework_id, ()))
 
     def frameworks_with_tasks(self) -> list[FrameworkId]:
-        """Includes removed frameworks whose tasks have not all ended."""
+        """Return the frameworks that have tasks, including removed frameworks."""
         return list(self._keys_of_framework)
 
     def used_on(self, agent_id: AgentId) -> Resources:
         return self.used.get(agent_id, NOTHING)
 
     def total_on(self, agent_id: AgentId) -> Resources:
-        """All resources of the agent, with its reservations."""
+        """Return all resources of the agent, with its reservations applied."""
         total = self.agents[agent_id].info.resources
         reserved = self.reserved.get(agent_id)
         return total if reserved is None else total - plain(reserved) + reserved
@@ -132,8 +134,11 @@ class RegistryState:
         return visible_state(task.state, self.agents.get(task.agent_id))
 
     def tasks_by_state(self) -> Mapping[TaskState, int]:
-        """Number of tasks in each state, as clients see it. Counts by agent: a loop over a million
-        tasks would block the leader for longer than an election timeout."""
+        """Return the number of tasks in each state, as clients see it.
+
+        This counts by agent, because a loop over a million tasks would block the leader for longer
+        than an election timeout.
+        """
         found: Counter[TaskState] = Counter()
         for agent_id, counts in self._states_on.items():
             for state, number in counts.items():
@@ -141,16 +146,16 @@ class RegistryState:
         return found
 
     def number_holding_on(self, agent_id: AgentId) -> int:
-        """Number of tasks that hold resources of this agent."""
+        """Return the number of tasks that hold resources on this agent."""
         counts = self._states_on.get(agent_id, Counter[TaskState]())
         return sum(number for state, number in counts.items() if not state.is_terminal)
 
     def number_holding_of(self, framework_id: FrameworkId) -> int:
-        """Number of tasks of this framework that hold resources."""
+        """Return the number of this framework's tasks that hold resources."""
         return self._holding_of[framework_id]
 
     def number_unreachable(self, job: JobName) -> int:
-        """Number of instances of a job that would be running if their agents were reachable.
+        """Return the number of a job's running instances whose agents are unreachable.
 
         This counts by agent, since a job can have 100,000 instances. While an agent that has
         returned kills tasks that were replaced meanwhile, they hide as many unreachable ones.
@@ -163,7 +168,7 @@ class RegistryState:
         return max(0, self.jobs.number_running(job) - reachable)
 
     def held_on(self, agent_id: AgentId) -> dict[Participant, Resources]:
-        """Scalar resources of all tasks and executors on an agent."""
+        """Return the scalar resources of an agent's tasks and executors, by participant."""
         held: dict[Participant, Resources] = {}
         executors: set[AgentExecutorKey] = set()
         for task in self.tasks_of_agent(agent_id):
@@ -178,7 +183,7 @@ class RegistryState:
         return held
 
     def owner_of(self, task: TaskRecord) -> str:
-        """The client that has started its framework or job; "" if unknown."""
+        """Return the user who started the task's framework or job, or "" if unknown."""
         if task.framework_id != JOBS:
             known = self.frameworks.get(task.framework_id)
             framework = known or self.completed_frameworks.get(task.framework_id)
@@ -187,17 +192,17 @@ class RegistryState:
         # A later job may have the same name.
         return "" if job is None or task.fence < job.index else job.owner
 
-    def use_of(self, task: TaskRecord) -> UsageKey:
-        """The role, client and job or framework for which the use of a task is counted."""
+    def usage_key_of(self, task: TaskRecord) -> UsageKey:
+        """Return the key under which the task's usage is recorded."""
         if task.framework_id == JOBS:
-            name = str(task.instance_id.job).partition("@")[0]  # Not of single runs.
+            name = str(task.instance_id.job).partition("@")[0]  # Runs count toward their cron job.
         else:
             framework = self.frameworks.get(task.framework_id)
             name = task.framework_id if framework is None else framework.info.name
         return UsageKey(task.role, self.owner_of(task), name)
 
     def bytes_taken_by(self, framework_id: FrameworkId) -> int:
-        """About how much memory its tasks and operations take on each master."""
+        """Return the estimated memory of a framework's tasks and operations on each master."""
         number = len(self._keys_of_framework.get(framework_id, ()))
         return RECORD_BYTES * number + self.extra_bytes[framework_id]
 
@@ -243,9 +248,9 @@ class RegistryState:
         """Add a task to all indexes, but not to `used`, which a snapshot has already."""
         key = task.key  # Shared by all indexes, to save memory with a million tasks.
         self.tasks[key] = task
-        self._note_size(task.framework_id, None, task)
+        self._update_size(task.framework_id, None, task)
         if task.reports:
-            self._note_reports(task)
+            self._index_reports(task)
         self._count(task, 1)
         if task.holds_resources:
             self._hold(task)
@@ -276,7 +281,7 @@ class RegistryState:
                 key,
                 None,
             )
-            self._note_size(framework_id, None, task)
+            self._update_size(framework_id, None, task)
             job = None if task.job_instance is None else task.job_instance.job
             on_agents[agent_id, task.state, job] += 1
             in_roles[framework_id, task.role, task.state, info.resources] += 1
@@ -297,19 +302,17 @@ class RegistryState:
         self._count_for_job(task, 1)
 
     def replace_task(self, task: TaskRecord) -> Resources:
-        """Store a changed record.
+        """Store a changed task and return the resources that it released by terminating.
 
-        Returns:
-            Resources that the task released by ending, with its executor's if it was the last task
-                there.
+        These include the executor's resources if this was its last task.
         """
         before = self.tasks[task.key]
         has_ended = before.holds_resources > task.holds_resources
-        kept = ended_task(task) if has_ended else task
+        kept = truncate_task(task) if has_ended else task
         self.tasks[task.key] = kept
-        self._note_size(task.framework_id, before, kept)
+        self._update_size(task.framework_id, before, kept)
         if bool(before.reports) is not bool(task.reports):
-            self._note_reports(task)
+            self._index_reports(task)
         if before.state is not task.state:
             self._count(before, -1)
             self._count(task, 1)
@@ -325,16 +328,18 @@ class RegistryState:
         return freed
 
     def _count_use(self, task: TaskRecord, used: Resources) -> None:
-        count_use(self.usage, self.use_of(task), used.amounts, task.launched_at_ms, self.at_ms)
+        record_usage(
+            self.usage, self.usage_key_of(task), used.amounts, task.launched_at_ms, self.at_ms
+        )
 
-    def _note_reports(self, task: TaskRecord) -> None:
+    def _index_reports(self, task: TaskRecord) -> None:
         owner, task_id = task.key
         if task.reports:
             add_key(self._with_reports_of, owner, task_id)
         elif task_id in self._with_reports_of.get(owner, ()):
             drop_key(self._with_reports_of, owner, task_id)
 
-    def _note_size(
+    def _update_size(
         self, framework_id: FrameworkId, before: TaskRecord | None, after: TaskRecord | None
     ) -> None:
         if framework_id == JOBS:
@@ -363,37 +368,36 @@ class RegistryState:
             self.jobs.count_task(task.instance_id.job, task.agent_id, by)
 
     def _taken_by(self, task: TaskRecord) -> Resources:
-        """Includes the executor, unless another task already holds its resources."""
-        return task.info.resources + self._of_executor(task)
+        """Return the resources of the task, plus its executor's unless another task holds them."""
+        return task.info.resources + self._executor_resources(task)
 
     def complete_task(self, task: TaskRecord) -> Resources:
-        """Replace a task that has ended by a tombstone.
-
-        Returns:
-            Resources that it released.
-        """
+        """Replace a finished task with a tombstone and return the resources that it released."""
         freed = self.drop_task(task)
-        self.completed_tasks[task.key, task.fence] = ended_task(task)
+        self.completed_tasks[task.key, task.fence] = truncate_task(task)
         keep_newest(self.completed_tasks, COMPLETED_TASKS_MAX)
         return freed
 
     def drop_task(self, task: TaskRecord) -> Resources:
-        """Remove a task that has ended. Returns the resources that it released."""
+        """Remove a finished task and return the resources that it released."""
         key = task.key
         before = self.tasks.pop(key)
-        self._note_size(task.framework_id, before, None)
+        self._update_size(task.framework_id, before, None)
         if before.reports:
-            self._note_reports(replace(before, reports=()))
+            self._index_reports(replace(before, reports=()))
         self._count(before, -1)
         drop_key(self._keys_of_agent, task.agent_id, key)
         drop_key(self._keys_of_framework, task.framework_id, key)
-        if task.framework_id == JOBS and self._pass_on(before):
+        if task.framework_id == JOBS and self._transfer_to_successor(before):
             return NOTHING
         return self._release_all(before) if before.holds_resources else NOTHING
 
-    def _pass_on(self, ended: TaskRecord) -> bool:
-        """Give the resources of a task to the one that is lined up behind it, which needs the same,
-        or its place in the line if it had none yet. False if there is none behind it."""
+    def _transfer_to_successor(self, ended: TaskRecord) -> bool:
+        """Transfer a task's resources to its prefetched successor; return False if it has none.
+
+        The successor needs the same resources. If the task held none yet, the successor takes its
+        position in the queue instead.
+        """
         next_id = self.next_of.pop(ended.info.task_id, None)
         if ended.behind is not None:
             del self.next_of[ended.behind]
@@ -413,11 +417,11 @@ class RegistryState:
 
     def complete_framework(self, framework: FrameworkRecord) -> None:
         del self.frameworks[framework.framework_id]
-        self.completed_frameworks[framework.framework_id] = ended_framework(framework)
+        self.completed_frameworks[framework.framework_id] = truncate_framework(framework)
         keep_newest(self.completed_frameworks, COMPLETED_FRAMEWORKS_MAX)
 
-    def _of_executor(self, task: TaskRecord) -> Resources:
-        """Resources of the task's executor, unless other tasks already hold them."""
+    def _executor_resources(self, task: TaskRecord) -> Resources:
+        """Return the resources of the task's executor, unless other tasks already hold them."""
         if task.info.executor is None or task.executor_key in self.tasks_of_executor:
             return NOTHING
         return task.info.executor.resources

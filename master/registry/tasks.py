@@ -5,7 +5,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from master.registry.command import Command, Commit
-from master.registry.ended import short_update
+from master.registry.ended import truncate_update
 from master.registry.outcome import Applied, Outcome, refused
 from master.registry.records import KillRequest, TaskRecord
 from master.registry.state import RegistryState
@@ -60,7 +60,7 @@ class UpdateTaskStatus(Command):
                 update = replace(
                     update, state=TaskState.KILLED
                 )  # Some programs exit with 0 when they are killed.
-            is_free = _has_free_order(known) and update.state in _LIVE_STATES
+            is_free = _allows_any_order(known) and update.state in _LIVE_STATES
             if update.state not in NEXT_STATES[task_state] and not is_free:
                 detail = f"{update.task_id} cannot change from {task_state} to {update.state}"
                 refusal = refused(RefusalReason.NOTHING_TO_DO, detail)
@@ -68,7 +68,9 @@ class UpdateTaskStatus(Command):
             task_state = update.state
             taken.append(update)
         if taken:
-            return _take_reports(state, known, taken, sequence=sequence, may_lack_reports=may_lack)
+            return _record_updates(
+                state, known, taken, sequence=sequence, may_lack_reports=may_lack
+            )
         if sequence != known.sequence:
             state.replace_task(replace(known, sequence=sequence, may_lack_reports=may_lack))
         assert refusal is not None
@@ -79,7 +81,7 @@ class UpdateTaskStatus(Command):
 
 
 class MarkTaskGone(Command):
-    """The agent does not have this task any more, so the masters report its end themselves."""
+    """Reports a task as terminated on behalf of an agent that no longer has it."""
 
     fence: int
     update: StatusUpdate
@@ -90,7 +92,7 @@ class MarkTaskGone(Command):
         if task is None or task.fence != self.fence or task.state.is_terminal:
             return refused(RefusalReason.NOTHING_TO_DO, f"{update.task_id} has already ended")
         sequence, may_lack = task.sequence, task.may_lack_reports
-        return _take_reports(state, task, [update], sequence=sequence, may_lack_reports=may_lack)
+        return _record_updates(state, task, [update], sequence=sequence, may_lack_reports=may_lack)
 
     def __str__(self) -> str:
         return f"give up task {self.update.task_id} of {self.update.framework_id}"
@@ -123,7 +125,7 @@ class AcknowledgeStatusUpdate(Command):
             # Share strings with the task itself: it may run for years, next to a million others.
             latest = replace(latest, task_id=task.info.task_id, fence=task.fence)
         task = replace(task, reports=left, latest=latest)
-        _put_back(state, task)
+        _store_task(state, task)
         return Applied(task)
 
     def __str__(self) -> str:
@@ -131,7 +133,7 @@ class AcknowledgeStatusUpdate(Command):
 
 
 class RequestKill(Command):
-    """Asks for a task to be killed. Leaders repeat the order until the agent reports the end."""
+    """Requests a kill. Leaders repeat the order until the agent reports the task terminated."""
 
     framework_id: FrameworkId
     task_id: TaskId
@@ -149,14 +151,16 @@ class RequestKill(Command):
         return f"kill task {self.task_id} of {self.framework_id}"
 
 
-def _has_free_order(task: TaskRecord) -> bool:
-    """As in Mesos, a custom executor may report the states of a live task in any order, such as
-    STARTING when it starts the task again."""
+def _allows_any_order(task: TaskRecord) -> bool:
+    """Return whether the task may report its non-terminal states in any order.
+
+    As in Mesos, a custom executor may do so, for example with STARTING when it restarts the task.
+    """
     executor = task.info.executor
     return executor is not None and executor.kind is ExecutorKind.CUSTOM
 
 
-def _take_reports(
+def _record_updates(
     state: RegistryState,
     task: TaskRecord,
     updates: list[StatusUpdate],
@@ -165,7 +169,7 @@ def _take_reports(
     may_lack_reports: bool,
 ) -> Applied:
     newest = updates[-1]
-    # The framework was removed, so reports have no receiver.
+    # The updates of a removed framework have no receiver.
     has_receiver = newest.framework_id in state.frameworks
     task = replace(
         task,
@@ -174,23 +178,23 @@ def _take_reports(
         latest=newest,
         sequence=sequence,
         may_lack_reports=may_lack_reports,
-        earlier=_earlier(task, updates),
+        earlier=_earlier_updates(task, updates),
     )
-    return Applied(task, _put_back(state, task), tuple(updates))
+    return Applied(task, _store_task(state, task), tuple(updates))
 
 
-def _earlier(task: TaskRecord, updates: list[StatusUpdate]) -> tuple[StatusUpdate, ...]:
-    """Those that come before the last of the new updates."""
+def _earlier_updates(task: TaskRecord, updates: list[StatusUpdate]) -> tuple[StatusUpdate, ...]:
+    """Return the new value of `task.earlier` after these updates."""
     earlier, latest = task.earlier, task.latest
     for update in updates:
         if latest is not None and latest.state is not update.state:
-            earlier = (*earlier, short_update(latest))[-EARLIER_MAX:]
+            earlier = (*earlier, truncate_update(latest))[-EARLIER_MAX:]
         latest = update
     return earlier
 
 
-def _put_back(state: RegistryState, task: TaskRecord) -> Resources:
-    """Returns the resources that the task released by ending."""
+def _store_task(state: RegistryState, task: TaskRecord) -> Resources:
+    """Store the task and return the resources that it released by terminating."""
     if task.state.is_terminal and not task.reports:
         return state.complete_task(task)
     return state.replace_task(task)

@@ -1,4 +1,4 @@
-"""Dicts that can take back their last changes, so that a command applies wholly or not at all."""
+"""Dicts with an undo log, which make commands atomic."""
 
 from collections import Counter
 from typing import Any, Final, TypeVar
@@ -10,22 +10,26 @@ _OwnerT = TypeVar("_OwnerT")
 _ABSENT: Final = object()
 
 
-class Changes:
+class UndoLog:
     """The values that the current command has replaced, in all dicts of one state."""
 
     def __init__(self) -> None:
         self._replaced: list[Any] = []
-        """Dict, key and former value of each change, one after the other: that is the fastest, and
-        the registry notes some thirty changes for each task."""
+        """The dict, key and former value of each change, in one flat list.
+
+        This layout is the fastest, and the registry records about thirty changes for each task.
+        """
         self.note: Final = self._replaced.extend
 
-    def keep(self) -> None:
+    def commit(self) -> None:
         """Make the changes so far final."""
         self._replaced.clear()
 
-    def take_back(self) -> None:
-        """Restore all values since `keep`. A deleted key returns as the newest of its dict, on
-        every master alike."""
+    def rollback(self) -> None:
+        """Undo all changes since `commit`.
+
+        A deleted key is restored at the end of its dict, identically on every master.
+        """
         while self._replaced:
             before, key, changed = (self._replaced.pop() for _ in range(3))
             if before is _ABSENT:
@@ -35,11 +39,11 @@ class Changes:
 
 
 class UndoableDict(dict[KeyT, ValueT]):
-    """Notes its changes. Has only those methods of a dict that the registry changes dicts with."""
+    """A dict that records its changes. It supports only the mutations that the registry uses."""
 
     __slots__ = ("_changes", "_note")
 
-    def __init__(self, changes: Changes) -> None:
+    def __init__(self, changes: UndoLog) -> None:
         self._changes = changes
         self._note = changes.note
 
@@ -58,7 +62,7 @@ class UndoableDict(dict[KeyT, ValueT]):
         return value
 
     def setdefault(self, key: KeyT, default: Any = None) -> Any:
-        """A new dict or counter in `default` becomes undoable, too."""
+        """Insert `default` if the key is missing, making a dict or counter undoable too."""
         if key not in self:
             self[key] = undoable(default, self._changes)
         return self[key]
@@ -74,7 +78,7 @@ class UndoableDict(dict[KeyT, ValueT]):
 
 
 class UndoableCounter(UndoableDict[KeyT, int]):
-    """In place of a `Counter`: a missing key counts 0."""
+    """An undoable replacement for `Counter`, in which a missing key counts as 0."""
 
     __slots__ = ()
 
@@ -105,8 +109,8 @@ def add_to(counters: dict[_OwnerT, Counter[KeyT]], owner: _OwnerT, key: KeyT, nu
         del counts[key]
 
 
-def undoable(value: Any, changes: Changes) -> Any:
-    """A dict or counter with the same content that notes its changes; other values as they are."""
+def undoable(value: Any, changes: UndoLog) -> Any:
+    """Return an undoable copy of a dict or counter, or any other value unchanged."""
     if type(value) is dict:
         copy: UndoableDict[Any, Any] = UndoableDict(changes)
     elif type(value) is Counter:

@@ -1,4 +1,4 @@
-"""Counts what clients use of the cluster on each day, for reports and for fair shares."""
+"""Daily resource usage by user, for reports and for fair sharing."""
 
 from collections.abc import Iterator
 from typing import Final, NamedTuple
@@ -10,13 +10,14 @@ DAYS_KEPT: Final = 92
 USED_MAX: Final = 2**63 - 1
 """Sums saturate here, because snapshots cannot store larger integers."""
 USES_MAX: Final = 5_000
-"""Limit of different uses on one day. Others are counted for their role only."""
+"""The maximum number of usage keys per day. Further usage is recorded by role only."""
 
 
 class UsageKey(NamedTuple):
-    """
+    """The key under which usage is recorded.
+
     Attributes:
-        work: name of a job, or of a framework.
+        work: The name of a job or a framework.
     """
 
     role: str
@@ -29,15 +30,11 @@ Usage = dict[int, dict[UsageKey, Resources]]
 an hour."""
 
 
-def count_use(
+def record_usage(
     usage: Usage, use: UsageKey, amounts: Resources, began_ms: int, ended_ms: int
 ) -> None:
-    """Count what a task has used.
-
-    Args:
-        began_ms, ended_ms: wall clock.
-    """
-    for day, ms in _by_day(began_ms, ended_ms):
+    """Record the resources that a task used between two wall clock times."""
+    for day, ms in _split_by_day(began_ms, ended_ms):
         if day not in usage:
             for old in [each for each in usage if each <= day - DAYS_KEPT]:
                 del usage[old]
@@ -48,8 +45,8 @@ def count_use(
         uses[key] = Resources(tuple((name, min(milli, USED_MAX)) for name, milli in total.scalars))
 
 
-def _by_day(began_ms: int, ended_ms: int) -> Iterator[tuple[int, int]]:
-    """Each day from one time to another, and how much of it lies between them."""
+def _split_by_day(began_ms: int, ended_ms: int) -> Iterator[tuple[int, int]]:
+    """Yield each day that overlaps the interval, with the overlap in milliseconds."""
     began_ms = max(began_ms, ended_ms - DAYS_KEPT * DAY_MS)
     while began_ms < ended_ms:
         day = began_ms // DAY_MS

@@ -62,7 +62,7 @@ def usage_rows(
     for task in running:
         ran_ms = now_ms - max(since_ms, task.launched_at_ms)
         held = task.info.resources.amounts if task.holds_resources else NOTHING
-        add(registry.use_of(task), held, max(0, ran_ms) / 1000)
+        add(registry.usage_key_of(task), held, max(0, ran_ms) / 1000)
         yield None
     for name, used in sorted(sums.items(), key=lambda row: (-row[1].get("cpus", 0), row[0])):
         cpus, mem, gpus = (used.get(each, 0) / 1000 / HOUR_S for each in ("cpus", "mem", "gpus"))

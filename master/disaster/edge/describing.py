@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from master.disaster.edge.data_directories import Found
 from master.disaster.edge.registry_reading import counts_of, registry_after
-from master.registry.counting import counts_as_text
+from master.registry.counting import format_counts
 from replication.engine.disk.configuration_codec import as_fields
 from replication.engine.disk.wal_scan import Damage
 from replication.engine.rescue.backup_file import BackupInfo
@@ -111,7 +111,7 @@ def directory_lines(fields: dict[str, Any]) -> list[str]:
         lines.append(f"  snapshot     {each['file']}: {what}")
     if fields["registry"] is not None:
         after = f"after entry {fields['registry']['after_entry']}"
-        lines.append(f"  registry     {after}: {counts_as_text(fields['registry'])}")
+        lines.append(f"  registry     {after}: {format_counts(fields['registry'])}")
     for damage in fields["damages"]:
         where = f" at byte {damage['offset']}" if damage["offset"] is not None else ""
         weight = "damage" if damage["fatal"] else "harmless"
@@ -147,7 +147,7 @@ def backup_lines(fields: dict[str, Any]) -> list[str]:
         f"  made         {made} from {fields['made_by']}",
         *_configuration_lines(fields["configuration"], is_member=True),
         f"  log          after entry {fields['index']} (term {fields['term']})",
-        f"  registry     {counts_as_text(fields['registry'])}",
+        f"  registry     {format_counts(fields['registry'])}",
         f"  sha256       {fields['sha256']}",
     ]
 

@@ -15,7 +15,7 @@ from master.disaster.edge.data_directories import Found, look_at
 from master.disaster.edge.failing import Failed, WrongUse
 from master.disaster.edge.registry_reading import captured_for_restore, counts_of, registry_after
 from master.edge.registry_codec import command_from_bytes
-from master.registry.counting import counts_as_text
+from master.registry.counting import format_counts
 from replication.engine.disk.checked_file import CheckedFileDamaged, read_checked, write_checked
 from replication.engine.disk.configuration_codec import (
     ConfigurationUnreadable,
@@ -270,8 +270,8 @@ def _plan_lines(fields: dict[str, Any]) -> list[str]:
             lines.append(f"              and {len(uncertain) - _COMMANDS_SHOWN} more")
     lost = "perhaps some" if fields["may_be_lost"] else "none"
     lines.append(f"  lost      {lost}: {fields['why']}")
-    lines.append(f"  registry  certain: {counts_as_text(fields['registry_certain'])}")
-    lines.append(f"            planned: {counts_as_text(fields['registry_planned'])}")
+    lines.append(f"  registry  certain: {format_counts(fields['registry_certain'])}")
+    lines.append(f"            planned: {format_counts(fields['registry_planned'])}")
     return lines
 
 

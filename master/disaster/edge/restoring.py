@@ -16,7 +16,7 @@ from master.disaster.edge.registry_reading import (
 )
 from master.edge.directory import MasterAddress
 from master.edge.peers_text import host_and_port, peers_from_text
-from master.registry.counting import counts_as_text
+from master.registry.counting import format_counts
 from master.registry.state import RegistryState
 from replication.config import ID_PATTERN, PeerAddress
 from replication.engine.disk.configuration_codec import MEMBERS_MAX, encode
@@ -91,7 +91,7 @@ def restore_command(
         f"({', '.join(configuration.members)}), "
         f"fingerprint {hashlib.sha256(encode(configuration)).hexdigest()[:12]}\n"
         f"  after entry {info.header.index} of the lost cluster, which is entry "
-        f"{configuration.base_index} of this one: {counts_as_text(counts_of(state).as_fields())}\n"
+        f"{configuration.base_index} of this one: {format_counts(counts_of(state).as_fields())}\n"
         "The fingerprint must be the same on every master. Start the masters when all directories "
         "are made, and restore each only once."
     )

@@ -35,7 +35,7 @@ from master.registry.reservations import ConvertResources
 from master.registry.snapshot import RegistrySnapshot, capture
 from master.registry.state import RegistryState
 from master.registry.tasks import RequestKill, UpdateTaskStatus
-from master.registry.usage import DAY_MS, UsageKey, count_use
+from master.registry.usage import DAY_MS, UsageKey, record_usage
 from tests.master.led_cluster import (
     AGENT,
     FRAMEWORK,
@@ -258,7 +258,7 @@ def a_full_registry() -> RegistryState:
     state.completed_tasks[ended.key, ended.fence] = ended
     cpus = Quantities((Quantity("cpus", 0),))
     use = UsageKey("eng", "ann", "web")
-    count_use(state.usage, use, Resources.of({"cpus": 500}), DAY_MS - 1_000, DAY_MS + 3_000)
+    record_usage(state.usage, use, Resources.of({"cpus": 500}), DAY_MS - 1_000, DAY_MS + 3_000)
     state.roles["eng"] = RoleRecord("eng", 2_000, cpus, cpus, "ann")
     machine_id = MachineId("host", "10.0.0.1")
     state.machines[machine_id] = MachineRecord(machine_id, 1, 5, 6, is_down=True)

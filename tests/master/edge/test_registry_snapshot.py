@@ -25,7 +25,7 @@ from master.registry.tasks import (
     RequestKill,
     UpdateTaskStatus,
 )
-from master.registry.usage import DAY_MS, USED_MAX, UsageKey, count_use
+from master.registry.usage import DAY_MS, USED_MAX, UsageKey, record_usage
 from master.registry.versions import AdoptRules
 from replication.state_machine import SnapshotUnreadable
 from tests.master.led_cluster import AGENT_INFO, FRAMEWORK_INFO, a_report, a_task
@@ -226,7 +226,7 @@ def test_bit_sets_of_jobs_may_exceed_64_bits() -> None:
 
 def test_the_largest_usage_can_be_stored() -> None:
     log, use = RegistryLog(), UsageKey("*", "ann", "web")
-    count_use(log.state.usage, use, Resources.of({"disk": SCALAR_MILLI_MAX}), 0, DAY_MS)
+    record_usage(log.state.usage, use, Resources.of({"disk": SCALAR_MILLI_MAX}), 0, DAY_MS)
     assert restored(log).state.usage == {0: {use: Resources((("disk", USED_MAX),))}}
 
 

@@ -12,7 +12,7 @@ from trimast.model.job_text import job_from_fields
 from trimast.model.ports import as_resources
 from trimast.model.resources import Resources
 
-ALONE = Queue(0, 0)
+EXCLUSIVE_WEIGHT = Queue(0, 0)
 
 
 def a_job(**fields: object) -> JobRecord:
@@ -26,7 +26,9 @@ def a_room(name: str, free_cpus: int, cpus: int = 4, drain: Drain | None = None)
     return Room(record, info.resources, Resources.of({"cpus": free_cpus * 1000, "mem": 100_000}))
 
 
-def told(job: JobRecord, *rooms: Room, queue: Queue = ALONE, retrying: int = 0) -> list[str]:
+def told(
+    job: JobRecord, *rooms: Room, queue: Queue = EXCLUSIVE_WEIGHT, retrying: int = 0
+) -> list[str]:
     return list(explain(job, 0, retrying, list(rooms), queue))
 
 

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from master.leader.past_use import AGAIN_MS
-from master.registry.usage import DAY_MS, UsageKey, count_use
+from master.registry.usage import DAY_MS, UsageKey, record_usage
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import SETTINGS
 from trimast.model.resources import Resources
@@ -18,7 +18,7 @@ def a_cluster_after_a_week(role: str, client: str, *, half_life_ms: int = WEEK_M
     cluster = JobCluster(settings=settings, now_ms=8 * DAY_MS)
     wall_ms = cluster.leader.state.wall_ms(cluster.now_ms)
     use = UsageKey(role, client, "before")
-    count_use(cluster.registry.usage, use, CORE, wall_ms - WEEK_MS, wall_ms)
+    record_usage(cluster.registry.usage, use, CORE, wall_ms - WEEK_MS, wall_ms)
     cluster.elect("m2")
     cluster.connect("a1", an_agent(cpus=1))
     cluster.submit(name="now")

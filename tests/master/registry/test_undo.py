@@ -11,7 +11,7 @@ from master.registry.command import Entry
 from master.registry.jobs.starting import AgentAssignment, StartInstances
 from master.registry.launches import LaunchGroup
 from master.registry.state import RegistryState
-from master.registry.undo import Changes, UndoableCounter, UndoableDict, undoable
+from master.registry.undo import UndoableCounter, UndoableDict, UndoLog, undoable
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import (
     AGENT,
@@ -25,7 +25,7 @@ from trimast.model.ids import TaskId
 
 
 def test_all_changes_since_the_last_keep_are_taken_back() -> None:
-    changes = Changes()
+    changes = UndoLog()
     found: dict[str, Any] = undoable({"a": 1, "nested": {"x": Counter("yy")}}, changes)
     found["b"] = 2
     changes.keep()
@@ -37,12 +37,12 @@ def test_all_changes_since_the_last_keep_are_taken_back() -> None:
     del found["b"]
     found.pop("a")
     found.pop("missing", None)
-    changes.take_back()
+    changes.rollback()
     assert found == {"a": 1, "b": 2, "nested": {"x": {"y": 2}}}
 
 
 def test_a_change_that_could_not_be_taken_back_is_refused() -> None:
-    found: dict[str, int] = undoable({"a": 1}, Changes())
+    found: dict[str, int] = undoable({"a": 1}, UndoLog())
     for change in (found.popitem, lambda: found.update(b=1)):
         with pytest.raises(TypeError):
             change()

@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from master.registry.tasks import UpdateTaskStatus
-from master.registry.usage import DAY_MS, DAYS_KEPT, USES_MAX, Usage, UsageKey, count_use
+from master.registry.usage import DAY_MS, DAYS_KEPT, USES_MAX, Usage, UsageKey, record_usage
 from tests.master.led_cluster import FRAMEWORK, FRAMEWORK_INFO, TASK, a_report
 from tests.master.registry.test_apply import a_story_with_a_task
 from trimast.model.ids import TaskKey
@@ -16,23 +16,23 @@ ANN = UsageKey("eng", "ann", "web")
 
 def test_a_task_is_counted_for_each_day_on_which_it_ran() -> None:
     usage: Usage = {}
-    count_use(usage, ANN, CORE, DAY_MS - 2_000, 2 * DAY_MS + 500)
+    record_usage(usage, ANN, CORE, DAY_MS - 2_000, 2 * DAY_MS + 500)
     cores = {day: uses[ANN].scalar_milli("cpus") for day, uses in usage.items()}
     assert cores == {0: 2_000, 1: 86_400_000, 2: 500}
 
 
 def test_a_clock_that_went_back_counts_nothing() -> None:
     usage: Usage = {}
-    count_use(usage, ANN, CORE, 5_000, 4_000)
+    record_usage(usage, ANN, CORE, 5_000, 4_000)
     assert usage == {}
 
 
 def test_old_days_are_forgotten_and_very_many_uses_are_counted_together() -> None:
     usage: Usage = {}
-    count_use(usage, ANN, CORE, 0, 1_000)
+    record_usage(usage, ANN, CORE, 0, 1_000)
     today_ms = DAYS_KEPT * DAY_MS
     for number in range(USES_MAX + 2):
-        count_use(usage, ANN._replace(work=str(number)), CORE, today_ms, today_ms + 1_000)
+        record_usage(usage, ANN._replace(work=str(number)), CORE, today_ms, today_ms + 1_000)
     assert [*usage] == [DAYS_KEPT]
     assert usage[DAYS_KEPT][UsageKey("eng", "", "")] == CORE.times(2)
 

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from master.registry.usage import DAY_MS, UsageKey, count_use
+from master.registry.usage import DAY_MS, UsageKey, record_usage
 from master.views.usage_rows import UsageBy, UsageRow, usage_rows
 from tests.master.led_cluster import FRAMEWORK, TASK
 from tests.master.registry.test_apply import a_story_with_a_task
@@ -28,7 +28,7 @@ def test_use_is_added_up(by: UsageBy, names: dict[str, float]) -> None:
     running = state.tasks[TaskKey(FRAMEWORK, TASK)]
     state.tasks[TaskKey(FRAMEWORK, TASK)] = replace(running, role="eng", launched_at_ms=0)
     for role, began_ms in (("eng", NOW_MS), ("ops", NOW_MS), ("eng", 0)):
-        count_use(state.usage, UsageKey(role, "ann", "web"), CORES, began_ms, began_ms + HOUR_MS)
+        record_usage(state.usage, UsageKey(role, "ann", "web"), CORES, began_ms, began_ms + HOUR_MS)
     rows = [row for row in usage_rows(state, NOW_MS, NOW_MS + 3 * HOUR_MS, by) if row is not None]
     assert {row.name: row.cpu_hours for row in rows} == names
     assert UsageRow("ops", 2.0, 1.0, 1.0) in rows or by is not UsageBy.ROLE
