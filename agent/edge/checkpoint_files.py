@@ -15,7 +15,7 @@ from agent.checkpoints.records import Record, records_from_bytes, records_to_byt
 from agent.codecs.journal_format import JournalDamagedError, JournalVersionError, frame, read_frames
 from agent.codecs.json_codec import DecodeError
 from agent.launcher.durable_files import sync_folder, write_all
-from agent.launcher.preallocating import SpaceAhead, free_bytes
+from agent.launcher.preallocating import Preallocator, free_bytes
 from trimast.edge.fatal import abort_process, start_critical_task
 
 log = structlog.get_logger()
@@ -76,7 +76,7 @@ class CheckpointFiles:
         self._on_written = on_written
         self._file = _open_to_append(path)
         self._bytes = os.fstat(self._file).st_size
-        self._space = SpaceAhead(self._file, self._bytes)
+        self._space = Preallocator(self._file, self._bytes)
         self._pool = ThreadPoolExecutor(1, thread_name_prefix="journal")
         self._waiting: list[Record] = []
         self._batch_id = 0
@@ -174,7 +174,7 @@ class CheckpointFiles:
             abort_process("journal_rewrite_failed", path=str(self._path), error=str(error))
         os.close(self._file)
         self._file = new_file
-        self._space = SpaceAhead(new_file, len(data))
+        self._space = Preallocator(new_file, len(data))
         return time.monotonic() - begin_s
 
 

@@ -1,8 +1,8 @@
-"""Gives a task an address of its own, behind a bridge of this machine, with CNI plugins.
+"""Gives a task its own IP address on a bridge of this machine, using CNI plugins.
 
-The process that becomes the task calls them itself, before it gives up its rights. So they are in
-the cgroup of the task: when the agent learns of its end, none of them runs any more, and it can
-release what they have taken. The network itself ends with the last process of the task.
+The process that becomes the task calls the plugins itself, before it drops its privileges. They
+therefore run in the task's cgroup, so none is still running when the agent learns of the task's
+exit and releases their allocations. The network namespace disappears with the task's last process.
 
 Source: CNI specification 1.0, "Execution Protocol".
 """
@@ -23,19 +23,19 @@ _OWN_NETWORK: Final = "/proc/self/ns/net"
 _RESOLVERS: Final = "/etc/resolv.conf"
 _REAL_RESOLVERS: Final = "/run/systemd/resolve/resolv.conf"
 _PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-_ANSWER_BYTES_MAX: Final = 1 << 20
+_OUTPUT_BYTES_MAX: Final = 1 << 20
 PLUGIN_MAX_S: Final = 30
-"""Plugins wait for others that change the firewall at the same time."""
+"""The timeout of a plugin, which may have to wait for others that are changing the firewall."""
 
 
 class Bridge(Value):
     """The CNI configuration of one task.
 
     Attributes:
-        container: identifies the task for the plugins.
-        folder: with their programs.
-        plugins: the configuration of each, as JSON, in the order in which they are called.
-        address_file: gets the address of the task.
+        container: The id that identifies the task to the plugins.
+        folder: The directory that contains the plugin executables.
+        plugins: The JSON configuration of each plugin, in call order.
+        address_file: The file to which the task's address is written.
     """
 
     container: str
@@ -45,7 +45,7 @@ class Bridge(Value):
 
 
 def join_bridge(bridge: Bridge) -> None:
-    """Raises OSError."""
+    """Move this process into a new network namespace on the bridge, or raise OSError."""
     machine = os.open(_OWN_NETWORK, os.O_RDONLY | os.O_CLOEXEC)
     enter_new_network(resolvers_for_tasks())
     own = os.open(_OWN_NETWORK, os.O_RDONLY | os.O_CLOEXEC)
@@ -65,7 +65,7 @@ def join_bridge(bridge: Bridge) -> None:
 
 
 def release(bridge: Bridge) -> None:
-    """Release what `join_bridge` has taken, even if it was interrupted. Raises OSError."""
+    """Release what `join_bridge` allocated, even if it was interrupted. Raises OSError."""
     for text in reversed(bridge.plugins):
         call_plugin(DELETE, bridge, json.loads(text))
 
@@ -73,11 +73,10 @@ def release(bridge: Bridge) -> None:
 def call_plugin(
     command: str, bridge: Bridge, config: dict[str, Any], *, network: str = ""
 ) -> dict[str, Any]:
-    """
-    Args:
-        network: path of the task's network namespace; "" if that is gone.
+    """Run a CNI plugin and return its result, or raise OSError.
 
-    Raises OSError.
+    Args:
+        network: The path of the task's network namespace, or "" if it no longer exists.
     """
     name = config["type"]
     environment = {
@@ -88,26 +87,26 @@ def call_plugin(
         "CNI_IFNAME": "eth0",
         "CNI_PATH": bridge.folder,
     }
-    given, answered = os.memfd_create("config"), os.memfd_create("answer")
+    stdin, stdout = os.memfd_create("config"), os.memfd_create("answer")
     try:
-        os.write(given, json.dumps(config).encode())
-        os.lseek(given, 0, os.SEEK_SET)
+        os.write(stdin, json.dumps(config).encode())
+        os.lseek(stdin, 0, os.SEEK_SET)
         program = os.path.join(bridge.folder, name)
-        pid = spawn_session(program, [program], environment, files=[given, answered])
+        pid = spawn_session(program, [program], environment, files=[stdin, stdout])
         status = _wait(pid)
-        text = os.pread(answered, _ANSWER_BYTES_MAX, 0).decode("utf-8", "replace")
+        text = os.pread(stdout, _OUTPUT_BYTES_MAX, 0).decode("utf-8", "replace")
     finally:
-        os.close(given)
-        os.close(answered)
-    answer: dict[str, Any] = json.loads(text) if text.strip().startswith("{") else {}
+        os.close(stdin)
+        os.close(stdout)
+    response: dict[str, Any] = json.loads(text) if text.strip().startswith("{") else {}
     if status:
-        why = answer.get("msg") or text[:500] or f"status {os.waitstatus_to_exitcode(status)}"
+        why = response.get("msg") or text[:500] or f"status {os.waitstatus_to_exitcode(status)}"
         raise OSError(f"network bridge: the CNI plugin {name} has failed: {why}")
-    return answer
+    return response
 
 
 def _wait(pid: int) -> int:
-    """The exit status of a child, which is killed if it takes too long."""
+    """Return the wait status of a child, killing it if it times out."""
     handle = pidfd_open(pid)
     waiting = select.poll()
     waiting.register(handle, select.POLLIN)
@@ -118,8 +117,11 @@ def _wait(pid: int) -> int:
 
 
 def resolvers_for_tasks(own: str = _RESOLVERS, real: str = _REAL_RESOLVERS) -> str:
-    """The real resolvers, if the machine's own is systemd-resolved: that listens on loopback, which
-    a task with another network cannot reach. "" if the task can use the same ones."""
+    """Return the resolv.conf for a task with its own network, or "" to use the host's.
+
+    systemd-resolved listens on loopback, which such a task cannot reach, so the task gets the file
+    that lists the upstream resolvers.
+    """
     try:
         with open(own, encoding="utf-8", errors="replace") as file:
             lines = [line.split() for line in file]

@@ -4,17 +4,14 @@ import os
 
 
 def write_all(file: int, data: "bytes | memoryview") -> None:
-    """`os.write` may write only a part. Raises OSError."""
+    """Write all of `data`, continuing after partial writes. Raises OSError."""
     left = memoryview(data)
     while left:
         left = left[os.write(file, left) :]
 
 
 def sync_folder(path: "str | os.PathLike[str]") -> None:
-    """After this, names that were created, renamed or removed in `path` survive a power failure.
-
-    Raises OSError.
-    """
+    """Fsync a directory, so that changes to its entries survive a power failure."""
     folder = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(folder)

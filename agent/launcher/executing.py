@@ -1,7 +1,7 @@
-"""Runs commands in tasks: for health checks, and for `task exec`.
+"""Runs commands inside tasks, for health checks and `task exec`.
 
-An exec process shares the task's cgroup, user, limits and namespaces. So what it uses counts for
-the task, and it never outlives the task, the agent or the launcher. Nothing about it is recorded.
+An exec process shares the task's cgroup, user, limits and namespaces. Its usage is charged to the
+task, and it never outlives the task, the agent or the launcher. Nothing about it is recorded.
 """
 
 import ctypes
@@ -36,12 +36,13 @@ Failure = dict[str, Any]
 
 @dataclass(slots=True)
 class ExecProcess:
-    """
+    """A command that runs inside a task.
+
     Attributes:
-        number: the agent's, unique while it is connected.
-        launch: the name of the task's launch.
-        handle: a pidfd.
-        errors: the pipe on which a failing start reports why; -1 once that is closed.
+        number: The id that the agent chose, unique within its connection.
+        launch: The id of the task's launch.
+        handle: A pidfd.
+        errors: The pipe on which a failed start reports its error, or -1 once it is closed.
     """
 
     number: int
@@ -53,11 +54,12 @@ class ExecProcess:
 
 
 class ExecProcesses:
-    """
+    """The running exec processes.
+
     Args:
-        enter: moves the calling process into the cgroup of that name. Raises OSError.
-        selector: gets the files to wait for, each with its process.
-        send: sends a report to the agent.
+        enter: Moves the calling process into the named cgroup, or raises OSError.
+        selector: Watches the file descriptors of each process.
+        send: Sends a report to the agent.
     """
 
     def __init__(
@@ -72,9 +74,10 @@ class ExecProcesses:
         self._running: dict[int, ExecProcess] = {}
 
     def start(self, order: StartExec, launch: Launch | None, agent_pid: int) -> None:
-        """
+        """Start a command, or report why it cannot start.
+
         Args:
-            agent_pid: the process that has the command's stdin, stdout and stderr open.
+            agent_pid: The process that holds the command's stdin, stdout and stderr open.
         """
         number = order.number
         if launch is None or not _is_running(launch) or number in self._running:
@@ -108,14 +111,14 @@ class ExecProcesses:
         if process is not None:
             _signal(process, signal_number)
 
-    def kill_those_of(self, launch: LaunchId) -> None:
-        """Called when the task has ended."""
+    def kill_for_launch(self, launch: LaunchId) -> None:
+        """Kill the exec processes of a task that has exited."""
         for process in self._running.values():
             if process.launch == launch:
                 _kill(process)
 
     def kill_all(self) -> None:
-        """Called when the agent disconnects. The next one gets no reports about these."""
+        """Kill all exec processes when the agent disconnects. The next agent is not told."""
         for process in self._running.values():
             _kill(process)
         self._running.clear()
@@ -142,7 +145,7 @@ class ExecProcesses:
     def _reap(self, process: ExecProcess) -> None:
         self._selector.unregister(process.handle)
         os.close(process.handle)
-        # Kill its children first: the number of the process group is free once this is reaped.
+        # Kill its children first, because the process group id can be reused once it is reaped.
         _kill(process)
         _, status = os.waitpid(process.pid, 0)
         if self._running.get(process.number) is not process:
@@ -160,7 +163,7 @@ class ExecProcesses:
     def _run_child(
         self, order: StartExec, launch: Launch, agent_pid: int, own_pid: int, errors: int
     ) -> NoReturn:
-        """Runs in the new process, and becomes the command."""
+        """Set up the forked process and exec the command."""
         at = "start"
         try:
             os.setsid()
@@ -170,14 +173,14 @@ class ExecProcesses:
                 os.open(os.devnull if file is None else f"/proc/{agent_pid}/fd/{file}", mode)
                 for file, mode in zip(order.files, _OPEN_MODES, strict=True)
             ]
-            for place, file in enumerate(files):
-                os.dup2(file, place)
+            for target, file in enumerate(files):
+                os.dup2(file, target)
             os.closerange(3, errors)
             os.closerange(errors + 1, resource.getrlimit(resource.RLIMIT_NOFILE)[1])
             reset_oom_score()
             context = context_of_task(launch)
             namespaces = TaskNamespaces(context.pid)
-            namespaces.join_given()
+            namespaces.join_launcher_created()
             if namespaces.has_own_pids:
                 _die_with_parent()
                 fork_inside(errors)
@@ -185,7 +188,7 @@ class ExecProcesses:
                 os._exit(_FAILED)
             reset_signals()
             adopt_context(order.folder, context.restrictions, _user_of(order, context))
-            if namespaces.join_self_made():
+            if namespaces.join_task_created():
                 os.chdir(order.folder)
             _die_with_parent()
             at = "program"
@@ -210,7 +213,7 @@ def _environment_of(order: StartExec, context: ProcessContext) -> dict[bytes, by
 
 
 def _user_of(order: StartExec, context: ProcessContext) -> User | None:
-    """None for the launcher's own user. Only root can run commands as others."""
+    """Return the user to switch to, or None to stay the launcher's. Only root can switch."""
     if os.geteuid() != 0:
         return None
     return context.user if order.user is None else order.user
@@ -230,10 +233,10 @@ def _kill(process: ExecProcess) -> None:
 
 
 def _signal(process: ExecProcess, number: int) -> None:
-    """Signals the process group. It is not reaped yet, so the number is still its own."""
+    """Signal the process group, whose id is still valid because its leader is not reaped."""
     send_to = (os.killpg, os.kill) if number == signal.SIGKILL else (os.killpg,)
     for send in send_to:
         try:
             send(process.pid, number)
         except (OSError, OverflowError):
-            continue  # It has no process group yet, has ended, or there is no such signal.
+            continue  # No process group yet, already exited, or an invalid signal.

@@ -1,4 +1,4 @@
-"""Reads how the processes of tasks have ended."""
+"""Reads the exit status of task processes."""
 
 import os
 from typing import Any
@@ -12,8 +12,8 @@ def has_succeeded(pid: int) -> bool:
     return bool(status.si_code == os.CLD_EXITED and status.si_status == 0)
 
 
-def set_end_of_child(launch: Launch) -> None:
-    """Called once the process has exited. If its start has failed, `why` is set already."""
+def collect_exit_status(launch: Launch) -> None:
+    """Store the exit status of a child in its launch. A failed start has already set `why`."""
     status = _exit_status(launch.pid)
     if launch.why:
         launch.phase = LaunchPhase.FAILED
@@ -26,10 +26,7 @@ def set_end_of_child(launch: Launch) -> None:
 
 
 def set_exit_code(launch: Launch, code: int | None) -> None:
-    """
-    Args:
-        code: as the keeper has recorded it; None if the keeper was killed, too.
-    """
+    """Store the exit status that the keeper recorded, or None if the keeper was killed too."""
     if code is None:
         launch.phase, launch.why = LaunchPhase.VANISHED, launch.why or LAUNCHER_DIED
         return

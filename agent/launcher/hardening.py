@@ -1,6 +1,6 @@
-"""Takes rights and resources from a task's process before its program starts.
+"""Drops the privileges and limits the resources of a task's process before its program starts.
 
-Nearly all of this happens in the new process while it is still root: see `spawning.py`.
+Nearly all of this happens in the new process while it is still root; see `spawning.py`.
 """
 
 import ctypes
@@ -12,7 +12,7 @@ from typing import Any, Final
 from agent.launcher.messages import Restrictions
 
 USUAL_CAPABILITIES: Final = (0, 1, 3, 4, 5, 6, 7, 8, 10, 18, 31)
-"""By number; `agent/edge/containerizer/isolation_settings.py` has their names."""
+"""The default capabilities by number; `isolation_settings.py` has their names."""
 _CAPBSET_DROP: Final = 24
 _SET_NO_NEW_PRIVS: Final = 38
 _CAPSET_VERSION_3: Final = 0x20080522
@@ -20,7 +20,7 @@ _KEYCTL: Final = {"x86_64": 250, "aarch64": 219}.get(os.uname().machine)
 """The number of the system call."""
 _JOIN_SESSION_KEYRING: Final = 1
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
-# Once, instead of in each new process, which copies every page that it touches.
+# Look the functions up once, because a forked process copies every page that it touches.
 _prctl, _capset, _syscall = _LIBC.prctl, _LIBC.capset, _LIBC.syscall
 with open("/proc/sys/kernel/cap_last_cap", "rb") as _file:
     _LAST_CAPABILITY: Final = int(_file.read())
@@ -39,17 +39,16 @@ class _Sets(ctypes.Structure):
 
 
 def limit_resources(restrictions: Restrictions) -> None:
-    """Raises OSError, ValueError."""
+    """Apply the rlimits, or raise OSError or ValueError."""
     for number, *limits in restrictions.rlimits:
         soft, hard = (resource.RLIM_INFINITY if limit is None else limit for limit in limits)
         resource.setrlimit(number, (soft, hard))
 
 
 def limit_capabilities(capabilities: Iterable[int] | None) -> None:
-    """Drop all others from the bounding set; None drops none. Raises OSError.
+    """Reduce the bounding set to `capabilities`, unless that is None. Raises OSError.
 
-    The kernel keeps this set for each thread, and a new process inherits it from the thread that
-    started it.
+    The bounding set is per thread, and a new process inherits it from the thread that started it.
     """
     if capabilities is None or os.geteuid() != 0:
         return
@@ -59,24 +58,24 @@ def limit_capabilities(capabilities: Iterable[int] | None) -> None:
 
 
 def drop_privileges(restrictions: Restrictions) -> None:
-    """The last step, after the process has changed to its own user. Raises OSError."""
+    """Drop the remaining privileges, as the last step after switching users. Raises OSError."""
     kept = restrictions.capabilities
     if kept is not None and os.geteuid() == 0:
         _keep_only(kept)
     if restrictions.no_new_privs:
-        refuse_new_privileges()
+        set_no_new_privs()
 
 
-def refuse_new_privileges() -> None:
-    """From now on, setuid programs give this thread no additional rights. Raises OSError."""
+def set_no_new_privs() -> None:
+    """Set no_new_privs, so that setuid programs grant this thread nothing. Raises OSError."""
     _call(_prctl, _SET_NO_NEW_PRIVS, 1, 0, 0, 0)
 
 
 def leave_keyring() -> None:
-    """Give this process a session keyring of its own.
+    """Give this process its own session keyring.
 
-    It has inherited that of the agent, in which tasks of all users could read each other's keys.
-    Containers often forbid this call, and then all others for keys, too.
+    In the keyring inherited from the agent, tasks of all users could read each other's keys.
+    Containers often forbid this call, but then they also forbid all other key operations.
     """
     if _KEYCTL is not None:
         _syscall(ctypes.c_long(_KEYCTL), ctypes.c_long(_JOIN_SESSION_KEYRING), None)

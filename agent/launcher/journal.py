@@ -1,9 +1,9 @@
-"""The launcher's journal: records which tasks were started, and how they have ended.
+"""The launcher's journal, which records the start and exit of each task.
 
-It consists of checksummed frames, like the agent's journal. The start of a task is written without
-fsync, because it matters only until the machine restarts. Its end is on disk before the agent
-learns of it. A damaged frame costs only the records in it: the file is copied for inspection, the
-agent is told the name of the copy, and the sound records remain in use.
+It consists of checksummed frames, like the agent's journal. A start is written without fsync,
+because it matters only until the next reboot. An exit is on disk before the agent learns of it. A
+damaged frame loses only its own records: the file is copied for inspection, the agent is told the
+name of the copy, and the intact records remain in use.
 """
 
 import os
@@ -14,7 +14,7 @@ from agent.codecs.json_codec import DecodeError, Decoder, encode
 from agent.launcher.durable_files import sync_folder, write_all
 from agent.launcher.launch import Launch
 from agent.launcher.messages import LaunchPhase
-from agent.launcher.preallocating import SpaceAhead, free_bytes
+from agent.launcher.preallocating import Preallocator, free_bytes
 from trimast.model.ids import LaunchId
 from trimast.model.value import Value
 
@@ -48,7 +48,7 @@ class LaunchEnded(Value, tag=True):
     memory: tuple[int | None, ...]
 
     def __post_init__(self) -> None:
-        if self.phase not in _ENDS:
+        if self.phase not in _FINAL_PHASES:
             raise ValueError(f"{self.phase} is not a final phase")
 
 
@@ -57,7 +57,7 @@ class LaunchForgotten(Value, tag=True):
 
 
 Record = LaunchStarted | LaunchSignalled | LaunchEnded | LaunchForgotten
-"""Class names and the order of fields are the format of the journal."""
+"""A journal record. Class names and the order of fields define the format."""
 RECORDS: Final = Decoder[list[Record]](list[Record])
 
 
@@ -70,7 +70,7 @@ def starting_record(name: LaunchId, boot_id: str, cgroup: str, launcher: str) ->
     """Return the record of a task that has no pid yet; its processes are those in the cgroup.
 
     Args:
-        launcher: the mark of the launcher that starts it, see `mark_of`.
+        launcher: The mark of the launcher that starts the task; see `mark_of`.
     """
     return LaunchStarted(name, 0, 0, boot_id, "", cgroup, launcher)
 
@@ -85,15 +85,16 @@ def ended_record(launch: Launch) -> Record:
 
 
 class Journal:
-    """
+    """The open journal of a launcher.
+
     Attributes:
-        folder: of the launcher.
-        launches: as recorded, in order.
-        damage: for each damaged frame, the name of the copy and the position in it.
+        folder: The launcher's directory.
+        launches: The recorded launches, in order.
+        damage: For each damaged frame, the name of the copy and the offset in it.
     """
 
     def __init__(self, folder: str, *, bytes_max: int = BYTES_MAX) -> None:
-        """Raises OSError, JournalVersionError."""
+        """Open and replay the journal, or raise OSError or JournalVersionError."""
         self.folder = folder
         self.launches: dict[LaunchId, Launch] = {}
         self.damage: list[str] = []
@@ -106,34 +107,34 @@ class Journal:
         if damaged:
             self._keep_copy(data, damaged)
         elif good_bytes < len(data):
-            # The last write was interrupted, so nothing has depended on it.
+            # The last write was torn, so nothing depends on it.
             os.ftruncate(self._file, good_bytes)
         self._bytes = good_bytes
-        self._has_unsynced_ends = bool(self.launches)  # Their launcher may have been killed.
-        self._space = SpaceAhead(self._file, self._bytes)
+        self._has_unsynced_exits = bool(self.launches)  # The last launcher may have crashed.
+        self._space = Preallocator(self._file, self._bytes)
         if damaged:
             self.rewrite(self.launches)
 
     def append(self, records: list[Record]) -> None:
-        """Hand the records to the kernel: they survive this process, but not a power failure."""
+        """Append records without fsync: they survive a crash, but not a power failure."""
         if records:
             data = frame(encode(records))
             write_all(self._file, data)
             self._bytes += len(data)
             self._space.extend(self._bytes)
 
-    def append_ends(self, launches: list[Launch]) -> None:
+    def append_exits(self, launches: list[Launch]) -> None:
         self.append([ended_record(launch) for launch in launches])
-        self._has_unsynced_ends = True
+        self._has_unsynced_exits = True
 
-    def sync_ends(self) -> None:
-        """After this, all ends survive a power failure."""
-        if self._has_unsynced_ends:
+    def sync_exits(self) -> None:
+        """Fsync the journal if it has unsynced exit records."""
+        if self._has_unsynced_exits:
             os.fdatasync(self._file)
-            self._has_unsynced_ends = False
+            self._has_unsynced_exits = False
 
     def shrink(self, launches: dict[LaunchId, Launch]) -> None:
-        """If the journal has grown large, rewrite it with what still matters."""
+        """Compact the journal if it has grown too large."""
         if self._bytes > self._limit and free_bytes(self._path) > 2 * self._bytes:
             self.rewrite(launches)
 
@@ -151,14 +152,14 @@ class Journal:
         os.close(self._file)
         self._file = new_file
         self._bytes = len(data)
-        self._space = SpaceAhead(new_file, self._bytes)
+        self._space = Preallocator(new_file, self._bytes)
         self._limit = max(self._bytes_max, 2 * self._bytes)
 
     def close(self) -> None:
         os.close(self._file)
 
     def _replay(self, payloads: list[tuple[int, bytes]]) -> list[int]:
-        """Returns the positions of frames that are whole but not understood."""
+        """Replay the frames, and return the offsets of those that are intact but undecodable."""
         invalid: list[int] = []
         for offset, payload in payloads:
             try:
@@ -180,7 +181,7 @@ class Journal:
 
 
 _FLAGS: Final = os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC
-_ENDS: Final = {LaunchPhase.ENDED, LaunchPhase.FAILED, LaunchPhase.VANISHED}
+_FINAL_PHASES: Final = {LaunchPhase.ENDED, LaunchPhase.FAILED, LaunchPhase.VANISHED}
 
 
 def _records_of(launch: Launch) -> list[Record]:
@@ -195,9 +196,9 @@ def _records_of(launch: Launch) -> list[Record]:
 def _replay_record(launches: dict[LaunchId, Launch], record: Record) -> None:
     match record:
         case LaunchStarted(name, pid, start_ticks, boot_id, folder, cgroup, launcher):
-            place = (pid, start_ticks, boot_id, folder)
+            identity = (pid, start_ticks, boot_id, folder)
             launches[name] = Launch(
-                name, LaunchPhase.RUNNING, *place, cgroup=cgroup, launcher=launcher
+                name, LaunchPhase.RUNNING, *identity, cgroup=cgroup, launcher=launcher
             )
         case LaunchSignalled():
             if record.launch in launches:

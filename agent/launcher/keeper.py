@@ -1,11 +1,10 @@
 """`python -m agent.launcher.keeper FOLDER ...`: forks a launcher, and outlives it if it is killed.
 
-Only the parent of a process learns its exit status. When a launcher dies, the kernel makes its
-tasks children of the nearest ancestor that is a subreaper: this process. It records how each of
-them ends, where the next launcher finds that, and exits after the last of them. Until then it
-sleeps.
+Only the parent of a process learns its exit status. When a launcher dies, the kernel reparents its
+tasks to the nearest ancestor that is a subreaper, which is this process. The keeper records each
+task's exit status for the next launcher, and exits after the last task.
 
-There is one keeper for each launcher. Both share most of their memory.
+There is one keeper per launcher, and the two share most of their memory.
 """
 
 import ctypes
@@ -32,13 +31,13 @@ from agent.launcher.proc_stat import (
 )
 
 LAUNCHER_NAME: Final = "launcher"
-"""Distinguishes the launcher from its keeper in `ps` and `top`."""
+"""The process name that distinguishes the launcher from its keeper in `ps` and `top`."""
 _SET_CHILD_SUBREAPER: Final = 36
 _IGNORED: Final = (signal.SIGHUP, signal.SIGINT, signal.SIGTERM)
-"""The keeper exits by itself as soon as it can."""
+"""The signals that the keeper ignores. It exits by itself as soon as it can."""
 _PF_EXITING: Final = 0x4
 _CLEAN_EXITS: Final = (0, 75)
-"""Exit codes of a launcher that has left no task: see `__main__.py`."""
+"""The exit codes of a launcher that left no tasks behind; see `__main__.py`."""
 
 
 def main(folder: str, *settings: str) -> None:
@@ -53,10 +52,10 @@ def main(folder: str, *settings: str) -> None:
         with open("/proc/self/comm", "w", encoding="ascii") as name:
             name.write(LAUNCHER_NAME)
         sys.exit(launch(folder, *settings))
-    # The agent reads from this pipe until the launcher is ready, or has ended.
-    nothing = os.open(os.devnull, os.O_WRONLY)
-    os.dup2(nothing, 1)
-    os.close(nothing)
+    # The agent reads from this pipe until the launcher is ready or has exited.
+    devnull = os.open(os.devnull, os.O_WRONLY)
+    os.dup2(devnull, 1)
+    os.close(devnull)
     keep(launcher, folder)
 
 
@@ -65,14 +64,14 @@ def keep(launcher: int, folder: str) -> None:
     is_dead = False
     while True:
         try:
-            # Not reaped yet: the pid must not be reused before the end is recorded.
+            # Do not reap yet: the pid must not be reused before the exit is recorded.
             end = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOWAIT)
         except ChildProcessError:
             return
         assert end is not None
         if not is_dead and _is_exiting(launcher):
-            # The children of each of its threads become ours when that thread exits. Only after
-            # the last thread, and before anything is reaped, is the list of its tasks complete.
+            # Each thread's children are reparented when that thread exits. The list of tasks is
+            # complete only after the last thread has exited and before anything is reaped.
             last = os.waitid(os.P_PID, launcher, os.WEXITED | os.WNOWAIT)
             assert last is not None
             if last.si_code == os.CLD_EXITED and last.si_status in _CLEAN_EXITS:
@@ -80,18 +79,21 @@ def keep(launcher: int, folder: str) -> None:
             is_dead = True
             _write(folder, f"{CHILDREN}-{mark_of(launcher)}", _children_except(launcher))
         if is_dead and end.si_pid != launcher:
-            _write_end(folder, end)
+            _record_exit(folder, end)
         # Otherwise it is the launcher, or a daemon that a task has left.
         os.waitpid(end.si_pid, 0)
 
 
 def _is_exiting(launcher: int) -> bool:
-    """Its tasks may become ours before it is a zombie, but not before all its threads exit."""
+    """Return whether the launcher is exiting.
+
+    Its tasks may be reparented before it is a zombie, but not before its threads begin to exit.
+    """
     stat = stat_of(launcher)
-    return stat is None or _is_over(stat)
+    return stat is None or _has_exited(stat)
 
 
-def _is_over(stat: list[bytes]) -> bool:
+def _has_exited(stat: list[bytes]) -> bool:
     return stat[STATE] in GONE or bool(int(stat[FLAGS]) & _PF_EXITING)
 
 
@@ -103,18 +105,18 @@ def _children_except(launcher: int) -> list[Orphan]:
             continue
         with open(f"/proc/{name}/cgroup", encoding="utf-8", errors="replace") as file:
             groups = {os.path.basename(line.rstrip("\n")) for line in file}
-        # Again: a process leaves its cgroup while it exits, and a new one has no session yet.
+        # Read it again: an exiting process leaves its cgroup, and a new one has no session yet.
         stat = stat_of(int(name)) or stat
-        has_ended = _is_over(stat)
-        if has_ended and stat[SESSION] != name.encode():
+        has_exited = _has_exited(stat)
+        if has_exited and stat[SESSION] != name.encode():
             continue  # Not a task, but a process that a task had started.
         start_ticks = int(stat[START_TICKS])
-        children.append(Orphan(int(name), start_ticks, not has_ended, tuple(sorted(groups))))
+        children.append(Orphan(int(name), start_ticks, not has_exited, tuple(sorted(groups))))
     return children
 
 
-def _write_end(folder: str, end: Any) -> None:
-    """Record the end of a task. Only the first process of a task leads a session."""
+def _record_exit(folder: str, end: Any) -> None:
+    """Record the exit status of a task. Only a task's main process leads a session."""
     stat = stat_of(end.si_pid)
     if stat is not None and int(stat[SESSION]) == end.si_pid:
         code = end.si_status if end.si_code == os.CLD_EXITED else -end.si_status
@@ -134,7 +136,7 @@ def _write(folder: str, name: str, value: OrphanExit | list[Orphan]) -> None:
         os.rename(f"{path}.new", path)
         sync_folder(orphans)
     except OSError as error:
-        # The end of this task will be unknown, but the other tasks still need their parent.
+        # This task's exit status is lost, but the other tasks still need their parent.
         os.write(2, f"{path}: {error}\n".encode())
 
 

@@ -16,23 +16,23 @@ RECORDS_DAMAGED: Final = "records_damaged"
 
 @dataclass(slots=True)
 class Launch:
-    """
+    """One launch of a task.
+
     Attributes:
-        pid, start_ticks, boot_id: identify the first process of the task.
-        folder: the task's sandbox; its processes have that path in their environment.
-        exit_code, signal: one of them is set once it has ENDED.
-        why: if it FAILED, a message for people; if it VANISHED, one of the constants above.
-        cgroup: "" for none.
-        launcher: identifies the launcher that was about to start it, if no pid was recorded.
-        memory: limit, usage and peak in bytes, if the kernel has killed one of its processes for
-            exceeding the limit; else empty.
-        mark: the agent's mark on the first signal that it sent.
-        is_reported: the agent knows its present state. False while its start may still fail.
-        is_child: of this very process, which therefore learns its exit status.
-        handle: a pidfd, readable once the process has ended; -1 for none.
-        errors: the pipe on which a failing start reports why; -1 once that is closed.
-        order: with which it was started; None if an earlier launcher has done that. It is not
-            recorded, since its environment may hold secrets.
+        pid, start_ticks, boot_id: Identify the task's main process.
+        folder: The task's sandbox. Its processes have this path in their environment.
+        exit_code, signal: One of them is set in phase ENDED.
+        why: An error message in phase FAILED, or one of the constants above in phase VANISHED.
+        cgroup: The name of its cgroup, or "" for none.
+        launcher: The launcher that was about to start it, if no pid was recorded.
+        memory: Limit, usage and peak in bytes after an OOM kill, otherwise empty.
+        mark: The mark that the agent attached to its first signal.
+        is_reported: True if the agent knows its current state. False while its start may fail.
+        is_child: True if it is a child of this process, which then learns its exit status.
+        handle: A pidfd that becomes readable when the process exits, or -1.
+        errors: The pipe on which a failed start reports its error, or -1 once it is closed.
+        order: The order that started it, or None if an earlier launcher did. It is not recorded,
+            because its environment may contain secrets.
     """
 
     name: LaunchId
@@ -61,7 +61,7 @@ class Launch:
 
 
 def launch_of_child(order: StartTask, pid: int, boot_id: str) -> Launch:
-    """The launch of a child that was just born for this order."""
+    """Return the launch of a child that was just spawned for this order."""
     facts = process_facts(pid)
     assert facts is not None  # Nothing else reaps our children.
     return Launch(
@@ -95,7 +95,7 @@ def report_of(launch: Launch) -> TaskReport:
 
 
 def is_same_process(launch: Launch) -> bool:
-    """False if the process of an earlier launcher is gone, even if its pid is in use again."""
+    """Return whether the process of an earlier launcher still exists, despite pid reuse."""
     handle = open_if_same(launch.pid, launch.start_ticks)
     if handle is None:
         return False

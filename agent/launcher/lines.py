@@ -1,7 +1,7 @@
-"""Launches that start as soon as another one has succeeded, in its place.
+"""Queues prefetched launches, each of which starts as soon as its predecessor succeeds.
 
-So a core does not stand still until the agent knows of the end. Nothing of this is recorded: an
-agent that connects asks for all of its tasks, and learns which of them have not started.
+This keeps a core busy while the agent learns of the exit. The queues are not recorded: an agent
+that connects queries all of its tasks and learns which have not started.
 """
 
 from collections.abc import Iterable
@@ -13,11 +13,11 @@ from agent.launcher.messages import LaunchPhase, StartTask
 from trimast.model.ids import LaunchId
 
 
-class Lines:
+class PrefetchQueues:
     def __init__(self) -> None:
         self._waiting: dict[LaunchId, StartTask] = {}
         self._next_of: dict[LaunchId, LaunchId] = {}
-        """The launch that waits for each launch."""
+        """The successor of each launch."""
 
     def __contains__(self, launch: LaunchId) -> bool:
         return launch in self._waiting
@@ -37,33 +37,33 @@ class Lines:
         self._next_of.clear()
 
     def take_next(self, ended: Iterable[Launch]) -> tuple[list[StartTask], list[LaunchId]]:
-        """Returns the orders that may start now, and launches that must not start any more."""
+        """Return the orders that may start now, and the launches that are revoked."""
         due: list[StartTask] = []
         revoked: list[LaunchId] = []
         for launch in ended:
             if not has_succeeded(launch):
-                revoked += self._cut_successors(launch.name)
+                revoked += self._remove_successors(launch.name)
             elif launch.name in self._next_of:
                 due.append(self._waiting.pop(self._next_of.pop(launch.name)))
         return due, revoked
 
     def cancel(self, launch: LaunchId) -> list[LaunchId]:
-        """Returns the launch and those behind it; none if it does not wait."""
+        """Remove and return a waiting launch and its successors, or [] if it is not waiting."""
         if launch not in self._waiting:
             return []
         [before] = [name for name, follower in self._next_of.items() if follower == launch]
-        return self._cut_successors(before)
+        return self._remove_successors(before)
 
-    def _cut_successors(self, launch: LaunchId) -> list[LaunchId]:
-        cut: list[LaunchId] = []
+    def _remove_successors(self, launch: LaunchId) -> list[LaunchId]:
+        removed: list[LaunchId] = []
         while launch in self._next_of:
             launch = self._next_of.pop(launch)
             del self._waiting[launch]
-            cut.append(launch)
-        return cut
+            removed.append(launch)
+        return removed
 
 
 def has_succeeded(launch: Launch) -> bool:
-    """As the agent sees it: a task that was asked to end has not."""
+    """Return whether the agent considers a launch successful. A signalled task is not."""
     is_normal = launch.phase is LaunchPhase.ENDED and launch.exit_code == 0
     return is_normal and not (launch.mark or launch.memory)

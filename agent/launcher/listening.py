@@ -1,4 +1,4 @@
-"""Locks the launcher's folder, and creates its socket there, for its own user only."""
+"""Locks the launcher's directory and creates its socket, which only its own user can open."""
 
 import fcntl
 import os
@@ -16,7 +16,7 @@ class AnotherLauncher(Exception):
 
 
 def lock_folder(path: str) -> int:
-    """The lock is held as long as this process lives. Raises AnotherLauncher, OSError."""
+    """Lock the directory until this process exits, or raise AnotherLauncher or OSError."""
     os.makedirs(path, mode=0o700, exist_ok=True)
     lock = os.open(os.path.join(path, LOCK_NAME), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
@@ -28,9 +28,9 @@ def lock_folder(path: str) -> int:
 
 
 def listen(path: str) -> socket.socket:
-    """Replace the socket of an earlier launcher. Call it with the lock held. Raises OSError.
+    """Create the socket, replacing that of an earlier launcher. Raises OSError.
 
-    The socket gets its final name only once it accepts connections.
+    The caller must hold the lock. The socket gets its final name only once it accepts connections.
     """
     folder = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     # The path of a socket is limited to 107 bytes, that of a folder to 4095.

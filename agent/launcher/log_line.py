@@ -1,4 +1,4 @@
-"""The launcher's log: one JSON object a line, on standard error."""
+"""The launcher's log: one JSON object per line, on standard error."""
 
 import json
 import os

@@ -30,23 +30,23 @@ class LaunchPhase(StrEnum):
     RUNNING = "running"
     ENDED = "ended"
     FAILED = "failed"
-    """There never was a process."""
+    """The process could not be started."""
     REVOKED = "revoked"
-    """It waited for another launch, and will not start."""
+    """The launch was waiting for a predecessor, and will not start."""
     VANISHED = "vanished"
     """The process is gone, and its exit status is unknown."""
     UNKNOWN = "unknown"
-    """The launcher has no record of it."""
+    """The launcher has no record of the launch."""
 
 
 @dataclass(frozen=True, slots=True)
 class Restrictions:
-    """Rights and resources that a process loses before its program starts.
+    """The restrictions that are applied to a process before its program starts.
 
     Attributes:
-        rlimits: number, soft and hard limit of each; None is unlimited.
-        capabilities: numbers of those that it keeps; None for all.
-        namespaces: "pid", "ipc", "net": those that it gets for itself.
+        rlimits: The resource number, soft limit and hard limit of each; None is unlimited.
+        capabilities: The numbers of the capabilities to keep, or None for all.
+        namespaces: The namespaces to create, out of "pid", "ipc" and "net".
     """
 
     rlimits: tuple[tuple[int, int | None, int | None], ...] = ()
@@ -63,8 +63,8 @@ class Terminal:
     """The terminal of a task.
 
     Attributes:
-        socket: path of the socket at which agents attach to it.
-        rows, columns: 0 if unknown.
+        socket: The path of the socket through which agents attach.
+        rows, columns: The size, or 0 if unknown.
     """
 
     socket: str
@@ -82,15 +82,15 @@ class Hello(Value, tag=True):
 
 
 class StartTask(Value, tag=True):
-    """Start a task. A launch is started once, however often this is repeated.
+    """Start a task. Repeating this order does not start the launch again.
 
     Attributes:
-        user: None for the launcher's own.
-        cgroup: "" for none.
-        terminal, bridge: None for a task without one. Without a terminal it cannot read input.
-        own_shm: give it a /dev/shm of its own, if the launcher can.
-        own_tmp: a folder to give it as /tmp and /var/tmp, if the launcher can; "" for none.
-        predecessor: start it only if and when that launch succeeds; None to start it now.
+        user: None for the launcher's own user.
+        cgroup: The name of the task's cgroup, or "" for none.
+        terminal, bridge: None for a task without one. Without a terminal, it has no input.
+        own_shm: True for a private /dev/shm, if the launcher can provide it.
+        own_tmp: A directory to mount as /tmp and /var/tmp if possible, or "" for none.
+        predecessor: The launch that must succeed first, or None to start immediately.
     """
 
     launch: LaunchId
@@ -121,7 +121,7 @@ class WatchTask(Value, tag=True):
     """Report the state of a launch now, and whenever it changes.
 
     Attributes:
-        pid, start_ticks, boot_id: as the agent has recorded them; 0 and "" if it has not.
+        pid, start_ticks, boot_id: The values that the agent recorded, or 0 and "".
     """
 
     launch: LaunchId
@@ -136,7 +136,7 @@ class SignalTask(Value, tag=True):
     """Signal all processes of a task.
 
     Attributes:
-        mark: stored with the launch and reported with its end; the first one counts.
+        mark: A label that is stored and reported with the exit. Only the first one is kept.
     """
 
     launch: LaunchId
@@ -155,13 +155,13 @@ class ResizeTask(Value, tag=True):
 
 
 class StartExec(Value, tag=True):
-    """Run a command in a task: in its cgroup, namespaces and sandbox.
+    """Run a command in a task's cgroup, namespaces and sandbox.
 
     Attributes:
-        number: the agent's, unique within its connection.
-        environment, user: None for the task's.
-        files: the agent's file descriptors for stdin, stdout and stderr; None for /dev/null.
-        inherited: names of variables for which the task's values replace those of `environment`.
+        number: An id chosen by the agent, unique within its connection.
+        environment, user: None to use the task's.
+        files: The agent's file descriptors for stdin, stdout and stderr; None for /dev/null.
+        inherited: The variables for which the task's values override those in `environment`.
     """
 
     number: int
@@ -185,21 +185,21 @@ class GetUsage(Value, tag=True):
 
 
 class ListTasks(Value, tag=True):
-    """Also ends all cgroups that belong to none of them."""
+    """List all launches, and remove the cgroups that belong to none of them."""
 
 
 class ForgetTasks(Value, tag=True):
-    """The agent has recorded how these have ended."""
+    """Forget launches whose exit the agent has recorded."""
 
     launches: tuple[LaunchId, ...]
 
 
 class Detach(Value, tag=True):
-    """The agent disconnects; end with the last task instead of waiting for another agent."""
+    """Exit after the last task instead of waiting for another agent."""
 
 
 class Shutdown(Value, tag=True):
-    """End all tasks, then the launcher."""
+    """Kill all tasks, then exit."""
 
 
 Order = (
@@ -239,13 +239,13 @@ TerminalMessage = TerminalInput | TerminalResize
 
 
 class Greeting(Value, tag=True):
-    """The answer to `Hello`.
+    """The response to `Hello`.
 
     Attributes:
-        damage: copies of damaged journals, each with the place of the damage.
-        isolation: how it limits tasks: a kind of `cgroups/contract.py`.
-        isolation_why: why that is only PROCESS.
-        can_close_devices: whether this machine lets it deny tasks access to devices.
+        damage: The copies of damaged journals, each with the offset of the damage.
+        isolation: How tasks are limited: one of the kinds in `cgroups/contract.py`.
+        isolation_why: Why cgroups are unavailable, if `isolation` is PROCESS.
+        can_close_devices: True if the launcher can deny tasks access to devices.
     """
 
     version: int
@@ -277,8 +277,8 @@ class ExecReport(Value, tag=True):
 
     Attributes:
         phase: RUNNING, ENDED or FAILED.
-        code: its exit code, or the negative number of the signal that ended it.
-        at: if it failed: "program" if the program cannot be run, "start" if nothing can.
+        code: Its exit code, or the negated number of the signal that killed it.
+        at: The step that failed: "program" for the exec itself, "start" for the setup.
     """
 
     number: int
@@ -296,10 +296,11 @@ class TaskList(Value, tag=True):
 
 
 class UsageReport(Value, tag=True):
-    """
+    """The resource usage of tasks.
+
     Attributes:
-        at: seconds since 1970.
-        launches: those that have a cgroup.
+        at: The Unix time of the measurement, in seconds.
+        launches: The usage of each launch that has a cgroup.
     """
 
     at: float

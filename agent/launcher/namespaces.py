@@ -1,8 +1,8 @@
 """Creates and joins Linux namespaces for tasks.
 
-Only a new process can be in a new pid namespace. So the process that the launcher has forked stays
-outside, and exits as the task does. Inside, pid 1 reaps orphans, and its only child becomes the
-task.
+Only a new process can be in a new pid namespace, so the process that the launcher forked stays
+outside and exits with the task's status. Inside, pid 1 reaps orphans, and its only child becomes
+the task.
 """
 
 import ctypes
@@ -18,16 +18,21 @@ from typing import Final, NoReturn
 
 _FLAGS: Final = {"mount": 0x00020000, "ipc": 0x08000000, "pid": 0x20000000, "net": 0x40000000}
 _KINDS: Final = ("ipc", "uts", "net", "mnt", "pid", "user")
-"""By their names in /proc. `user` is last: a task may enter one meanwhile, but cannot leave it."""
+"""The namespace names in /proc. `user` is last: a task may enter one meanwhile, but not leave
+it.
+"""
 _ANY_KIND: Final = 0
 _MS_REC_SLAVE: Final = 16384 | (1 << 19)
-"""Mounts of the machine appear in the namespace, and those of the namespace nowhere else."""
+"""Mounts propagate from the host into the namespace, but not back."""
 _MS_NOSUID_NODEV: Final = 2 | 4
 _MS_NOEXEC: Final = 8
 _MS_BIND: Final = 4096
 _ONLY_OWN: Final = b"hidepid=4"
-"""Each process sees only those that it could inspect, so none of other users. Linux 5.8 and later
-know it, and earlier ones refuse the mount. There, such options would apply to the whole machine."""
+"""The mount option that hides processes that the viewer may not inspect, such as other users'.
+
+It needs Linux 5.8. Earlier kernels, where such options would apply to the whole machine, refuse the
+mount.
+"""
 _FORWARDED: Final = (
     signal.SIGTERM,
     signal.SIGINT,
@@ -56,14 +61,14 @@ def enter_new_namespaces(
     own_tmp: str = "",
     hides_others: bool = False,
 ) -> None:
-    """Returns in the process that is to become the task. Raises OSError.
+    """Create namespaces, and return in the process that becomes the task. Raises OSError.
 
     Args:
-        errors: the pipe for errors. The other processes close it, so that the launcher sees it
-            close when the task's program starts.
-        own_shm: see `shared_memory.py`.
-        own_tmp: a folder that becomes /tmp and /var/tmp; "" for those of the machine.
-        hides_others: /proc shows no processes of other users.
+        errors: The error pipe. The other processes close it, so that the launcher sees it close
+            when the task's program starts.
+        own_shm: See `shared_memory.py`.
+        own_tmp: A directory to mount as /tmp and /var/tmp, or "" to use the host's.
+        hides_others: True to hide the processes of other users in /proc.
     """
     wanted = set(names)
     if own_shm or own_tmp or hides_others or "pid" in wanted:
@@ -86,10 +91,10 @@ def enter_new_namespaces(
 
 
 def enter_new_network(resolvers: str) -> None:
-    """Give this process a network of its own. Raises OSError.
+    """Move this process into a new network namespace. Raises OSError.
 
     Args:
-        resolvers: a file that it sees as /etc/resolv.conf; "" for that of the machine.
+        resolvers: A file to mount as /etc/resolv.conf, or "" to use the host's.
     """
     _unshare({"mount", "net"})
     _start_loopback()
@@ -110,7 +115,7 @@ def hide_others() -> None:
 
 
 def return_to(namespace: int) -> None:
-    """Move the calling thread to this namespace: a file of /proc. Raises OSError."""
+    """Move the calling thread into the namespace of a file descriptor. Raises OSError."""
     if _LIBC.setns(namespace, _ANY_KIND) != 0:
         _fail("return to a namespace")
 
@@ -118,52 +123,58 @@ def return_to(namespace: int) -> None:
 class TaskNamespaces:
     """The namespaces in which a task differs from this process. Raises OSError.
 
-    With a user namespace, any task can make further ones, and mount there what it likes: a link in
-    the place of its sandbox, a script in the place of a program. So these are joined only with the
-    rights that the task has itself.
+    With a user namespace, any task can create more namespaces and mount anything in them, such as a
+    symlink over its sandbox or a script over a program. Those namespaces are therefore joined only
+    with the task's own privileges.
     """
 
     def __init__(self, pid: int) -> None:
-        self._given: dict[str, int] = {}
-        self._self_made: dict[str, int] = {}
+        self._launcher_created: dict[str, int] = {}
+        self._task_created: dict[str, int] = {}
         of_kernel = os.listdir("/proc/self/ns")
         for name in (kind for kind in _KINDS if kind in of_kernel):
             file = os.open(f"/proc/{pid}/ns/{name}", os.O_RDONLY | os.O_CLOEXEC)
             if _is_own(file, name):
                 os.close(file)
             elif name != "user" and _has_our_owner(file):
-                self._given[name] = file
+                self._launcher_created[name] = file
             else:
-                self._self_made[name] = file
+                self._task_created[name] = file
 
     @property
     def has_own_pids(self) -> bool:
-        return "pid" in self._given
+        return "pid" in self._launcher_created
 
-    def join_given(self) -> None:
-        """Those of the launcher. A pid namespace applies only to children: see `fork_inside`."""
-        for name, file in self._given.items():
+    def join_launcher_created(self) -> None:
+        """Join the namespaces that the launcher created.
+
+        A pid namespace applies only to children; see `fork_inside`.
+        """
+        for name, file in self._launcher_created.items():
             _join(name, file)
 
-    def join_self_made(self) -> bool:
-        """Call it as the task's user. False if there are none; else this process has given up all
-        capabilities on the machine, and may have lost its working directory."""
-        if not self._self_made:
+    def join_task_created(self) -> bool:
+        """Join the namespaces that the task created, and return whether there were any.
+
+        Call this as the task's user. After joining, this process has no capabilities on the host,
+        and may have lost its working directory.
+        """
+        if not self._task_created:
             return False
-        user = self._self_made.get("user")
+        user = self._task_created.get("user")
         outermost = None if user is None else _outermost(user)
-        if outermost is None or _maker_of(outermost) != os.geteuid():
+        if outermost is None or _owner_uid(outermost) != os.geteuid():
             raise OSError(errno.EPERM, "the task is in namespaces that another user has made")
         # User namespaces may be nested. Only the outermost has capabilities over all the others.
         _join("user", outermost)
-        for name, file in self._self_made.items():
+        for name, file in self._task_created.items():
             if file != outermost:
                 _join(name, file)
         return True
 
 
 def _outermost(user_namespace: int) -> int:
-    """Returns the ancestor of this user namespace that is a child of ours; it may be itself."""
+    """Return this user namespace or its ancestor, whichever is a direct child of ours."""
     while not _has_our_owner(user_namespace):
         user_namespace = fcntl.ioctl(user_namespace, _NS_GET_USERNS)
     return user_namespace
@@ -174,7 +185,7 @@ def _is_own(file: int, name: str) -> bool:
 
 
 def _has_our_owner(file: int) -> bool:
-    """Whether the namespace belongs to our user namespace, so that making it took privileges."""
+    """Return whether our user namespace owns this one, so that creating it took privileges."""
     owner = fcntl.ioctl(file, _NS_GET_USERNS)
     try:
         return _is_own(owner, "user")
@@ -182,7 +193,7 @@ def _has_our_owner(file: int) -> bool:
         os.close(owner)
 
 
-def _maker_of(user_namespace: int) -> int:
+def _owner_uid(user_namespace: int) -> int:
     return int.from_bytes(fcntl.ioctl(user_namespace, _NS_GET_OWNER_UID, bytes(4)), sys.byteorder)
 
 
@@ -192,7 +203,7 @@ def _join(name: str, file: int) -> None:
 
 
 def fork_inside(errors: int) -> None:
-    """Returns in a child, which is in the new pid namespace. The parent waits for it."""
+    """Fork, and return in the child, inside the new pid namespace. The parent waits for it."""
     child = os.fork()
     if child != 0:
         os.close(errors)
@@ -200,7 +211,7 @@ def fork_inside(errors: int) -> None:
 
 
 def _exit_as(child: int) -> NoReturn:
-    """Wait for the child, and exit as it does. Signals are for the child, which gets them, too."""
+    """Wait for the child and exit with its status, ignoring signals that it also receives."""
     for number in _FORWARDED:
         signal.signal(number, signal.SIG_IGN)
     while True:
@@ -213,10 +224,10 @@ def _exit_as(child: int) -> NoReturn:
 
 
 def _start_loopback() -> None:
-    """A new network namespace has only this interface, and it is down."""
+    """Bring up the loopback interface, which is down in a new network namespace."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as any_socket:
-        answer = fcntl.ioctl(any_socket, _GET_FLAGS, struct.pack(_INTERFACE, b"lo", 0))
-        _, flags = struct.unpack(_INTERFACE, answer)
+        response = fcntl.ioctl(any_socket, _GET_FLAGS, struct.pack(_INTERFACE, b"lo", 0))
+        _, flags = struct.unpack(_INTERFACE, response)
         fcntl.ioctl(any_socket, _SET_FLAGS, struct.pack(_INTERFACE, b"lo", flags | _IS_UP))
 
 
@@ -228,16 +239,19 @@ def _unshare(names: set[str]) -> None:
 
 
 def _mount_shm() -> None:
-    """Its size is not limited here, since its pages count as memory of the task's cgroup."""
+    """Mount a private /dev/shm. It needs no size limit, since the task's cgroup is charged."""
     _mount(b"shm", b"/dev/shm", b"tmpfs", _MS_NOSUID_NODEV, b"mode=1777,size=100%")
 
 
 def _mount_tmp(folder: str) -> None:
-    """The task's user may have replaced the folder by a link to a place that it cannot reach."""
+    """Mount a directory as /tmp and /var/tmp.
+
+    Symlinks are not followed, since the task's user could point one at a path it may not access.
+    """
     file = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
-    for place in (b"/tmp", b"/var/tmp"):
-        if os.path.isdir(place):
-            _mount(f"/proc/self/fd/{file}".encode(), place, None, _MS_BIND)
+    for target in (b"/tmp", b"/var/tmp"):
+        if os.path.isdir(target):
+            _mount(f"/proc/self/fd/{file}".encode(), target, None, _MS_BIND)
     os.close(file)
 
 
@@ -246,10 +260,10 @@ def _mount_proc(options: bytes | None = None) -> None:
 
 
 def _mount(
-    source: bytes, place: bytes, kind: bytes | None, flags: int, options: bytes | None = None
+    source: bytes, target: bytes, kind: bytes | None, flags: int, options: bytes | None = None
 ) -> None:
-    if _MOUNT(source, place, kind, ctypes.c_ulong(flags), options) != 0:
-        _fail(f"mount on {place.decode()}")
+    if _MOUNT(source, target, kind, ctypes.c_ulong(flags), options) != 0:
+        _fail(f"mount on {target.decode()}")
 
 
 def _fail(what: str) -> None:

@@ -1,6 +1,6 @@
-"""Reads how tasks ended after their launcher had died, as the keeper has recorded it.
+"""Reads the exit statuses that the keeper recorded after a launcher died.
 
-The keeper records an end before it reaps the process. So once the process is reaped, its file
+The keeper records an exit before it reaps the process, so once the process is reaped, its file
 either exists or never will.
 """
 
@@ -16,12 +16,12 @@ from trimast.model.ids import LaunchId
 from trimast.model.value import Value
 
 ORPHANS: Final = "orphans"
-"""Directory of the launcher with a file for each task that ended without a launcher."""
+"""The subdirectory with a file for each task that exited while it had no launcher."""
 CHILDREN: Final = "children-of"
-"""Prefix of the files there that list all children that a launcher left when it died."""
-NEVER_BORN: Final = (0, 0)
+"""The prefix of the files that list the children of a launcher that died."""
+NEVER_SPAWNED: Final = (0, 0)
 REAPED_WITHIN_S: Final = 5.0
-"""Without a keeper, the new parent of a process may never reap it."""
+"""How long to wait for a process to be reaped. Without a keeper, it may never be."""
 
 
 class OrphanExit(Value):
@@ -50,7 +50,7 @@ class Orphans:
         self._seen_s: dict[LaunchId, float] = {}
 
     def is_reaped(self, launch: Launch) -> bool:
-        """False if it has only just ended: retry soon."""
+        """Return whether an exited process has been reaped. If not, retry soon."""
         facts = process_facts(launch.pid) if launch.pid else None
         if facts is None or facts.start_ticks != launch.start_ticks:
             self._seen_s.pop(launch.name, None)
@@ -59,7 +59,7 @@ class Orphans:
         return now_s - self._seen_s.setdefault(launch.name, now_s) >= REAPED_WITHIN_S
 
     def exit_code_of(self, launch: Launch) -> int | None:
-        """The exit code, or the negative number of the signal; None if it is unknown."""
+        """Return the exit code or negated signal number, or None if it is unknown."""
         try:
             with open(self._path(launch), "rb") as file:
                 status = _EXIT.decode(file.read())
@@ -68,31 +68,31 @@ class Orphans:
         return status.code if status.boot_id == launch.boot_id else None
 
     def find_child(self, launch: Launch, known: Iterable[Launch]) -> tuple[int, int] | None:
-        """Pid and start time of a task whose launcher died before it had recorded them.
+        """Find the pid and start time of a task whose launcher died before recording them.
 
         Returns:
-            NEVER_BORN if there was no such process; None if it is unknown.
+            The pair, NEVER_SPAWNED if there was no such process, or None if that is unknown.
         """
         children = self._children_of(launch.launcher)
         if children is None:
             return None
         of_task = [(c.start_ticks, c.pid) for c in children if launch.cgroup in c.cgroups]
         if of_task:
-            start, pid = min(of_task)  # The first process has started all others.
+            start, pid = min(of_task)  # The oldest process is the main process.
             return pid, start
-        # The kernel does not say in which cgroup an ended process was. But starts are recorded one
-        # by one, so this task is the youngest, and the only one without a record. All others
-        # without one are daemons of tasks, which the keeper was just about to reap.
+        # The kernel does not report the cgroup of an exited process. But starts are recorded one at
+        # a time, so this task is the youngest and the only task without a record. Any other
+        # unrecorded processes are daemons of tasks, which the keeper was about to reap.
         same_boot = [each for each in known if each.boot_id == launch.boot_id]
         recorded = {(each.start_ticks, each.pid) for each in same_boot}
         unknown = {(c.start_ticks, c.pid) for c in children if not c.is_alive} - recorded
         if not unknown:
-            return NEVER_BORN
+            return NEVER_SPAWNED
         start, pid = max(unknown)
         return (pid, start) if len(unknown) == 1 and (start, pid) > max(recorded) else None
 
     def _children_of(self, launcher: str) -> list[Orphan] | None:
-        """None if that launcher had no keeper when it died."""
+        """Return the children of a dead launcher, or None if it had no keeper."""
         path = os.path.join(self._folder, f"{CHILDREN}-{launcher}")
         try:
             with open(path, "rb") as file:
@@ -101,7 +101,7 @@ class Orphans:
             return None
 
     def forget(self, launch: Launch) -> None:
-        """Called once the end of the task is in the journal."""
+        """Remove a task's file once its exit is in the journal."""
         if os.path.exists(path := self._path(launch)):
             os.unlink(path)
 

@@ -1,8 +1,8 @@
-"""Delays reports that nobody waits for, so that many share an fsync and a wake-up of the agent.
+"""Delays non-urgent reports, so that many share one fsync and one wakeup of the agent.
 
-These are the reports about tasks in a line: the next one has started already, so no core stands
-still meanwhile. If such a task ends within a moment, the report of its end replaces that of its
-start. All other reports go at once.
+A report is not urgent if a prefetched task has already taken over, because no core is idle
+meanwhile. If such a task exits quickly, its exit report replaces its start report. All other
+reports are sent immediately.
 """
 
 from itertools import takewhile
@@ -15,17 +15,17 @@ DELAY_S: Final = 0.02
 
 
 class Outbox:
-    """Times are seconds of a monotonic clock."""
+    """The reports that are waiting to be sent. Times are seconds on a monotonic clock."""
 
     def __init__(self) -> None:
         self._reports: list[Report] = []
         self._starts: dict[LaunchId, tuple[float, Report]] = {}
-        """By launch, each with the time when it is due; the earliest first."""
+        """The delayed start reports and their due times by launch, earliest first."""
         self._may_wait: set[tuple[LaunchId, LaunchPhase]] = set()
         self._due_s = 0.0
 
     def note_successor(self, ended: LaunchId, successor: LaunchId) -> None:
-        """One launch is about to start in the place of another."""
+        """Note that `successor` is about to replace `ended`, so their reports may be delayed."""
         self._may_wait |= {(ended, LaunchPhase.ENDED), (successor, LaunchPhase.RUNNING)}
 
     def add(self, report: Report, now_s: float) -> None:
@@ -43,13 +43,13 @@ class Outbox:
             self._due_s = 0.0
 
     def next_s(self) -> float | None:
-        """When `take` has something to return; None if nothing waits."""
+        """Return when the next report is due, or None if there is none."""
         if self._reports:
             return self._due_s
         return next((max(due_s, self._due_s) for due_s, _ in self._starts.values()), None)
 
     def take(self, now_s: float) -> list[Report]:
-        """The reports to send now, in their order."""
+        """Remove and return the reports that are due, in order."""
         if now_s < self._due_s:
             return []
         due = list(takewhile(lambda name: self._starts[name][0] <= now_s, self._starts))

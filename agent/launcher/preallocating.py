@@ -1,16 +1,16 @@
-"""Reserves disk space behind the end of a journal, so that it can grow on a full disk."""
+"""Preallocates disk space past the end of a journal, so that it can grow on a full disk."""
 
 import ctypes
 import os
 from typing import Final
 
 AHEAD_BYTES: Final = 1024 * 1024
-"""Enough to record the ends of some two thousand tasks."""
+"""Enough space to record about two thousand task exits."""
 _KEEP_SIZE: Final = 1
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
 
 
-class SpaceAhead:
+class Preallocator:
     """Disk space that is reserved for one open file.
 
     Some file systems, like NFS and ZFS, cannot reserve any.
@@ -22,7 +22,7 @@ class SpaceAhead:
         self.extend(size_bytes)
 
     def extend(self, size_bytes: int) -> None:
-        """Call after each write, with the new size of the file."""
+        """Reserve more space if needed. Call this after each write, with the new file size."""
         if size_bytes + AHEAD_BYTES // 2 <= self._end_bytes:
             return
         if _fallocate(self._file, size_bytes, AHEAD_BYTES):
@@ -30,12 +30,12 @@ class SpaceAhead:
 
 
 def free_bytes(path: str) -> int:
-    """Free space on the disk of `path`."""
+    """Return the free space on the file system that contains `path`."""
     disk = os.statvfs(os.path.dirname(path))
     return disk.f_bavail * disk.f_frsize
 
 
 def _fallocate(file: int, offset: int, length: int) -> bool:
-    """Unlike `os.posix_fallocate`, this does not change the size of the file."""
+    """Allocate space without changing the file size, unlike `os.posix_fallocate`."""
     arguments = (file, _KEEP_SIZE, ctypes.c_int64(offset), ctypes.c_int64(length))
     return bool(_LIBC.fallocate(*arguments) == 0)

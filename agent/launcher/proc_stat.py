@@ -10,12 +10,12 @@ USER_TICKS, SYSTEM_TICKS, REAPED_USER_TICKS, REAPED_SYSTEM_TICKS = 11, 12, 13, 1
 START_TICKS = 19
 CODE_START, ENVIRONMENT_START, ENVIRONMENT_END = 23, 47, 48
 GONE = (b"Z", b"X", b"x")
-"""States of a process that has ended, but has not been reaped."""
+"""The states of a process that has exited but has not been reaped."""
 
 
 def stat_of(pid: int) -> list[bytes] | None:
-    """The fields after the name; None if there is no such process."""
-    # This runs at the start of each task, and a file object would take longer than the kernel does.
+    """Return the fields after the process name, or None if there is no such process."""
+    # This runs for every task start, and a file object would cost more than the system calls.
     try:
         file = os.open(f"/proc/{pid}/stat", os.O_RDONLY | os.O_CLOEXEC)
     except (FileNotFoundError, ProcessLookupError):
@@ -31,12 +31,12 @@ def stat_of(pid: int) -> list[bytes] | None:
 
 
 def mark_of(pid: int) -> str:
-    """Distinguishes a process from a later one with the same pid."""
+    """Return a string that distinguishes a process from a later one with the same pid."""
     stat = stat_of(pid)
     return f"{pid}-{int(stat[START_TICKS]) if stat else 0}"
 
 
 def boot_id() -> str:
-    """Changes with every start of the kernel."""
+    """Return the kernel's boot id, which changes on every boot."""
     with open("/proc/sys/kernel/random/boot_id", encoding="ascii") as file:
         return file.read().strip()

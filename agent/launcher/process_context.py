@@ -1,8 +1,8 @@
 """Finds the environment, user and limits of a task, for exec processes.
 
 A task can change what /proc says about it: servers overwrite their environment with a title, and a
-setuid program or a user namespace shows more rights than the task was given. So the order that has
-started the task decides, as long as the launcher has it.
+setuid program or a user namespace shows more privileges than the task was given. The order that
+started the task therefore takes precedence, as long as the launcher has it.
 """
 
 import errno
@@ -34,11 +34,12 @@ _TASK_PID: Final = "2"
 
 @dataclass(frozen=True, slots=True)
 class ProcessContext:
-    """
+    """The context in which a task runs.
+
     Attributes:
-        pid: of the task itself, even if the launcher's child only waits for it.
-        environment: as the process was started with.
-        user: None for the launcher's own.
+        pid: The task's own pid, even if the launcher's child only waits for it.
+        environment: The environment that the process was started with.
+        user: None for the launcher's own user.
     """
 
     pid: int
@@ -48,7 +49,7 @@ class ProcessContext:
 
 
 def context_of_task(launch: Launch) -> ProcessContext:
-    """Raises OSError if it has ended, or if its rights are not certain."""
+    """Return a task's context. Raise OSError if it has exited or its privileges are unknown."""
     found, order = context_of(launch.pid), launch.order
     if order is None:
         _check_unchanged(found, launch.folder)
@@ -59,7 +60,7 @@ def context_of_task(launch: Launch) -> ProcessContext:
 
 
 def _check_unchanged(found: ProcessContext, sandbox: str) -> None:
-    """The sandbox belongs to the user as whom the task was started. Raises OSError."""
+    """Raise OSError if a task no longer runs as the user that owns its sandbox."""
     assert found.user is not None
     if os.stat(sandbox).st_uid not in {0, found.user[0]}:
         why = "the task has changed its user, and the launcher that knew its rights has ended"
@@ -67,8 +68,8 @@ def _check_unchanged(found: ProcessContext, sandbox: str) -> None:
 
 
 def context_of(pid: int) -> ProcessContext:
-    """Raises OSError if there is no such process, or if it may not be inspected."""
-    pid = _task_itself(pid)
+    """Read a process's context. Raise OSError if it does not exist or cannot be inspected."""
+    pid = _find_task_pid(pid)
     variables = [pair.partition(b"=") for pair in _environ_of(pid).split(b"\0") if b"=" in pair]
     status = _status_of(pid)
     bounding_set = int(status["CapBnd"], 16)
@@ -87,7 +88,7 @@ def context_of(pid: int) -> ProcessContext:
 
 
 def _environ_of(pid: int) -> bytes:
-    """A process that is just starting a program seems to have none, so this may wait for it."""
+    """Read a process's environment, waiting while it appears empty during an exec."""
     end_s = time.monotonic() + LOADING_MAX_S
     while True:
         with open(f"/proc/{pid}/environ", "rb") as file:
@@ -100,29 +101,34 @@ def _environ_of(pid: int) -> bytes:
 
 
 def _has_no_variables(pid: int) -> bool:
-    """The kernel notes where the code of a program begins only after it has placed them."""
+    """Return whether the environment is really empty.
+
+    The kernel sets the program's code address only after it has set up the environment.
+    """
     stat = stat_of(pid)
     if stat is None or stat[STATE] in GONE:
         raise ProcessLookupError(errno.ESRCH, "the task has just ended")
     return stat[CODE_START] != b"0" and stat[ENVIRONMENT_START] == stat[ENVIRONMENT_END]
 
 
-def _task_itself(pid: int) -> int:
-    """The process that the launcher has forked may only wait for the task: because that has a pid
-    namespace of its own, or a terminal, or both."""
-    if not _is_of_launcher(pid):
+def _find_task_pid(pid: int) -> int:
+    """Return the pid of the task itself.
+
+    If the task has its own pid namespace or a terminal, the launcher's child only waits for it.
+    """
+    if not _is_launcher_fork(pid):
         return pid
     if _namespace(pid, "pid_for_children") != _namespace(pid, "pid"):
         pid = _first_task_inside(pid)
-    if _is_of_launcher(pid) and (children := _children_of({pid})):
+    if _is_launcher_fork(pid) and (children := _children_of({pid})):
         pid = children[0]  # It serves the terminal.
-    if _is_of_launcher(pid):
+    if _is_launcher_fork(pid):
         raise OSError(errno.EAGAIN, "the task is still starting its program")
     return pid
 
 
 def _first_task_inside(pid: int) -> int:
-    """A task in its own pid namespace is a grandchild of the process that was forked."""
+    """Return the pid of a task in its own pid namespace, a grandchild of the forked process."""
     for first in _children_of({pid}):
         for second in _children_of({first}):
             if _status_of(second).get("NSpid", "").split()[-1:] == [_TASK_PID]:
@@ -130,8 +136,8 @@ def _first_task_inside(pid: int) -> int:
     raise ProcessLookupError(errno.ESRCH, "the task has just ended")
 
 
-def _is_of_launcher(pid: int) -> bool:
-    """Whether the process was forked by the launcher, and has not started another program."""
+def _is_launcher_fork(pid: int) -> bool:
+    """Return whether the process is a fork of the launcher that has not called exec yet."""
     stat = stat_of(pid)
     return stat is not None and bool(int(stat[FLAGS]) & _PF_FORKNOEXEC)
 
@@ -157,10 +163,10 @@ def _namespace(pid: int, name: str) -> str:
 
 
 def _limits_of(pid: int) -> tuple[tuple[int, int | None, int | None], ...]:
-    """Number, soft and hard value of each. `prlimit` needs CAP_SYS_RESOURCE for other users.
+    """Return the resource number, soft limit and hard limit of each rlimit.
 
-    The kernel writes one line for each limit, in the order of their numbers: proc_pid_limits() in
-    fs/proc/base.c.
+    `prlimit` would need CAP_SYS_RESOURCE for other users. The kernel writes one line per limit, in
+    numeric order; see proc_pid_limits() in fs/proc/base.c.
     """
     with open(f"/proc/{pid}/limits", encoding="ascii") as file:
         _, *lines = file

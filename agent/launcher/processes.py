@@ -21,11 +21,12 @@ from trimast.edge.system_calls import pidfd_open, pidfd_send_signal
 
 @dataclass(frozen=True, slots=True)
 class ProcessFacts:
-    """
+    """The fields of /proc/PID/stat that the launcher uses.
+
     Attributes:
-        group, session: ids of its process group and session.
-        start_ticks: when it started, in clock ticks after the kernel did.
-        is_gone: it has ended, but has not been reaped.
+        group, session: The ids of its process group and session.
+        start_ticks: When it started, in clock ticks since boot.
+        is_gone: True if it has exited but has not been reaped.
     """
 
     group: int
@@ -35,7 +36,7 @@ class ProcessFacts:
 
 
 def process_facts(pid: int) -> ProcessFacts | None:
-    """None if there is no such process."""
+    """Return information about a process, or None if it does not exist."""
     stat = stat_of(pid)
     if stat is None:
         return None
@@ -45,7 +46,7 @@ def process_facts(pid: int) -> ProcessFacts | None:
 
 
 def cpu_ticks(pid: int) -> tuple[int, int]:
-    """User and system time, with that of its reaped children; 0 if there is no such process."""
+    """Return user and system time including reaped children, or zeros if the process is gone."""
     stat = stat_of(pid)
     if stat is None:
         return 0, 0
@@ -56,12 +57,11 @@ def cpu_ticks(pid: int) -> tuple[int, int]:
 
 
 def is_stopped(pid: int) -> bool:
-    """Whether the process exists and is stopped by a signal, or will be by a pending SIGSTOP.
+    """Return whether the process is stopped by a signal or has a pending SIGSTOP.
 
-    SIGSTOP stays pending while the process waits for a child that it has started by vfork, and
-    that is stopped itself.
+    SIGSTOP stays pending while the process waits for a vfork child that is itself stopped.
     """
-    if _is_stop_pending(pid):  # First, because it may stop at any moment.
+    if _is_stop_pending(pid):  # Check this first: it may stop at any moment.
         return True
     stat = stat_of(pid)
     return stat is not None and stat[STATE] == b"T"
@@ -78,10 +78,10 @@ def _is_stop_pending(pid: int) -> bool:
 
 
 def open_if_same(pid: int, start_ticks: int) -> int | None:
-    """A pidfd of the live process that leads its process group and started at `start_ticks`.
+    """Return a pidfd for the live process group leader that started at `start_ticks`.
 
-    None if it has ended, even if its pid is in use again. A signal sent through the pidfd can reach
-    no other process.
+    Return None if it has exited, even if its pid was reused. A signal sent through the pidfd cannot
+    reach any other process.
     """
     try:
         handle = pidfd_open(pid)
@@ -95,20 +95,23 @@ def open_if_same(pid: int, start_ticks: int) -> int | None:
 
 
 def signal_group(leader: int, number: int) -> bool:
-    """Call it only while the pid of the leader cannot be reused. False if it is not permitted."""
+    """Signal a process group, and return False if that is not permitted.
+
+    Call this only while the leader's pid cannot be reused.
+    """
     try:
         os.killpg(leader, number)
     except ProcessLookupError:
-        return True  # All of the group has ended.
+        return True  # The whole group has exited.
     except PermissionError:
         return False  # It runs as another user by now, and we are not root.
     return True
 
 
-def kill_rest_of_group(leader: int, folder: str) -> None:
-    """Kill what remains of the process group of a leader that another process has reaped.
+def kill_remaining_members(leader: int, folder: str) -> None:
+    """Kill the remaining members of a process group whose leader another process has reaped.
 
-    The id of the group may be in use again. So only processes with the task's folder in their
+    The group id may have been reused, so only processes with the task's directory in their
     environment are killed.
     """
     if not leader:
@@ -122,7 +125,7 @@ def kill_rest_of_group(leader: int, folder: str) -> None:
 
 
 def has_in_environment(pid: int, value: str) -> bool:
-    """Whether one of the variables that the process was started with has that value."""
+    """Return whether any variable in the process's initial environment has this value."""
     try:
         with open(f"/proc/{pid}/environ", "rb") as file:
             variables = file.read().split(b"\0")

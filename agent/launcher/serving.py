@@ -13,7 +13,7 @@ from agent.launcher.agent_connection import AgentConnection
 from agent.launcher.executing import ExecProcess, ExecProcesses
 from agent.launcher.journal import Journal
 from agent.launcher.launch import RECORDS_DAMAGED, Launch, report_of
-from agent.launcher.lines import Lines, has_succeeded
+from agent.launcher.lines import PrefetchQueues, has_succeeded
 from agent.launcher.log_line import log
 from agent.launcher.outbox import Outbox
 from agent.launcher.spawning import BATCH_MAX
@@ -28,10 +28,11 @@ END_WAIT_S: Final = 5.0
 
 
 class Launcher:
-    """
+    """The launcher's event loop.
+
     Args:
-        listener: accepts agents. Only one is served: the one that connected last.
-        idle_s: without an agent and without a running task, the launcher ends after this time.
+        listener: The socket for agents. Only the most recent connection is served.
+        idle_s: The launcher exits after this long without an agent or a running task.
     """
 
     def __init__(
@@ -40,7 +41,7 @@ class Launcher:
         self._listener = listener
         self._journal = journal
         self._cgroups = cgroups
-        if why := cgroups.why_devices_stay_open():
+        if why := cgroups.probe_device_filter():
             log("devices_stay_open", why=why)
         self._can_close_devices = not why
         self._idle_s = idle_s
@@ -49,19 +50,19 @@ class Launcher:
         self._execs = ExecProcesses(cgroups.enter, self._selector, self._send)
         self._agent: AgentConnection | None = None
         self._to_start: list[msg.StartTask] = []
-        self._lines = Lines()
+        self._prefetched = PrefetchQueues()
         self._outbox = Outbox()
-        self._alone_since_s = time.monotonic()
-        self._end_by_s: float | None = None
-        self._may_leave = False
+        self._disconnected_since_s = time.monotonic()
+        self._shutdown_deadline_s: float | None = None
+        self._is_detached = False
 
     def serve(self) -> None:
-        """Runs until nothing is left to do, or an agent ends it. Raises OSError."""
+        """Run until the launcher is idle or an agent shuts it down. Raises OSError."""
         self._selector.register(self._listener, selectors.EVENT_READ)
         self._supervisor.find_orphans()
         while not self._is_done():
             ready = self._selector.select(self._wait_s())
-            # Tasks that are started in this turn have not been seen to outlive their delay.
+            # Tasks that start in this iteration have not been seen to outlive their delay.
             seen_s = time.monotonic()
             for key, mask in ready:
                 if key.fileobj is self._listener:
@@ -69,15 +70,15 @@ class Launcher:
                 elif isinstance(key.data, Launch):
                     self._supervisor.handle_ready(key.data, key.fd)
                     if key.fd == key.data.handle:
-                        self._execs.kill_those_of(key.data.name)
+                        self._execs.kill_for_launch(key.data.name)
                 elif isinstance(key.data, ExecProcess):
                     self._execs.handle_ready(key.data, key.fd)
                 elif key.data is self._agent:
                     self._receive(mask)
-            self._start_some()
-            self._supervisor.end_rests()
-            while ended := self._supervisor.read_ends():  # Again for those that cannot start.
-                self._replace(ended)
+            self._start_batch()
+            self._supervisor.kill_leftovers()
+            while ended := self._supervisor.read_exits():  # Repeat for failed starts.
+                self._start_successors(ended)
             self._journal.shrink(self._supervisor.launches)
             self._send_due(seen_s)
             self._flush()
@@ -89,25 +90,25 @@ class Launcher:
 
     def _is_done(self) -> bool:
         now_s = time.monotonic()
-        if self._end_by_s is not None:
-            is_empty = not self._supervisor.live and not self._cgroups.has_to_remove
-            return is_empty or now_s >= self._end_by_s
+        if self._shutdown_deadline_s is not None:
+            is_empty = not self._supervisor.live and not self._cgroups.has_pending_removals
+            return is_empty or now_s >= self._shutdown_deadline_s
         if self._supervisor.live or self._agent is not None:
             return False
-        return self._may_leave or now_s - self._alone_since_s >= self._idle_s
+        return self._is_detached or now_s - self._disconnected_since_s >= self._idle_s
 
     def _wait_s(self) -> float | None:
         if self._to_start:
             return 0.0
-        if self._supervisor.has_ending or self._cgroups.has_to_remove:
+        if self._supervisor.has_exiting or self._cgroups.has_pending_removals:
             return RETRY_S
         if (due_s := self._outbox.next_s()) is not None:
             return max(0.0, due_s - time.monotonic())
-        if self._end_by_s is not None:
-            return max(0.0, self._end_by_s - time.monotonic())
+        if self._shutdown_deadline_s is not None:
+            return max(0.0, self._shutdown_deadline_s - time.monotonic())
         if self._supervisor.live or self._agent is not None:
             return None
-        return max(0.0, self._alone_since_s + self._idle_s - time.monotonic())
+        return max(0.0, self._disconnected_since_s + self._idle_s - time.monotonic())
 
     # The agent's connection.
 
@@ -122,9 +123,9 @@ class Launcher:
             # Its unread orders are void: the new agent asks for the state of every task.
             self._disconnect("another agent has connected")
         self._to_start.clear()
-        self._lines.clear()
+        self._prefetched.clear()
         self._agent = AgentConnection(connection)
-        self._may_leave = False
+        self._is_detached = False
         self._selector.register(connection, selectors.EVENT_READ, self._agent)
 
     def _receive(self, mask: int) -> None:
@@ -145,7 +146,7 @@ class Launcher:
         self._agent.close()
         self._agent = None
         self._execs.kill_all()
-        self._alone_since_s = time.monotonic()
+        self._disconnected_since_s = time.monotonic()
 
     def _flush(self) -> None:
         agent = self._agent
@@ -163,7 +164,7 @@ class Launcher:
     def _send_due(self, now_s: float) -> None:
         reports = self._outbox.take(now_s)
         if reports:
-            self._journal.sync_ends()
+            self._journal.sync_exits()
         if self._agent is not None and self._agent.is_greeted:
             for report in reports:
                 self._agent.send(report)
@@ -178,7 +179,7 @@ class Launcher:
             case msg.StartTask():
                 self._accept_start(order)
             case msg.CancelStart():
-                self._revoke(self._lines.cancel(order.launch))
+                self._revoke(self._prefetched.cancel(order.launch))
             case msg.WatchTask():
                 self._report_state(order)
             case msg.SignalTask():
@@ -202,12 +203,12 @@ class Launcher:
             case msg.ForgetTasks():
                 self._supervisor.forget(order.launches)
             case msg.Detach():
-                self._may_leave = True
+                self._is_detached = True
             case msg.Shutdown():
                 self._to_start.clear()
-                self._lines.clear()
+                self._prefetched.clear()
                 self._execs.kill_all()
-                self._end_by_s = time.monotonic() + END_WAIT_S
+                self._shutdown_deadline_s = time.monotonic() + END_WAIT_S
                 self._supervisor.kill_all()
             case _:
                 assert_never(order)
@@ -215,7 +216,7 @@ class Launcher:
     def _greet(self) -> None:
         assert self._agent is not None
         self._agent.is_greeted = True
-        self._outbox = Outbox()  # It expects the greeting first, and then asks what it has missed.
+        self._outbox = Outbox()  # The agent expects the greeting first, then queries its tasks.
         damage = tuple(self._journal.damage)
         isolation = (self._cgroups.kind, self._cgroups.why)
         self._send(
@@ -223,15 +224,15 @@ class Launcher:
         )
 
     def _accept_start(self, order: msg.StartTask) -> None:
-        """A launch is started once, however often the order is repeated."""
+        """Queue a launch, unless this order is a duplicate."""
         known = self._supervisor.launches.get(order.launch)
-        if known is None and self._end_by_s is None:
-            self._start_in_turn(order)
+        if known is None and self._shutdown_deadline_s is None:
+            self._enqueue_start(order)
         elif known is not None and known.is_reported:
             self._supervisor.finish_start(known, order)
             self._send(report_of(known))
 
-    def _start_in_turn(self, order: msg.StartTask) -> None:
+    def _enqueue_start(self, order: msg.StartTask) -> None:
         if order.predecessor is None:
             self._to_start.append(order)
             return
@@ -239,23 +240,23 @@ class Launcher:
         is_starting = any(each.launch == order.predecessor for each in self._to_start)
         if (
             is_starting
-            or order.predecessor in self._lines
+            or order.predecessor in self._prefetched
             or (predecessor is not None and predecessor.is_live)
         ):
-            self._lines.add(order)
+            self._prefetched.add(order)
         elif predecessor is None or has_succeeded(predecessor):
             self._to_start.append(order)
         else:
             self._revoke([order.launch])
 
-    def _replace(self, ended: list[Launch]) -> None:
-        """Record these ends, and start the tasks that have waited for them."""
-        due, revoked = self._lines.take_next(ended)
+    def _start_successors(self, ended: list[Launch]) -> None:
+        """Record these exits, and start the tasks that were waiting for them."""
+        due, revoked = self._prefetched.take_next(ended)
         for order in due:
             assert order.predecessor is not None
             self._outbox.note_successor(order.predecessor, order.launch)
-        # First: a cgroup that is passed on must not have two live launches in the journal.
-        self._supervisor.record_ends()
+        # Record first: a reused cgroup must not have two live launches in the journal.
+        self._supervisor.record_exits()
         self._supervisor.start_next(due)
         self._revoke(revoked)
 
@@ -263,8 +264,8 @@ class Launcher:
         for name in launches:
             self._send(report_of(Launch(name, msg.LaunchPhase.REVOKED)))
 
-    def _start_some(self) -> None:
-        # The same order may be there twice, or have been in the batch before.
+    def _start_batch(self) -> None:
+        # An order may be duplicated within this batch or from the previous one.
         orders = {
             order.launch: order
             for order in self._to_start[:BATCH_MAX]
@@ -275,15 +276,15 @@ class Launcher:
             self._supervisor.start_all(list(orders.values()))
 
     def _report_state(self, order: msg.WatchTask) -> None:
-        """The agent may have recorded a process that this launcher has no record of."""
+        """Report the state of a launch, adopting a process that only the agent has recorded."""
         launch = self._supervisor.launches.get(order.launch)
         if launch is None and order.pid:
-            place = (order.pid, order.start_ticks, order.boot_id, order.folder)
-            launch = Launch(order.launch, msg.LaunchPhase.VANISHED, *place, cgroup=order.cgroup)
+            identity = (order.pid, order.start_ticks, order.boot_id, order.folder)
+            launch = Launch(order.launch, msg.LaunchPhase.VANISHED, *identity, cgroup=order.cgroup)
             self._supervisor.adopt(launch)
             if launch.is_live:
                 self._send(report_of(launch))
-            return  # If it has ended, that is reported once it is recorded.
+            return  # An exit is reported once it is recorded.
         if launch is not None:
             if launch.is_reported:
                 self._send(report_of(launch))

@@ -1,8 +1,8 @@
-"""Gives tasks a /dev/shm of their own, which ends with them.
+"""Gives each task a private /dev/shm that is freed when the task exits.
 
-What a task leaves in the machine's /dev/shm stays in memory, and the agent offers this memory to
-other tasks. So each task has a mount namespace with a tmpfs. The kernel frees it together with the
-last process of the task, and counts its pages as memory of the task's cgroup.
+Files left in the host's /dev/shm keep using memory that the agent offers to other tasks. Each task
+therefore has a mount namespace with its own tmpfs. The kernel charges its pages to the task's
+cgroup, and frees them when the task's last process exits.
 """
 
 import os
@@ -10,30 +10,34 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from agent.launcher.namespaces import enter_own_shm, return_to
-from agent.launcher.trying import why_not
+from agent.launcher.trying import try_in_child
 
 
-class OwnShm:
-    """
+class PrivateShm:
+    """The provider of private /dev/shm mounts.
+
     Attributes:
-        why_not: the reason why this process cannot provide it; "" if it can.
+        error: Why this process cannot provide them, or None if it can.
     """
 
     def __init__(self) -> None:
         self._home = os.open("/proc/self/ns/mnt", os.O_RDONLY)
         self._kept: dict[str, int] = {}
-        self.why_not = why_not(self._try)
+        self.error = try_in_child(self._check_support)
 
     @contextmanager
     def for_children(self, *, is_wanted: bool, slot: str = "") -> Iterator[None]:
-        """Processes that the calling thread starts meanwhile have their own. Raises OSError.
+        """Give a private /dev/shm to processes that this thread starts in the block.
 
-        Afterwards, the working directory of the thread is `/`, and no longer that of the process.
+        Afterwards, the thread's working directory is `/` and is no longer shared with the process.
 
         Args:
-            slot: keep it under this name until `release`, and use it again if it is empty.
+            slot: A name under which the mount is kept until `release`, and reused if it is empty.
+
+        Raises:
+            OSError: The namespace cannot be entered.
         """
-        if not is_wanted or self.why_not:
+        if not is_wanted or self.error:
             yield
             return
         try:
@@ -57,11 +61,11 @@ class OwnShm:
         if slot:
             self._kept[slot] = os.open("/proc/thread-self/ns/mnt", os.O_RDONLY)
 
-    def _try(self) -> None:
-        """Raises OSError."""
+    def _check_support(self) -> None:
+        """Raise OSError if this process cannot enter a mount namespace and return."""
         root = os.stat("/")
         enter_own_shm()
         return_to(self._home)
         if not os.path.samestat(root, os.stat("/")):
-            # In a chroot, the way back does not lead to the same root directory.
+            # In a chroot, returning to the namespace leads to a different root directory.
             raise OSError("it runs in a chroot")

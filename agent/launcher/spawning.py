@@ -1,11 +1,11 @@
-"""Starts tasks by fork, for those whose process must be changed before its program runs.
+"""Starts tasks by fork, if their process needs setup before its program runs.
 
-No task runs before its pid is recorded. Each child waits at a gate, a pipe that is shared by all of
-a batch. The launcher records their pids, and only then opens the gate. If it dies before that, the
-gate closes, and the children exit without having run their programs.
+No task runs before its pid is recorded. Each child waits at a gate, a pipe shared by the whole
+batch. The launcher records the pids and only then opens the gate. If it dies before that, the gate
+closes and the children exit without running their programs.
 
-Forking copies the launcher, so it must stay small, and its other threads idle meanwhile. Tasks that
-need no changes are started by `vforking.py`, which is far cheaper.
+Forking copies the launcher, so the launcher must stay small and its other threads must be idle.
+Tasks that need no setup are started by `vforking.py`, which is far cheaper.
 """
 
 import os
@@ -36,15 +36,16 @@ _NOT_STARTED: Final = 127
 
 
 class Spawner:
-    """
+    """Forks the processes of tasks.
+
     Args:
-        boot_id: of the running kernel.
-        enter: moves the calling process into the cgroup of that name. Raises OSError.
-        can_own_shm: tasks can have a /dev/shm, and a /tmp, of their own.
-        can_hide: /proc can show tasks of other users than the launcher's only their own processes.
+        boot_id: The kernel's boot id.
+        enter: Moves the calling process into the named cgroup, or raises OSError.
+        can_own_shm: True if tasks can have a private /dev/shm and /tmp.
+        can_hide: True if /proc can hide other users' processes from a task.
 
     Attributes:
-        limits: soft and hard limit of open files that tasks get.
+        limits: The soft and hard limit of open files for tasks.
     """
 
     def __init__(
@@ -66,7 +67,7 @@ class Spawner:
         resource.setrlimit(resource.RLIMIT_NOFILE, (self.limits[1], self.limits[1]))
 
     def fork_all(self, orders: list[StartTask]) -> list[Launch]:
-        """All of them wait at the gate. Raises OSError; then none of them runs, and none will."""
+        """Fork children that wait at the gate. If this raises OSError, none of them ever runs."""
         self._gate, self._opener = os.pipe2(os.O_CLOEXEC)
         launches: list[Launch] = []
         try:
@@ -85,7 +86,7 @@ class Spawner:
         self._close_gate()
 
     def _close_gate(self) -> None:
-        """Children that still wait there exit."""
+        """Close the gate, which makes waiting children exit."""
         os.close(self._opener)
         os.close(self._gate)
 
@@ -101,11 +102,11 @@ class Spawner:
         return launch
 
     def _run_child(self, order: StartTask, errors: int) -> NoReturn:
-        """Runs in the new process, and becomes the task."""
+        """Set up the forked process and exec the task's program."""
         try:
             os.setsid()
             self._enter(order.cgroup)
-            # Close all files of the launcher, above all the other end of the gate.
+            # Close all of the launcher's files, especially the write end of the gate.
             low, high = sorted((self._gate, errors))
             os.closerange(3, low)
             os.closerange(low + 1, high)
@@ -114,7 +115,7 @@ class Spawner:
                 os._exit(_NOT_STARTED)
             own_tmp = order.own_tmp if self._can_own_shm else ""
             wanted = order.terminal
-            # Before the process gives up the right to do so.
+            # Listen before the process drops its privileges.
             listener = None if wanted is None else listen_for_agents(wanted.socket)
             if order.bridge is not None:
                 join_bridge(order.bridge)
@@ -129,7 +130,7 @@ class Spawner:
             if wanted is not None and listener is not None:
                 run_in_terminal((wanted.rows, wanted.columns), listener, errors)
             try:
-                os.execvpe(_located(order), order.arguments, order.environment)
+                os.execvpe(_find_program(order), order.arguments, order.environment)
             except FileNotFoundError as error:
                 if not own_tmp or not order.program.startswith(_TMP):
                     raise
@@ -145,15 +146,17 @@ class Spawner:
         reset_signals()
         resource.setrlimit(resource.RLIMIT_NOFILE, self.limits)
         output = os.O_WRONLY | os.O_APPEND | os.O_NOFOLLOW
-        _put(os.open(os.devnull, os.O_RDONLY), 0)
-        _put(os.open(order.stdout, output), 1)
-        _put(os.open(order.stderr, output), 2)
+        _move_fd(os.open(os.devnull, os.O_RDONLY), 0)
+        _move_fd(os.open(order.stdout, output), 1)
+        _move_fd(os.open(order.stderr, output), 2)
         adopt_context(order.folder, order.restrictions, order.user)
 
 
-def _located(order: StartTask) -> str:
-    """The path of its program, or else its name. `os.execvpe` would find it, too, but it converts
-    the whole environment for each folder that it tries."""
+def _find_program(order: StartTask) -> str:
+    """Return the path of the program, or its name if it is not found.
+
+    `os.execvpe` would find it too, but converts the whole environment for each directory it tries.
+    """
     if "/" not in order.program:
         for folder in order.environment.get("PATH", os.defpath).split(":"):
             path = f"{folder or '.'}/{order.program}"
@@ -172,7 +175,7 @@ def adopt_context(folder: str, restrictions: Restrictions, user: User | None) ->
     """Change the working directory, limits and user of this process. Raises OSError, ValueError.
 
     Args:
-        user: None to keep the present one.
+        user: None to keep the current user.
     """
     os.chdir(folder)
     os.umask(UMASK)
@@ -187,16 +190,16 @@ def adopt_context(folder: str, restrictions: Restrictions, user: User | None) ->
     leave_keyring()
 
 
-def _put(file: int, place: int) -> None:
-    if file != place:
-        os.dup2(file, place)
+def _move_fd(file: int, target: int) -> None:
+    if file != target:
+        os.dup2(file, target)
         os.close(file)
     else:
         os.set_inheritable(file, True)
 
 
 def reset_oom_score() -> None:
-    """A service manager may protect the agent from the OOM killer; tasks must not inherit that."""
+    """Remove any OOM killer protection that was inherited from the agent's service manager."""
     if is_protected_from_oom():
         file = os.open(OOM_SCORE_ADJ, os.O_WRONLY | os.O_TRUNC)
         os.write(file, b"0")

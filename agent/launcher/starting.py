@@ -9,19 +9,20 @@ from agent.launcher.log_line import log
 from agent.launcher.messages import LaunchPhase, StartTask
 from agent.launcher.namespaces import hide_others
 from agent.launcher.proc_stat import boot_id, mark_of
-from agent.launcher.shared_memory import OwnShm
+from agent.launcher.shared_memory import PrivateShm
 from agent.launcher.slots import Slots
 from agent.launcher.spawning import Spawner, is_protected_from_oom
 from agent.launcher.task_cgroups import TaskCgroups
-from agent.launcher.trying import why_not
+from agent.launcher.trying import try_in_child
 from agent.launcher.vforking import Vforker, can_vfork
 from trimast.model.ids import LaunchId
 
 
 class Starter:
-    """
+    """Starts tasks by fork or vfork.
+
     Attributes:
-        slots: of the tasks that it has started.
+        slots: The reusable slots of the tasks that it has started.
     """
 
     def __init__(self, journal: Journal, cgroups: TaskCgroups) -> None:
@@ -29,24 +30,24 @@ class Starter:
         self._cgroups = cgroups
         self._boot_id = boot_id()
         self._mark = mark_of(os.getpid())
-        if (own_shm := OwnShm()).why_not:
-            log("shm_not_isolated", why=own_shm.why_not)
+        if (own_shm := PrivateShm()).error:
+            log("shm_not_isolated", why=own_shm.error)
         self.slots = Slots(cgroups, own_shm)
-        why_visible = why_not(hide_others)
-        if why_visible:
-            log("other_users_visible", why=why_visible)
+        hide_error = try_in_child(hide_others)
+        if hide_error:
+            log("other_users_visible", why=hide_error)
         self._spawner = Spawner(
             self._boot_id,
             enter=cgroups.enter,
-            can_own_shm=not own_shm.why_not,
-            can_hide=not why_visible,
+            can_own_shm=not own_shm.error,
+            can_hide=not hide_error,
         )
         vfork = (self._boot_id, self._spawner.limits, cgroups.enter, cgroups.leave)
         notes = (self._note_starting, self._note_started)
         self._vforker = Vforker(*vfork, self._limit_cpu, own_shm, *notes)
 
     def start_all(self, orders: list[StartTask]) -> list[Launch]:
-        """Returns a launch for each order. It is FAILED if there is no process."""
+        """Return a launch for each order, in phase FAILED if no process was started."""
         is_protected = is_protected_from_oom()
         to_vfork: list[StartTask] = []
         to_fork: list[StartTask] = []
@@ -73,7 +74,7 @@ class Starter:
         return launches
 
     def _note_starting(self, order: StartTask) -> None:
-        """One at a time: of all others it is certain whether they have run if we die now."""
+        """Record one start at a time, so that a crash leaves at most one task in doubt."""
         record = starting_record(order.launch, self._boot_id, order.cgroup, self._mark)
         self._journal.append([record])
 
@@ -91,7 +92,7 @@ class Starter:
             self._cgroups.signal(launch, signal.SIGKILL)
 
     def _fork_all(self, orders: list[StartTask]) -> list[Launch]:
-        """Raises CannotFork. OSError means that the journal cannot be written."""
+        """Fork and record a batch. Raise CannotFork, or OSError if the journal write fails."""
         if not orders:
             return []
         try:

@@ -1,7 +1,7 @@
 """Starts, watches, signals and reaps the launcher's tasks.
 
-A task has ended when its first process is gone and nothing remains in its cgroup. Its end is on
-disk before the agent learns of it.
+A task has exited when its main process is gone and its cgroup is empty. The exit is on disk before
+the agent learns of it.
 """
 
 import contextlib
@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 from msgspec.structs import replace
 
 from agent.launcher.cgroups.contract import Bounds
-from agent.launcher.exit_status import has_succeeded, set_end_of_child, set_exit_code
+from agent.launcher.exit_status import collect_exit_status, has_succeeded, set_exit_code
 from agent.launcher.journal import Journal, LaunchForgotten, Record, marked_record, started_record
 from agent.launcher.launch import (
     LAUNCHER_DIED,
@@ -24,11 +24,11 @@ from agent.launcher.launch import (
 )
 from agent.launcher.log_line import log
 from agent.launcher.messages import LaunchPhase, StartTask, TaskReport
-from agent.launcher.orphans import NEVER_BORN, Orphans
+from agent.launcher.orphans import NEVER_SPAWNED, Orphans
 from agent.launcher.proc_stat import boot_id
 from agent.launcher.processes import (
     has_in_environment,
-    kill_rest_of_group,
+    kill_remaining_members,
     open_if_same,
     process_facts,
     signal_group,
@@ -39,14 +39,15 @@ from trimast.model.ids import LaunchId
 
 
 class Supervisor:
-    """
+    """The supervisor of all launches.
+
     Args:
-        selector: gets the files to wait for, each with its launch.
-        send: sends a report to the agent, after all recorded ends are on disk.
+        selector: Watches the file descriptors of each launch.
+        send: Sends a report to the agent, after all recorded exits are on disk.
 
     Attributes:
-        launches: all that the agent has not told us to forget, by name.
-        live: how many of them have not ended.
+        launches: The launches that the agent has not asked to forget, by id.
+        live: The number of launches that have not exited.
     """
 
     def __init__(
@@ -64,16 +65,16 @@ class Supervisor:
         self._starter = Starter(journal, cgroups)
         self._slots = self._starter.slots
         self._orphans = Orphans(journal.folder)
-        self._ending: list[Launch] = []
-        self._ended: list[Launch] = []
+        self._exiting: list[Launch] = []
+        self._exited: list[Launch] = []
         self._to_resize: dict[LaunchId, Bounds] = {}
         self.launches = journal.launches
         self.live = 0
 
     @property
-    def has_ending(self) -> bool:
-        """The first process of some task is gone, but others of it remain."""
-        return bool(self._ending)
+    def has_exiting(self) -> bool:
+        """Whether some task's main process is gone while its other processes remain."""
+        return bool(self._exiting)
 
     # Tasks of earlier launchers.
 
@@ -82,23 +83,23 @@ class Supervisor:
         last_in = {launch.cgroup: launch for launch in self.launches.values()}
         for launch in list(self.launches.values()):
             if last_in[launch.cgroup] is not launch:
-                launch.cgroup = ""  # It was passed on, though the record of the end may be damaged.
-            is_born = launch.is_live and (launch.pid or self._was_born(launch))
-            launch.cgroup = self._cgroups.existing(launch.cgroup)  # `_was_born` needs its name.
-            if is_born:
+                launch.cgroup = ""  # It was reused, even if the exit record is damaged.
+            was_spawned = launch.is_live and (launch.pid or self._was_spawned(launch))
+            launch.cgroup = self._cgroups.existing(launch.cgroup)  # `_was_spawned` needs the name.
+            if was_spawned:
                 launch.phase = LaunchPhase.VANISHED
                 self._watch(launch)
-        self.end_rests()
-        self.read_ends()
-        self.record_ends()
+        self.kill_leftovers()
+        self.read_exits()
+        self.record_exits()
 
-    def _was_born(self, launch: Launch) -> bool:
-        """Its launcher died while it was starting it. False if the task certainly never ran.
+    def _was_spawned(self, launch: Launch) -> bool:
+        """Return whether a task may have run although its launcher died while starting it.
 
-        Then the launch is forgotten, so that the agent may start the task after all.
+        If it certainly never ran, the launch is forgotten so that the agent can still start it.
         """
         child = self._orphans.find_child(launch, self.launches.values())
-        if child is NEVER_BORN:
+        if child is NEVER_SPAWNED:
             del self.launches[launch.name]
             self._journal.append([LaunchForgotten(launch.name)])
             return False
@@ -111,14 +112,17 @@ class Supervisor:
         """Watch a task that only the agent has a record of."""
         launch.cgroup = self._cgroups.existing(launch.cgroup)
         if not launch.cgroup and launch.boot_id == self._boot_id and is_same_process(launch):
-            launch.cgroup = self._cgroups.of_process(launch.pid)  # That of a task before it.
+            launch.cgroup = self._cgroups.of_process(launch.pid)  # Reused from a predecessor.
         self.launches[launch.name] = launch
         self._journal.append([started_record(launch)])
         self._watch(launch)
 
     def finish_start(self, launch: Launch, order: StartTask) -> None:
-        """The agent has repeated its order, so it has got no report of the start. An earlier
-        launcher may have died before it had limited the CPU: see `TaskCgroups.create`."""
+        """Apply the CPU limit of a launch whose start the agent has requested again.
+
+        The agent got no start report, so an earlier launcher may have died before it limited the
+        CPU; see `TaskCgroups.create`.
+        """
         if launch.is_live and launch.cgroup and not launch.is_child:
             try:
                 self._cgroups.limit_cpu(replace(order, cgroup=launch.cgroup))
@@ -133,14 +137,14 @@ class Supervisor:
             handle = self._recognise(launch)
         if handle is None and not is_same_boot:
             launch.why = MACHINE_RESTARTED
-            self._ended.append(launch)
+            self._exited.append(launch)
             return
         if handle is None:
-            # Its first process ended while there was no launcher; others may remain.
+            # Its main process exited while there was no launcher; others may remain.
             launch.why = LAUNCHER_DIED
             launch.is_reported = False
             self.live += 1
-            self._ending.append(launch)
+            self._exiting.append(launch)
             return
         launch.phase, launch.handle = LaunchPhase.RUNNING, handle
         self._cgroups.read_paused(launch)
@@ -148,11 +152,10 @@ class Supervisor:
         self._selector.register(handle, selectors.EVENT_READ, launch)
 
     def _recognise(self, launch: Launch) -> int | None:
-        """A pidfd of the task's process, if that exists but seems to have another start time.
+        """Return a pidfd for the task's process if it exists but shows a different start time.
 
-        So it is in another time namespace than before, and after a restore from a checkpoint. The
-        process is the task's if it is in the task's cgroup, or has the task's sandbox in its
-        environment: no other process can.
+        That happens in a different time namespace, and after a restore from a checkpoint. Only the
+        task's own process can be in its cgroup or have its sandbox in the environment.
         """
         facts = process_facts(launch.pid) if launch.pid else None
         if facts is None or facts.session != launch.pid:
@@ -172,15 +175,18 @@ class Supervisor:
             return
         self._slots.give_up(name)
         if mark and not launch.mark:
-            # Recorded before the signal is sent: otherwise a crash in between could make the end of
-            # the task look like one of its own accord.
+            # Record the mark before sending the signal. Otherwise a crash in between could make the
+            # task appear to have exited by itself.
             launch.mark = mark
             self._journal.append([marked_record(launch)])
         if self._is_ours(launch) and not self._cgroups.signal(launch, number):
             log("task_not_signalled", launch=name, signal=number)
 
     def _is_ours(self, launch: Launch) -> bool:
-        """A cgroup has only one live launch. A pid may be reused, unless it is of our child."""
+        """Return whether a launch can be signalled without hitting an unrelated process.
+
+        A cgroup has only one live launch, but a pid may be reused unless it belongs to our child.
+        """
         return bool(launch.cgroup) or launch.is_child or is_same_process(launch)
 
     def pause(self, name: LaunchId, paused: bool) -> None:
@@ -201,7 +207,7 @@ class Supervisor:
         self.retry_resizes()
 
     def retry_resizes(self) -> None:
-        """Some tasks used more memory than their new limit when it was last tried."""
+        """Apply pending resizes, which fail while a task uses more memory than its new limit."""
         for name, bounds in list(self._to_resize.items()):
             launch = self.launches.get(name)
             try:
@@ -239,7 +245,7 @@ class Supervisor:
     # Starting.
 
     def start_next(self, orders: list[StartTask]) -> None:
-        """Start those that have waited for the tasks whose ends were just recorded."""
+        """Start the successors of the tasks whose exits were just recorded."""
         if orders:
             self.start_all(orders)
         self._slots.remove_free()
@@ -248,7 +254,7 @@ class Supervisor:
         for launch in self._starter.start_all(orders):
             self.launches[launch.name] = launch
             if not launch.is_live:
-                self._ended.append(launch)
+                self._exited.append(launch)
                 continue
             self.live += 1
             self._selector.register(launch.handle, selectors.EVENT_READ, launch)
@@ -257,7 +263,7 @@ class Supervisor:
             elif launch.is_reported:
                 self._send(report_of(launch))
 
-    # Ending.
+    # Exits.
 
     def handle_ready(self, launch: Launch, file: int) -> None:
         if launch.errors != -1:
@@ -268,10 +274,10 @@ class Supervisor:
                 self._slots.give_up(launch.name)
                 # Read now: the figures are gone once the cgroup is removed.
                 launch.memory = self._cgroups.exceeded_memory(launch)
-            self._ending.append(launch)
+            self._exiting.append(launch)
 
     def _read_errors(self, launch: Launch) -> None:
-        """The pipe closes without a word when the program starts."""
+        """Read the error pipe, which closes without data when the program starts."""
         try:
             failure = os.read(launch.errors, 4096)
         except BlockingIOError:
@@ -286,39 +292,39 @@ class Supervisor:
         launch.is_reported = True
         self._send(report_of(launch))
 
-    def end_rests(self) -> None:
-        """Kill what remains of tasks whose first process is gone."""
+    def kill_leftovers(self) -> None:
+        """Kill the remaining processes of tasks whose main process is gone."""
         self._cgroups.remove_pending()
-        ending, self._ending = self._ending, []
+        ending, self._exiting = self._exiting, []
         for launch in ending:
             is_reaped = launch.is_child or self._orphans.is_reaped(launch)
-            if self._slots.keep(launch) or (is_reaped and self._cgroups.end_rest(launch)):
+            if self._slots.keep(launch) or (is_reaped and self._cgroups.kill_remaining(launch)):
                 self.live -= 1
-                self._ended.append(launch)
+                self._exited.append(launch)
             else:
-                self._ending.append(launch)
+                self._exiting.append(launch)
 
-    def read_ends(self) -> list[Launch]:
-        """Read how tasks have ended. Returns these."""
-        for launch in self._ended:
-            self._read_end(launch)
-        return list(self._ended)
+    def read_exits(self) -> list[Launch]:
+        """Read the exit status of the tasks that have exited, and return their launches."""
+        for launch in self._exited:
+            self._read_exit(launch)
+        return list(self._exited)
 
-    def record_ends(self) -> None:
-        """Record how tasks have ended, then report it. Children are reaped only once recorded.
+    def record_exits(self) -> None:
+        """Record and then report the exits of tasks.
 
-        Until then their pids cannot be reused, so a record can never refer to another process.
+        Children are reaped only after they are recorded, so a record never refers to a reused pid.
         """
-        ended, self._ended = self._ended, []
+        ended, self._exited = self._exited, []
         if not ended:
             return
-        self._journal.append_ends(ended)
+        self._journal.append_exits(ended)
         for launch in ended:
             if launch.is_child:
                 with contextlib.suppress(ChildProcessError):
                     os.waitpid(launch.pid, 0)
             else:
-                self._journal.sync_ends()
+                self._journal.sync_exits()
                 self._orphans.forget(launch)
             if launch.handle != -1:
                 os.close(launch.handle)
@@ -327,14 +333,14 @@ class Supervisor:
             launch.is_reported = True
             self._send(report_of(launch))
 
-    def _read_end(self, launch: Launch) -> None:
+    def _read_exit(self, launch: Launch) -> None:
         if launch.phase is LaunchPhase.FAILED:
             return  # There never was a process.
         if not launch.is_child:
             if not launch.cgroup and launch.boot_id == self._boot_id:
-                kill_rest_of_group(launch.pid, launch.folder)
+                kill_remaining_members(launch.pid, launch.folder)
             set_exit_code(launch, self._orphans.exit_code_of(launch))
             return
-        # Kill its process group first, while the number of that is still its own.
+        # Kill its process group first, while the group id cannot be reused.
         signal_group(launch.pid, signal.SIGKILL)
-        set_end_of_child(launch)
+        collect_exit_status(launch)

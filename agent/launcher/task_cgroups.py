@@ -17,7 +17,7 @@ _TRIAL: Final = "trial"
 
 
 class TaskCgroups:
-    """Where there are no cgroups, process groups take their place as far as they can."""
+    """The cgroups of tasks. Without cgroups, process groups are used as far as possible."""
 
     def __init__(self, groups: Groups) -> None:
         self._groups = groups
@@ -31,26 +31,29 @@ class TaskCgroups:
     def why(self) -> str:
         return self._groups.why
 
-    def why_devices_stay_open(self) -> str:
-        """Tries to close one. Empty if that works: it needs root, and the kernel's support."""
+    def probe_device_filter(self) -> str | None:
+        """Test whether devices can be denied, and return the error or None.
+
+        Denying devices needs root and kernel support.
+        """
         try:
             self._groups.make(_TRIAL, Bounds(1024, closed_devices=((0, 0),)))
             self.remove_empty(_TRIAL)
         except OSError as error:
             return str(error)
-        return ""
+        return None
 
     @property
-    def has_to_remove(self) -> bool:
-        """Some cgroups are still to be removed: see `remove_pending`."""
+    def has_pending_removals(self) -> bool:
+        """Whether some cgroups are waiting for `remove_pending`."""
         return bool(self._to_remove)
 
     def existing(self, name: str) -> str:
-        """`name`, or "" if there is no such cgroup within reach of this launcher."""
+        """Return `name`, or "" if this launcher has no such cgroup."""
         return name if name and self._groups.exists(name) else ""
 
     def of_process(self, pid: int) -> str:
-        """The cgroup of a task that this process is in; "" if there is none."""
+        """Return the task cgroup that contains this process, or "" if there is none."""
         try:
             with open(f"/proc/{pid}/cgroup", encoding="utf-8", errors="replace") as file:
                 names = {os.path.basename(line.rstrip("\n")) for line in file} - {"", LAUNCHER}
@@ -59,35 +62,34 @@ class TaskCgroups:
             return ""
 
     def contains(self, launch: Launch) -> bool:
-        """The launch's process is in the launch's cgroup, where only its own processes ever are."""
+        """Return whether the launch's pid is in its cgroup, which holds only its own processes."""
         try:
             return bool(launch.cgroup) and launch.pid in self._groups.members(launch.cgroup)
         except OSError:
             return False
 
     def create(self, order: StartTask, *, is_entered: bool = False) -> None:
-        """Create its cgroup, if it names one. Raises OSError, ValueError.
+        """Create the order's cgroup, if it names one. Raises OSError, ValueError.
 
         Args:
-            is_entered: a thread of ours will enter it. Then the CPU limits are set later, by
-                `limit_cpu`: otherwise the launcher itself would wait for the task's small share of
-                a busy machine.
+            is_entered: True if a launcher thread will enter the cgroup. `limit_cpu` then sets the
+                CPU limits later, so that the launcher is not throttled to the task's share.
         """
         if order.cgroup:
             _check_name(order.cgroup)
             self._groups.make(order.cgroup, _bounds_of(order), with_cpu=not is_entered)
 
     def enter(self, name: str) -> None:
-        """Moves the calling process or, in cgroup v1, the calling thread. Raises OSError."""
+        """Move the calling process (in v1, the calling thread) into a cgroup. Raises OSError."""
         if name:
             self._groups.enter(name)
 
     def leave(self) -> None:
-        """Moves the calling thread back to the launcher's own cgroup. Raises OSError."""
+        """Move the calling thread back to the launcher's own cgroup. Raises OSError."""
         self._groups.enter(LAUNCHER)
 
     def limit_cpu(self, order: StartTask) -> None:
-        """Raises OSError."""
+        """Apply the order's CPU limits. Raises OSError."""
         self._groups.bound_cpu(order.cgroup, _bounds_of(order))
 
     def unlimit_cpu(self, order: StartTask) -> None:
@@ -95,7 +97,7 @@ class TaskCgroups:
         self._groups.unbound_cpu(order.cgroup, _bounds_of(order))
 
     def is_clean(self, launch: Launch, mem_bytes_max: int) -> bool:
-        """See `Groups.is_clean`. False if it is unknown."""
+        """Return the result of `Groups.is_clean`, or False if it fails."""
         try:
             return self._groups.is_clean(launch.cgroup, mem_bytes_max)
         except OSError:
@@ -109,14 +111,14 @@ class TaskCgroups:
         """Remove the cgroups of tasks that could not be started."""
         self._to_remove.update(order.cgroup for order in orders if order.cgroup)
 
-    def end_rest(self, launch: Launch) -> bool:
-        """Kill what remains of a task, and remove its cgroup. False if processes remain: retry."""
+    def kill_remaining(self, launch: Launch) -> bool:
+        """Kill a task's remaining processes and remove its cgroup. Return False to be retried."""
         if not launch.cgroup:
             return True
         try:
             if self._groups.remove(launch.cgroup):
                 return True  # Already empty, as almost always.
-            if not self._groups.end_all(launch.cgroup):
+            if not self._groups.kill_all(launch.cgroup):
                 return False
             if not self._groups.remove(launch.cgroup):
                 self._to_remove.add(launch.cgroup)
@@ -126,7 +128,7 @@ class TaskCgroups:
             return True
 
     def signal(self, launch: Launch, number: int) -> bool:
-        """Signal all processes of a task, also of a paused one. False if that is not permitted."""
+        """Signal all processes of a task, even if it is paused. Return False if not permitted."""
         if not launch.cgroup:
             is_sent = signal_group(launch.pid, number)
             if launch.is_paused:
@@ -137,7 +139,7 @@ class TaskCgroups:
             if launch.is_child:
                 # It may still be on its way into the cgroup.
                 pidfd_send_signal(launch.handle, number)
-            self._groups.end_all(launch.cgroup)
+            self._groups.kill_all(launch.cgroup)
             return True
         kill_listed(lambda: self._groups.members(launch.cgroup), number)
         if launch.is_paused:
@@ -146,11 +148,11 @@ class TaskCgroups:
         return True
 
     def resize(self, launch: Launch, bounds: Bounds) -> bool:
-        """False if the task uses more memory than the new limit: retry. Raises OSError."""
+        """Change a task's limits, or return False if it uses too much memory. Raises OSError."""
         return not launch.cgroup or self._groups.resize(launch.cgroup, bounds)
 
     def pause(self, launch: Launch, *, paused: bool) -> None:
-        """Raises OSError."""
+        """Pause or resume a task. Raises OSError."""
         if launch.cgroup:
             self._groups.freeze(launch.cgroup, paused)
         else:
@@ -165,7 +167,7 @@ class TaskCgroups:
             launch.is_paused = is_stopped(launch.pid)
 
     def exceeded_memory(self, launch: Launch) -> tuple[int | None, ...]:
-        """Limit, usage and peak in bytes if the limit has cost it a process; else empty."""
+        """Return limit, usage and peak in bytes if the task had an OOM kill, otherwise ()."""
         if not launch.cgroup:
             return ()
         try:
@@ -175,7 +177,7 @@ class TaskCgroups:
         return (memory.limit, memory.usage, memory.peak) if memory.oom_kills else ()
 
     def usage(self, launch: Launch) -> Usage | None:
-        """None if it is unknown."""
+        """Return a task's resource usage, or None if it is unknown."""
         if not launch.cgroup:
             return None
         try:
@@ -194,7 +196,7 @@ class TaskCgroups:
     def remove_pending(self) -> None:
         for name in list(self._to_remove):
             try:
-                if self._groups.end_all(name) and self._groups.remove(name):
+                if self._groups.kill_all(name) and self._groups.remove(name):
                     self._to_remove.discard(name)
             except OSError as error:
                 log("cgroup_not_ended", group=name, error=str(error))
@@ -213,7 +215,7 @@ def _check_name(name: str) -> None:
 
 
 def _bounds_of(order: StartTask) -> Bounds:
-    """Raises ValueError."""
+    """Return the order's validated bounds, or raise ValueError."""
     if order.bounds is None:
         raise ValueError("the order names no bounds for it")
     order.bounds.check()

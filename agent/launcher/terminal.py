@@ -1,11 +1,11 @@
-"""Gives a task a terminal, and connects attached agents to it.
+"""Gives a task a pseudo-terminal, and connects attached agents to it.
 
-The process that the launcher has forked stays between the two. It copies what the task writes to
-the task's `stdout` file and to attached agents, and ends as the task does. So the terminal works on
-while agents and launchers are replaced.
+The process that the launcher forked acts as the terminal server. It copies the task's output to the
+task's `stdout` file and to attached agents, and exits with the task's status. The terminal
+therefore keeps working while agents and launchers restart.
 
-Both processes are in one process group, so that signals to the group reach the task. The server of
-the terminal blocks them.
+Both processes are in one process group, so that signals to the group reach the task. The terminal
+server blocks them.
 """
 
 import fcntl
@@ -23,32 +23,32 @@ from agent.launcher.messages import BadMessage, TerminalInput, TerminalMessage, 
 from agent.launcher.wire import TERMINAL_MESSAGES, FrameReader, to_frame
 from trimast.edge.system_calls import pidfd_open
 
-TYPED_BYTES_MAX: Final = 64 * 1024
-"""Input is not read from agents while the task has this much left to read."""
-SHOWN_BYTES_MAX: Final = 64 * 1024
-"""Recent output, which an agent receives when it attaches."""
+INPUT_BYTES_MAX: Final = 64 * 1024
+"""The amount of pending input at which the server stops reading from agents."""
+SCROLLBACK_BYTES_MAX: Final = 64 * 1024
+"""The amount of recent output that an agent receives when it attaches."""
 UNSENT_BYTES_MAX: Final = 1024 * 1024
-"""An agent that is further behind is disconnected: the task must not wait for it."""
-REST_BYTES_MAX: Final = 1024 * 1024
-REST_TIMEOUT_S: Final = 1.0
-"""Bounds for the output after the task has ended: other processes of it may write for ever."""
+"""The backlog at which an agent is disconnected, because the task must not wait for it."""
+DRAIN_BYTES_MAX: Final = 1024 * 1024
+DRAIN_TIMEOUT_S: Final = 1.0
+"""Limits on draining output after the task exits, since its other processes may write forever."""
 
-_PIECE_BYTES: Final = 32 * 1024
+_CHUNK_BYTES: Final = 32 * 1024
 _BACKLOG: Final = 16
 
 
-def typed(data: bytes) -> bytes:
-    """The message with input for the task."""
+def input_frame(data: bytes) -> bytes:
+    """Return the frame that sends input to the task."""
     return to_frame(TerminalInput(data))
 
 
-def resized(rows: int, columns: int) -> bytes:
-    """The message that changes the size of the terminal."""
+def resize_frame(rows: int, columns: int) -> bytes:
+    """Return the frame that resizes the terminal."""
     return to_frame(TerminalResize(rows, columns))
 
 
 def listen_for_agents(path: str) -> socket.socket:
-    """Only for the launcher's user, since only that can open the folder. Raises OSError."""
+    """Listen on a socket in a directory that only the launcher's user can open. Raises OSError."""
     place, name = os.path.split(path)
     folder = os.open(place, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -66,11 +66,11 @@ def listen_for_agents(path: str) -> socket.socket:
 
 
 def run_in_terminal(size: tuple[int, int], listener: socket.socket, errors: int) -> None:
-    """Returns in a child whose stdin, stdout and stderr are the terminal. Raises OSError.
+    """Fork, and return in a child whose standard streams are the terminal. Raises OSError.
 
     Args:
-        size: rows and columns.
-        errors: the pipe for errors, which only the child keeps: see `spawning.py`.
+        size: The rows and columns.
+        errors: The error pipe, which only the child keeps open; see `spawning.py`.
     """
     if os.getsid(0) != os.getpid():
         os.setsid()  # Only the leader of a session can give it a terminal.
@@ -87,64 +87,65 @@ def run_in_terminal(size: tuple[int, int], listener: socket.socket, errors: int)
     os.close(errors)
     os.set_blocking(terminal, False)
     TerminalServer(terminal, listener, pidfd_open(task)).serve()
-    _end_like(task)
+    _exit_like(task)
 
 
 def set_size(terminal: int, rows: int, columns: int) -> None:
-    """Raises OSError."""
+    """Set the window size of a terminal. Raises OSError."""
     fcntl.ioctl(terminal, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))
 
 
-class _Attached:
+class _Attachment:
     """An agent that is attached, with the output that it has not read yet."""
 
-    def __init__(self, connection: socket.socket, shown: bytes) -> None:
+    def __init__(self, connection: socket.socket, scrollback: bytes) -> None:
         self.connection = connection
         self.messages = FrameReader(TERMINAL_MESSAGES)
-        self.unsent = bytearray(shown)
+        self.unsent = bytearray(scrollback)
 
 
 class TerminalServer:
-    """
+    """Relays data between a task's terminal and attached agents.
+
     Args:
-        terminal: the end that receives what the task writes. It does not block.
-        task: a pidfd.
+        terminal: The non-blocking master side of the pseudo-terminal.
+        task: A pidfd of the task.
     """
 
     def __init__(self, terminal: int, listener: socket.socket, task: int) -> None:
         self._terminal = terminal
         self._listener = listener
         self._task = task
-        self._typed = bytearray()
-        self._shown = bytearray()
-        self._attached: dict[int, _Attached] = {}
+        self._input = bytearray()
+        self._scrollback = bytearray()
+        self._attached: dict[int, _Attachment] = {}
 
     def serve(self) -> None:
-        """Runs until the task has ended, and its output is copied."""
-        has_ended = False
-        while not has_ended:
+        """Run until the task has exited and its output is copied."""
+        has_exited = False
+        while not has_exited:
             ready = dict(self._wait())
-            has_ended = self._task in ready
+            has_exited = self._task in ready
             if self._listener.fileno() in ready:
                 self._accept()
             for file, attached in list(self._attached.items()):
                 if ready.get(file, 0) & ~select.POLLOUT:
                     self._receive(attached)
-            self._type()
-            self._copy(REST_BYTES_MAX if has_ended else _PIECE_BYTES)
+            self._write_input()
+            self._copy(DRAIN_BYTES_MAX if has_exited else _CHUNK_BYTES)
             for attached in list(self._attached.values()):
                 self._send(attached)
         for attached in self._attached.values():
             with suppress(OSError):
-                attached.connection.settimeout(REST_TIMEOUT_S)
+                attached.connection.settimeout(DRAIN_TIMEOUT_S)
                 attached.connection.sendall(attached.unsent)
 
     def _wait(self) -> list[tuple[int, int]]:
         poll = select.poll()
         poll.register(self._task, select.POLLIN)
         poll.register(self._listener, select.POLLIN)
-        poll.register(self._terminal, select.POLLIN | (select.POLLOUT if self._typed else 0))
-        reading = select.POLLIN if len(self._typed) < TYPED_BYTES_MAX else 0
+        poll.register(self._terminal, select.POLLIN | (select.POLLOUT if self._input else 0))
+        reading = select.POLLIN if len(self._input) < INPUT_BYTES_MAX else 0
         for file, attached in self._attached.items():
             poll.register(file, reading | (select.POLLOUT if attached.unsent else 0))
         return poll.poll()
@@ -153,14 +154,14 @@ class TerminalServer:
         with suppress(OSError):
             connection, _ = self._listener.accept()
             connection.setblocking(False)
-            self._attached[connection.fileno()] = _Attached(connection, bytes(self._shown))
+            self._attached[connection.fileno()] = _Attachment(connection, bytes(self._scrollback))
 
-    def _receive(self, attached: _Attached) -> None:
+    def _receive(self, attached: _Attachment) -> None:
         try:
-            data = attached.connection.recv(_PIECE_BYTES)
+            data = attached.connection.recv(_CHUNK_BYTES)
             messages = attached.messages.feed(data)
             for message in messages:
-                self._follow(message)
+                self._handle(message)
         except BlockingIOError:
             return
         except (OSError, BadMessage, struct.error):
@@ -168,34 +169,34 @@ class TerminalServer:
         if not data:
             self._detach(attached)
 
-    def _follow(self, message: TerminalMessage) -> None:
+    def _handle(self, message: TerminalMessage) -> None:
         match message:
             case TerminalInput():
-                self._typed += message.data
+                self._input += message.data
             case TerminalResize():
                 set_size(self._terminal, message.rows, message.columns)
 
-    def _type(self) -> None:
+    def _write_input(self) -> None:
         with suppress(OSError):
-            while self._typed:
-                del self._typed[: os.write(self._terminal, self._typed)]
+            while self._input:
+                del self._input[: os.write(self._terminal, self._input)]
 
     def _copy(self, bytes_max: int) -> None:
         copied = 0
         while copied < bytes_max:
             try:
-                data = os.read(self._terminal, _PIECE_BYTES)
+                data = os.read(self._terminal, _CHUNK_BYTES)
             except OSError:
                 return  # There is nothing to read.
             copied += len(data)
             with suppress(OSError):  # The task runs on if its disk is full.
                 os.write(1, data)
-            self._shown += data
-            del self._shown[:-SHOWN_BYTES_MAX]
+            self._scrollback += data
+            del self._scrollback[:-SCROLLBACK_BYTES_MAX]
             for attached in self._attached.values():
                 attached.unsent += data
 
-    def _send(self, attached: _Attached) -> None:
+    def _send(self, attached: _Attachment) -> None:
         try:
             while attached.unsent:
                 del attached.unsent[: attached.connection.send(attached.unsent)]
@@ -203,15 +204,15 @@ class TerminalServer:
             if len(attached.unsent) > UNSENT_BYTES_MAX:
                 self._detach(attached)
         except OSError:
-            # It has left, but what it has typed may still have to be read. `_receive` detaches it.
+            # The agent is gone, but its input may still be unread. `_receive` detaches it.
             attached.unsent.clear()
 
-    def _detach(self, attached: _Attached) -> None:
+    def _detach(self, attached: _Attachment) -> None:
         del self._attached[attached.connection.fileno()]
         attached.connection.close()
 
 
-def _end_like(task: int) -> NoReturn:
+def _exit_like(task: int) -> NoReturn:
     code = os.waitstatus_to_exitcode(os.waitpid(task, 0)[1])
     if code < 0:
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))

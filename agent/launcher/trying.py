@@ -1,29 +1,25 @@
-"""Finds out whether the kernel allows something that a thread could not undo."""
+"""Tests in a child process whether the kernel allows an irreversible action."""
 
 import os
 from collections.abc import Callable
 
 
-def why_not(action: Callable[[], None]) -> str:
-    """Try it in a child: the reason why it fails, or "" if it does not.
-
-    Args:
-        action: raises OSError if it is not possible.
-    """
-    answer, answer_out = os.pipe()
+def try_in_child(action: Callable[[], None]) -> str | None:
+    """Run `action` in a child, and return the message of its OSError, or None if it succeeds."""
+    read_end, write_end = os.pipe()
     child = os.fork()
     if child == 0:
-        why = "it cannot be tried"
+        why = "the test failed unexpectedly"
         try:
             action()
             why = ""
         except OSError as error:
             why = str(error)
         finally:
-            os.write(answer_out, why.encode())
+            os.write(write_end, why.encode())
             os._exit(0)
-    os.close(answer_out)
+    os.close(write_end)
     os.waitpid(child, 0)
-    why = os.read(answer, 4096).decode()
-    os.close(answer)
-    return why
+    why = os.read(read_end, 4096).decode()
+    os.close(read_end)
+    return why or None

@@ -1,13 +1,12 @@
-"""Starts tasks by vfork, for those whose process needs no changes before its program runs.
+"""Starts tasks by vfork, if their process needs no setup before its program runs.
 
-A forked process is a copy of the launcher until it runs its program, which costs more than the
-start of the program itself. With vfork nothing is copied: a worker thread enters the task's cgroup,
-and the child is born there.
+A forked process is a copy of the launcher until it calls exec, which costs more than starting the
+program itself. With vfork nothing is copied: a worker thread enters the task's cgroup, and the
+child is created there.
 
-With vfork there is no moment at which the pid could be recorded before the program runs. Instead,
-the start and the name of the cgroup are recorded first. If the launcher dies before it has recorded
-more, the next one ends everything that it finds in that cgroup. See
-docs/decisions/0007-a-launcher-that-forks.md.
+With vfork, the pid cannot be recorded before the program runs. Instead, the start and the name of
+the cgroup are recorded first. If the launcher dies before it records more, the next launcher kills
+everything in that cgroup. See docs/decisions/0007-a-launcher-that-forks.md.
 """
 
 import os
@@ -17,34 +16,35 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
 
-from agent.launcher.hardening import USUAL_CAPABILITIES, limit_capabilities, refuse_new_privileges
+from agent.launcher.hardening import USUAL_CAPABILITIES, limit_capabilities, set_no_new_privs
 from agent.launcher.launch import Launch, launch_of_child
 from agent.launcher.messages import Restrictions, StartTask
-from agent.launcher.shared_memory import OwnShm
+from agent.launcher.shared_memory import PrivateShm
 from agent.launcher.worker_thread import WorkerThread
 from trimast.edge.system_calls import spawn_session
 from trimast.model.ids import LaunchId
 
-PIDS_MAX_LEAST: Final = 8
+VFORK_PIDS_MIN: Final = 8
 """With a lower limit, the launcher's thread might not fit into the cgroup beside the task."""
 _OUTPUT: Final = os.O_WRONLY | os.O_APPEND | os.O_NOFOLLOW | os.O_CLOEXEC
 _RESET: Final = (signal.SIGPIPE, signal.SIGXFSZ, signal.SIGHUP, signal.SIGINT)
 """Signals that Python or the launcher ignores."""
 
 _Privileges = tuple[bool, bool]
-"""Whether its programs may gain privileges, and whether it has only the usual capabilities."""
+"""Whether a task may gain privileges, and whether it has only the default capabilities."""
 
 
 class Vforker:
-    """
+    """Starts the processes of tasks from worker threads.
+
     Args:
-        boot_id: of the running kernel.
-        limits: soft and hard limit of open files that tasks get.
-        enter: moves the calling thread into the cgroup of that name. Raises OSError.
-        leave: moves the calling thread back. Raises OSError.
-        on_left: called for each started task once this thread has left its cgroup.
-        own_shm: provides tasks with a /dev/shm of their own.
-        on_start, on_started: called right before and after the start of each program.
+        boot_id: The kernel's boot id.
+        limits: The soft and hard limit of open files for tasks.
+        enter: Moves the calling thread into the named cgroup, or raises OSError.
+        leave: Moves the calling thread back, or raises OSError.
+        on_left: Called for each started task once the thread has left its cgroup.
+        own_shm: Provides tasks with a private /dev/shm.
+        on_start, on_started: Called right before and after the start of each program.
     """
 
     def __init__(
@@ -54,7 +54,7 @@ class Vforker:
         enter: Callable[[str], None],
         leave: Callable[[], None],
         on_left: Callable[[Launch, StartTask], None],
-        own_shm: OwnShm,
+        own_shm: PrivateShm,
         on_start: Callable[[StartTask], None],
         on_started: Callable[[Launch], None],
     ) -> None:
@@ -66,25 +66,25 @@ class Vforker:
         self._own_shm = own_shm
         self._on_start, self._on_started = on_start, on_started
         self._own_limits = resource.getrlimit(resource.RLIMIT_NOFILE)
-        self._nothing = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
+        self._devnull = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
         self._threads: dict[_Privileges, WorkerThread] = {}
 
     def start_all(self, orders: list[StartTask]) -> tuple[list[Launch], dict[LaunchId, str]]:
-        """Returns the launches that run, and for the others why they do not."""
+        """Return the launches that started, and an error message for each of the others."""
         launches: list[Launch] = []
         failed: dict[LaunchId, str] = {}
-        alike: dict[_Privileges, list[StartTask]] = {}
+        by_privileges: dict[_Privileges, list[StartTask]] = {}
         for order in orders:
-            alike.setdefault(_privileges(order.restrictions), []).append(order)
-        for privileges, some in alike.items():
-            self._thread(privileges).run(partial(self._start, some, launches, failed))
+            by_privileges.setdefault(_privileges(order.restrictions), []).append(order)
+        for privileges, batch in by_privileges.items():
+            self._thread(privileges).run(partial(self._start, batch, launches, failed))
         return launches, failed
 
     def _thread(self, privileges: _Privileges) -> WorkerThread:
-        """A thread cannot take back privileges that it has given up, so there is one of each kind.
+        """Return the worker thread for these privileges, which a thread cannot regain once dropped.
 
-        It gives up capabilities only for its children: it keeps its own, which it needs to enter
-        cgroups and to set limits.
+        The thread drops capabilities only for its children. It keeps its own, which it needs to
+        enter cgroups and set limits.
         """
         thread = self._threads.get(privileges)
         if thread is None:
@@ -93,13 +93,13 @@ class Vforker:
             if is_limited:
                 thread.run(partial(limit_capabilities, USUAL_CAPABILITIES))
             if not may_gain:
-                thread.run(refuse_new_privileges)
+                thread.run(set_no_new_privs)
         return thread
 
     def _start(
         self, orders: list[StartTask], launches: list[Launch], failed: dict[LaunchId, str]
     ) -> None:
-        """Runs in a worker thread, while the rest of the process waits."""
+        """Start tasks in a worker thread, while the rest of the process waits."""
         started: tuple[Launch, StartTask] | None = None
         try:
             for order in orders:
@@ -130,7 +130,7 @@ class Vforker:
         outputs: list[int] = []
         try:
             outputs.extend(os.open(path, _OUTPUT) for path in (order.stdout, order.stderr))
-            pid = self._spawn(order, [self._nothing, *outputs])
+            pid = self._spawn(order, [self._devnull, *outputs])
         finally:
             for file in outputs:
                 os.close(file)
@@ -158,7 +158,7 @@ class Vforker:
 
 
 def can_vfork(order: StartTask) -> bool:
-    """The process needs no changes between its birth and its program."""
+    """Return whether the process needs no setup between its creation and exec."""
     wanted = order.restrictions
     pids_max = None if order.bounds is None else order.bounds.pids_max
     # In cgroups v1, the worker thread could not return to its original `devices` cgroup.
@@ -172,12 +172,15 @@ def can_vfork(order: StartTask) -> bool:
         and not wanted.rlimits
         and not wanted.namespaces
         and (wanted.capabilities is None or _is_usual(wanted) or os.geteuid() != 0)
-        and (pids_max is None or pids_max >= PIDS_MAX_LEAST)
+        and (pids_max is None or pids_max >= VFORK_PIDS_MIN)
     )
 
 
 def _slot_of(order: StartTask) -> str:
-    """See `slots.py`. With more capabilities, a task could change the mounts of the next one."""
+    """Return the slot for the task's /dev/shm, or ""; see `slots.py`.
+
+    A task with more than the default capabilities could change the mounts of its successor.
+    """
     return order.cgroup if order.predecessor and _is_usual(order.restrictions) else ""
 
 
@@ -190,14 +193,16 @@ def _is_usual(restrictions: Restrictions) -> bool:
 
 
 def _existing(paths: Iterator[str]) -> list[str]:
-    """Each attempt to run a program that is not there would cost a process; the first path if none
-    is there, for the error."""
+    """Return the paths that exist, or else the first path, which produces the error.
+
+    Each attempt to run a missing program would cost a process.
+    """
     found = list(paths)
     return [path for path in found if os.path.exists(path)] or found[:1]
 
 
 def _paths_of(program: str, environment: dict[str, str]) -> Iterator[str]:
-    """Where `os.execvpe` would look for the program; at least one path."""
+    """Yield the paths at which `os.execvpe` would look for the program, at least one."""
     if os.path.dirname(program):
         yield program
         return

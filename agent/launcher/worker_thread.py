@@ -19,7 +19,7 @@ class WorkerThread:
         _thread.start_new_thread(self._work, ())
 
     def run(self, job: Callable[[], None]) -> None:
-        """Returns when the job has ended. Raises what it raises."""
+        """Run a job in the thread and wait for it, re-raising its exception."""
         self._job = job
         self._has_job.release()
         self._is_done.acquire()

@@ -12,7 +12,7 @@ CONFIG = AgentConfig(masters=("127.0.0.1:5052",), work_dir=Path("w"))
 @pytest.mark.parametrize(
     ("changed", "text"),
     [
-        ({"masters": ()}, "masters must name at least one"),
+        ({"masters": ()}, "masters must contain at least one"),
         ({"masters": ("localhost",)}, "masters must be host:port each, not 'localhost'"),
         ({"masters": ("h:0",)}, "masters must be host:port"),
         ({"masters": ("h:70000",)}, "masters must be host:port"),
@@ -23,7 +23,7 @@ CONFIG = AgentConfig(masters=("127.0.0.1:5052",), work_dir=Path("w"))
         ),
         ({"resources": "cpus"}, "resources: resource 'cpus' has no name or no amount"),
         ({"gpus": "all"}, "gpus must be auto, none, or numbers like 0,2, not 'all'"),
-        ({"gpus": "0", "resources": "gpus:2"}, "gpus names fewer devices than resources has"),
+        ({"gpus": "0", "resources": "gpus:2"}, "gpus lists fewer devices"),
         ({"attributes": "rack"}, "attributes: attribute 'rack' should look like"),
         ({"kill_grace_ms": -1}, "kill_grace_ms must be at least 0, not -1"),
         ({"silence_max_ms": 99}, "silence_max_ms must be at least 100"),

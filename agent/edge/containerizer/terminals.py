@@ -9,7 +9,7 @@ from typing import Final
 from agent.edge.containerizer.isolation_settings import cgroup_name
 from agent.edge.containerizer.pipes import END_OF_INPUT, read_some
 from agent.launcher.messages import Terminal
-from agent.launcher.terminal import resized, typed
+from agent.launcher.terminal import input_frame, resize_frame
 from trimast.model.ids import LaunchId
 
 PIECE_BYTES: Final = 32 * 1024
@@ -29,14 +29,14 @@ class AttachedTerminal:
 
     async def write(self, data: bytes) -> None:
         """Raises OSError."""
-        self._writer.write(typed(data))
+        self._writer.write(input_frame(data))
         await self._writer.drain()
 
     def resize(self, rows: int, columns: int) -> None:
-        self._writer.write(resized(rows, columns))
+        self._writer.write(resize_frame(rows, columns))
 
     def end_input(self) -> None:
-        self._writer.write(typed(END_OF_INPUT))
+        self._writer.write(input_frame(END_OF_INPUT))
 
     def close(self) -> None:
         self._writer.close()

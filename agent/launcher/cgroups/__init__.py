@@ -1,1 +1,1 @@
-"""Limits tasks and ends all their processes: by cgroup v2, by cgroup v1, or by neither."""
+"""Limits tasks and kills their processes, with cgroup v2, cgroup v1, or neither."""

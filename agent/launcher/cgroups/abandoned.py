@@ -25,45 +25,43 @@ _PAUSE_S: Final = 0.01
 
 
 @contextlib.contextmanager
-def starting_alone(mount: str) -> Iterator[bool]:
-    """Lock the cgroup mount, so that no other launcher removes our new cgroups while they are
-    empty.
+def lock_mount(mount: str) -> Iterator[bool]:
+    """Lock the cgroup mount, so that no other launcher removes our new, still empty cgroups.
 
     Yields:
-        False if the lock was not available in time. Then nothing may be removed.
+        False if locking timed out, in which case nothing may be removed.
     """
     folder = open_folder(mount)
     end_s = time.monotonic() + LOCK_TIMEOUT_S
     try:
-        while not (is_alone := _try_to_lock(folder)) and time.monotonic() < end_s:
+        while not (is_locked := _try_to_lock(folder)) and time.monotonic() < end_s:
             time.sleep(_PAUSE_S)
-        yield is_alone
+        yield is_locked
     finally:
         os.close(folder)
 
 
-def drop_abandoned(places: Iterable[str], own: str) -> list[str]:
-    """Call while `starting_alone`. Raises OSError.
+def drop_abandoned(parents: Iterable[str], own: str) -> list[str]:
+    """Remove abandoned cgroups, and return their names. Raises OSError.
+
+    The caller must hold `lock_mount`.
 
     Args:
-        places: directories with the cgroups of all launchers, one in each hierarchy.
-        own: the name of the calling launcher's.
-
-    Returns:
-        The names of those that were removed.
+        parents: The directory that holds the cgroups of all launchers, in each hierarchy.
+        own: The name of the calling launcher's cgroup.
     """
-    opened = [open_folder(place) for place in dict.fromkeys(places) if os.path.isdir(place)]
+    opened = [open_folder(parent) for parent in dict.fromkeys(parents) if os.path.isdir(parent)]
     try:
-        names = {name for place in opened for name in folders_in(place)} - {own}
+        names = {name for parent in opened for name in folders_in(parent)} - {own}
         dropped = [name for name in sorted(names) if _is_abandoned(opened, name)]
         for name in dropped:
-            for place in opened:
-                for folder in folders_below(place, name):
-                    remove_folder(place, folder)
+            for parent in opened:
+                for folder in folders_below(parent, name):
+                    remove_folder(parent, folder)
         return dropped
     finally:
-        for place in opened:
-            os.close(place)
+        for parent in opened:
+            os.close(parent)
 
 
 def _try_to_lock(folder: int) -> bool:
@@ -74,8 +72,8 @@ def _try_to_lock(folder: int) -> bool:
     return True
 
 
-def _is_abandoned(places: list[int], name: str) -> bool:
-    folders = [(place, folder) for place in places for folder in folders_below(place, name)]
+def _is_abandoned(parents: list[int], name: str) -> bool:
+    folders = [(parent, folder) for parent in parents for folder in folders_below(parent, name)]
     if not any(folder == f"{name}/{LAUNCHER}" for _, folder in folders):
         return False  # Not made by a launcher.
-    return not any(read_numbers(place, f"{folder}/cgroup.procs") for place, folder in folders)
+    return not any(read_numbers(parent, f"{folder}/cgroup.procs") for parent, folder in folders)

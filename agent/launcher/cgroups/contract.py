@@ -1,4 +1,4 @@
-"""The interface to cgroups, the same for all versions of them."""
+"""The interface to cgroups, which is the same for v1 and v2."""
 
 from dataclasses import dataclass
 from typing import Final, Protocol
@@ -18,15 +18,15 @@ Device = tuple[int, int]
 
 @dataclass(frozen=True, slots=True)
 class Bounds:
-    """The limits of a cgroup. None is unlimited.
+    """The limits of a cgroup. None means unlimited.
 
     Attributes:
-        cpu_shares: its weight when there is too little CPU for all; 1024 for each core.
-        cpu_quota_us: CPU time in each `PERIOD_US`.
-        mem_bytes: beyond this, the kernel kills processes of the cgroup.
-        mem_soft_bytes: when the machine runs short, the kernel reclaims only memory beyond this.
-        pids_max: number of processes and threads.
-        closed_devices: its processes cannot open these. They stay closed when it is resized.
+        cpu_shares: The weight under CPU contention, 1024 per core.
+        cpu_quota_us: The CPU time per `PERIOD_US`.
+        mem_bytes: The hard limit, beyond which the kernel kills processes of the cgroup.
+        mem_soft_bytes: Under memory pressure, the kernel reclaims only memory beyond this.
+        pids_max: The maximum number of processes and threads.
+        closed_devices: The devices that its processes cannot open. A resize does not change them.
     """
 
     cpu_shares: int
@@ -37,7 +37,7 @@ class Bounds:
     closed_devices: tuple[Device, ...] = ()
 
     def check(self) -> None:
-        """Raises ValueError if a limit is negative."""
+        """Raise ValueError if a limit is negative."""
         for name in self.__slots__:
             value = getattr(self, name)
             if isinstance(value, int) and value < 0:
@@ -46,11 +46,11 @@ class Bounds:
 
 @dataclass(frozen=True, slots=True)
 class Memory:
-    """In bytes.
+    """The memory statistics of a cgroup, in bytes.
 
     Attributes:
         limit: None if unlimited.
-        oom_kills: how many of its processes the kernel has killed for exceeding the limit.
+        oom_kills: The number of processes that the kernel killed for exceeding the limit.
     """
 
     limit: int | None
@@ -61,13 +61,14 @@ class Memory:
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """
+    """The resource usage of a cgroup.
+
     Attributes:
-        cpu_user_s, cpu_system_s: CPU time of all processes that ever were in the cgroup.
-        throttled_s: how long it had to wait because its CPU quota was used up.
-        rss_bytes: memory of processes, without cached files; `mem_bytes` includes these.
+        cpu_user_s, cpu_system_s: The CPU time of all processes that were ever in the cgroup.
+        throttled_s: The time spent throttled by the CPU quota.
+        rss_bytes: Process memory without the page cache, which `mem_bytes` includes.
         mem_limit_bytes: None if unlimited.
-        pids: number of processes and threads.
+        pids: The number of processes and threads.
     """
 
     cpu_user_s: float
@@ -85,7 +86,7 @@ class Groups(Protocol):
 
     Attributes:
         kind: CGROUP_1, CGROUP_2 or PROCESS.
-        why: the reason if it is only PROCESS.
+        why: Why cgroups are unavailable, if `kind` is PROCESS.
     """
 
     kind: str
@@ -104,41 +105,41 @@ class Groups(Protocol):
         """Undo `bound_cpu` with the same bounds."""
 
     def resize(self, name: str, bounds: Bounds) -> bool:
-        """Change the limits while processes run. None of them is killed by that.
+        """Change the limits of a cgroup without killing any of its processes.
 
         Returns:
-            False if they use more memory than the new limit, and the kernel cannot reclaim it. Then
-            the earlier limit stays: retry later.
+            False if they use more memory than the new limit and the kernel cannot reclaim it. The
+                previous limit then remains, and the caller should retry later.
         """
 
     def exists(self, name: str) -> bool: ...
 
     def enter(self, name: str, pid: int = 0) -> None:
-        """Move a process there. Its later children start there, too.
+        """Move a process into a cgroup, which its future children inherit.
 
         Args:
-            pid: 0 for the calling process or, in v1, for the calling thread. That is far cheaper,
-                because the kernel need not stop other processes from forking meanwhile.
+            pid: 0 for the calling process or, in v1, the calling thread. That is far cheaper,
+                because the kernel need not block forks in other processes.
         """
 
     def members(self, name: str) -> list[int]:
-        """Pids of its live processes; none if there is no such cgroup."""
+        """Return the pids of a cgroup's live processes, or [] if it does not exist."""
 
     def is_clean(self, name: str, mem_bytes_max: int) -> bool:
-        """Whether it could serve another task. Call it while its first process is a zombie.
+        """Return whether a cgroup can be reused. Call this while its main process is a zombie.
 
-        Then it has no other process, not even in a cgroup below it, is charged with little memory,
-        and the kernel has never killed in it for its limit.
+        A reusable cgroup has no other process, even in a child cgroup, is charged for little
+        memory, and has never had an OOM kill.
         """
 
-    def end_all(self, name: str) -> bool:
-        """Kill all its processes, also frozen ones. True if it is empty.
+    def kill_all(self, name: str) -> bool:
+        """Kill all processes of a cgroup, even frozen ones, and return whether it is empty.
 
-        Repeat it until then, because killed processes need some time to exit.
+        Repeat the call until it is, because killed processes take some time to exit.
         """
 
     def freeze(self, name: str, frozen: bool) -> None:
-        """Pause or resume all its processes. That outlasts the launcher."""
+        """Freeze or thaw a cgroup. The state outlives the launcher."""
 
     def is_frozen(self, name: str) -> bool: ...
 
@@ -147,10 +148,10 @@ class Groups(Protocol):
     def usage(self, name: str) -> Usage: ...
 
     def remove(self, name: str) -> bool:
-        """False if it is not empty yet. True if there is no such cgroup."""
+        """Remove a cgroup if it exists. Return False if it is not empty yet."""
 
     def names(self) -> list[str]:
-        """All cgroups of tasks, also those of earlier launchers."""
+        """Return the names of all task cgroups, including those of earlier launchers."""
 
     def enter_own(self) -> None:
         """Move this process out of the agent's cgroup, so that it survives when that is killed."""

@@ -1,7 +1,7 @@
-"""Closes devices to a cgroup of v2, which has no control file for that.
+"""Denies a v2 cgroup access to devices, for which v2 has no control file.
 
-Instead, the kernel asks a BPF program whenever a process of the cgroup opens a device. The program
-stays attached until the cgroup is removed, so it outlasts the launcher.
+Instead, the kernel runs a BPF program whenever a process of the cgroup opens a device. The program
+stays attached until the cgroup is removed, so it outlives the launcher.
 
 Source: Documentation/admin-guide/cgroup-v2.rst of Linux, "Device controller", and bpf(2).
 """
@@ -22,7 +22,7 @@ _PROG_ATTACH: Final = 8
 _PROG_TYPE_CGROUP_DEVICE: Final = 15
 _CGROUP_DEVICE: Final = 6
 _ALLOW_MULTI: Final = 2
-"""Programs of cgroups above and below are asked, too, and each of them can refuse."""
+"""The programs of parent and child cgroups also run, and each of them can deny access."""
 _DEV_CHAR: Final = 2
 
 # Operations: RFC 9669, "BPF Instruction Set Architecture".
@@ -37,11 +37,7 @@ _RESULT, _REQUEST, _KIND, _MAJOR, _MINOR = range(5)
 
 
 def close_devices(cgroup: int, devices: Iterable[Device]) -> None:
-    """Raises OSError.
-
-    Args:
-        cgroup: its open directory.
-    """
+    """Deny access to devices, given the open directory of a cgroup. Raises OSError."""
     code = _program(devices)
     instructions, licence = ctypes.create_string_buffer(b"".join(code)), ctypes.c_char()
     addresses = map(ctypes.addressof, (instructions, licence))
@@ -53,7 +49,7 @@ def close_devices(cgroup: int, devices: Iterable[Device]) -> None:
 
 
 def _program(devices: Iterable[Device]) -> list[bytes]:
-    """It gets a `struct bpf_cgroup_dev_ctx`, and returns 0 to refuse the request."""
+    """Return a program that takes a `struct bpf_cgroup_dev_ctx` and returns 0 to deny access."""
     code = [
         _instruction(_LOAD_WORD, _KIND, source=_REQUEST, offset=0),
         _instruction(_AND, _KIND, value=0xFFFF),  # The upper half says how it is opened.

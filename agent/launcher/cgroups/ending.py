@@ -1,4 +1,4 @@
-"""Signals the processes of a changing list, and never one that has reused a pid from it."""
+"""Signals a changing list of processes without ever hitting a reused pid."""
 
 import os
 import signal
@@ -8,7 +8,7 @@ from trimast.edge.system_calls import pidfd_open, pidfd_send_signal
 
 
 def kill_listed(list_pids: Callable[[], list[int]], number: int = signal.SIGKILL) -> bool:
-    """True if the list was empty."""
+    """Signal the listed processes, and return True if the list was empty."""
     pids = list_pids()
     if not pids:
         return True
@@ -35,4 +35,4 @@ def _send(handle: int, number: int) -> None:
     try:
         pidfd_send_signal(handle, number)
     except OSError:
-        return  # It has ended, or runs as a user whose processes we may not signal.
+        return  # The process has exited, or belongs to a user that we may not signal.

@@ -5,7 +5,7 @@ import os
 
 
 def write(folder: int, path: str, data: bytes) -> None:
-    """Raises OSError with the name of the file."""
+    """Write a control file, or raise an OSError that names it."""
     file = os.open(path, os.O_WRONLY | os.O_CLOEXEC, dir_fd=folder)
     try:
         os.write(file, data)
@@ -26,8 +26,8 @@ def read(folder: int, path: str) -> bytes:
     return b"".join(parts)
 
 
-def read_table(folder: int, path: str) -> dict[str, int]:
-    """A file with a name and a number on each line. Empty if there is no such file."""
+def read_counters(folder: int, path: str) -> dict[str, int]:
+    """Parse a file with a name and a number per line. Return {} if it does not exist."""
     with contextlib.suppress(FileNotFoundError):
         lines = [line.split() for line in read(folder, path).decode("ascii").splitlines()]
         return {line[0]: int(line[1]) for line in lines if len(line) == 2}
@@ -35,7 +35,7 @@ def read_table(folder: int, path: str) -> dict[str, int]:
 
 
 def read_numbers(folder: int, path: str) -> list[int]:
-    """Empty if there is no such file, or if its cgroup is being removed."""
+    """Return the numbers in a file, or [] if it is missing or its cgroup is being removed."""
     with contextlib.suppress(FileNotFoundError):
         try:
             return [int(number) for number in read(folder, path).split()]
@@ -46,7 +46,7 @@ def read_numbers(folder: int, path: str) -> list[int]:
 
 
 def folders_below(parent: int, name: str) -> list[str]:
-    """The deepest first, `name` itself last. Empty if there is no such folder."""
+    """Return a directory's subdirectories, deepest first, then itself; [] if it is missing."""
     try:
         folder = os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC, dir_fd=parent)
     except FileNotFoundError:
@@ -63,7 +63,7 @@ def folders_below(parent: int, name: str) -> list[str]:
 
 
 def remove_folder(parent: int, name: str) -> bool:
-    """False if it is in use. True if there is no such folder."""
+    """Remove a directory if it exists. Return False if it is in use."""
     try:
         os.rmdir(name, dir_fd=parent)
     except FileNotFoundError:
@@ -74,13 +74,16 @@ def remove_folder(parent: int, name: str) -> bool:
 
 
 def make_folder(parent: int, name: str) -> None:
-    """Does nothing if it exists."""
+    """Create a directory unless it exists."""
     with contextlib.suppress(FileExistsError):
         os.mkdir(name, 0o755, dir_fd=parent)
 
 
 def make_folders(path: str) -> None:
-    """Tasks can read their own cgroups there, but not list those of others. Raises OSError."""
+    """Create a directory and its parents. Raises OSError.
+
+    Its mode lets tasks read their own cgroups, but not list those of other tasks.
+    """
     for _ in range(_ATTEMPTS):
         with contextlib.suppress(FileNotFoundError):
             os.makedirs(path, exist_ok=True)

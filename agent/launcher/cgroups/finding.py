@@ -3,7 +3,7 @@
 import os
 
 from agent.launcher.cgroups import v1, v2
-from agent.launcher.cgroups.abandoned import drop_abandoned, starting_alone
+from agent.launcher.cgroups.abandoned import drop_abandoned, lock_mount
 from agent.launcher.cgroups.contract import Groups
 from agent.launcher.cgroups.no_cgroups import NoGroups
 from agent.launcher.cgroups.v1 import V1Groups
@@ -14,10 +14,11 @@ _SYSTEMD = "name=systemd"
 
 
 def find_groups(root: str) -> Groups:
-    """
+    """Return the best cgroup implementation that the launcher can use.
+
     Args:
-        root: the path of the launcher's cgroups below each mount, like "trimast/0123abcd"; "" to
-            use none.
+        root: The path of the launcher's cgroups below each mount, like "trimast/0123abcd", or "" to
+            use no cgroups.
     """
     if not root:
         return NoGroups("cgroups are not wanted")
@@ -45,10 +46,10 @@ def _find_v2(unified: str, mounts: dict[str, str], root: str) -> Groups | str:
         lacking = _lacking(file.read().split(), v2.NEEDED)
     if lacking:
         return f"cgroup v2 lacks {lacking}"
-    with starting_alone(unified) as is_alone:
+    with lock_mount(unified) as is_locked:
         groups = V2Groups(unified, root)
         groups.enter_own()
-        if is_alone:
+        if is_locked:
             _drop_abandoned([unified], root)
     return groups
 
@@ -58,10 +59,10 @@ def _find_v1(unified: str, mounts: dict[str, str], root: str) -> Groups | str:
     if lacking:
         return f"cgroup v1 lacks {lacking}"
     every_mount = hierarchies(unified, mounts)
-    with starting_alone(mounts["pids"]) as is_alone:
+    with lock_mount(mounts["pids"]) as is_locked:
         groups = V1Groups(mounts, root, own_place=mounts.get(_SYSTEMD, ""), hierarchies=every_mount)
         groups.enter_own()
-        if is_alone:
+        if is_locked:
             _drop_abandoned(every_mount, root)
     return groups
 
@@ -69,7 +70,9 @@ def _find_v1(unified: str, mounts: dict[str, str], root: str) -> Groups | str:
 def _drop_abandoned(hierarchies: list[str], root: str) -> None:
     above, own = os.path.split(root)
     try:
-        for name in drop_abandoned([os.path.join(place, above) for place in hierarchies], own):
+        for name in drop_abandoned(
+            [os.path.join(mount_point, above) for mount_point in hierarchies], own
+        ):
             log("abandoned_cgroups_removed", group=f"{above}/{name}")
     except OSError as error:
         log("abandoned_cgroups_not_removed", error=str(error))
@@ -80,20 +83,20 @@ def _lacking(available: "dict[str, str] | list[str]", needed: tuple[str, ...]) -
 
 
 def cgroup_mounts(mountinfo: str) -> tuple[str, dict[str, str]]:
-    """The mount of cgroup v2, "" if there is none; and that of each controller of cgroup v1."""
+    """Return the cgroup v2 mount point (or ""), and the mount point of each v1 controller."""
     unified = ""
     mounts: dict[str, str] = {}
     for line in mountinfo.splitlines():
         before, _, after = line.partition(" - ")
-        place, fields = before.split()[4], after.split()
+        mount_point, fields = before.split()[4], after.split()
         if fields[0] == "cgroup2":
-            unified = unified or place
+            unified = unified or mount_point
         elif fields[0] == "cgroup":
             for option in fields[2].split(","):
-                mounts.setdefault(option, place)
+                mounts.setdefault(option, mount_point)
     return unified, mounts
 
 
 def hierarchies(unified: str, mounts: dict[str, str]) -> list[str]:
-    """The mount of every hierarchy in the result of `cgroup_mounts`, each once."""
+    """Return the distinct mount points in a result of `cgroup_mounts`."""
     return sorted({*mounts.values(), unified} - {""})

@@ -7,10 +7,7 @@ from agent.launcher.cgroups.contract import PROCESS, Bounds, Memory, Usage
 
 
 class NoGroups:
-    """
-    Args:
-        why: the reason, for people.
-    """
+    """The implementation of `Groups` without cgroups. `why` explains why they are unavailable."""
 
     def __init__(self, why: str) -> None:
         self.kind = PROCESS
@@ -40,7 +37,7 @@ class NoGroups:
     def is_clean(self, name: str, mem_bytes_max: int) -> bool:
         return False
 
-    def end_all(self, name: str) -> bool:
+    def kill_all(self, name: str) -> bool:
         return True
 
     def freeze(self, name: str, frozen: bool) -> None:

@@ -1,9 +1,9 @@
-"""Cgroup v1: each task has a directory in each of several hierarchies.
+"""Cgroup v1, in which each task has a directory in each of several hierarchies.
 
-Each hierarchy makes every start slower. So a task enters the freezer only when it is paused, which
-is rare. To kill a task, the freezer is not needed: with `pids.max` 0 it cannot fork any more. And
-only tasks to which devices are closed enter the hierarchy of `devices`: the launcher and all others
-stay where the agent was started, with the rules that its operator has set there.
+Every hierarchy slows down task starts, so a task enters the freezer only when it is paused, which
+is rare. Killing does not need the freezer, because a task cannot fork once `pids.max` is 0. Only
+tasks with denied devices enter the `devices` hierarchy. The launcher and all other tasks stay in
+the agent's `devices` cgroup, under the rules that the operator set there.
 """
 
 import contextlib
@@ -22,8 +22,8 @@ from agent.launcher.cgroups.files import (
     make_folders,
     open_folder,
     read,
+    read_counters,
     read_numbers,
-    read_table,
     remove_folder,
     write,
 )
@@ -31,7 +31,7 @@ from agent.launcher.processes import cpu_ticks
 
 NEEDED: Final = ("memory", "cpu", "pids")
 UNLIMITED_BYTES: Final = 1 << 60
-"""Where there is no limit, the kernel returns a number beyond this."""
+"""The kernel reports an unlimited cgroup with a number above this."""
 WITH_SWAP: Final = "memory.memsw.limit_in_bytes"
 """The limit of memory and swap together. It can never be below that of memory alone."""
 FREEZE_WAIT_S: Final = 0.5
@@ -39,14 +39,16 @@ _ALL_DEVICES: Final = b"a *:* rwm"
 
 
 class V1Groups:
-    """
-    Args:
-        mounts: the mount of each controller; several may share one.
-        root: the path of the cgroups below each mount, like "trimast/0123abcd".
-        own_place: the mount of name=systemd, "" if there is none: see `enter_own`.
-        hierarchies: all cgroup mounts of the machine, also those not used here: see `close`.
+    """The implementation of `Groups` for cgroup v1.
 
-    Raises OSError if no cgroups can be created there.
+    Args:
+        mounts: The mount point of each controller. Several controllers may share one.
+        root: The path of the cgroups below each mount, like "trimast/0123abcd".
+        own_place: The mount point of name=systemd, or "" if there is none; see `enter_own`.
+        hierarchies: All cgroup mounts of the machine, including unused ones; see `close`.
+
+    Raises:
+        OSError: Cgroups cannot be created there.
     """
 
     def __init__(
@@ -78,7 +80,7 @@ class V1Groups:
         self._counts_swap = os.path.exists(os.path.join(self._paths["memory"], WITH_SWAP))
         self._entered = [self._folders[controller] for controller in NEEDED]
         self._entered = list(dict.fromkeys(self._entered))
-        self._in_rare = {
+        self._optional_cgroups = {
             folder: set(folders_in(folder)) - {LAUNCHER}
             for folder in self._by_path.values()
             if folder not in self._entered
@@ -111,17 +113,18 @@ class V1Groups:
             raise OSError(errno.ENOTSUP, why)
         folder = self._make_in("devices", name)
         if read(folder, f"{name}/devices.list").strip() != _ALL_DEVICES:
-            # The kernel would accept a line, and ignore it if the list has the device as `195:*`.
+            # The kernel would accept a deny rule but ignore it if the list has an entry like
+            # `195:*`.
             raise OSError(errno.ENOTSUP, "a cgroup above has a list of allowed devices")
         for device in bounds.closed_devices:
             write(folder, f"{name}/devices.deny", b"c %d:%d rwm" % device)
 
     def _make_in(self, controller: str, name: str) -> int:
-        """Create the cgroup in a hierarchy that not every task enters, and return that."""
+        """Create a cgroup in a hierarchy that few tasks enter, and return its descriptor."""
         folder = self._folders[controller]
         make_folder(folder, name)
-        if folder in self._in_rare:
-            self._in_rare[folder].add(name)
+        if folder in self._optional_cgroups:
+            self._optional_cgroups[folder].add(name)
         return folder
 
     def bound_cpu(self, name: str, bounds: Bounds) -> None:
@@ -153,24 +156,24 @@ class V1Groups:
         cpu, memory = self._folders["cpu"], self._folders["memory"]
         write(cpu, f"{name}/cpu.shares", b"%d" % bounds.cpu_shares)
         write(cpu, f"{name}/cpu.cfs_period_us", b"%d" % PERIOD_US)
-        write(cpu, f"{name}/cpu.cfs_quota_us", _or_none(bounds.cpu_quota_us))
+        write(cpu, f"{name}/cpu.cfs_quota_us", _or_unlimited(bounds.cpu_quota_us))
         pids_max = b"max" if bounds.pids_max is None else b"%d" % bounds.pids_max
         write(self._folders["pids"], f"{name}/pids.max", pids_max)
         files = ["memory.limit_in_bytes", *([WITH_SWAP] if self._counts_swap else [])]
-        if self._is_more(name, bounds.mem_bytes):
+        if self._is_increase(name, bounds.mem_bytes):
             files.reverse()
         try:
             for file in files:
-                write(memory, f"{name}/{file}", _or_none(bounds.mem_bytes))
+                write(memory, f"{name}/{file}", _or_unlimited(bounds.mem_bytes))
         except OSError as error:
             # The kernel reclaims what it can, and refuses a limit below what remains.
             if error.errno != errno.EBUSY:
                 raise
             return False
-        write(memory, f"{name}/memory.soft_limit_in_bytes", _or_none(bounds.mem_soft_bytes))
+        write(memory, f"{name}/memory.soft_limit_in_bytes", _or_unlimited(bounds.mem_soft_bytes))
         return True
 
-    def _is_more(self, name: str, mem_bytes: int | None) -> bool:
+    def _is_increase(self, name: str, mem_bytes: int | None) -> bool:
         limit = int(read(self._folders["memory"], f"{name}/memory.limit_in_bytes"))
         return mem_bytes is None or mem_bytes > limit
 
@@ -182,7 +185,7 @@ class V1Groups:
         for folder in self._entered:
             write(folder, f"{name}/{file}", b"%d" % pid)
         devices = self._folders.get("devices", -1)
-        if name in self._in_rare.get(devices, ()):
+        if name in self._optional_cgroups.get(devices, ()):
             write(devices, f"{name}/{file}", b"%d" % pid)
 
     def members(self, name: str) -> list[int]:
@@ -196,18 +199,18 @@ class V1Groups:
             and b"oom_kill 0" in read(memory, f"{name}/memory.oom_control")
         )
 
-    def end_all(self, name: str) -> bool:
+    def kill_all(self, name: str) -> bool:
         pids = self._folders["pids"]
         # A task may have created cgroups below its own.
-        ended = [self._end(place) for place in folders_below(pids, name)]
+        ended = [self._kill_members(place) for place in folders_below(pids, name)]
         if not any(ended):
             return True
         if self.is_frozen(name):
             self._set_freezer(name, b"THAWED")
         return not any(self.members(place) for place in folders_below(pids, name))
 
-    def _end(self, place: str) -> bool:
-        """False if it was empty."""
+    def _kill_members(self, place: str) -> bool:
+        """Kill the processes of one cgroup. Return False if it was already empty."""
         if not self.members(place):
             return False
         try:
@@ -229,7 +232,7 @@ class V1Groups:
         self._set_freezer(name, b"FROZEN")
 
     def _enter_freezer(self, name: str) -> None:
-        """Move all processes there. New ones start where their parents are, so this repeats."""
+        """Move all processes into the freezer, repeating to catch newly forked ones."""
         folder = self._make_in("freezer", name)
         end_s = time.monotonic() + FREEZE_WAIT_S
         while outside := set(self.members(name)) - set(
@@ -258,7 +261,7 @@ class V1Groups:
     def memory(self, name: str) -> Memory:
         folder, place = self._folders["memory"], f"{name}/memory"
         limit = int(read(folder, f"{place}.limit_in_bytes"))
-        kills = read_table(folder, f"{place}.oom_control").get("oom_kill")
+        kills = read_counters(folder, f"{place}.oom_control").get("oom_kill")
         if kills is None:  # Before Linux 4.13.
             kills = int(read(folder, f"{place}.failcnt"))
         return Memory(
@@ -272,8 +275,8 @@ class V1Groups:
         memory = self.memory(name)
         ticks = os.sysconf("SC_CLK_TCK")
         user_ticks, system_ticks = self._cpu_times(name)
-        waited = read_table(self._folders["cpu"], f"{name}/cpu.stat")
-        held = read_table(self._folders["memory"], f"{name}/memory.stat")
+        waited = read_counters(self._folders["cpu"], f"{name}/cpu.stat")
+        held = read_counters(self._folders["memory"], f"{name}/memory.stat")
         return Usage(
             user_ticks / ticks,
             system_ticks / ticks,
@@ -286,15 +289,18 @@ class V1Groups:
         )
 
     def _cpu_times(self, name: str) -> tuple[int, int]:
-        """Without cpuacct, only that of live processes and their reaped children."""
+        """Return user and system ticks.
+
+        Without cpuacct, they cover only live processes and their reaped children.
+        """
         if self._counts_cpu:
-            spent = read_table(self._folders["cpu"], f"{name}/cpuacct.stat")
+            spent = read_counters(self._folders["cpu"], f"{name}/cpuacct.stat")
             return spent.get("user", 0), spent.get("system", 0)
         times = [cpu_ticks(pid) for pid in self.members(name)]
         return sum(user for user, _ in times), sum(system for _, system in times)
 
     def remove(self, name: str) -> bool:
-        # All hierarchies hold the same processes, and this one answers fastest.
+        # All hierarchies hold the same processes, and this one is the fastest to query.
         pids = self._folders["pids"]
         if not remove_folder(pids, name) and (
             self.members(name) or not self._remove_all(pids, name)
@@ -305,7 +311,7 @@ class V1Groups:
         return all(gone)
 
     def _remove_all(self, folder: int, name: str) -> bool:
-        names = self._in_rare.get(folder)
+        names = self._optional_cgroups.get(folder)
         if names is not None and name not in names:
             return True  # Each check would take time.
         if not remove_folder(folder, name):
@@ -322,7 +328,7 @@ class V1Groups:
         return sorted(found - {LAUNCHER})
 
     def enter_own(self) -> None:
-        """Also leaves the cgroup in name=systemd, by which systemd kills a unit."""
+        """Enter the launcher's cgroup, also in name=systemd, through which systemd kills units."""
         for path in self._own_places:
             place = os.path.join(path, LAUNCHER)
             make_folders(place)
@@ -352,7 +358,7 @@ class V1Groups:
 
 
 def _has_device_allowlist(mount: str) -> bool:
-    """Checks whether the launcher's cgroup has a device allowlist, as `DeviceAllow=` creates.
+    """Return whether the launcher's cgroup has a device allowlist, as `DeviceAllow=` creates.
 
     The allowlist would not apply to a task that we move into another cgroup.
     """
@@ -366,5 +372,5 @@ def _has_device_allowlist(mount: str) -> bool:
         return False
 
 
-def _or_none(bound: int | None) -> bytes:
+def _or_unlimited(bound: int | None) -> bytes:
     return b"-1" if bound is None else b"%d" % bound

@@ -14,8 +14,8 @@ from agent.launcher.cgroups.files import (
     make_folders,
     open_folder,
     read,
+    read_counters,
     read_numbers,
-    read_table,
     remove_folder,
     write,
 )
@@ -26,16 +26,18 @@ WEIGHT_MAX: Final = 10_000
 
 
 def weight_of(shares: int) -> int:
-    """Converts CPU shares of v1 (2 to 262144) to weights of v2 (1 to 10000), as runc does."""
+    """Convert v1 CPU shares (2 to 262144) to a v2 weight (1 to 10000), as runc does."""
     return min(WEIGHT_MAX, 1 + (max(shares, 2) - 2) * 9_999 // 262_142)
 
 
 class V2Groups:
-    """
-    Args:
-        root: the path of the cgroups below the mount, like "trimast/0123abcd".
+    """The implementation of `Groups` for cgroup v2.
 
-    Raises OSError if no cgroups can be created there.
+    Args:
+        root: The path of the cgroups below the mount, like "trimast/0123abcd".
+
+    Raises:
+        OSError: Cgroups cannot be created there.
     """
 
     def __init__(self, mount: str, root: str) -> None:
@@ -56,7 +58,7 @@ class V2Groups:
         self._counts_swap = os.path.exists(os.path.join(self._path, SWAP))
 
     def _enable_controllers(self, top: int, root: str) -> None:
-        """Each cgroup enables the controllers of its children."""
+        """Enable the controllers in every cgroup from the mount down to `root`."""
         wanted = " ".join(f"+{name}" for name in sorted(self._controllers)).encode("ascii")
         if not wanted:
             return
@@ -109,7 +111,7 @@ class V2Groups:
                     files.append((SWAP, b"0"))
             if bounds.mem_soft_bytes is not None:
                 files.append(("memory.low", b"%d" % bounds.mem_soft_bytes))
-            # Kill all processes of the task together: a part of it would be of no use.
+            # Kill all processes of the task together, since a partial task is useless.
             files.append(("memory.oom.group", b"1"))
         if "pids" in self._controllers and bounds.pids_max is not None:
             files.append(("pids.max", b"%d" % bounds.pids_max))
@@ -152,13 +154,13 @@ class V2Groups:
             self._controllers >= {"memory", "pids"}
             and int(read(self._root, f"{name}/pids.current")) == 1
             and int(read(self._root, f"{name}/memory.current")) <= mem_bytes_max
-            # Despite `memory.oom.group`, a process survives that is protected from the OOM killer.
+            # A process that is protected from the OOM killer survives despite `memory.oom.group`.
             and b"oom_kill 0" in read(self._root, f"{name}/memory.events")
-            # No process can enter a cgroup that has passed controllers on to others below it.
+            # No process can enter a cgroup that has enabled controllers for its children.
             and not read(self._root, f"{name}/cgroup.subtree_control").strip()
         )
 
-    def end_all(self, name: str) -> bool:
+    def kill_all(self, name: str) -> bool:
         if self._is_empty(name):
             return True
         try:
@@ -170,8 +172,8 @@ class V2Groups:
         return self._is_empty(name)
 
     def _is_empty(self, name: str) -> bool:
-        """Also considers cgroups that the task has created below its own."""
-        return not read_table(self._root, f"{name}/cgroup.events").get("populated", 0)
+        """Return whether a cgroup and all cgroups that the task created below it are empty."""
+        return not read_counters(self._root, f"{name}/cgroup.events").get("populated", 0)
 
     def freeze(self, name: str, frozen: bool) -> None:
         write(self._root, f"{name}/cgroup.freeze", b"1" if frozen else b"0")
@@ -188,13 +190,13 @@ class V2Groups:
             peak = int(read(self._root, f"{name}/memory.peak"))
         except FileNotFoundError:  # Before Linux 5.19.
             peak = usage
-        kills = read_table(self._root, f"{name}/memory.events").get("oom_kill", 0)
+        kills = read_counters(self._root, f"{name}/memory.events").get("oom_kill", 0)
         return Memory(None if limit == b"max" else int(limit), usage, peak, kills)
 
     def usage(self, name: str) -> Usage:
         memory = self.memory(name)
-        spent = read_table(self._root, f"{name}/cpu.stat")
-        held = read_table(self._root, f"{name}/memory.stat")
+        spent = read_counters(self._root, f"{name}/cpu.stat")
+        held = read_counters(self._root, f"{name}/memory.stat")
         pids = read_numbers(self._root, f"{name}/pids.current") or [len(self.members(name))]
         return Usage(
             spent.get("user_usec", 0) / 1e6,

@@ -51,8 +51,8 @@ def test_every_command_of_a_task_has_an_allowed_user(
     task: TaskInfo, user: str, is_refused: bool
 ) -> None:
     run = RunTask(KEY.framework_id, task, 7, user)
-    assert EVERY_USER.why_not_run(run) == ""
-    assert ("not run as user 'root'" in USERS.why_not_run(run)) is is_refused
+    assert EVERY_USER.validate_task(run) is None
+    assert ("not run as user 'root'" in (USERS.validate_task(run) or "")) is is_refused
 
 
 def test_a_task_with_a_forbidden_user_fails_and_the_reason_names_the_setting() -> None:
@@ -76,7 +76,7 @@ def test_clients_get_a_user_each_unless_the_task_names_one() -> None:
     users = TaskUsers(("nobody",), "nobody", per_client=True)
     run = RunTask(KEY.framework_id, TASK, 7, "", owner="ann")
     assert users.with_default(run).user == "client:ann"
-    assert users.why_not_run(users.with_default(run)) == ""
+    assert users.validate_task(users.with_default(run)) is None
     assert users.with_default(replace(run, owner="")).user == "nobody"
     assert users.with_default(replace(run, user="nobody")).user == "nobody"
 
@@ -84,7 +84,7 @@ def test_clients_get_a_user_each_unless_the_task_names_one() -> None:
 def test_nobody_can_run_as_another_client() -> None:
     users = TaskUsers(("nobody",), "nobody", per_client=True)
     run = RunTask(KEY.framework_id, TASK, 7, "client:bob", owner="ann")
-    assert "client:bob" in users.why_not_run(run)
+    assert "client:bob" in (users.validate_task(run) or "")
     bobs = replace(TASK, command=replace(ROOT, user="client:bob"))
-    assert "client:bob" in users.why_not_run(replace(run, user="", task=bobs))
-    assert "200001" in users.why_not_run(replace(run, user="200001"))
+    assert "client:bob" in (users.validate_task(replace(run, user="", task=bobs)) or "")
+    assert "200001" in (users.validate_task(replace(run, user="200001")) or "")

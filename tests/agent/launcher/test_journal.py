@@ -41,7 +41,7 @@ def written(folder: Path) -> bytes:
         ]
     )
     journal.append([LaunchForgotten(launch_id("third"))])
-    journal.sync_ends()
+    journal.sync_exits()
     journal.close()
     return (folder / NAME).read_bytes()
 

@@ -6,7 +6,7 @@ import pytest
 
 from agent.launcher.journal import LaunchEnded, LaunchStarted
 from agent.launcher.launch import Launch
-from agent.launcher.lines import Lines, has_succeeded
+from agent.launcher.lines import PrefetchQueues, has_succeeded
 from agent.launcher.messages import LaunchPhase, StartTask
 from agent.launcher.outbox import DELAY_S
 from tests.agent.launcher.rig import Rig, launch_id
@@ -32,8 +32,8 @@ def ended(name: str, exit_code: int = 0) -> Launch:
     return Launch(launch_id(name), LaunchPhase.ENDED, exit_code=exit_code)
 
 
-def a_line() -> Lines:
-    lines = Lines()
+def a_line() -> PrefetchQueues:
+    lines = PrefetchQueues()
     for launch, predecessor in (("b", "a"), ("c", "b"), ("d", "c")):
         lines.add(an_order(launch, predecessor))
     return lines

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher.preallocating import AHEAD_BYTES, SpaceAhead, free_bytes
+from agent.launcher.preallocating import AHEAD_BYTES, Preallocator, free_bytes
 
 
 @pytest.fixture
@@ -29,7 +29,7 @@ def fill_up(path: Path) -> None:
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small disk")
 def test_a_file_with_reserved_space_grows_on_a_full_disk(small_disk: Path) -> None:
     journal = os.open(small_disk / "journal", os.O_WRONLY | os.O_CREAT | os.O_APPEND)
-    space = SpaceAhead(journal, 0)
+    space = Preallocator(journal, 0)
     fill_up(small_disk / "fill")
     assert free_bytes(str(small_disk / "journal")) == 0
     written = 0
@@ -44,7 +44,7 @@ def test_a_file_with_reserved_space_grows_on_a_full_disk(small_disk: Path) -> No
 def test_reserving_space_does_not_change_the_file_size(tmp_path: Path) -> None:
     path = tmp_path / "journal"
     journal = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND)
-    SpaceAhead(journal, 0)
+    Preallocator(journal, 0)
     assert path.stat().st_size == 0
     os.write(journal, b"record")
     assert path.read_bytes() == b"record"

@@ -12,7 +12,7 @@ import pytest
 from agent.launcher.proc_stat import boot_id
 from agent.launcher.processes import (
     is_stopped,
-    kill_rest_of_group,
+    kill_remaining_members,
     open_if_same,
     process_facts,
     signal_group,
@@ -97,7 +97,7 @@ def test_an_ended_process_is_not_opened(child: Child) -> None:
 def test_the_rest_of_a_process_group_is_killed(child: Child) -> None:
     end_leader(child)
     assert is_other_alive(child)
-    kill_rest_of_group(child.pid, "/the/box")
+    kill_remaining_members(child.pid, "/the/box")
     assert child.stdout is not None
     os.set_blocking(child.stdout.fileno(), True)
     assert child.stdout.read() == b""
@@ -106,7 +106,7 @@ def test_the_rest_of_a_process_group_is_killed(child: Child) -> None:
 @pytest.mark.parametrize("folder", ["", "/the", "/another/box"])
 def test_an_unrelated_process_group_is_not_touched(child: Child, folder: str) -> None:
     end_leader(child)
-    kill_rest_of_group(child.pid, folder)
+    kill_remaining_members(child.pid, folder)
     assert is_other_alive(child)
     for task in Path("/proc").glob("[0-9]*"):
         facts = process_facts(int(task.name))

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from agent.launcher.shared_memory import OwnShm
+from agent.launcher.shared_memory import PrivateShm
 from tests.agent.launcher.rig import Rig
 from tests.agent.launcher.test_vforking import WITH_A_LIMIT, ended
 
@@ -69,7 +69,7 @@ def test_mounts_of_the_machine_appear_in_running_tasks(held: Rig, tmp_path: Path
 # The launcher has no threads when it forks, but the test runner has some.
 @pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
 def test_without_the_right_to_it_the_reason_is_known() -> None:
-    own = OwnShm()
+    own = PrivateShm()
     assert bool(own.why_not) is (os.geteuid() != 0)
     with own.for_children(is_wanted=os.geteuid() != 0):
         pass

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from agent.launcher.process_context import context_of
-from agent.launcher.terminal import resized, typed
+from agent.launcher.terminal import input_frame, resize_frame
 from tests.agent.launcher.rig import Plain, Rig, await_that
 
 IS_ROOT = os.geteuid() == 0
@@ -51,7 +51,7 @@ def test_attached_agents_see_the_output_and_type(held: Rig) -> None:
     start(held, "echo ready; read line; stty size; echo got $line; exit 3")
     with closing(attach(held)) as first, closing(attach(held)) as second:
         assert read_until(first, "ready\r\n") == "ready\r\n"
-        second.sendall(resized(9, 90) + typed(b"hello\n"))
+        second.sendall(resize_frame(9, 90) + input_frame(b"hello\n"))
         for each in (first, second):
             assert read_until(each, "got hello\r\n").endswith("9 90\r\ngot hello\r\n")
             assert each.recv(1) == b""
@@ -65,7 +65,7 @@ def test_input_of_an_agent_that_has_left_already_reaches_the_task(held: Rig) -> 
         read_until(watching, "ready\r\n")
         os.kill(server, signal.SIGSTOP)
         with closing(attach(held)) as hasty:
-            hasty.sendall(typed(b"hello\n"))
+            hasty.sendall(input_frame(b"hello\n"))
         os.kill(server, signal.SIGCONT)
         read_until(watching, "got hello\r\n")
 
@@ -74,7 +74,7 @@ def test_ctrl_c_reaches_the_task(held: Rig) -> None:
     start(held, "trap 'echo caught; exit 4' INT; echo ready; while :; do sleep 0.01; done")
     with closing(attach(held)) as agent:
         read_until(agent, "ready\r\n")
-        agent.sendall(typed(b"\x03"))
+        agent.sendall(input_frame(b"\x03"))
         read_until(agent, "caught\r\n")
     assert held.next()["exit_code"] == 4
 
@@ -94,7 +94,7 @@ def test_a_terminal_works_without_agent_and_launcher(held: Rig) -> None:
     held.connect()
     assert held.watch("t")["phase"] == "running"
     with closing(attach(held)) as agent:
-        agent.sendall(typed(b"hello\n"))
+        agent.sendall(input_frame(b"hello\n"))
         read_until(agent, "got hello\r\n")
     assert held.next()["phase"] in {"ended", "vanished"}
 
@@ -102,7 +102,7 @@ def test_a_terminal_works_without_agent_and_launcher(held: Rig) -> None:
 def test_an_agent_that_does_not_read_does_not_delay_the_task(held: Rig) -> None:
     start(held, "read line; head -c 3000000 /dev/zero | tr '\\0' x")
     with closing(attach(held)) as lazy, closing(attach(held)) as agent:
-        agent.sendall(typed(b"go\n"))
+        agent.sendall(input_frame(b"go\n"))
         agent.close()
         assert held.next()["exit_code"] == 0
         assert lazy.recv(1) != b""

@@ -14,7 +14,7 @@ from agent.launcher.hardening import USUAL_CAPABILITIES
 from agent.launcher.journal import Journal, LaunchStarted, starting_record
 from agent.launcher.messages import Order, StartTask
 from agent.launcher.proc_stat import boot_id
-from agent.launcher.vforking import PIDS_MAX_LEAST, can_vfork
+from agent.launcher.vforking import VFORK_PIDS_MIN, can_vfork
 from agent.launcher.wire import ORDERS, FrameReader
 from tests.agent.launcher.rig import (
     BOUNDS,
@@ -65,7 +65,7 @@ def without_kept_signals(path: Path) -> str:
         ({}, True),
         ({"restrictions": {"no_new_privs": True, "capabilities": None, "rlimits": []}}, True),
         ({"bounds": {**BOUNDS, "pids_max": None}}, True),
-        ({"bounds": {**BOUNDS, "pids_max": PIDS_MAX_LEAST - 1}}, False),
+        ({"bounds": {**BOUNDS, "pids_max": VFORK_PIDS_MIN - 1}}, False),
         ({"cgroup": ""}, False),
         ({"user": [1, 1, []]}, False),
         ({"restrictions": {"namespaces": ["pid"]}}, False),

@@ -94,7 +94,7 @@ class FakeCgroup2:
         place = _place(parent) / path
         if place.name == "cgroup.events" and place.exists():
             return {"populated": int(bool(self._living(place.parent)))}
-        return files.read_table(parent, path)
+        return files.read_counters(parent, path)
 
     def _living(self, place: Path) -> list[int]:
         if not place.exists():

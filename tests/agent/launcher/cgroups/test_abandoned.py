@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from agent.launcher.cgroups import abandoned
-from agent.launcher.cgroups.abandoned import drop_abandoned, starting_alone
+from agent.launcher.cgroups.abandoned import drop_abandoned, lock_mount
 
 
 def a_launcher(place: Path, name: str, *, pid: str = "", task_pid: str = "") -> None:
@@ -60,9 +60,9 @@ def test_only_one_launcher_at_a_time_starts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(abandoned, "LOCK_TIMEOUT_S", 0.0)
-    with starting_alone(str(tmp_path)) as first, starting_alone(str(tmp_path)) as second:
+    with lock_mount(str(tmp_path)) as first, lock_mount(str(tmp_path)) as second:
         assert (first, second) == (True, False)
-    with starting_alone(str(tmp_path)) as third:
+    with lock_mount(str(tmp_path)) as third:
         assert third
 
 
@@ -70,11 +70,11 @@ def test_the_next_launcher_waits_for_the_lock(tmp_path: Path) -> None:
     turns: list[bool] = []
 
     def take_turn() -> None:
-        with starting_alone(str(tmp_path)) as is_alone:
+        with lock_mount(str(tmp_path)) as is_alone:
             turns.append(is_alone)
 
     other = threading.Thread(target=take_turn)
-    with starting_alone(str(tmp_path)):
+    with lock_mount(str(tmp_path)):
         other.start()
         assert turns == []
     other.join()

@@ -40,7 +40,7 @@ def groups(
         made = NoGroups(str(error))
     yield made
     for name in made.names():
-        await_that(lambda name=name: made.end_all(name) and made.remove(name))  # type: ignore[misc]
+        await_that(lambda name=name: made.kill_all(name) and made.remove(name))  # type: ignore[misc]
     made.close()
 
 
@@ -62,7 +62,7 @@ def has_none(groups: Groups) -> bool:
     assert groups.why
     assert groups.names() == []
     assert groups.members("g") == []
-    assert groups.end_all("g")
+    assert groups.kill_all("g")
     assert groups.remove("g")
     assert not groups.exists("g")
     assert not groups.is_frozen("g")
@@ -86,7 +86,7 @@ def test_a_cgroup_is_created_entered_emptied_and_removed(groups: Groups, sleeper
     assert groups.members("g") == [sleeper.pid]
     assert groups.exists("g")
     assert not groups.remove("g")
-    await_that(lambda: groups.end_all("g"))
+    await_that(lambda: groups.kill_all("g"))
     assert sleeper.wait(10) == -9
     assert groups.remove("g")
     assert groups.names() == []
@@ -110,7 +110,7 @@ def test_children_are_in_the_cgroup_of_their_parent(groups: Groups, tmp_path: Pa
     process.stdin.write(b"go\n")
     process.stdin.close()
     await_that(lambda: len(groups.members("g")) == 2)
-    await_that(lambda: groups.end_all("g"))
+    await_that(lambda: groups.kill_all("g"))
     assert process.wait(10) == -9
     assert groups.members("g") == []
 
@@ -141,7 +141,7 @@ def test_a_frozen_cgroup_can_be_killed(groups: Groups, sleeper: Process) -> None
     groups.freeze("g", False)
     assert not groups.is_frozen("g")
     groups.freeze("g", True)
-    await_that(lambda: groups.end_all("g"))
+    await_that(lambda: groups.kill_all("g"))
     assert sleeper.wait(10) == -9
     assert groups.remove("g")
 
@@ -196,7 +196,7 @@ def test_a_missing_cgroup_counts_as_empty_and_removed(groups: Groups) -> None:
     if has_none(groups):
         return
     assert groups.members("nobody") == []
-    assert groups.end_all("nobody")
+    assert groups.kill_all("nobody")
     assert groups.remove("nobody")
     assert not groups.is_frozen("nobody")
 
@@ -242,7 +242,7 @@ def test_nested_cgroups_of_a_task_are_removed_with_it(
             Path(folder, "g/own").mkdir()
             Path(folder, "g/own/cgroup.procs").write_text(str(sleeper.pid))
     assert not groups.remove("g")
-    await_that(lambda: groups.end_all("g"))
+    await_that(lambda: groups.kill_all("g"))
     assert sleeper.wait(10) == -9
     assert groups.remove("g")
     assert groups.names() == []
