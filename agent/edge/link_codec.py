@@ -160,7 +160,7 @@ def _access(message: pb.AccessRules) -> ev.Order:
     return _with_faults(access_rules_from_proto(known), of_grants + of_identities)
 
 
-def _known_grant(message: access_pb2.ClientGrant) -> access_pb2.ClientGrant:
+def _known_grant(message: access_pb2.UserGrant) -> access_pb2.UserGrant:
     client_grant_from_proto(message)
     return message
 

@@ -37,7 +37,7 @@ class CallCounts:
     ) -> Iterator[None]:
         """
         Args:
-            method: full name, as in /trimast.v1.Cluster/WhoLeads.
+            method: full name, as in /trimast.v1.Cluster/GetLeader.
             is_timed: False for calls that stay open while their client lives.
         """
         name, began_s = method.removeprefix(PACKAGE), perf_counter()

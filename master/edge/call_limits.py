@@ -66,7 +66,7 @@ _SETTING: Final[Mapping[Caller, str]] = {
 }
 
 _LOOKUPS: Final[Mapping[str, Caller]] = {
-    "WhoLeads": Caller.LOOKUP,
+    "GetLeader": Caller.LOOKUP,
     "WatchLeader": Caller.WATCHER,
 }
 
@@ -274,7 +274,7 @@ def check_open_files(open_files: int, *, agents_max: int, frameworks_max: int) -
 def caller_of(method: str) -> Caller:
     """
     Args:
-        method: full name, as in /trimast.v1.Cluster/WhoLeads.
+        method: full name, as in /trimast.v1.Cluster/GetLeader.
     """
     _, service, name = method.split("/")
     if service == "trimast.v1.AgentLink":

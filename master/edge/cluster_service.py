@@ -12,7 +12,7 @@ import grpc.aio
 from master.edge.aborting import abort
 from master.edge.backup_sender import BackupSender
 from master.edge.changing_members import change_members, members_reply
-from master.edge.cut_off_agents import CutOffAgents, cut_off_agent
+from master.edge.cut_off_agents import CutOffAgents, partitioned_agent
 from master.edge.explaining_offers import explain_offers
 from master.edge.handing_over import hand_over
 from master.edge.leader_check import LeaderCheck
@@ -70,16 +70,16 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
         self.leader_watch = LeaderWatch(lambda: registry_log.state.epoch)
         self._leader_proxy = LeaderProxy(leader_check)
 
-    async def WhoLeads(  # noqa: N802 - gRPC's name
-        self, request: cluster_pb2.WhoLeadsRequest, context: _Context
-    ) -> cluster_pb2.WhoLeadsReply:
+    async def GetLeader(  # noqa: N802 - gRPC's name
+        self, request: cluster_pb2.GetLeaderRequest, context: _Context
+    ) -> cluster_pb2.GetLeaderReply:
         leader_check = self._leader_check
         status = leader_check.replicated_log.status()
-        agent = cut_off_agent(current_principal(), request.cut_off_agent)
+        agent = partitioned_agent(current_principal(), request.partitioned_agent)
         if agent:
             self._cut_off.note(agent, status.leader_id or "")
         leader = leader_check.directory.find(status.leader_id)
-        return cluster_pb2.WhoLeadsReply(
+        return cluster_pb2.GetLeaderReply(
             master_id=leader_check.directory.own_id,
             leading=leader_check.leadership.leader is not None,
             leader_id=status.leader_id or "",
@@ -94,7 +94,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
                 for master_id, address in leader_check.directory.masters.items()
             ],
             short_of_space=status.is_short_of_space,
-            cut_off_agents=self._cut_off.count(status.leader_id or ""),
+            partitioned_agents=self._cut_off.count(status.leader_id or ""),
             authorities=_digest(self._registry_log.state.access.rules.authorities_pem),
         )
 

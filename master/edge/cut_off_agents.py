@@ -69,7 +69,7 @@ class CutOffAgents:
             del self._count[leader_id]
 
 
-def cut_off_agent(principal: Principal, named: str) -> str:
+def partitioned_agent(principal: Principal, named: str) -> str:
     """The agent that reports that it is cut off; "" if none does.
 
     Leadership follows these reports. So with certificates each agent reports only about itself, and
@@ -117,16 +117,16 @@ async def _better_placed(leader_check: LeaderCheck, reached: int) -> str:
     ]
     identity = leader_check.directory.identity
     replies = await asyncio.gather(*(_ask(address, identity) for address in others))
-    counts = [(reply.cut_off_agents, reply.master_id) for reply in replies if reply is not None]
+    counts = [(reply.partitioned_agents, reply.master_id) for reply in replies if reply is not None]
     most, master_id = max(counts, default=(0, ""))
     return master_id if most > reached else ""
 
 
-async def _ask(address: str, identity: "OwnIdentity | None") -> cluster_pb2.WhoLeadsReply | None:
+async def _ask(address: str, identity: "OwnIdentity | None") -> cluster_pb2.GetLeaderReply | None:
     async with open_channel(address, identity) as channel:
         try:
-            return await cluster_pb2_grpc.ClusterStub(channel).WhoLeads(
-                cluster_pb2.WhoLeadsRequest(), timeout=ASK_TIMEOUT_S
+            return await cluster_pb2_grpc.ClusterStub(channel).GetLeader(
+                cluster_pb2.GetLeaderRequest(), timeout=ASK_TIMEOUT_S
             )
         except grpc.aio.AioRpcError:
             return None

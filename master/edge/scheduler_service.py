@@ -74,7 +74,7 @@ class SchedulerService(scheduler_link_pb2_grpc.SchedulerLinkServicer):
                 for event in output.events:
                     yield event
 
-    async def Converse(  # noqa: N802 - gRPC's name
+    async def SubscribeBatched(  # noqa: N802 - gRPC's name
         self, request_iterator: AsyncIterator[scheduler_link_pb2.Calls], context: _Context
     ) -> AsyncIterator[scheduler_link_pb2.Events]:
         exchange = self._exchange(_each_call(request_iterator), context)

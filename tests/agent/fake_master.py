@@ -51,7 +51,7 @@ class FakeMaster(agent_link_pb2_grpc.AgentLinkServicer):
     async def __aenter__(self) -> Self:
         self._server = server = new_grpc_server()
         agent_link_pb2_grpc.add_AgentLinkServicer_to_server(self, server)
-        who_leads = _WhoLeads(self)  # type: ignore[abstract]
+        who_leads = _GetLeader(self)  # type: ignore[abstract]
         cluster_pb2_grpc.add_ClusterServicer_to_server(who_leads, server)
         self.port = await start_grpc_server(server, host="127.0.0.1", port=self.port)
         return self
@@ -142,15 +142,15 @@ class FakeMaster(agent_link_pb2_grpc.AgentLinkServicer):
                 self.order(taken=agent_link_pb2.ReportsTaken(uuids=uuids))
 
 
-class _WhoLeads(cluster_pb2_grpc.ClusterServicer):
+class _GetLeader(cluster_pb2_grpc.ClusterServicer):
     def __init__(self, master: FakeMaster) -> None:
         self._master = master
 
-    async def WhoLeads(  # noqa: N802 (named in the .proto)
-        self, request: cluster_pb2.WhoLeadsRequest, context: _Context
-    ) -> cluster_pb2.WhoLeadsReply:
+    async def GetLeader(  # noqa: N802 (named in the .proto)
+        self, request: cluster_pb2.GetLeaderRequest, context: _Context
+    ) -> cluster_pb2.GetLeaderReply:
         master = self._master
-        return cluster_pb2.WhoLeadsReply(
+        return cluster_pb2.GetLeaderReply(
             master_id="m-1", leading=master.is_leading, epoch=master.epoch, term=master.epoch
         )
 

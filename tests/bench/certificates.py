@@ -184,7 +184,7 @@ async def _call(address: str, own: OwnIdentity | None, ends_s: float) -> int:
     async with open_channel(address, own) as channel:
         stub = cluster_pb2_grpc.ClusterStub(channel)
         while time.perf_counter() < ends_s:
-            await stub.WhoLeads(cluster_pb2.WhoLeadsRequest())
+            await stub.GetLeader(cluster_pb2.GetLeaderRequest())
             count += 1
     return count
 

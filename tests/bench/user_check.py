@@ -44,7 +44,7 @@ async def call_over_grpc(master: LoneProcess, ends_s: float) -> int:
     async with open_channel(master.told("grpc"), None) as channel:
         stub = cluster_pb2_grpc.ClusterStub(channel)
         while time.perf_counter() < ends_s:
-            await stub.WhoLeads(cluster_pb2.WhoLeadsRequest())
+            await stub.GetLeader(cluster_pb2.GetLeaderRequest())
             count += 1
     return count
 
@@ -56,7 +56,7 @@ async def connect_over_grpc(master: LoneProcess, ends_s: float) -> int:
     count = 0
     while time.perf_counter() < ends_s:
         async with grpc.aio.insecure_channel(master.told("grpc"), options=options) as channel:
-            await cluster_pb2_grpc.ClusterStub(channel).WhoLeads(cluster_pb2.WhoLeadsRequest())
+            await cluster_pb2_grpc.ClusterStub(channel).GetLeader(cluster_pb2.GetLeaderRequest())
         count += 1
     return count
 

@@ -112,7 +112,7 @@ async def _is_shut_out(cluster: ClusterFile, impostor: Master, others: list[Mast
 
     await until(have_refused)
     async with open_channel(impostor.grpc, None) as channel:
-        who = await cluster_pb2_grpc.ClusterStub(channel).WhoLeads(
-            cluster_pb2.WhoLeadsRequest(), wait_for_ready=True, timeout=10
+        who = await cluster_pb2_grpc.ClusterStub(channel).GetLeader(
+            cluster_pb2.GetLeaderRequest(), wait_for_ready=True, timeout=10
         )
     assert (who.master_id, who.leader_id, who.leading) == (impostor.id, "", False)

@@ -68,11 +68,11 @@ def test_streams_without_a_hello_lock_out_neither_agents_nor_operators(tmp_path:
     async def story(address: str) -> None:
         async with open_channel(address, None) as channel, asyncio.timeout(60):
             operator = cluster_pb2_grpc.ClusterStub(channel)
-            while not (await operator.WhoLeads(cluster_pb2.WhoLeadsRequest())).leading:
+            while not (await operator.GetLeader(cluster_pb2.GetLeaderRequest())).leading:
                 pass
             silent = [agent_link_pb2_grpc.AgentLinkStub(channel).Connect() for _ in range(300)]
             assert "no hello arrived" in await first_displaced(silent)
-            frameworks = [SchedulerLinkStub(channel).Converse() for _ in range(20)]
+            frameworks = [SchedulerLinkStub(channel).SubscribeBatched() for _ in range(20)]
             assert "no SUBSCRIBE arrived" in await first_displaced(frameworks)
 
             with running_agent(tmp_path, grpc=address) as agent:

@@ -119,8 +119,8 @@ async def _any_master(masters: Masters) -> AsyncIterator[cluster_pb2_grpc.Cluste
         for address in masters.addresses:
             stub = cluster_pb2_grpc.ClusterStub(finder.channel(address))
             try:
-                reply = await stub.WhoLeads(
-                    cluster_pb2.WhoLeadsRequest(), timeout=masters.timeout_s or 1
+                reply = await stub.GetLeader(
+                    cluster_pb2.GetLeaderRequest(), timeout=masters.timeout_s or 1
                 )
             except grpc.aio.AioRpcError:
                 continue

@@ -60,16 +60,16 @@ async def find_hidden_leader(finder: LeaderFinder) -> HiddenLeader | None:
 
 async def _query_all(
     finder: LeaderFinder, addresses: Iterable[str]
-) -> dict[str, cluster_pb2.WhoLeadsReply]:
+) -> dict[str, cluster_pb2.GetLeaderReply]:
     """Return the replies of the reachable masters, by address."""
     asked = sorted(addresses)
     replies = await asyncio.gather(*(_query(finder, address) for address in asked))
     return {a: reply for a, reply in zip(asked, replies, strict=True) if reply is not None}
 
 
-async def _query(finder: LeaderFinder, address: str) -> cluster_pb2.WhoLeadsReply | None:
+async def _query(finder: LeaderFinder, address: str) -> cluster_pb2.GetLeaderReply | None:
     stub = cluster_pb2_grpc.ClusterStub(finder.channel(address))
     try:
-        return await stub.WhoLeads(cluster_pb2.WhoLeadsRequest(), timeout=_QUERY_TIMEOUT_S)
+        return await stub.GetLeader(cluster_pb2.GetLeaderRequest(), timeout=_QUERY_TIMEOUT_S)
     except grpc.aio.AioRpcError:
         return None

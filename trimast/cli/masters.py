@@ -60,24 +60,24 @@ async def master_rows(masters: Masters) -> list[Row]:
 
 async def _query_all(
     finder: LeaderFinder, addresses: list[str], timeout_s: float
-) -> dict[str, cluster_pb2.WhoLeadsReply | None]:
+) -> dict[str, cluster_pb2.GetLeaderReply | None]:
     replies = await asyncio.gather(*(_query(finder, each, timeout_s) for each in addresses))
     return dict(zip(addresses, replies, strict=True))
 
 
 async def _query(
     finder: LeaderFinder, address: str, timeout_s: float
-) -> cluster_pb2.WhoLeadsReply | None:
+) -> cluster_pb2.GetLeaderReply | None:
     stub = cluster_pb2_grpc.ClusterStub(finder.channel(address))
     try:
-        return await stub.WhoLeads(cluster_pb2.WhoLeadsRequest(), timeout=timeout_s)
+        return await stub.GetLeader(cluster_pb2.GetLeaderRequest(), timeout=timeout_s)
     except grpc.aio.AioRpcError:
         return None
 
 
 def _row(
     address: str,
-    reply: cluster_pb2.WhoLeadsReply | None,
+    reply: cluster_pb2.GetLeaderReply | None,
     named: dict[str, cluster_pb2.MasterAddress],
 ) -> Row:
     known = named.get(address, cluster_pb2.MasterAddress())
@@ -106,13 +106,13 @@ def _row(
     }
 
 
-def _disk(reply: cluster_pb2.WhoLeadsReply) -> str | None:
+def _disk(reply: cluster_pb2.GetLeaderReply) -> str | None:
     if not reply.HasField("short_of_space"):
         return None
     return "nearly full" if reply.short_of_space else "ok"
 
 
-def _state(reply: cluster_pb2.WhoLeadsReply) -> str:
+def _state(reply: cluster_pb2.GetLeaderReply) -> str:
     if reply.leading:
         return "leading"
     return "following" if reply.leader_id else "no leader"

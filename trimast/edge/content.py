@@ -40,7 +40,7 @@ async def store_content(finder: LeaderFinder, data: bytes, timeout_s: float) -> 
         NoLeader: no master leads in time.
     """
     leader = await finder.find(timeout_s)
-    known = await finder.stub(leader.grpc).WhoLeads(cluster_pb2.WhoLeadsRequest())
+    known = await finder.stub(leader.grpc).GetLeader(cluster_pb2.GetLeaderRequest())
     channels = [finder.channel(master.grpc) for master in known.masters]
     waiting = {asyncio.create_task(_put(channel, data, timeout_s)) for channel in channels}
     stored: list[str] = []
@@ -71,9 +71,9 @@ async def _put(channel: grpc.aio.Channel, data: bytes, timeout_s: float) -> str:
     return (await stub.Put(_pieces(data), timeout=timeout_s)).sha256
 
 
-def _pieces(data: bytes) -> Iterator[content_pb2.ContentPiece]:
+def _pieces(data: bytes) -> Iterator[content_pb2.ContentChunk]:
     for begin in range(0, len(data), PIECE_BYTES):
-        yield content_pb2.ContentPiece(data=data[begin : begin + PIECE_BYTES])
+        yield content_pb2.ContentChunk(data=data[begin : begin + PIECE_BYTES])
 
 
 async def read_content(

@@ -147,7 +147,7 @@ class LeaderFinder:
             self._channels[address] = open_channel(address, self.identity)
         return self._channels[address]
 
-    async def _sync_identity(self, own: "OwnIdentity", reply: cluster_pb2.WhoLeadsReply) -> None:
+    async def _sync_identity(self, own: "OwnIdentity", reply: cluster_pb2.GetLeaderReply) -> None:
         """Remember the masters, and trust the same authorities as they do."""
         save_masters(own.folder, reply.masters)
         if reply.authorities and reply.authorities != sha256(own.authorities_pem).digest():
@@ -279,17 +279,17 @@ class LeaderFinder:
             self._leader_unreachable_since_ms = monotonic_ms()
         return max(leaders, key=lambda leader: leader.epoch, default=None)
 
-    async def _query(self, address: str, timeout_s: float) -> cluster_pb2.WhoLeadsReply | None:
+    async def _query(self, address: str, timeout_s: float) -> cluster_pb2.GetLeaderReply | None:
         why = self.validate_port_owner(address, is_connected=False)
         if why is not None:
             self._answers[address] = MasterResponse(ResponseKind.FAILS, why)
             return None
         stub = self.stub(address)
-        request = cluster_pb2.WhoLeadsRequest(
-            cut_off_agent=self.agent if self._is_partitioned() else ""
+        request = cluster_pb2.GetLeaderRequest(
+            partitioned_agent=self.agent if self._is_partitioned() else ""
         )
         try:
-            reply = await stub.WhoLeads(request, timeout=timeout_s)
+            reply = await stub.GetLeader(request, timeout=timeout_s)
         except grpc.aio.AioRpcError as error:
             is_late = error.code() is grpc.StatusCode.DEADLINE_EXCEEDED
             if is_late and timeout_s < QUERY_TIMEOUT_S and address in self._answers:
@@ -311,7 +311,7 @@ class LeaderFinder:
         since_ms = self._leader_unreachable_since_ms
         return since_ms is not None and monotonic_ms() - since_ms >= PARTITIONED_AFTER_MS
 
-    def _learn(self, reply: cluster_pb2.WhoLeadsReply) -> list[str]:
+    def _learn(self, reply: cluster_pb2.GetLeaderReply) -> list[str]:
         """Add new addresses from `reply`, and return them."""
         named = [*(master.grpc for master in reply.masters), reply.leader_grpc]
         new = [a for a in dict.fromkeys(named) if a and a not in self._known]
@@ -336,16 +336,16 @@ def _failure(error: grpc.aio.AioRpcError) -> MasterResponse:
 
 
 def _leader_of(
-    asked: Mapping[str, "asyncio.Task[cluster_pb2.WhoLeadsReply | None]"],
-    task: "asyncio.Task[cluster_pb2.WhoLeadsReply | None]",
-    reply: cluster_pb2.WhoLeadsReply,
+    asked: Mapping[str, "asyncio.Task[cluster_pb2.GetLeaderReply | None]"],
+    task: "asyncio.Task[cluster_pb2.GetLeaderReply | None]",
+    reply: cluster_pb2.GetLeaderReply,
 ) -> LeaderAddress:
     # The address that answered is one that surely works from here.
     address = next(address for address, asking in asked.items() if asking is task)
     return LeaderAddress(MasterId(reply.master_id), address, reply.leader_http, reply.epoch)
 
 
-def _describe_reply(reply: cluster_pb2.WhoLeadsReply) -> str:
+def _describe_reply(reply: cluster_pb2.GetLeaderReply) -> str:
     if reply.leading:
         return f"is {reply.master_id} and claims to lead epoch {reply.epoch}"
     known = f"{reply.leader_id} to lead" if reply.leader_id else "no leader"

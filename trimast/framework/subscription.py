@@ -69,7 +69,7 @@ class Subscription:
         self._now_s = asyncio.get_running_loop().time
         self._has_confirmed = False
         self.heartbeats = Heartbeats(settings.first_event_timeout_ms / 1000)
-        self._stream = scheduler_link_pb2_grpc.SchedulerLinkStub(channel).Converse()
+        self._stream = scheduler_link_pb2_grpc.SchedulerLinkStub(channel).SubscribeBatched()
         self._unsent: deque[Call] = deque([subscribe])
         self._checks: deque[StateCheck] = deque()
         self._has_unsent = asyncio.Event()

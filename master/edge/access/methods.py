@@ -16,7 +16,7 @@ _JOBS: Final = "/trimast.v1.Jobs/"
 _FRAMEWORKS: Final = "/trimast.v1.SchedulerLink/"
 _ACCESS: Final = "/trimast.v1.Access/"
 
-FOR_ALL: Final = frozenset({_CLUSTER + "WhoLeads", _CLUSTER + "WatchLeader"})
+FOR_ALL: Final = frozenset({_CLUSTER + "GetLeader", _CLUSTER + "WatchLeader"})
 """Also for agents, which have no permissions."""
 FOR_AGENTS: Final = frozenset({"/trimast.v1.AgentLink/Connect"})
 _CONTENT: Final = "/trimast.v1.Content/"
@@ -43,7 +43,7 @@ VERBS: Final[Mapping[str, Verb]] = {
     _JOBS + "Submit": Verb.RUN,
     _CONTENT + "Put": Verb.RUN,
     _FRAMEWORKS + "Subscribe": Verb.RUN,
-    _FRAMEWORKS + "Converse": Verb.RUN,
+    _FRAMEWORKS + "SubscribeBatched": Verb.RUN,
     _CLUSTER + "Teardown": Verb.CONTROL,
     _CLUSTER + "KillTask": Verb.CONTROL,
     _CLUSTER + "PauseTask": Verb.CONTROL,
@@ -67,7 +67,7 @@ VERBS: Final[Mapping[str, Verb]] = {
 def why_not_called(method: str, principal: Principal) -> str | None:
     """
     Args:
-        method: full name, as in /trimast.v1.Cluster/WhoLeads.
+        method: full name, as in /trimast.v1.Cluster/GetLeader.
     """
     if method in FOR_ALL:
         return None

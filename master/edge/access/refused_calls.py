@@ -13,7 +13,7 @@ from trimast.edge.wire.bad_message import BadMessage
 _STREAMS: Final = {
     "/trimast.v1.AgentLink/Connect": "connect as an agent",
     "/trimast.v1.Content/Put": "send files of a job",
-    "/trimast.v1.SchedulerLink/Converse": "run a framework",
+    "/trimast.v1.SchedulerLink/SubscribeBatched": "run a framework",
     "/trimast.v1.SchedulerLink/Subscribe": "run a framework",
 }
 
@@ -22,7 +22,7 @@ async def words_of_call(method: str, request: Any) -> str:
     """Without secrets, which only descriptions of jobs have.
 
     Args:
-        method: full name, as in /trimast.v1.Cluster/WhoLeads.
+        method: full name, as in /trimast.v1.Cluster/GetLeader.
         request: a message; or a stream, of which nothing is read.
     """
     if not isinstance(request, Message):

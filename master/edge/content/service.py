@@ -26,7 +26,7 @@ class ContentService(content_pb2_grpc.ContentServicer):
         ).set_function(lambda: store.held_bytes)
 
     async def Put(  # noqa: N802 - gRPC's name
-        self, request_iterator: AsyncIterator[content_pb2.ContentPiece], context: _Context
+        self, request_iterator: AsyncIterator[content_pb2.ContentChunk], context: _Context
     ) -> content_pb2.PutContentReply:
         try:
             sha256 = await self._store.put(
@@ -41,9 +41,9 @@ class ContentService(content_pb2_grpc.ContentServicer):
 
     async def Get(  # noqa: N802 - gRPC's name
         self, request: content_pb2.GetContentRequest, context: _Context
-    ) -> AsyncIterator[content_pb2.ContentPiece]:
+    ) -> AsyncIterator[content_pb2.ContentChunk]:
         try:
             async for data in self._store.read(request.sha256, request.offset):
-                yield content_pb2.ContentPiece(data=data)
+                yield content_pb2.ContentChunk(data=data)
         except FileNotFoundError:
             await context.abort(grpc.StatusCode.NOT_FOUND, "removed after the end of its job")

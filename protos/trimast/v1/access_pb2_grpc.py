@@ -60,7 +60,7 @@ class AccessServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def Change(self, request, context):
-        """Rotates the authority, creates and ends tokens, grants and revokes. Leader only.
+        """Rotates the authority, creates and deletes tokens, grants and revokes. Leader only.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -74,14 +74,14 @@ class AccessServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Audit(self, request, context):
-        """Actions of clients, newest last, as this master has them on its disk.
+        """Returns this master's audit log, oldest entry first.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CheckAudit(self, request, context):
-        """Whether the audit log of this master was changed. Every master answers for itself.
+        """Checks whether this master's audit log was tampered with.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -26,7 +26,7 @@ from protos.mesos.v1 import mesos_pb2 as protos_dot_mesos_dot_v1_dot_mesos__pb2
 from protos.trimast.v1 import access_pb2 as protos_dot_trimast_dot_v1_dot_access__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"protos/trimast/v1/agent_link.proto\x12\ntrimast.v1\x1a\x1bprotos/mesos/v1/mesos.proto\x1a\x1eprotos/trimast/v1/access.proto\"\xb8\x03\n\x0c\x41gentMessage\x12\"\n\x05hello\x18\x01 \x01(\x0b\x32\x11.trimast.v1.HelloH\x00\x12*\n\tinventory\x18\x02 \x01(\x0b\x32\x15.trimast.v1.InventoryH\x00\x12,\n\x07reports\x18\x03 \x01(\x0b\x32\x19.trimast.v1.StatusReportsH\x00\x12 \n\x04pong\x18\x04 \x01(\x0b\x32\x10.trimast.v1.PongH\x00\x12\x34\n\rexecutor_said\x18\x05 \x01(\x0b\x32\x1b.trimast.v1.ExecutorMessageH\x00\x12\x33\n\x0e\x65xecutor_ended\x18\x06 \x01(\x0b\x32\x19.trimast.v1.ExecutorEndedH\x00\x12\x39\n\x11volumes_destroyed\x18\x14 \x01(\x0b\x32\x1c.trimast.v1.VolumesDestroyedH\x00\x12+\n\ndisk_space\x18\x15 \x01(\x0b\x32\x15.trimast.v1.DiskSpaceH\x00\x12-\n\x0b\x62roken_gpus\x18\x16 \x01(\x0b\x32\x16.trimast.v1.BrokenGpusH\x00\x42\x06\n\x04what\"\xbc\x04\n\rMasterMessage\x12\r\n\x05\x65poch\x18\x01 \x01(\x04\x12&\n\x07welcome\x18\x02 \x01(\x0b\x32\x13.trimast.v1.WelcomeH\x00\x12#\n\x03run\x18\x03 \x01(\x0b\x32\x14.trimast.v1.RunTasksH\x00\x12%\n\x04kill\x18\x04 \x01(\x0b\x32\x15.trimast.v1.KillTasksH\x00\x12)\n\x05taken\x18\x05 \x01(\x0b\x32\x18.trimast.v1.ReportsTakenH\x00\x12 \n\x04ping\x18\x06 \x01(\x0b\x32\x10.trimast.v1.PingH\x00\x12-\n\x0bturned_away\x18\x07 \x01(\x0b\x32\x16.trimast.v1.TurnedAwayH\x00\x12\'\n\x05pause\x18\x10 \x01(\x0b\x32\x16.trimast.v1.PauseTasksH\x00\x12\x32\n\x0bto_executor\x18\x08 \x01(\x0b\x32\x1b.trimast.v1.ExecutorMessageH\x00\x12\x30\n\x08shutdown\x18\t \x01(\x0b\x32\x1c.trimast.v1.ShutDownExecutorH\x00\x12/\n\x0ckeep_volumes\x18\x14 \x01(\x0b\x32\x17.trimast.v1.KeepVolumesH\x00\x12)\n\x06\x61\x63\x63\x65ss\x18\x15 \x01(\x0b\x32\x17.trimast.v1.AccessRulesH\x00\x12\x39\n\x11\x66ramework_changed\x18\x16 \x01(\x0b\x32\x1c.trimast.v1.FrameworkChangedH\x00\x42\x06\n\x04what\"\xe7\x01\n\x05Hello\x12\x10\n\x08\x61gent_id\x18\x01 \x01(\t\x12!\n\x04info\x18\x02 \x01(\x0b\x32\x13.mesos.v1.AgentInfo\x12\x0f\n\x07\x62oot_id\x18\x03 \x01(\t\x12\x0f\n\x07version\x18\x04 \x01(\t\x12\x12\n\nepoch_seen\x18\x05 \x01(\x04\x12\x18\n\x10inventory_digest\x18\x06 \x01(\x0c\x12\x19\n\x11is_short_of_space\x18\x07 \x01(\x08\x12\x12\n\ncan_bridge\x18\x08 \x01(\x08\x12*\n\x0b\x62roken_gpus\x18\t \x03(\x0b\x32\x15.trimast.v1.BrokenGpu\"1\n\nBrokenGpus\x12#\n\x04gpus\x18\x01 \x03(\x0b\x32\x15.trimast.v1.BrokenGpu\"%\n\tBrokenGpu\x12\x0b\n\x03gpu\x18\x01 \x01(\t\x12\x0b\n\x03why\x18\x02 \x01(\t\"\x1d\n\tDiskSpace\x12\x10\n\x08is_short\x18\x01 \x01(\x08\"\x83\x01\n\x07Welcome\x12\x10\n\x08\x61gent_id\x18\x01 \x01(\t\x12\x11\n\tmaster_id\x18\x02 \x01(\t\x12\x16\n\x0esilence_max_ms\x18\x03 \x01(\r\x12\x16\n\x0esend_inventory\x18\x04 \x01(\x08\x12\x0f\n\x07ping_ms\x18\x05 \x01(\r\x12\x12\n\ndistrusted\x18\x06 \x01(\t\"0\n\tInventory\x12#\n\x05tasks\x18\x01 \x03(\x0b\x32\x14.trimast.v1.HeldTask\"@\n\x08HeldTask\x12\x14\n\x0c\x66ramework_id\x18\x01 \x01(\t\x12\x0f\n\x07task_id\x18\x02 \x01(\t\x12\r\n\x05\x66\x65nce\x18\x03 \x01(\x04\".\n\x08RunTasks\x12\"\n\x05tasks\x18\x01 \x03(\x0b\x32\x13.trimast.v1.RunTask\"\xfe\x01\n\x07RunTask\x12\x14\n\x0c\x66ramework_id\x18\x01 \x01(\t\x12 \n\x04task\x18\x02 \x01(\x0b\x32\x12.mesos.v1.TaskInfo\x12\r\n\x05\x66\x65nce\x18\x03 \x01(\x04\x12\x0c\n\x04user\x18\x04 \x01(\t\x12\x17\n\x0f\x65nds_with_agent\x18\x05 \x01(\x08\x12*\n\tframework\x18\x06 \x01(\x0b\x32\x17.mesos.v1.FrameworkInfo\x12\x0c\n\x04role\x18\x07 \x01(\t\x12\r\n\x05owner\x18\x15 \x01(\t\x12\x12\n\ngroup_size\x18\x14 \x01(\r\x12\x18\n\x0bpredecessor\x18\x16 \x01(\tH\x00\x88\x01\x01\x42\x0e\n\x0c_predecessor\"\x90\x01\n\x0b\x41\x63\x63\x65ssRules\x12\x0f\n\x07version\x18\x01 \x01(\x04\x12\x17\n\x0f\x61uthorities_pem\x18\x02 \x01(\x0c\x12.\n\nidentities\x18\x03 \x03(\x0b\x32\x1a.trimast.v1.IdentityRecord\x12\'\n\x06grants\x18\x04 \x03(\x0b\x32\x17.trimast.v1.ClientGrant\"0\n\tKillTasks\x12#\n\x05tasks\x18\x01 \x03(\x0b\x32\x14.trimast.v1.KillTask\"m\n\x08KillTask\x12\x14\n\x0c\x66ramework_id\x18\x01 \x01(\t\x12\x0f\n\x07task_id\x18\x02 \x01(\t\x12\x15\n\x08grace_ms\x18\x03 \x01(\rH\x00\x88\x01\x01\x12\x16\n\x0eunless_started\x18\x04 \x01(\x08\x42\x0b\n\t_grace_ms\"2\n\nPauseTasks\x12$\n\x05tasks\x18\x01 \x03(\x0b\x32\x15.trimast.v1.PauseTask\"B\n\tPauseTask\x12\x14\n\x0c\x66ramework_id\x18\x01 \x01(\t\x12\x0f\n\x07task_id\x18\x02 \x01(\t\x12\x0e\n\x06paused\x18\x03 \x01(\x08\":\n\rStatusReports\x12)\n\x07reports\x18\x01 \x03(\x0b\x32\x18.trimast.v1.StatusReport\"k\n\x0cStatusReport\x12\x14\n\x0c\x66ramework_id\x18\x01 \x01(\t\x12$\n\x06status\x18\x02 \x01(\x0b\x32\x14.mesos.v1.TaskStatus\x12\x10\n\x08sequence\x18\x03 \x01(\r\x12\r\n\x05\x66\x65nce\x18\x04 \x01(\x04\"\x1d\n\x0cReportsTaken\x12\r\n\x05uuids\x18\x01 \x03(\x0c\"J\n\x0f\x45xecutorMessage\x12\x14\n\x0c\x66ramework_id\x18\x01 \x01(\t\x12\x13\n\x0b\x65xecutor_id\x18\x02 \x01(\t\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\"J\n\rExecutorEnded\x12\x14\n\x0c\x66ramework_id\x18\x01 \x01(\t\x12\x13\n\x0b\x65xecutor_id\x18\x02 \x01(\t\x12\x0e\n\x06status\x18\x03 \x01(\x05\"=\n\x10ShutDownExecutor\x12\x14\n\x0c\x66ramework_id\x18\x01 \x01(\t\x12\x13\n\x0b\x65xecutor_id\x18\x02 \x01(\t\"T\n\x10\x46rameworkChanged\x12\x14\n\x0c\x66ramework_id\x18\x01 \x01(\t\x12*\n\tframework\x18\x02 \x01(\x0b\x32\x17.mesos.v1.FrameworkInfo\"A\n\nHeldVolume\x12\x0c\n\x04role\x18\x01 \x01(\t\x12\x16\n\x0epersistence_id\x18\x02 \x01(\t\x12\r\n\x05\x66\x65nce\x18\x03 \x01(\x04\"6\n\x0bKeepVolumes\x12\'\n\x07volumes\x18\x01 \x03(\x0b\x32\x16.trimast.v1.KeptVolume\"G\n\nKeptVolume\x12&\n\x06volume\x18\x01 \x01(\x0b\x32\x16.trimast.v1.HeldVolume\x12\x11\n\tis_doomed\x18\x02 \x01(\x08\";\n\x10VolumesDestroyed\x12\'\n\x07volumes\x18\x01 \x03(\x0b\x32\x16.trimast.v1.HeldVolume\"\x17\n\x04Ping\x12\x0f\n\x07next_ms\x18\x01 \x01(\r\"\x06\n\x04Pong\".\n\nTurnedAway\x12\x0e\n\x06reason\x18\x01 \x01(\t\x12\x10\n\x08\x66or_ever\x18\x02 \x01(\x08\x32O\n\tAgentLink\x12\x42\n\x07\x43onnect\x12\x18.trimast.v1.AgentMessage\x1a\x19.trimast.v1.MasterMessage(\x01\x30\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"protos/trimast/v1/agent_link.proto\x12\ntrimast.v1\x1a\x1bprotos/mesos/v1/mesos.proto\x1a\x1eprotos/trimast/v1/access.proto\"\xb8\x03\n\x0c\x41gentMessage\x12\"\n\x05hello\x18\x01 \x01(\x0b\x32\x11.trimast.v1.HelloH\x00\x12*\n\tinventory\x18\x02 \x01(\x0b\x32\x15.trimast.v1.InventoryH\x00\x12,\n\x07reports\x18\x03 \x01(\x0b\x32\x19.trimast.v1.StatusReportsH\x00\x12 \n\x04pong\x18\x04 \x01(\x0b\x32\x10.trimast.v1.PongH\x00\x12\x34\n\rexecutor_said\x18\x05 \x01(\x0b\x32\x1b.trimast.v1.ExecutorMessageH\x00\x12\x33\n\x0e\x65xecutor_ended\x18\x06 \x01(\x0b\x32\x19.trimast.v1.ExecutorEndedH\x00\x12\x39\n\x11volumes_destroyed\x18\x14 \x01(\x0b\x32\x1c.trimast.v1.VolumesDestroyedH\x00\x12+\n\ndisk_space\x18\x15 \x01(\x0b\x32\x15.trimast.v1.DiskSpaceH\x00\x12-\n\x0b\x62roken_gpus\x18\x16 \x01(\x0b\x32\x16.trimast.v1.BrokenGpusH\x00\x42\x06\n\x04what\"\xbc\x04\n\rMasterMessage\x12\r\n\x05\x65poch\x18\x01 \x01(\x04\x12&\n\x07welcome\x18\x02 \x01(\x0b\x32\x13.trimast.v1.WelcomeH\x00\x12#\n\x03run\x18\x03 \x01(\x0b\x32\x14.trimast.v1.RunTasksH\x00\x12%\n\x04kill\x18\x04 \x01(\x0b\x32\x15.trimast.v1.KillTasksH\x00\x12)\n\x05taken\x18\x05 \x01(\x0b\x32\x18.trimast.v1.ReportsTakenH\x00\x12 \n\x04ping\x18\x06 \x01(\x0b\x32\x10.trimast.v1.PingH\x00\x12-\n\x0bturned_away\x18\x07 \x01(\x0b\x32\x16.trimast.v1.TurnedAwayH\x00\x12\'\n\x05pause\x18\x10 \x01(\x0b\x32\x16.trimast.v1.PauseTasksH\x00\x12\x32\n\x0bto_executor\x18\x08 \x01(\x0b\x32\x1b.trimast.v1.ExecutorMessageH\x00\x12\x30\n\x08shutdown\x18\t \x01(\x0b\x32\x1c.trimast.v1.ShutDownExecutorH\x00\x12/\n\x0ckeep_volumes\x18\x14 \x01(\x0b\x32\x17.trimast.v1.KeepVolumesH\x00\x12)\n\x06\x61\x63\x63\x65ss\x18\x15 \x01(\x0b\x32\x17.trimast.v1.AccessRulesH\x00\x12\x39\n\x11\x66ramework_changed\x18\x16 \x01(\x0b\x32\x1c.trimast.v1.FrameworkChangedH\x00\x42\x06\n\x04what\"\xe7\x01\n\x05Hello\x12\x10\n\x08\x61gent_id\x18\x01 \x01(\t\x12!\n\x04info\x18\x02 \x01(\x0b\x32\x13.mesos.v1.AgentInfo\x12\x0f\n\x07\x62oot_id\x18\x03 \x01(\t\x12\x0f\n\x07version\x18\x04 \x01(\t\x12\x12\n\nepoch_seen\x18\x05 \x01(\x04\x12\x18\n\x10inventory_digest\x18\x06 \x01(\x0c\x12\x19\n\x11is_short_of_space\x18\x07 \x01(\x08\x12\x12\n\ncan_bridge\x18\x08 \x01(\x08\x12*\n\x0b\x62roken_gpus\x18\t \x03(\x0b\x32\x15.trimast.v1.BrokenGpu\"1\n\nBrokenGpus\x12#\n\x04gpus\x18\x01 \x03(\x0b\x32\x15.trimast.v1.BrokenGpu\"%\n\tBrokenGpu\x12\x0b\n\x03gpu\x18\x01 \x01(\t\x12\x0b\n\x03why\x18\x02 \x01(\t\"\x1d\n\tDiskSpace\x12\x10\n\x08is_short\x18\x01 \x01(\x08\"\x83\x01\n\x07Welcome\x12\x10\n\x08\x61gent_id\x18\x01 \x01(\t\x12\x11\n\tmaster_id\x18\x02 \x01(\t\x12\x16\n\x0esilence_max_ms\x18\x03 \x01(\r\x12\x16\n\x0esend_inventory\x18\x04 \x01(\x08\x12\x0f\n\x07ping_ms\x18\x05 \x01(\r\x12\x12\n\ndistrusted\x18\x06 \x01(\t\"0\n\tInventory\x12#\n\x05tasks\x18\x01 \x03(\x0b\x32\x14.trimast.v1.HeldTask\"@\n\x08HeldTask\x12\x14\n\x0c\x66ramework_id\x18\x01 \x01(\t\x12\x0f\n\x07task_id\x18\x02 \x01(\t\x12\r\n\x05\x66\x65nce\x18\x03 \x01(\x04\".\n\x08RunTasks\x12\"\n\x05tasks\x18\x01 \x03(\x0b\x32\x13.trimast.v1.RunTask\"\xfe\x01\n\x07RunTask\x12\x14\n\x0c\x66ramework_id\x18\x01 \x01(\t\x12 \n\x04task\x18\x02 \x01(\x0b\x32\x12.mesos.v1.TaskInfo\x12\r\n\x05\x66\x65nce\x18\x03 \x01(\x04\x12\x0c\n\x04user\x18\x04 \x01(\t\x12\x17\n\x0f\x65nds_with_agent\x18\x05 \x01(\x08\x12*\n\tframework\x18\x06 \x01(\x0b\x32\x17.mesos.v1.FrameworkInfo\x12\x0c\n\x04role\x18\x07 \x01(\t\x12\r\n\x05owner\x18\x15 \x01(\t\x12\x12\n\ngroup_size\x18\x14 \x01(\r\x12\x18\n\x0bpredecessor\x18\x16 \x01(\tH\x00\x88\x01\x01\x42\x0e\n\x0c_predecessor\"\x8e\x01\n\x0b\x41\x63\x63\x65ssRules\x12\x0f\n\x07version\x18\x01 \x01(\x04\x12\x17\n\x0f\x61uthorities_pem\x18\x02 \x01(\x0c\x12.\n\nidentities\x18\x03 \x03(\x0b\x32\x1a.trimast.v1.IdentityRecord\x12%\n\x06grants\x18\x04 \x03(\x0b\x32\x15.trimast.v1.UserGrant\"0\n\tKillTasks\x12#\n\x05tasks\x18\x01 \x03(\x0b\x32\x14.trimast.v1.KillTask\"m\n\x08KillTask\x12\x14\n\x0c\x66ramework_id\x18\x01 \x01(\t\x12\x0f\n\x07task_id\x18\x02 \x01(\t\x12\x15\n\x08grace_ms\x18\x03 \x01(\rH\x00\x88\x01\x01\x12\x16\n\x0eunless_started\x18\x04 \x01(\x08\x42\x0b\n\t_grace_ms\"2\n\nPauseTasks\x12$\n\x05tasks\x18\x01 \x03(\x0b\x32\x15.trimast.v1.PauseTask\"B\n\tPauseTask\x12\x14\n\x0c\x66ramework_id\x18\x01 \x01(\t\x12\x0f\n\x07task_id\x18\x02 \x01(\t\x12\x0e\n\x06paused\x18\x03 \x01(\x08\":\n\rStatusReports\x12)\n\x07reports\x18\x01 \x03(\x0b\x32\x18.trimast.v1.StatusReport\"k\n\x0cStatusReport\x12\x14\n\x0c\x66ramework_id\x18\x01 \x01(\t\x12$\n\x06status\x18\x02 \x01(\x0b\x32\x14.mesos.v1.TaskStatus\x12\x10\n\x08sequence\x18\x03 \x01(\r\x12\r\n\x05\x66\x65nce\x18\x04 \x01(\x04\"\x1d\n\x0cReportsTaken\x12\r\n\x05uuids\x18\x01 \x03(\x0c\"J\n\x0f\x45xecutorMessage\x12\x14\n\x0c\x66ramework_id\x18\x01 \x01(\t\x12\x13\n\x0b\x65xecutor_id\x18\x02 \x01(\t\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\"J\n\rExecutorEnded\x12\x14\n\x0c\x66ramework_id\x18\x01 \x01(\t\x12\x13\n\x0b\x65xecutor_id\x18\x02 \x01(\t\x12\x0e\n\x06status\x18\x03 \x01(\x05\"=\n\x10ShutDownExecutor\x12\x14\n\x0c\x66ramework_id\x18\x01 \x01(\t\x12\x13\n\x0b\x65xecutor_id\x18\x02 \x01(\t\"T\n\x10\x46rameworkChanged\x12\x14\n\x0c\x66ramework_id\x18\x01 \x01(\t\x12*\n\tframework\x18\x02 \x01(\x0b\x32\x17.mesos.v1.FrameworkInfo\"A\n\nHeldVolume\x12\x0c\n\x04role\x18\x01 \x01(\t\x12\x16\n\x0epersistence_id\x18\x02 \x01(\t\x12\r\n\x05\x66\x65nce\x18\x03 \x01(\x04\"6\n\x0bKeepVolumes\x12\'\n\x07volumes\x18\x01 \x03(\x0b\x32\x16.trimast.v1.KeptVolume\"G\n\nKeptVolume\x12&\n\x06volume\x18\x01 \x01(\x0b\x32\x16.trimast.v1.HeldVolume\x12\x11\n\tis_doomed\x18\x02 \x01(\x08\";\n\x10VolumesDestroyed\x12\'\n\x07volumes\x18\x01 \x03(\x0b\x32\x16.trimast.v1.HeldVolume\"\x17\n\x04Ping\x12\x0f\n\x07next_ms\x18\x01 \x01(\r\"\x06\n\x04Pong\".\n\nTurnedAway\x12\x0e\n\x06reason\x18\x01 \x01(\t\x12\x10\n\x08\x66or_ever\x18\x02 \x01(\x08\x32O\n\tAgentLink\x12\x42\n\x07\x43onnect\x12\x18.trimast.v1.AgentMessage\x1a\x19.trimast.v1.MasterMessage(\x01\x30\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -56,43 +56,43 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_RUNTASK']._serialized_start=1783
   _globals['_RUNTASK']._serialized_end=2037
   _globals['_ACCESSRULES']._serialized_start=2040
-  _globals['_ACCESSRULES']._serialized_end=2184
-  _globals['_KILLTASKS']._serialized_start=2186
-  _globals['_KILLTASKS']._serialized_end=2234
-  _globals['_KILLTASK']._serialized_start=2236
-  _globals['_KILLTASK']._serialized_end=2345
-  _globals['_PAUSETASKS']._serialized_start=2347
-  _globals['_PAUSETASKS']._serialized_end=2397
-  _globals['_PAUSETASK']._serialized_start=2399
-  _globals['_PAUSETASK']._serialized_end=2465
-  _globals['_STATUSREPORTS']._serialized_start=2467
-  _globals['_STATUSREPORTS']._serialized_end=2525
-  _globals['_STATUSREPORT']._serialized_start=2527
-  _globals['_STATUSREPORT']._serialized_end=2634
-  _globals['_REPORTSTAKEN']._serialized_start=2636
-  _globals['_REPORTSTAKEN']._serialized_end=2665
-  _globals['_EXECUTORMESSAGE']._serialized_start=2667
-  _globals['_EXECUTORMESSAGE']._serialized_end=2741
-  _globals['_EXECUTORENDED']._serialized_start=2743
-  _globals['_EXECUTORENDED']._serialized_end=2817
-  _globals['_SHUTDOWNEXECUTOR']._serialized_start=2819
-  _globals['_SHUTDOWNEXECUTOR']._serialized_end=2880
-  _globals['_FRAMEWORKCHANGED']._serialized_start=2882
-  _globals['_FRAMEWORKCHANGED']._serialized_end=2966
-  _globals['_HELDVOLUME']._serialized_start=2968
-  _globals['_HELDVOLUME']._serialized_end=3033
-  _globals['_KEEPVOLUMES']._serialized_start=3035
-  _globals['_KEEPVOLUMES']._serialized_end=3089
-  _globals['_KEPTVOLUME']._serialized_start=3091
-  _globals['_KEPTVOLUME']._serialized_end=3162
-  _globals['_VOLUMESDESTROYED']._serialized_start=3164
-  _globals['_VOLUMESDESTROYED']._serialized_end=3223
-  _globals['_PING']._serialized_start=3225
-  _globals['_PING']._serialized_end=3248
-  _globals['_PONG']._serialized_start=3250
-  _globals['_PONG']._serialized_end=3256
-  _globals['_TURNEDAWAY']._serialized_start=3258
-  _globals['_TURNEDAWAY']._serialized_end=3304
-  _globals['_AGENTLINK']._serialized_start=3306
-  _globals['_AGENTLINK']._serialized_end=3385
+  _globals['_ACCESSRULES']._serialized_end=2182
+  _globals['_KILLTASKS']._serialized_start=2184
+  _globals['_KILLTASKS']._serialized_end=2232
+  _globals['_KILLTASK']._serialized_start=2234
+  _globals['_KILLTASK']._serialized_end=2343
+  _globals['_PAUSETASKS']._serialized_start=2345
+  _globals['_PAUSETASKS']._serialized_end=2395
+  _globals['_PAUSETASK']._serialized_start=2397
+  _globals['_PAUSETASK']._serialized_end=2463
+  _globals['_STATUSREPORTS']._serialized_start=2465
+  _globals['_STATUSREPORTS']._serialized_end=2523
+  _globals['_STATUSREPORT']._serialized_start=2525
+  _globals['_STATUSREPORT']._serialized_end=2632
+  _globals['_REPORTSTAKEN']._serialized_start=2634
+  _globals['_REPORTSTAKEN']._serialized_end=2663
+  _globals['_EXECUTORMESSAGE']._serialized_start=2665
+  _globals['_EXECUTORMESSAGE']._serialized_end=2739
+  _globals['_EXECUTORENDED']._serialized_start=2741
+  _globals['_EXECUTORENDED']._serialized_end=2815
+  _globals['_SHUTDOWNEXECUTOR']._serialized_start=2817
+  _globals['_SHUTDOWNEXECUTOR']._serialized_end=2878
+  _globals['_FRAMEWORKCHANGED']._serialized_start=2880
+  _globals['_FRAMEWORKCHANGED']._serialized_end=2964
+  _globals['_HELDVOLUME']._serialized_start=2966
+  _globals['_HELDVOLUME']._serialized_end=3031
+  _globals['_KEEPVOLUMES']._serialized_start=3033
+  _globals['_KEEPVOLUMES']._serialized_end=3087
+  _globals['_KEPTVOLUME']._serialized_start=3089
+  _globals['_KEPTVOLUME']._serialized_end=3160
+  _globals['_VOLUMESDESTROYED']._serialized_start=3162
+  _globals['_VOLUMESDESTROYED']._serialized_end=3221
+  _globals['_PING']._serialized_start=3223
+  _globals['_PING']._serialized_end=3246
+  _globals['_PONG']._serialized_start=3248
+  _globals['_PONG']._serialized_end=3254
+  _globals['_TURNEDAWAY']._serialized_start=3256
+  _globals['_TURNEDAWAY']._serialized_end=3302
+  _globals['_AGENTLINK']._serialized_start=3304
+  _globals['_AGENTLINK']._serialized_end=3383
 # @@protoc_insertion_point(module_scope)

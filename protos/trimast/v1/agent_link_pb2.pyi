@@ -461,14 +461,14 @@ class AccessRules(_message.Message):
         """Of masters and clients."""
 
     @_builtins.property
-    def grants(self) -> _containers.RepeatedCompositeFieldContainer[_access_pb2.ClientGrant]: ...
+    def grants(self) -> _containers.RepeatedCompositeFieldContainer[_access_pb2.UserGrant]: ...
     def __init__(
         self,
         *,
         version: _builtins.int = ...,
         authorities_pem: _builtins.bytes = ...,
         identities: _abc.Iterable[_access_pb2.IdentityRecord] | None = ...,
-        grants: _abc.Iterable[_access_pb2.ClientGrant] | None = ...,
+        grants: _abc.Iterable[_access_pb2.UserGrant] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...

@@ -34,10 +34,10 @@ class ClusterStub(object):
         Args:
             channel: A grpc.Channel.
         """
-        self.WhoLeads = channel.unary_unary(
-                '/trimast.v1.Cluster/WhoLeads',
-                request_serializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.WhoLeadsRequest.SerializeToString,
-                response_deserializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.WhoLeadsReply.FromString,
+        self.GetLeader = channel.unary_unary(
+                '/trimast.v1.Cluster/GetLeader',
+                request_serializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.GetLeaderRequest.SerializeToString,
+                response_deserializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.GetLeaderReply.FromString,
                 _registered_method=True)
         self.WatchLeader = channel.unary_unary(
                 '/trimast.v1.Cluster/WatchLeader',
@@ -119,25 +119,25 @@ class ClusterStub(object):
 class ClusterServicer(object):
     """Missing associated documentation comment in .proto file."""
 
-    def WhoLeads(self, request, context):
-        """Answered by every master from its own knowledge, without a quorum.
+    def GetLeader(self, request, context):
+        """Every master responds from its own knowledge, without a quorum.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def WatchLeader(self, request, context):
-        """Answered once a master leads a later epoch than `epoch`. Clients of the leader also call it on
-        another master, because a frozen leader keeps its connections. The leader itself refuses with
-        FAILED_PRECONDITION.
+        """Responds once a master leads an epoch after `epoch`. Clients of the leader also call this on
+        another master, because a frozen leader keeps its connections open. The leader itself refuses
+        with FAILED_PRECONDITION.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListAgents(self, request, context):
-        """Consistent listings, from every master. Rows are sent in portions, all with the same `leading`
-        and `applied_index`; there is at least one portion. A listing is complete if it ends with OK.
+        """Consistent listings, served by every master. Rows are sent in one or more batches, all with the
+        same `leading` and `applied_index`. A listing is complete if the stream ends with OK.
         RESOURCE_EXHAUSTED means too many concurrent listings, or a client that reads too slowly.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
@@ -157,14 +157,14 @@ class ClusterServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ListUsage(self, request, context):
-        """Only the leader knows offers; other masters answer FAILED_PRECONDITION.
-        """
+        """Missing associated documentation comment in .proto file."""
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListOffers(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Only the leader knows offers. Other masters respond with FAILED_PRECONDITION.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -177,14 +177,14 @@ class ClusterServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def TransferLeadership(self, request, context):
-        """Transfers leadership, and answers when the other master leads. Leader only.
+        """Transfers leadership, and responds when the other master leads. Leader only.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListMembers(self, request, context):
-        """Answered by every master from its own knowledge, without a quorum.
+        """Every master responds from its own knowledge, without a quorum.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -199,21 +199,21 @@ class ClusterServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Teardown(self, request, context):
-        """Ends a framework with all its tasks. Leader only.
+        """Removes a framework and kills its tasks. Leader only.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def KillTask(self, request, context):
-        """Ends one task. Leader only.
+        """Kills one task. Leader only.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def PauseTask(self, request, context):
-        """Sent to the agent once, and not stored. The agent reports the result.
+        """Pauses or resumes a task. The order is sent once and not stored; the agent reports the result.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -227,9 +227,9 @@ class ClusterServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Backup(self, request, context):
-        """The whole registry as a file. The leader's contains everything that was acknowledged before the
-        call; other masters answer only with `any_master`. RESOURCE_EXHAUSTED means too many concurrent
-        backups.
+        """Returns the whole registry as a file. The leader's backup includes every write that was
+        acknowledged before the call. Other masters respond only with `any_master`. RESOURCE_EXHAUSTED
+        means too many concurrent backups.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -238,10 +238,10 @@ class ClusterServicer(object):
 
 def add_ClusterServicer_to_server(servicer, server):
     rpc_method_handlers = {
-            'WhoLeads': grpc.unary_unary_rpc_method_handler(
-                    servicer.WhoLeads,
-                    request_deserializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.WhoLeadsRequest.FromString,
-                    response_serializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.WhoLeadsReply.SerializeToString,
+            'GetLeader': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetLeader,
+                    request_deserializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.GetLeaderRequest.FromString,
+                    response_serializer=protos_dot_trimast_dot_v1_dot_cluster__pb2.GetLeaderReply.SerializeToString,
             ),
             'WatchLeader': grpc.unary_unary_rpc_method_handler(
                     servicer.WatchLeader,
@@ -330,7 +330,7 @@ class Cluster(object):
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod
-    def WhoLeads(request,
+    def GetLeader(request,
             target,
             options=(),
             channel_credentials=None,
@@ -343,9 +343,9 @@ class Cluster(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/trimast.v1.Cluster/WhoLeads',
-            protos_dot_trimast_dot_v1_dot_cluster__pb2.WhoLeadsRequest.SerializeToString,
-            protos_dot_trimast_dot_v1_dot_cluster__pb2.WhoLeadsReply.FromString,
+            '/trimast.v1.Cluster/GetLeader',
+            protos_dot_trimast_dot_v1_dot_cluster__pb2.GetLeaderRequest.SerializeToString,
+            protos_dot_trimast_dot_v1_dot_cluster__pb2.GetLeaderReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -36,13 +36,13 @@ class ContentStub(object):
         """
         self.Put = channel.stream_unary(
                 '/trimast.v1.Content/Put',
-                request_serializer=protos_dot_trimast_dot_v1_dot_content__pb2.ContentPiece.SerializeToString,
+                request_serializer=protos_dot_trimast_dot_v1_dot_content__pb2.ContentChunk.SerializeToString,
                 response_deserializer=protos_dot_trimast_dot_v1_dot_content__pb2.PutContentReply.FromString,
                 _registered_method=True)
         self.Get = channel.unary_stream(
                 '/trimast.v1.Content/Get',
                 request_serializer=protos_dot_trimast_dot_v1_dot_content__pb2.GetContentRequest.SerializeToString,
-                response_deserializer=protos_dot_trimast_dot_v1_dot_content__pb2.ContentPiece.FromString,
+                response_deserializer=protos_dot_trimast_dot_v1_dot_content__pb2.ContentChunk.FromString,
                 _registered_method=True)
 
 
@@ -69,13 +69,13 @@ def add_ContentServicer_to_server(servicer, server):
     rpc_method_handlers = {
             'Put': grpc.stream_unary_rpc_method_handler(
                     servicer.Put,
-                    request_deserializer=protos_dot_trimast_dot_v1_dot_content__pb2.ContentPiece.FromString,
+                    request_deserializer=protos_dot_trimast_dot_v1_dot_content__pb2.ContentChunk.FromString,
                     response_serializer=protos_dot_trimast_dot_v1_dot_content__pb2.PutContentReply.SerializeToString,
             ),
             'Get': grpc.unary_stream_rpc_method_handler(
                     servicer.Get,
                     request_deserializer=protos_dot_trimast_dot_v1_dot_content__pb2.GetContentRequest.FromString,
-                    response_serializer=protos_dot_trimast_dot_v1_dot_content__pb2.ContentPiece.SerializeToString,
+                    response_serializer=protos_dot_trimast_dot_v1_dot_content__pb2.ContentChunk.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -103,7 +103,7 @@ class Content(object):
             request_iterator,
             target,
             '/trimast.v1.Content/Put',
-            protos_dot_trimast_dot_v1_dot_content__pb2.ContentPiece.SerializeToString,
+            protos_dot_trimast_dot_v1_dot_content__pb2.ContentChunk.SerializeToString,
             protos_dot_trimast_dot_v1_dot_content__pb2.PutContentReply.FromString,
             options,
             channel_credentials,
@@ -131,7 +131,7 @@ class Content(object):
             target,
             '/trimast.v1.Content/Get',
             protos_dot_trimast_dot_v1_dot_content__pb2.GetContentRequest.SerializeToString,
-            protos_dot_trimast_dot_v1_dot_content__pb2.ContentPiece.FromString,
+            protos_dot_trimast_dot_v1_dot_content__pb2.ContentChunk.FromString,
             options,
             channel_credentials,
             insecure,

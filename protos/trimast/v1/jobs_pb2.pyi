@@ -3,8 +3,8 @@
 isort:skip_file
 Jobs: work that the masters queue, place on agents and restart.
 
-Only the leader serves these calls. Other masters end them with FAILED_PRECONDITION, and name the
-leader in the trailing metadata `trimast-leader`.
+Only the leader serves these calls. Other masters fail them with FAILED_PRECONDITION, and name
+the leader in the trailing metadata `trimast-leader`.
 """
 
 from collections import abc as _abc
@@ -51,10 +51,10 @@ class SubmitJobReply(_message.Message):
     WARNINGS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     has_ended: _builtins.bool
-    """It was submitted before, and is not run again."""
+    """The same job was submitted earlier and has finished. It does not run again."""
     @_builtins.property
     def warnings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Why no agent can ever run it, for people. Empty if one could, and while there are no agents."""
+        """Why the job is unschedulable. Empty if it fits an agent, or if there are no agents."""
 
     def __init__(
         self,
@@ -77,7 +77,7 @@ class ListJobsRequest(_message.Message):
 
     COMPLETED_FIELD_NUMBER: _builtins.int
     completed: _builtins.bool
-    """Include jobs that have ended."""
+    """Include finished jobs."""
     def __init__(
         self,
         *,
@@ -138,28 +138,28 @@ class JobRow(_message.Message):
     """waiting, running, done, failed or cancelled."""
     count: _builtins.int
     running: _builtins.int
-    """Without those on unreachable agents."""
+    """The running instances, excluding those on unreachable agents."""
     waiting: _builtins.int
     done: _builtins.int
     failed: _builtins.int
     priority: _builtins.int
     role: _builtins.str
     why: _builtins.str
-    """Why it is held or was cancelled; "" otherwise."""
+    """Why the job is held or was cancelled; "" otherwise."""
     submitted_at_ms: _builtins.int
-    """Wall clock."""
+    """Wall-clock times, in ms since the Unix epoch."""
     ended_at_ms: _builtins.int
     is_service: _builtins.bool
     version: _builtins.int
-    """Grows with each change of what the instances run."""
+    """Increases with each change of what the instances run."""
     outdated: _builtins.int
     """Number of instances with an earlier version."""
     index: _builtins.int
-    """Log index of the submission. Names are used again, but an index is unique, and lower than the
-    fences of all tasks of the job.
+    """The log index of the submission. Names can be reused, but an index is unique, and lower than
+    the fences of all of the job's tasks.
     """
     owner: _builtins.str
-    """The client that has submitted it; "" if unknown."""
+    """The user who submitted the job; "" if unknown."""
     unreachable: _builtins.int
     """Instances on agents that the masters cannot reach. They may be running."""
     def __init__(
@@ -203,11 +203,9 @@ class ShowJobRequest(_message.Message):
     WAIT_MS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     number: _builtins.int
-    """Only this instance, also if it is not among those with the lowest numbers. If it has never been
-    started, it is waiting and has no `task_id`.
-    """
+    """Return only this instance. If it has never started, it is waiting and has no `task_id`."""
     wait_ms: _builtins.int
-    """Answer as soon as the job has ended, but after this time at the latest."""
+    """Wait up to this long for the job to finish before responding."""
     def __init__(
         self,
         *,
@@ -238,7 +236,7 @@ class ShowJobReply(_message.Message):
     def job(self) -> Global___JobRow: ...
     @_builtins.property
     def instances(self) -> _containers.RepeatedCompositeFieldContainer[Global___InstanceRow]:
-        """Open instances with the lowest numbers, at most 100."""
+        """The unfinished instances with the lowest numbers, at most 100."""
 
     @_builtins.property
     def failures(self) -> _containers.RepeatedCompositeFieldContainer[Global___InstanceRow]:
@@ -290,7 +288,7 @@ class InstanceRow(_message.Message):
     message: _builtins.str
     exit_code: _builtins.int
     agent_http: _builtins.str
-    """Of the agent, host:port; "" if it has no HTTP server."""
+    """The agent's host:port; "" if it has no HTTP server."""
     gpus: _builtins.str
     """The numbers of its GPUs, like 0,2."""
     @_builtins.property
@@ -447,9 +445,9 @@ class DrainAgentRequest(_message.Message):
     DEADLINE_MS_FIELD_NUMBER: _builtins.int
     agent_id: _builtins.str
     activate: _builtins.bool
-    """True: accept tasks again."""
+    """Stop draining, and accept tasks again."""
     deadline_ms: _builtins.int
-    """Time until remaining tasks are killed; absent: they may run to their end."""
+    """The time until remaining tasks are killed. If absent, they may run to completion."""
     def __init__(
         self,
         *,
@@ -525,8 +523,8 @@ class TrustAgentRequest(_message.Message):
     ATTRIBUTES_FIELD_NUMBER: _builtins.int
     agent_id: _builtins.str
     resources: _builtins.str
-    """As in the settings of agents, like "cpus:8;mem:16000". If one is empty, that stays as it is; without both,
-    the agent is trusted with all that it claims now.
+    """The syntax is that of agent settings, such as "cpus:8;mem:16000". An empty field stays
+    unchanged. If both are empty, the agent is trusted with everything that it claims now.
     """
     attributes: _builtins.str
     def __init__(
@@ -551,7 +549,7 @@ class TrustAgentReply(_message.Message):
     RESOURCES_FIELD_NUMBER: _builtins.int
     ATTRIBUTES_FIELD_NUMBER: _builtins.int
     resources: _builtins.str
-    """What it is trusted with now."""
+    """The resources and attributes that the agent is now trusted with."""
     attributes: _builtins.str
     def __init__(
         self,
@@ -589,7 +587,7 @@ class ListRolesReply(_message.Message):
     ROLES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def roles(self) -> _containers.RepeatedCompositeFieldContainer[Global___RoleRow]:
-        """All that are set up or in use, each before those below it."""
+        """All roles that are configured or in use, each before its children."""
 
     def __init__(
         self,
@@ -606,7 +604,7 @@ Global___ListRolesReply: _TypeAlias = ListRolesReply  # noqa: Y015
 
 @_typing.final
 class RoleRow(_message.Message):
-    """Amounts are like "cpus:8;mem:16000". They include those of the roles below this one, as does the number of jobs."""
+    """Amounts look like "cpus:8;mem:16000". Amounts and the number of jobs include child roles."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -626,14 +624,14 @@ class RoleRow(_message.Message):
     """"none" if nothing is set."""
     guarantee: _builtins.str
     used: _builtins.str
-    """What tasks use, what is offered, and what is reserved, used or not."""
+    """The resources that tasks use, that are offered, and that are reserved (used or not)."""
     offered: _builtins.str
     reserved: _builtins.str
     frameworks: _builtins.int
-    """Number of those that have subscribed with this role."""
+    """The number of frameworks that have subscribed with this role."""
     waiting_jobs: _builtins.int
     set_by: _builtins.str
-    """The client that has changed its settings last; "" if unknown."""
+    """The user who last changed the role's settings; "" if unknown."""
     def __init__(
         self,
         *,
@@ -673,7 +671,7 @@ class SetRoleRequest(_message.Message):
     """Like "cpus:8;mem:16GB", or "none"."""
     guarantee: _builtins.str
     force: _builtins.bool
-    """Also if the role uses more than the limit now."""
+    """Apply the limit even if the role currently exceeds it."""
     def __init__(
         self,
         *,

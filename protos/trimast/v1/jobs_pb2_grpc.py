@@ -95,7 +95,7 @@ class JobsServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def Submit(self, request, context):
-        """Idempotent: submitting the same description again is no error, and changes nothing.
+        """Submits a job. This is idempotent: the same description again changes nothing.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -114,7 +114,7 @@ class JobsServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Explain(self, request, context):
-        """Why instances are waiting.
+        """Explains why instances are waiting.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -127,28 +127,28 @@ class JobsServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Move(self, request, context):
-        """Move running instances to other agents.
+        """Moves running instances to other agents.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Drain(self, request, context):
-        """Move all work away from an agent, or let it accept tasks again.
+        """Moves all work away from an agent, or lets it accept tasks again.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RemoveAgent(self, request, context):
-        """Forget an unreachable agent that will never return. Its tasks are reported as gone.
+        """Removes an unreachable agent permanently. Its tasks are reported as gone.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def TrustAgent(self, request, context):
-        """Say what an agent with a certificate is believed about itself.
+        """Sets the resources and attributes that an agent with a certificate may claim.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -161,7 +161,7 @@ class JobsServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def SetRole(self, request, context):
-        """Change the share of a role.
+        """Changes the weight or quota of a role.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

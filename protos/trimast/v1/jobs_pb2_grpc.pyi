@@ -3,8 +3,8 @@
 isort:skip_file
 Jobs: work that the masters queue, place on agents and restart.
 
-Only the leader serves these calls. Other masters end them with FAILED_PRECONDITION, and name the
-leader in the trailing metadata `trimast-leader`.
+Only the leader serves these calls. Other masters fail them with FAILED_PRECONDITION, and name
+the leader in the trailing metadata `trimast-leader`.
 """
 
 from collections import abc as _abc
@@ -19,23 +19,23 @@ GRPC_VERSION: str
 class JobsStub:
     def __init__(self, channel: _aio.Channel) -> None: ...
     Submit: _aio.UnaryUnaryMultiCallable[_jobs_pb2.SubmitJobRequest, _jobs_pb2.SubmitJobReply]
-    """Idempotent: submitting the same description again is no error, and changes nothing."""
+    """Submits a job. This is idempotent: the same description again changes nothing."""
     List: _aio.UnaryUnaryMultiCallable[_jobs_pb2.ListJobsRequest, _jobs_pb2.ListJobsReply]
     Show: _aio.UnaryUnaryMultiCallable[_jobs_pb2.ShowJobRequest, _jobs_pb2.ShowJobReply]
     Explain: _aio.UnaryUnaryMultiCallable[_jobs_pb2.ExplainJobRequest, _jobs_pb2.ExplainJobReply]
-    """Why instances are waiting."""
+    """Explains why instances are waiting."""
     Order: _aio.UnaryUnaryMultiCallable[_jobs_pb2.OrderJobRequest, _jobs_pb2.OrderJobReply]
     Move: _aio.UnaryUnaryMultiCallable[_jobs_pb2.MoveInstancesRequest, _jobs_pb2.MoveInstancesReply]
-    """Move running instances to other agents."""
+    """Moves running instances to other agents."""
     Drain: _aio.UnaryUnaryMultiCallable[_jobs_pb2.DrainAgentRequest, _jobs_pb2.DrainAgentReply]
-    """Move all work away from an agent, or let it accept tasks again."""
+    """Moves all work away from an agent, or lets it accept tasks again."""
     RemoveAgent: _aio.UnaryUnaryMultiCallable[_jobs_pb2.RemoveAgentRequest, _jobs_pb2.RemoveAgentReply]
-    """Forget an unreachable agent that will never return. Its tasks are reported as gone."""
+    """Removes an unreachable agent permanently. Its tasks are reported as gone."""
     TrustAgent: _aio.UnaryUnaryMultiCallable[_jobs_pb2.TrustAgentRequest, _jobs_pb2.TrustAgentReply]
-    """Say what an agent with a certificate is believed about itself."""
+    """Sets the resources and attributes that an agent with a certificate may claim."""
     ListRoles: _aio.UnaryUnaryMultiCallable[_jobs_pb2.ListRolesRequest, _jobs_pb2.ListRolesReply]
     SetRole: _aio.UnaryUnaryMultiCallable[_jobs_pb2.SetRoleRequest, _jobs_pb2.SetRoleReply]
-    """Change the share of a role."""
+    """Changes the weight or quota of a role."""
 
 class JobsServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -44,7 +44,7 @@ class JobsServicer(metaclass=_abc_1.ABCMeta):
         request: _jobs_pb2.SubmitJobRequest,
         context: _aio.ServicerContext[_jobs_pb2.SubmitJobRequest, _abc.Awaitable[_jobs_pb2.SubmitJobReply]],
     ) -> _abc.Awaitable[_jobs_pb2.SubmitJobReply]:
-        """Idempotent: submitting the same description again is no error, and changes nothing."""
+        """Submits a job. This is idempotent: the same description again changes nothing."""
 
     @_abc_1.abstractmethod
     def List(
@@ -66,7 +66,7 @@ class JobsServicer(metaclass=_abc_1.ABCMeta):
         request: _jobs_pb2.ExplainJobRequest,
         context: _aio.ServicerContext[_jobs_pb2.ExplainJobRequest, _abc.Awaitable[_jobs_pb2.ExplainJobReply]],
     ) -> _abc.Awaitable[_jobs_pb2.ExplainJobReply]:
-        """Why instances are waiting."""
+        """Explains why instances are waiting."""
 
     @_abc_1.abstractmethod
     def Order(
@@ -81,7 +81,7 @@ class JobsServicer(metaclass=_abc_1.ABCMeta):
         request: _jobs_pb2.MoveInstancesRequest,
         context: _aio.ServicerContext[_jobs_pb2.MoveInstancesRequest, _abc.Awaitable[_jobs_pb2.MoveInstancesReply]],
     ) -> _abc.Awaitable[_jobs_pb2.MoveInstancesReply]:
-        """Move running instances to other agents."""
+        """Moves running instances to other agents."""
 
     @_abc_1.abstractmethod
     def Drain(
@@ -89,7 +89,7 @@ class JobsServicer(metaclass=_abc_1.ABCMeta):
         request: _jobs_pb2.DrainAgentRequest,
         context: _aio.ServicerContext[_jobs_pb2.DrainAgentRequest, _abc.Awaitable[_jobs_pb2.DrainAgentReply]],
     ) -> _abc.Awaitable[_jobs_pb2.DrainAgentReply]:
-        """Move all work away from an agent, or let it accept tasks again."""
+        """Moves all work away from an agent, or lets it accept tasks again."""
 
     @_abc_1.abstractmethod
     def RemoveAgent(
@@ -97,7 +97,7 @@ class JobsServicer(metaclass=_abc_1.ABCMeta):
         request: _jobs_pb2.RemoveAgentRequest,
         context: _aio.ServicerContext[_jobs_pb2.RemoveAgentRequest, _abc.Awaitable[_jobs_pb2.RemoveAgentReply]],
     ) -> _abc.Awaitable[_jobs_pb2.RemoveAgentReply]:
-        """Forget an unreachable agent that will never return. Its tasks are reported as gone."""
+        """Removes an unreachable agent permanently. Its tasks are reported as gone."""
 
     @_abc_1.abstractmethod
     def TrustAgent(
@@ -105,7 +105,7 @@ class JobsServicer(metaclass=_abc_1.ABCMeta):
         request: _jobs_pb2.TrustAgentRequest,
         context: _aio.ServicerContext[_jobs_pb2.TrustAgentRequest, _abc.Awaitable[_jobs_pb2.TrustAgentReply]],
     ) -> _abc.Awaitable[_jobs_pb2.TrustAgentReply]:
-        """Say what an agent with a certificate is believed about itself."""
+        """Sets the resources and attributes that an agent with a certificate may claim."""
 
     @_abc_1.abstractmethod
     def ListRoles(
@@ -120,6 +120,6 @@ class JobsServicer(metaclass=_abc_1.ABCMeta):
         request: _jobs_pb2.SetRoleRequest,
         context: _aio.ServicerContext[_jobs_pb2.SetRoleRequest, _abc.Awaitable[_jobs_pb2.SetRoleReply]],
     ) -> _abc.Awaitable[_jobs_pb2.SetRoleReply]:
-        """Change the share of a role."""
+        """Changes the weight or quota of a role."""
 
 def add_JobsServicer_to_server(servicer: JobsServicer, server: _aio.Server) -> None: ...

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from protos.mesos.v1.scheduler import scheduler_pb2 as protos_dot_mesos_dot_v1_dot_scheduler_dot_scheduler__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n&protos/trimast/v1/scheduler_link.proto\x12\ntrimast.v1\x1a)protos/mesos/v1/scheduler/scheduler.proto\"X\n\x05\x43\x61lls\x12\'\n\x05\x63\x61lls\x18\x01 \x03(\x0b\x32\x18.mesos.v1.scheduler.Call\x12&\n\x06\x63hecks\x18\x02 \x03(\x0b\x32\x16.trimast.v1.StateCheck\"=\n\nStateCheck\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\r\n\x05state\x18\x02 \x01(\r\x12\x10\n\x08task_ids\x18\x03 \x03(\t\"M\n\x06\x45vents\x12)\n\x06\x65vents\x18\x01 \x03(\x0b\x32\x19.mesos.v1.scheduler.Event\x12\x18\n\x10\x63onfirmed_checks\x18\x02 \x03(\x04\x32\x8c\x01\n\rSchedulerLink\x12\x44\n\tSubscribe\x12\x18.mesos.v1.scheduler.Call\x1a\x19.mesos.v1.scheduler.Event(\x01\x30\x01\x12\x35\n\x08\x43onverse\x12\x11.trimast.v1.Calls\x1a\x12.trimast.v1.Events(\x01\x30\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n&protos/trimast/v1/scheduler_link.proto\x12\ntrimast.v1\x1a)protos/mesos/v1/scheduler/scheduler.proto\"X\n\x05\x43\x61lls\x12\'\n\x05\x63\x61lls\x18\x01 \x03(\x0b\x32\x18.mesos.v1.scheduler.Call\x12&\n\x06\x63hecks\x18\x02 \x03(\x0b\x32\x16.trimast.v1.StateCheck\"=\n\nStateCheck\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\r\n\x05state\x18\x02 \x01(\r\x12\x10\n\x08task_ids\x18\x03 \x03(\t\"M\n\x06\x45vents\x12)\n\x06\x65vents\x18\x01 \x03(\x0b\x32\x19.mesos.v1.scheduler.Event\x12\x18\n\x10\x63onfirmed_checks\x18\x02 \x03(\x04\x32\x94\x01\n\rSchedulerLink\x12\x44\n\tSubscribe\x12\x18.mesos.v1.scheduler.Call\x1a\x19.mesos.v1.scheduler.Event(\x01\x30\x01\x12=\n\x10SubscribeBatched\x12\x11.trimast.v1.Calls\x1a\x12.trimast.v1.Events(\x01\x30\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -39,5 +39,5 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_EVENTS']._serialized_start=250
   _globals['_EVENTS']._serialized_end=327
   _globals['_SCHEDULERLINK']._serialized_start=330
-  _globals['_SCHEDULERLINK']._serialized_end=470
+  _globals['_SCHEDULERLINK']._serialized_end=478
 # @@protoc_insertion_point(module_scope)

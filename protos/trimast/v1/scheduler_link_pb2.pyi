@@ -21,7 +21,7 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class Calls(_message.Message):
-    """In order."""
+    """A batch, in order."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -31,7 +31,7 @@ class Calls(_message.Message):
     def calls(self) -> _containers.RepeatedCompositeFieldContainer[_scheduler_pb2.Call]: ...
     @_builtins.property
     def checks(self) -> _containers.RepeatedCompositeFieldContainer[Global___StateCheck]:
-        """After the calls."""
+        """The checks are handled after the calls."""
 
     def __init__(
         self,
@@ -49,9 +49,9 @@ Global___Calls: _TypeAlias = Calls  # noqa: Y015
 
 @_typing.final
 class StateCheck(_message.Message):
-    """The framework's state of these tasks. After a failover nearly all are right. So the leader sends
-    an UPDATE only for those that differ, and then confirms the check. Answering RECONCILE calls
-    takes a hundred times as long.
+    """The state in which the framework believes these tasks to be. After a failover, nearly all are
+    right, so the leader sends an UPDATE only for tasks that differ, and then confirms the check.
+    RECONCILE calls take a hundred times as long.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -81,7 +81,7 @@ Global___StateCheck: _TypeAlias = StateCheck  # noqa: Y015
 
 @_typing.final
 class Events(_message.Message):
-    """In order."""
+    """A batch, in order."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -91,7 +91,7 @@ class Events(_message.Message):
     def events(self) -> _containers.RepeatedCompositeFieldContainer[_scheduler_pb2.Event]: ...
     @_builtins.property
     def confirmed_checks(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """Numbers of finished checks: all updates for them were sent before, or are in this message."""
+        """The numbers of completed checks. Their updates were sent earlier, or are in this message."""
 
     def __init__(
         self,

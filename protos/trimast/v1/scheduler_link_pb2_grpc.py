@@ -40,8 +40,8 @@ class SchedulerLinkStub(object):
                 request_serializer=protos_dot_mesos_dot_v1_dot_scheduler_dot_scheduler__pb2.Call.SerializeToString,
                 response_deserializer=protos_dot_mesos_dot_v1_dot_scheduler_dot_scheduler__pb2.Event.FromString,
                 _registered_method=True)
-        self.Converse = channel.stream_stream(
-                '/trimast.v1.SchedulerLink/Converse',
+        self.SubscribeBatched = channel.stream_stream(
+                '/trimast.v1.SchedulerLink/SubscribeBatched',
                 request_serializer=protos_dot_trimast_dot_v1_dot_scheduler__link__pb2.Calls.SerializeToString,
                 response_deserializer=protos_dot_trimast_dot_v1_dot_scheduler__link__pb2.Events.FromString,
                 _registered_method=True)
@@ -59,9 +59,9 @@ class SchedulerLinkServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def Converse(self, request_iterator, context):
-        """The same with batches: each message contains everything that was queued while the last one was
-        sent. This is much faster, because gRPC needs more time for a message than a master does.
+    def SubscribeBatched(self, request_iterator, context):
+        """Like Subscribe, but each message carries everything that was queued while the last one was
+        sent. This is much faster, because gRPC needs more time per message than a master does.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -75,8 +75,8 @@ def add_SchedulerLinkServicer_to_server(servicer, server):
                     request_deserializer=protos_dot_mesos_dot_v1_dot_scheduler_dot_scheduler__pb2.Call.FromString,
                     response_serializer=protos_dot_mesos_dot_v1_dot_scheduler_dot_scheduler__pb2.Event.SerializeToString,
             ),
-            'Converse': grpc.stream_stream_rpc_method_handler(
-                    servicer.Converse,
+            'SubscribeBatched': grpc.stream_stream_rpc_method_handler(
+                    servicer.SubscribeBatched,
                     request_deserializer=protos_dot_trimast_dot_v1_dot_scheduler__link__pb2.Calls.FromString,
                     response_serializer=protos_dot_trimast_dot_v1_dot_scheduler__link__pb2.Events.SerializeToString,
             ),
@@ -119,7 +119,7 @@ class SchedulerLink(object):
             _registered_method=True)
 
     @staticmethod
-    def Converse(request_iterator,
+    def SubscribeBatched(request_iterator,
             target,
             options=(),
             channel_credentials=None,
@@ -132,7 +132,7 @@ class SchedulerLink(object):
         return grpc.experimental.stream_stream(
             request_iterator,
             target,
-            '/trimast.v1.SchedulerLink/Converse',
+            '/trimast.v1.SchedulerLink/SubscribeBatched',
             protos_dot_trimast_dot_v1_dot_scheduler__link__pb2.Calls.SerializeToString,
             protos_dot_trimast_dot_v1_dot_scheduler__link__pb2.Events.FromString,
             options,

@@ -20,9 +20,9 @@ class SchedulerLinkStub:
     it. Other masters end it with FAILED_PRECONDITION. If they know the leader, the trailing
     metadata "trimast-leader" has its gRPC address.
     """
-    Converse: _aio.StreamStreamMultiCallable[_scheduler_link_pb2.Calls, _scheduler_link_pb2.Events]
-    """The same with batches: each message contains everything that was queued while the last one was
-    sent. This is much faster, because gRPC needs more time for a message than a master does.
+    SubscribeBatched: _aio.StreamStreamMultiCallable[_scheduler_link_pb2.Calls, _scheduler_link_pb2.Events]
+    """Like Subscribe, but each message carries everything that was queued while the last one was
+    sent. This is much faster, because gRPC needs more time per message than a master does.
     """
 
 class SchedulerLinkServicer(metaclass=_abc_1.ABCMeta):
@@ -38,13 +38,13 @@ class SchedulerLinkServicer(metaclass=_abc_1.ABCMeta):
         """
 
     @_abc_1.abstractmethod
-    def Converse(
+    def SubscribeBatched(
         self,
         request_iterator: _abc.AsyncIterator[_scheduler_link_pb2.Calls],
         context: _aio.ServicerContext[_abc.AsyncIterator[_scheduler_link_pb2.Calls], _abc.AsyncIterator[_scheduler_link_pb2.Events]],
     ) -> _abc.AsyncIterator[_scheduler_link_pb2.Events]:
-        """The same with batches: each message contains everything that was queued while the last one was
-        sent. This is much faster, because gRPC needs more time for a message than a master does.
+        """Like Subscribe, but each message carries everything that was queued while the last one was
+        sent. This is much faster, because gRPC needs more time per message than a master does.
         """
 
 def add_SchedulerLinkServicer_to_server(servicer: SchedulerLinkServicer, server: _aio.Server) -> None: ...

@@ -89,7 +89,7 @@ class Masters:
     async def _follows(self, master: Master) -> bool:
         stub = cluster_pb2_grpc.ClusterStub(self._finder.channel(master.grpc))
         try:
-            told = await stub.WhoLeads(cluster_pb2.WhoLeadsRequest(), timeout=1)
+            told = await stub.GetLeader(cluster_pb2.GetLeaderRequest(), timeout=1)
         except grpc.aio.AioRpcError:
             return False
         return bool(told.leader_id)

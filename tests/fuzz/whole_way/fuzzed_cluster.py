@@ -127,15 +127,15 @@ class FuzzedCluster:
         return None
 
 
-async def _who_leads(cluster: ClusterFile) -> cluster_pb2.WhoLeadsReply:
+async def _who_leads(cluster: ClusterFile) -> cluster_pb2.GetLeaderReply:
     """Raises TimeoutError."""
     async with asyncio.timeout(LEADER_WITHIN_S):
         while True:
             for address in cluster.master_addresses:
                 async with grpc.aio.insecure_channel(address) as channel:
-                    call = cluster_pb2_grpc.ClusterStub(channel).WhoLeads
+                    call = cluster_pb2_grpc.ClusterStub(channel).GetLeader
                     try:
-                        reply = await call(cluster_pb2.WhoLeadsRequest(), timeout=2)
+                        reply = await call(cluster_pb2.GetLeaderRequest(), timeout=2)
                     except grpc.aio.AioRpcError:
                         continue
                     if reply.leading:

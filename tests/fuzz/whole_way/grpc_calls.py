@@ -104,7 +104,7 @@ _SPECIAL: Final[Mapping[str, Callable[[Random, KnownIds], _Changed]]] = {
     f"{_PACKAGE}Jobs/Submit": _submit,
     f"{_PACKAGE}AgentLink/Connect": _connect,
     f"{_PACKAGE}SchedulerLink/Subscribe": _subscribe,
-    f"{_PACKAGE}SchedulerLink/Converse": _converse,
+    f"{_PACKAGE}SchedulerLink/SubscribeBatched": _converse,
     f"{_PACKAGE}Access/Change": _change_access,
     f"{_PACKAGE}Cluster/TransferLeadership": _transfer,
 }
@@ -121,7 +121,7 @@ _ACCESS_COMMANDS: Final = (
     _Command(delete_token=b"d" * 32),
     _Command(revoke=access_pb2.RevokeIdentity(kind="user", name="anna")),
     _Command(
-        grant=access_pb2.ClientGrant(
+        grant=access_pb2.UserGrant(
             client="anna",
             grant=access_pb2.Grant(level="developer", roles=["r"], users=["root"]),
         )
@@ -129,7 +129,7 @@ _ACCESS_COMMANDS: Final = (
 )
 
 _MESSAGES: Final[Mapping[str, Callable[[KnownIds], Any]]] = {
-    "Cluster/WhoLeads": lambda _: cluster_pb2.WhoLeadsRequest(),
+    "Cluster/GetLeader": lambda _: cluster_pb2.GetLeaderRequest(),
     "Cluster/WatchLeader": lambda _: cluster_pb2.WatchLeaderRequest(),
     "Cluster/ListAgents": lambda _: cluster_pb2.ListAgentsRequest(),
     "Cluster/ListFrameworks": lambda _: cluster_pb2.ListFrameworksRequest(completed=True),
@@ -152,7 +152,7 @@ _MESSAGES: Final[Mapping[str, Callable[[KnownIds], Any]]] = {
     ),
     "Cluster/Backup": lambda _: cluster_pb2.BackupRequest(any_master=True),
     "Cluster/ListUsage": lambda _: cluster_pb2.ListUsageRequest(),
-    "Content/Put": lambda _: content_pb2.ContentPiece(data=b"x"),
+    "Content/Put": lambda _: content_pb2.ContentChunk(data=b"x"),
     "Content/Get": lambda _: content_pb2.GetContentRequest(sha256="0" * 64),
     "Jobs/List": lambda _: jobs_pb2.ListJobsRequest(completed=True),
     "Jobs/Show": lambda known: jobs_pb2.ShowJobRequest(name=known.job),

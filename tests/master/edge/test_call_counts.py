@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry
 
 from master.edge.call_counts import CallCounts
 
-METHOD = "/trimast.v1.Cluster/WhoLeads"
+METHOD = "/trimast.v1.Cluster/GetLeader"
 
 
 @pytest.mark.parametrize(
@@ -32,10 +32,10 @@ def test_calls_are_counted_by_status(
     with suppress(BaseException), counts.counting(METHOD, context, is_timed=True):
         if raised is not None:
             raise raised
-    labels = {"method": "Cluster/WhoLeads", "code": code}
+    labels = {"method": "Cluster/GetLeader", "code": code}
     assert registry.get_sample_value("trimast_master_grpc_calls_total", labels) == 1
     timed = "trimast_master_grpc_call_seconds_count"
-    assert registry.get_sample_value(timed, {"method": "Cluster/WhoLeads"}) == 1
+    assert registry.get_sample_value(timed, {"method": "Cluster/GetLeader"}) == 1
 
 
 def test_streams_are_not_timed() -> None:
@@ -44,4 +44,4 @@ def test_streams_are_not_timed() -> None:
     with CallCounts(registry).counting(METHOD, context, is_timed=False):
         pass
     timed = "trimast_master_grpc_call_seconds_count"
-    assert registry.get_sample_value(timed, {"method": "Cluster/WhoLeads"}) is None
+    assert registry.get_sample_value(timed, {"method": "Cluster/GetLeader"}) is None

@@ -63,7 +63,7 @@ class _WaitingForHello(agent_link_pb2_grpc.AgentLinkServicer):
 
 
 class _Frameworks(scheduler_link_pb2_grpc.SchedulerLinkServicer):
-    async def Converse(  # noqa: N802 - gRPC's name
+    async def SubscribeBatched(  # noqa: N802 - gRPC's name
         self, request_iterator: AsyncIterator[scheduler_link_pb2.Calls], context: _Context
     ) -> AsyncIterator[scheduler_link_pb2.Events]:
         heartbeat = scheduler_pb2.Event(type=scheduler_pb2.Event.HEARTBEAT)
@@ -78,10 +78,10 @@ class _Frameworks(scheduler_link_pb2_grpc.SchedulerLinkServicer):
 
 
 class _Operators(cluster_pb2_grpc.ClusterServicer):
-    async def WhoLeads(  # noqa: N802 - gRPC's name
-        self, request: cluster_pb2.WhoLeadsRequest, context: _Context
-    ) -> cluster_pb2.WhoLeadsReply:
-        return cluster_pb2.WhoLeadsReply(master_id="m1")
+    async def GetLeader(  # noqa: N802 - gRPC's name
+        self, request: cluster_pb2.GetLeaderRequest, context: _Context
+    ) -> cluster_pb2.GetLeaderReply:
+        return cluster_pb2.GetLeaderReply(master_id="m1")
 
     async def WatchLeader(  # noqa: N802 - gRPC's name
         self, request: cluster_pb2.WatchLeaderRequest, context: _Context
@@ -136,10 +136,10 @@ def test_many_agents_do_not_lock_out_frameworks_or_operators() -> None:
                 "m1 serves at most 2 agents at a time, and the limit is reached; "
                 "raise agents_max on every master, or try again later"
             )
-            assert (await _first(client.frameworks.Converse())).events
+            assert (await _first(client.frameworks.SubscribeBatched())).events
             listed = [r async for r in client.operators.ListAgents(cluster_pb2.ListAgentsRequest())]
             assert listed == [cluster_pb2.ListAgentsReply(leading=True)]
-            who = await client.operators.WhoLeads(cluster_pb2.WhoLeadsRequest())
+            who = await client.operators.GetLeader(cluster_pb2.GetLeaderRequest())
             assert who.master_id == "m1"
 
     asyncio.run(main())
@@ -151,11 +151,11 @@ def test_ended_calls_are_counted_by_method_and_status() -> None:
         async with _limited(registry, agents_max=0) as client:
             with pytest.raises(grpc.aio.AioRpcError):
                 await _greet(client)
-            await client.operators.WhoLeads(cluster_pb2.WhoLeadsRequest())
+            await client.operators.GetLeader(cluster_pb2.GetLeaderRequest())
             assert _ended(registry, "AgentLink/Connect", "RESOURCE_EXHAUSTED") == 1
-            assert _ended(registry, "Cluster/WhoLeads", "OK") == 1
+            assert _ended(registry, "Cluster/GetLeader", "OK") == 1
             timed = "trimast_master_grpc_call_seconds_count"
-            assert registry.get_sample_value(timed, {"method": "Cluster/WhoLeads"}) == 1
+            assert registry.get_sample_value(timed, {"method": "Cluster/GetLeader"}) == 1
             assert registry.get_sample_value(timed, {"method": "AgentLink/Connect"}) is None
 
     asyncio.run(main())
@@ -192,7 +192,7 @@ def test_clients_waiting_for_the_next_leader_do_not_block_lookups() -> None:
             ended = asyncio.as_completed([call.code() for call in watching])
             for code in itertools.islice(ended, 8):
                 assert await code is grpc.StatusCode.RESOURCE_EXHAUSTED
-            who = await client.operators.WhoLeads(cluster_pb2.WhoLeadsRequest())
+            who = await client.operators.GetLeader(cluster_pb2.GetLeaderRequest())
             assert who.master_id == "m1"
 
     asyncio.run(main())
@@ -243,7 +243,7 @@ def test_refused_users_receive_the_reason_from_every_kind_of_call() -> None:
             with pytest.raises(grpc.aio.AioRpcError) as from_stream:
                 await _greet(client)
             with pytest.raises(grpc.aio.AioRpcError) as from_call:
-                await client.operators.WhoLeads(cluster_pb2.WhoLeadsRequest())
+                await client.operators.GetLeader(cluster_pb2.GetLeaderRequest())
             with pytest.raises(grpc.aio.AioRpcError) as from_listing:
                 await _first(client.operators.ListAgents(cluster_pb2.ListAgentsRequest()))
             for refused in (from_stream, from_call, from_listing):
@@ -265,7 +265,7 @@ def test_refused_calls_are_noted_with_what_they_ask_for(tmp_path: Path) -> None:
             with pytest.raises(grpc.aio.AioRpcError, match="does not allow control"):
                 await client.operators.KillTask(kill)
             with pytest.raises(grpc.aio.AioRpcError, match="does not allow run"):
-                await _first(client.frameworks.Converse())
+                await _first(client.frameworks.SubscribeBatched())
 
     asyncio.run(main())
     entries = [json.loads(line) for line in log.file.lines()]
@@ -285,14 +285,14 @@ def test_one_client_cannot_use_up_the_calls_of_all() -> None:
         async with _limited(
             CollectorRegistry(), frameworks_max=10, identify=identify, clients=ClientCalls(2)
         ) as client:
-            held = [client.frameworks.Converse() for _ in range(2)]
+            held = [client.frameworks.SubscribeBatched() for _ in range(2)]
             for each in held:
                 await each.read()
             with pytest.raises(grpc.aio.AioRpcError) as refused:
-                await _first(client.frameworks.Converse())
+                await _first(client.frameworks.SubscribeBatched())
             assert refused.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
             assert refused.value.details() == "ann has 2 open calls, and 2 are allowed"
-            assert (await _first(client.frameworks.Converse())).events
+            assert (await _first(client.frameworks.SubscribeBatched())).events
 
     asyncio.run(main())
 
@@ -302,7 +302,7 @@ def test_one_client_cannot_use_up_the_calls_of_all() -> None:
     [
         ("/trimast.v1.AgentLink/Connect", Caller.AGENT),
         ("/trimast.v1.SchedulerLink/Subscribe", Caller.FRAMEWORK),
-        ("/trimast.v1.Cluster/WhoLeads", Caller.LOOKUP),
+        ("/trimast.v1.Cluster/GetLeader", Caller.LOOKUP),
         ("/trimast.v1.Cluster/WatchLeader", Caller.WATCHER),
         ("/trimast.v1.Cluster/ListTasks", Caller.OPERATOR),
     ],

@@ -8,7 +8,7 @@ import grpc.aio
 import pytest
 
 from master.edge import cut_off_agents
-from master.edge.cut_off_agents import AGENTS_MAX, REMEMBERED_S, CutOffAgents, cut_off_agent
+from master.edge.cut_off_agents import AGENTS_MAX, REMEMBERED_S, CutOffAgents, partitioned_agent
 from trimast.edge.access.principal import ANYBODY, Principal
 from trimast.model.access import FULL_ACCESS
 from trimast.model.identity import IdentityKind
@@ -49,9 +49,9 @@ def test_remembered_agents_are_limited() -> None:
 def test_agents_with_certificates_report_only_about_themselves() -> None:
     agent = Principal(IdentityKind.AGENT, "a1", None)
     client = Principal(IdentityKind.USER, "alice", FULL_ACCESS)
-    found = [cut_off_agent(principal, "a2") for principal in (agent, client, ANYBODY)]
+    found = [partitioned_agent(principal, "a2") for principal in (agent, client, ANYBODY)]
     assert found == ["a1", "", "a2"]
-    assert cut_off_agent(agent, "") == ""
+    assert partitioned_agent(agent, "") == ""
 
 
 def test_other_masters_are_asked_with_the_certificate_of_this_one(

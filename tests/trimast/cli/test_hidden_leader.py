@@ -51,7 +51,7 @@ def test_followers_that_are_late_at_first_still_forward(monkeypatch: pytest.Monk
             async with asking_leader.connect_to_leader_or_follower(
                 Masters((two.address,), 10)
             ) as stub:
-                assert (await stub.WhoLeads(cluster_pb2.WhoLeadsRequest())).master_id == "m2"
+                assert (await stub.GetLeader(cluster_pb2.GetLeaderRequest())).master_id == "m2"
 
     run(story())
 

@@ -1,4 +1,4 @@
-"""Fake masters that only answer `WhoLeads`."""
+"""Fake masters that only answer `GetLeader`."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -24,7 +24,7 @@ class Answering(cluster_pb2_grpc.ClusterServicer):
             that.
     """
 
-    def __init__(self, reply: cluster_pb2.WhoLeadsReply) -> None:
+    def __init__(self, reply: cluster_pb2.GetLeaderReply) -> None:
         self.reply = reply
         self.asked = 0
         self.refuses = ""
@@ -33,15 +33,15 @@ class Answering(cluster_pb2_grpc.ClusterServicer):
         self.cut_off: set[str] = set()
         self.address = ""
 
-    async def WhoLeads(  # noqa: N802 (named in the .proto)
+    async def GetLeader(  # noqa: N802 (named in the .proto)
         self,
-        request: cluster_pb2.WhoLeadsRequest,
+        request: cluster_pb2.GetLeaderRequest,
         context: "grpc.aio.ServicerContext[Any, Any]",
-    ) -> cluster_pb2.WhoLeadsReply:
+    ) -> cluster_pb2.GetLeaderReply:
         self.asked += 1
         if self.asked == self.serves_from:
             self.refuses = ""
-        self.cut_off.add(request.cut_off_agent)
+        self.cut_off.add(request.partitioned_agent)
         if self.is_silent:
             await asyncio.Event().wait()
         if self.refuses:
@@ -51,7 +51,7 @@ class Answering(cluster_pb2_grpc.ClusterServicer):
 
 @asynccontextmanager
 async def master(port: int = 0, **says: Any) -> AsyncIterator[Answering]:
-    answering = Answering(cluster_pb2.WhoLeadsReply(**says))  # type: ignore[abstract]
+    answering = Answering(cluster_pb2.GetLeaderReply(**says))  # type: ignore[abstract]
     server = new_grpc_server()
     cluster_pb2_grpc.add_ClusterServicer_to_server(answering, server)
     bound = await start_grpc_server(server, host="127.0.0.1", port=port)

@@ -15,12 +15,12 @@ def test_a_channel_reconnects_soon_after_its_server_is_back() -> None:
             address = answering.address
             channel = open_channel(address, None)
             stub = cluster_pb2_grpc.ClusterStub(channel)
-            await stub.WhoLeads(cluster_pb2.WhoLeadsRequest(), timeout=5)
+            await stub.GetLeader(cluster_pb2.GetLeaderRequest(), timeout=5)
         with pytest.raises(grpc.aio.AioRpcError):
-            await stub.WhoLeads(cluster_pb2.WhoLeadsRequest(), timeout=5)
+            await stub.GetLeader(cluster_pb2.GetLeaderRequest(), timeout=5)
         async with master(port=int(address.rpartition(":")[2]), master_id="m"):
             began_ms = monotonic_ms()
-            await stub.WhoLeads(cluster_pb2.WhoLeadsRequest(), timeout=5, wait_for_ready=True)
+            await stub.GetLeader(cluster_pb2.GetLeaderRequest(), timeout=5, wait_for_ready=True)
             assert monotonic_ms() - began_ms < 2_000
         await channel.close()
 

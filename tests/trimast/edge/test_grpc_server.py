@@ -24,7 +24,7 @@ class _Quiet(cluster_pb2_grpc.ClusterServicer):
         return cluster_pb2.WatchLeaderReply(epoch=7)
 
 
-Ask = grpc.aio.UnaryUnaryMultiCallable[cluster_pb2.WhoLeadsRequest, cluster_pb2.WhoLeadsReply]
+Ask = grpc.aio.UnaryUnaryMultiCallable[cluster_pb2.GetLeaderRequest, cluster_pb2.GetLeaderReply]
 
 
 def test_port_0_picks_a_free_port_and_a_port_in_use_is_named() -> None:
@@ -43,19 +43,19 @@ def test_a_message_that_is_too_large_is_refused() -> None:
     async def main() -> None:
         async with master(master_id="m") as answering:
             channel = open_channel(answering.address, None)
-            big = cluster_pb2.WhoLeadsReply(master_id="x" * (MESSAGE_BYTES_MAX + 1))
-            ask: grpc.aio.UnaryUnaryMultiCallable[object, cluster_pb2.WhoLeadsReply] = (
+            big = cluster_pb2.GetLeaderReply(master_id="x" * (MESSAGE_BYTES_MAX + 1))
+            ask: grpc.aio.UnaryUnaryMultiCallable[object, cluster_pb2.GetLeaderReply] = (
                 channel.unary_unary(
-                    "/trimast.v1.Cluster/WhoLeads",
+                    "/trimast.v1.Cluster/GetLeader",
                     request_serializer=lambda message: big.SerializeToString(),
-                    response_deserializer=cluster_pb2.WhoLeadsReply.FromString,
+                    response_deserializer=cluster_pb2.GetLeaderReply.FromString,
                 )
             )
             with pytest.raises(grpc.aio.AioRpcError) as error:
-                await ask(cluster_pb2.WhoLeadsRequest(), timeout=5)
+                await ask(cluster_pb2.GetLeaderRequest(), timeout=5)
             assert error.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
             stub = cluster_pb2_grpc.ClusterStub(channel)
-            reply = await stub.WhoLeads(cluster_pb2.WhoLeadsRequest(), timeout=5)
+            reply = await stub.GetLeader(cluster_pb2.GetLeaderRequest(), timeout=5)
             assert reply.master_id == "m"
             await channel.close()
 
@@ -67,7 +67,7 @@ def test_5000_concurrent_calls_are_answered() -> None:
         async with master(master_id="m") as answering:
             channel = open_channel(answering.address, None)
             stub = cluster_pb2_grpc.ClusterStub(channel)
-            asking = [stub.WhoLeads(cluster_pb2.WhoLeadsRequest()) for _ in range(5_000)]
+            asking = [stub.GetLeader(cluster_pb2.GetLeaderRequest()) for _ in range(5_000)]
             replies = await asyncio.gather(*asking)
             assert {reply.master_id for reply in replies} == {"m"}
             await channel.close()

@@ -90,7 +90,7 @@ def test_masters_without_a_connection_are_asked_only_if_the_others_do_not_know(
             if knows_leader:
                 follower.reply.leader_id = "leads"
                 follower.reply.leader_grpc = leading.address
-            await finding.stub(follower.address).WhoLeads(cluster_pb2.WhoLeadsRequest())
+            await finding.stub(follower.address).GetLeader(cluster_pb2.GetLeaderRequest())
             assert (await finding.find(10)).master_id == "leads"
             assert (other.asked == 0) is knows_leader
 
@@ -101,7 +101,7 @@ def test_a_leader_elected_later_is_found_soon() -> None:
     async def main() -> None:
         async with master(master_id="m-1") as first, finder(first.address) as finding:
             asyncio.get_running_loop().call_later(
-                0.5, first.reply.MergeFrom, cluster_pb2.WhoLeadsReply(leading=True, epoch=2)
+                0.5, first.reply.MergeFrom, cluster_pb2.GetLeaderReply(leading=True, epoch=2)
             )
             began_ms = monotonic_ms()
             assert (await finding.find(5)).epoch == 2

@@ -107,7 +107,7 @@ class FakeStream:
 class FakeMaster(scheduler_link_pb2_grpc.SchedulerLinkServicer):
     """
     Attributes:
-        leads: its answer to `WhoLeads`, and whether it accepts subscriptions.
+        leads: its answer to `GetLeader`, and whether it accepts subscriptions.
         peers: further masters in its answers.
         torn_down: frameworks for which `Cluster.Teardown` was called.
         is_full: refuse the next subscription, like a master that has reached its limit.
@@ -149,7 +149,7 @@ class FakeMaster(scheduler_link_pb2_grpc.SchedulerLinkServicer):
     def Subscribe(self, request_iterator: Any, context: Any) -> Any:  # noqa: N802
         raise NotImplementedError("the driver converses")
 
-    async def Converse(  # noqa: N802
+    async def SubscribeBatched(  # noqa: N802
         self,
         request_iterator: AsyncIterator[Calls],
         context: grpc.aio.ServicerContext[AsyncIterator[Calls], AsyncIterator[Events]],
@@ -232,12 +232,12 @@ class FakeCluster(cluster_pb2_grpc.ClusterServicer):
         done = cluster_pb2.ListMembersReply(configuration=self.configuration, members=members)
         yield cluster_pb2.ChangeMembersProgress(done=done)
 
-    async def WhoLeads(  # noqa: N802
-        self, _request: cluster_pb2.WhoLeadsRequest, _context: Any
-    ) -> cluster_pb2.WhoLeadsReply:
+    async def GetLeader(  # noqa: N802
+        self, _request: cluster_pb2.GetLeaderRequest, _context: Any
+    ) -> cluster_pb2.GetLeaderReply:
         everyone = [self._master, *self._master.peers]
         leader = next((master for master in everyone if master.leads), None)
-        return cluster_pb2.WhoLeadsReply(
+        return cluster_pb2.GetLeaderReply(
             master_id=self._master.name,
             leading=self._master.leads,
             leader_id=leader.name if leader else "",

@@ -157,7 +157,7 @@ _LAG_MAX: Final = 8
 
 
 async def _missing_agent(
-    cluster: ClusterFile, finder: LeaderFinder, leader: cluster_pb2.WhoLeadsReply
+    cluster: ClusterFile, finder: LeaderFinder, leader: cluster_pb2.GetLeaderReply
 ) -> str:
     [address] = (master.grpc for master in cluster.masters if master.id == leader.master_id)
     stub = cluster_pb2_grpc.ClusterStub(finder.channel(address))
@@ -174,10 +174,10 @@ async def _missing_agent(
     return ""
 
 
-async def _who_leads(finder: LeaderFinder, master: Master) -> cluster_pb2.WhoLeadsReply | None:
+async def _who_leads(finder: LeaderFinder, master: Master) -> cluster_pb2.GetLeaderReply | None:
     stub = cluster_pb2_grpc.ClusterStub(finder.channel(master.grpc))
     try:
-        return await stub.WhoLeads(cluster_pb2.WhoLeadsRequest(), timeout=1)
+        return await stub.GetLeader(cluster_pb2.GetLeaderRequest(), timeout=1)
     except grpc.aio.AioRpcError:
         return None
 

@@ -88,7 +88,7 @@ async def _is_waiting(finder: LeaderFinder, member: cluster_pb2.Member) -> bool:
     """
     stub = cluster_pb2_grpc.ClusterStub(finder.channel(member.grpc))
     try:
-        reply = await stub.WhoLeads(cluster_pb2.WhoLeadsRequest(), timeout=RESPONSE_TIMEOUT_S)
+        reply = await stub.GetLeader(cluster_pb2.GetLeaderRequest(), timeout=RESPONSE_TIMEOUT_S)
     except grpc.aio.AioRpcError:
         return False
     return reply.master_id == member.id and reply.epoch == 0

@@ -19,12 +19,12 @@ def grant_from_proto(message: access_pb2.Grant) -> Grant:
     return _GRANT.read(message)
 
 
-def client_grant_to_proto(client: str, grant: Grant | None) -> access_pb2.ClientGrant:
+def client_grant_to_proto(client: str, grant: Grant | None) -> access_pb2.UserGrant:
     message = None if grant is None else grant_to_proto(grant)
-    return access_pb2.ClientGrant(client=client, grant=message)
+    return access_pb2.UserGrant(client=client, grant=message)
 
 
-def client_grant_from_proto(message: access_pb2.ClientGrant) -> tuple[str, Grant | None]:
+def client_grant_from_proto(message: access_pb2.UserGrant) -> tuple[str, Grant | None]:
     """Convert a user's grant, or raise ValueError."""
     has_grant = message.HasField("grant")
     return message.client, grant_from_proto(message.grant) if has_grant else None

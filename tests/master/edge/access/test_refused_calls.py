@@ -35,7 +35,7 @@ async def stream() -> AsyncIterator[Any]:
         ("Cluster/TransferLeadership", cluster_pb2.TransferLeadershipRequest(to="m2"),
          'Cluster/TransferLeadership to: "m2"'),
         ("Cluster/ConfirmQuorum", cluster_pb2.ConfirmQuorumRequest(), "Cluster/ConfirmQuorum"),
-        ("SchedulerLink/Converse", stream(), "run a framework"),
+        ("SchedulerLink/SubscribeBatched", stream(), "run a framework"),
     ],
 )  # fmt: skip
 def test_a_refused_call_is_described_without_secrets(

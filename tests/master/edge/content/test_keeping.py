@@ -30,11 +30,11 @@ class Cluster(cluster_pb2_grpc.ClusterServicer):
     def __init__(self, addresses: dict[str, str]) -> None:
         self._addresses = addresses
 
-    async def WhoLeads(  # noqa: N802 - gRPC's name
-        self, request: cluster_pb2.WhoLeadsRequest, context: object
-    ) -> cluster_pb2.WhoLeadsReply:
+    async def GetLeader(  # noqa: N802 - gRPC's name
+        self, request: cluster_pb2.GetLeaderRequest, context: object
+    ) -> cluster_pb2.GetLeaderReply:
         masters = [cluster_pb2.MasterAddress(id=i, grpc=a) for i, a in self._addresses.items()]
-        return cluster_pb2.WhoLeadsReply(master_id="m1", leading=True, masters=masters)
+        return cluster_pb2.GetLeaderReply(master_id="m1", leading=True, masters=masters)
 
 
 @asynccontextmanager

@@ -143,9 +143,9 @@ def test_the_service_limits_the_client_that_calls(
     monkeypatch.setattr(budget, "CLIENT_BYTES_MAX", len(DATA))
 
     async def story(principal: Principal) -> None:
-        async def messages() -> AsyncIterator[content_pb2.ContentPiece]:
+        async def messages() -> AsyncIterator[content_pb2.ContentChunk]:
             for _ in range(2):
-                yield content_pb2.ContentPiece(data=DATA)
+                yield content_pb2.ContentChunk(data=DATA)
 
         service = ContentService(ContentStore(tmp_path, 0), CollectorRegistry())
         with acting_for(principal):

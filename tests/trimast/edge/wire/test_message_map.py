@@ -23,7 +23,7 @@ def test_values_come_back_as_they_were() -> None:
 
 
 def test_values_within_values_are_converted_alike() -> None:
-    granted = MessageMap(Granted, access_pb2.ClientGrant)
+    granted = MessageMap(Granted, access_pb2.UserGrant)
     assert granted.write(Granted("ann", Grant(Level.ADMIN))).grant.level == "admin"
     for value in (Granted("ann", Grant(Level.ADMIN)), Granted("", None)):
         assert granted.read(granted.write(value)) == value
@@ -43,7 +43,7 @@ def test_an_unknown_member_is_an_error() -> None:
 
 def test_fields_may_have_another_form() -> None:
     upper = Converter(str.upper, str.lower)
-    granted = MessageMap(Granted, access_pb2.ClientGrant, {"client": upper})
+    granted = MessageMap(Granted, access_pb2.UserGrant, {"client": upper})
     message = granted.write(Granted("ann", None))
     assert message.client == "ANN"
     assert granted.read(message) == Granted("ann", None)
