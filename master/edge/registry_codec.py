@@ -245,7 +245,7 @@ class SnapshotDecoder:
         else:
             for record in records:
                 self._add(section, record)
-        self.state.changes.keep()
+        self.state.changes.commit()
         self.is_whole = section == "end"
 
     def _add(self, section: str, record: Any) -> None:

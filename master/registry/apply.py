@@ -22,7 +22,7 @@ def apply(state: RegistryState, index: int, entry: Entry) -> Outcome:
     command, version = entry.command, state.command_version
     if entry.epoch != state.epoch and not isinstance(command, BeginEpoch):
         return stale_epoch(state, entry.epoch)
-    state.changes.keep()
+    state.changes.commit()
     try:
         state.command_version = max(version, command.since)
         state.at_ms = entry.at_ms

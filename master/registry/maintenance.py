@@ -22,7 +22,7 @@ class ScheduleMaintenance(Command):
     machines: tuple[MachineRecord, ...]
 
     def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
-        fault = self.fault(state)
+        fault = self.validate(state)
         if fault is not None:
             return refused(RefusalReason.INVALID, fault)
         down = {each.machine for each in state.machines.values() if each.is_down}
@@ -56,7 +56,7 @@ class SetMachineMode(Command):
     is_down: bool
 
     def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
-        fault = self.fault(state)
+        fault = self.validate(state)
         if fault is not None:
             return refused(RefusalReason.INVALID, fault)
         for machine in self.machines:

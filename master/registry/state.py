@@ -25,7 +25,7 @@ from master.registry.records import (
     visible_state,
 )
 from master.registry.sizes import RECORD_BYTES, extra_size_of, size_of_operation
-from master.registry.undo import Changes, add, add_to, undoable
+from master.registry.undo import UndoLog, add, add_to, undoable
 from master.registry.usage import Usage, UsageKey, record_usage
 from trimast.model.ids import AgentId, FrameworkId, JobName, MasterId, OperationId, TaskId, TaskKey
 from trimast.model.job import JOBS
@@ -95,7 +95,7 @@ class RegistryState:
     _states_on: dict[AgentId, Counter[TaskState]] = field(default_factory=dict)
     states_of: dict[FrameworkId, Counter[TaskState]] = field(default_factory=dict)
     _holding_of: Counter[FrameworkId] = field(default_factory=Counter)
-    changes: Changes = field(default_factory=Changes, repr=False, compare=False)
+    changes: UndoLog = field(default_factory=UndoLog, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         for part in (self, self.jobs):

@@ -86,7 +86,7 @@ class OperatorCommands:
     async def _maintain(
         self, leader: ActiveLeader, command: ScheduleMaintenance | SetMachineMode
     ) -> web.Response:
-        fault = command.fault(leader.state.registry)
+        fault = command.validate(leader.state.registry)
         if fault is not None:
             raise Refusal(400, fault)
         if isinstance(command, SetMachineMode):

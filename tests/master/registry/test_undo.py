@@ -28,7 +28,7 @@ def test_all_changes_since_the_last_keep_are_taken_back() -> None:
     changes = UndoLog()
     found: dict[str, Any] = undoable({"a": 1, "nested": {"x": Counter("yy")}}, changes)
     found["b"] = 2
-    changes.keep()
+    changes.commit()
     found["a"] = 7
     found["new"] = 8
     found["nested"]["x"]["y"] += 1
