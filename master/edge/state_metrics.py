@@ -179,7 +179,7 @@ def _job_metrics(registry: RegistryState) -> Iterator[Metric]:
         if name not in jobs.ended:
             if job.schedule is not None:
                 continue
-            failed_updates += bool(job.update_fault)
+            failed_updates += bool(job.update_error)
             states[jobs.state_of(job)] += 1
             if not (job.next or job.held or job.info.after):
                 first_ms = min(first_ms, job.submitted_at_ms)

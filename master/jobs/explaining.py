@@ -136,8 +136,8 @@ def clock_text(wall_ms: int) -> str:
 
 
 def _explain_update(job: JobRecord, to_restart: int) -> Iterator[str]:
-    if job.update_fault:
-        yield f"  {job.update_fault}"
+    if job.update_error:
+        yield f"  {job.update_error}"
     if job.is_updating:
         yield f"  it changes to version {job.version}: {_pace_text(job.info.update)}"
     elif to_restart:

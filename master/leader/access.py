@@ -29,6 +29,6 @@ def on_access_decided(
 
 def share_access_rules(state: LeaderState, link_ids: Iterable[LinkId]) -> list[LeaderEffect]:
     access = state.registry.access
-    if not access.is_founded:
+    if not access.has_authority:
         return []
     return [SendOrder(link_id, access.rules) for link_id in link_ids]

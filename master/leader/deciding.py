@@ -77,7 +77,7 @@ def on_command_requested(
     if isinstance(command, SubmitJob):
         access = state.registry.access
         budget = budget_for(state, access.grant_of(by) if is_enrolled else FULL_ACCESS)
-        fault = command.why_no_room(state.registry, by, budget)
+        fault = command.validate_capacity(state.registry, by, budget)
         if fault is not None:  # It would only fill the log.
             refusal = Refused(RefusalReason.OVERLOADED, fault)
             return [AnswerOperator(event.request, refusal, 0)]

@@ -5,7 +5,7 @@ order, and must arrive at the same state. That holds for a command that raises, 
 changes remains. See docs/decisions/0026-commands-that-fail.md.
 """
 
-from master.registry.access.owners import OWNED, why_not_changed
+from master.registry.access.owners import OWNED_COMMANDS, validate_access
 from master.registry.command import Commit, Entry
 from master.registry.epochs import BeginEpoch, stale_epoch
 from master.registry.outcome import Outcome, refused
@@ -26,8 +26,8 @@ def apply(state: RegistryState, index: int, entry: Entry) -> Outcome:
     try:
         state.command_version = max(version, command.since)
         state.at_ms = entry.at_ms
-        if entry.is_enrolled and isinstance(command, OWNED):
-            why = why_not_changed(state, command, entry.by, state.access.grant_of(entry.by))
+        if entry.is_enrolled and isinstance(command, OWNED_COMMANDS):
+            why = validate_access(state, command, entry.by, state.access.grant_of(entry.by))
             if why is not None:
                 return refused(RefusalReason.NOT_ALLOWED, why)
         commit = Commit(index, entry.at_ms, entry.by, entry.budget, entry.is_enrolled)

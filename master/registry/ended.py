@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from master.registry.jobs.sizes import size_of_texts
+from master.registry.jobs.sizes import size_of_strings
 from master.registry.records import FrameworkRecord, TaskRecord
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo
@@ -116,12 +116,12 @@ def truncate_update(update: StatusUpdate) -> StatusUpdate:
 
 def _truncate_labels(labels: _Labels) -> _Labels:
     """Return the labels, or no labels if they are too large."""
-    return labels if size_of_texts(labels) <= LABELS_BYTES_MAX else ()
+    return labels if size_of_strings(labels) <= LABELS_BYTES_MAX else ()
 
 
 def _truncate_discovery(info: DiscoveryInfo | None) -> DiscoveryInfo | None:
     """Return the discovery info, or None if it is too large."""
-    return info if size_of_texts(info) <= LABELS_BYTES_MAX else None
+    return info if size_of_strings(info) <= LABELS_BYTES_MAX else None
 
 
 def _truncate_resources(resources: Resources) -> Resources:

@@ -98,7 +98,7 @@ def job_row(registry: RegistryState, job: JobRecord) -> JobRow:
         failed=job.number_failed,
         priority=info.priority,
         role=info.role,
-        why=job.cancelled or job.held or job.update_fault or _times_of(info),
+        why=job.cancelled or job.held or job.update_error or _times_of(info),
         index=job.index,
         owner=job.owner,
         submitted_at_ms=job.submitted_at_ms,

@@ -34,7 +34,7 @@ async def found_once(
     command = CreateAuthority(
         wanted.authority, wanted.identities, admin, wanted.tokens, wanted.viewers
     )
-    while not access().is_founded:
+    while not access().has_authority:
         submit(CommandRequested(0, command, by=admin))
         await asyncio.sleep(RETRY_S)
     with suppress(OSError):  # The folder may be read-only, as in a container.

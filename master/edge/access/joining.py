@@ -170,7 +170,7 @@ class JoinPages:
 
     def _certificate(self, kind: IdentityKind, name: str, signing: SigningRequest) -> web.Response:
         access = self._access()
-        if self._signer is None or not access.is_founded:
+        if self._signer is None or not access.has_authority:
             raise _Refusal(409, "this master cannot sign certificates yet: try again later")
         certificate = self._signer.certify(access.authorities[0], kind, name, signing)
         masters = self._leader_check.directory.masters

@@ -4,11 +4,16 @@ from typing import Final
 
 from master.leader import events as ev
 from master.registry.access.identities import EnrollIdentity
-from master.registry.access.owners import OWNED, name_of_job, owner_of_task, why_not_changed
+from master.registry.access.owners import (
+    OWNED_COMMANDS,
+    name_of_job,
+    owner_of_task,
+    validate_access,
+)
 from master.registry.agents import DrainAgent, RemoveAgent, TrustAgent
 from master.registry.command import Command
 from master.registry.epochs import ConfirmQuorum
-from master.registry.jobs.permitting import why_not_start
+from master.registry.jobs.permitting import validate_start
 from master.registry.jobs.records import JobRecord
 from master.registry.jobs.submitting import SubmitJob
 from master.registry.maintenance import ScheduleMaintenance, SetMachineMode
@@ -38,13 +43,13 @@ def why_not_done(
             return None  # It came with a call of the framework itself.
         case ev.CommandRequested(command=EnrollIdentity()):
             return None  # A token is the proof, and the registry checks it.
-        case ev.CommandRequested() if isinstance(event.command, OWNED):
+        case ev.CommandRequested() if isinstance(event.command, OWNED_COMMANDS):
             name, grant = principal.name, principal.grant
-            why = why_not_changed(registry, event.command, name, grant)
+            why = validate_access(registry, event.command, name, grant)
             if why is None and grant is not None and isinstance(event.command, SubmitJob):
                 return grant.validate_priority(event.command.info.priority)
             job = _job_killed_in(event.command, registry)
-            return why if why is not None or job is None else why_not_start(name, grant, job)
+            return why if why is not None or job is None else validate_start(name, grant, job)
         case ev.PauseRequested():
             owner = owner_of_task(registry, event.framework_id, event.task_id)
             return principal.validate_permission(Verb.CONTROL, owner)

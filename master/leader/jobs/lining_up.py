@@ -16,7 +16,7 @@ from master.leader.jobs.placing import jobs_of, update_jobs
 from master.leader.proposing import propose
 from master.leader.run_orders import run_task
 from master.leader.state import LeaderState
-from master.registry.jobs.lining_up import PrefetchInstances, PrefetchQueue, can_line_up
+from master.registry.jobs.lining_up import PrefetchInstances, PrefetchQueue, can_prefetch
 from master.registry.jobs.records import JobRecord
 from master.registry.records import TaskRecord
 from trimast.model.agent_link import KillTask
@@ -86,7 +86,7 @@ def _next_of(
 ) -> PrefetchInstances | None:
     jobs, job = state.registry.jobs, state.registry.jobs.records.get(name)
     pace = state.jobs.paces.get(name)
-    if job is None or pace is None or not can_line_up(job.info):
+    if job is None or pace is None or not can_prefetch(job.info):
         return None
     left = job.unstarted + jobs.number_idle(name)
     length = pace.line_length(jobs.number_running(name), left)

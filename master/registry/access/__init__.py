@@ -1,1 +1,1 @@
-"""Access to the cluster: its authority, the identities it has issued, tokens, permissions."""
+"""Access control state: the certificate authority, identities, tokens and permissions."""

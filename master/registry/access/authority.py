@@ -1,4 +1,4 @@
-"""The authority of the cluster: its creation and its rotation."""
+"""Commands that create and rotate the cluster's certificate authority."""
 
 from msgspec.structs import replace
 
@@ -10,10 +10,10 @@ from trimast.model.access_records import AuthorityRecord, IdentityRecord, TokenR
 
 
 class CreateAuthority(AccessCommand):
-    """Gives the cluster an authority, its first identities, and its first administrator.
+    """Creates the certificate authority, the first identities and the first administrator.
 
     Attributes:
-        admin: name of one of the clients among `identities`.
+        admin: The name of one of the users in `identities`.
     """
 
     authority: AuthorityRecord
@@ -23,7 +23,7 @@ class CreateAuthority(AccessCommand):
     viewers: tuple[str, ...] = ()
 
     def _change(self, access: AccessState, at_ms: int) -> Outcome:
-        if access.is_founded:
+        if access.has_authority:
             return nothing("the cluster has an authority already")
         access.authorities = (self.authority,)
         for identity in self.identities:
@@ -40,8 +40,11 @@ class CreateAuthority(AccessCommand):
 
 
 class RotateAuthority(AccessCommand):
-    """First step: a new authority is trusted, too. The old one still signs: who does not know the
-    new one yet could not check its certificates."""
+    """Starts a rotation by trusting a new authority in addition to the old one.
+
+    The old one still signs, because peers that do not know the new one yet could not verify its
+    certificates.
+    """
 
     authority: AuthorityRecord
 
@@ -56,7 +59,7 @@ class RotateAuthority(AccessCommand):
 
 
 class SwitchAuthority(AccessCommand):
-    """Second step: the new authority signs. The old one stays trusted."""
+    """Makes the new authority sign, as the second step. The old one stays trusted."""
 
     def _change(self, access: AccessState, _at_ms: int) -> Outcome:
         if len(access.authorities) != 2:
@@ -69,7 +72,7 @@ class SwitchAuthority(AccessCommand):
 
 
 class FinishRotation(AccessCommand):
-    """Third step: certificates of the old authority do not count any more."""
+    """Completes a rotation by no longer trusting the old authority."""
 
     def _change(self, access: AccessState, _at_ms: int) -> Outcome:
         if len(access.authorities) != 2:

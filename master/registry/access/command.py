@@ -1,4 +1,4 @@
-"""Base of all commands about access to the cluster."""
+"""The base class of access control commands."""
 
 from master.registry.access.state import AccessState
 from master.registry.command import Command, Commit
@@ -11,7 +11,10 @@ class AccessCommand(Command):
     """A command that changes identities or permissions."""
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
-        """On a copy, since permissions do not note their changes. They change rarely."""
+        """Apply the change to a copy of the access state, which has no undo log.
+
+        Copying is affordable because the access state rarely changes.
+        """
         access = state.access.copy()
         outcome = self.change(access, commit.at_ms)
         if outcome is APPLIED:
@@ -25,15 +28,15 @@ class AccessCommand(Command):
         return outcome
 
     def _change(self, access: AccessState, at_ms: int) -> Outcome:
-        """The rule of the command."""
+        """Change `access` as the command requires, or return a refusal."""
         raise NotImplementedError
 
 
 class RecordAction(AccessCommand):
-    """Notes an action that changes nothing in the registry, for the audit log.
+    """Records an action in the audit log without changing the registry.
 
     Attributes:
-        action: such as "transfer-leader m2".
+        action: A description, such as "transfer-leader m2".
     """
 
     action: str

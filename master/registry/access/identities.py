@@ -1,4 +1,4 @@
-"""Commands about tokens, identities, and the permissions of clients."""
+"""Commands that manage tokens, identities and the permissions of users."""
 
 from typing import Final
 
@@ -14,14 +14,14 @@ from trimast.model.identity import IdentityKind
 from trimast.model.refusal import RefusalReason, Refused
 
 KEYS_MAX: Final = 16
-"""Limit of the keys of a client: it has one on each machine that it logs in from."""
+"""The maximum number of keys per user. A user has one for each machine that they log in from."""
 
 
 class CreateToken(AccessCommand):
     token: TokenRecord
 
     def _change(self, access: AccessState, at_ms: int) -> Outcome:
-        if not access.is_founded:
+        if not access.has_authority:
             return nothing("the cluster has no authority of its own: see trimast init")
         if len(access.tokens) >= TOKENS_MAX:
             return refused(RefusalReason.OVERLOADED, f"there are {TOKENS_MAX} tokens")
@@ -49,18 +49,18 @@ class DeleteToken(AccessCommand):
 
 
 class EnrollIdentity(AccessCommand):
-    """Adds an identity, or another key to that of a client, in exchange for a token.
+    """Adds an identity, or another key for a user, in exchange for a token.
 
     Attributes:
-        token: its digest.
+        token: The digest of the token.
     """
 
     token: bytes
     identity: IdentityRecord
 
     def _change(self, access: AccessState, at_ms: int) -> Outcome:
-        """Idempotent: a machine whose first answer was lost asks again with the same key."""
-        refusal = self.why_not(access, at_ms)
+        """Enroll idempotently: a machine that missed the response retries with the same key."""
+        refusal = self.validate(access, at_ms)
         if refusal is not None:
             return refusal
         wanted, token = self.identity, access.tokens[self.token]
@@ -70,9 +70,11 @@ class EnrollIdentity(AccessCommand):
         access.tokens[self.token] = replace(token, uses=token.uses - 1)
         return APPLIED
 
-    def why_not(self, access: AccessState, at_ms: int) -> Refused | None:
-        """Why it is refused at this time; None if it is not. Changes nothing, so that the leader
-        can ask before it proposes the command: strangers must not fill the log."""
+    def validate(self, access: AccessState, at_ms: int) -> Refused | None:
+        """Return the refusal that the command would get at this time, or None.
+
+        The leader calls this before proposing, so that unauthenticated peers cannot fill the log.
+        """
         wanted = self.identity
         [key] = wanted.keys
         if key in access.names_of_keys:
@@ -104,10 +106,10 @@ class EnrollIdentity(AccessCommand):
 
 
 class RevokeIdentity(AccessCommand):
-    """Ends an identity.
+    """Revokes an identity.
 
-    For a client also its permissions and unused tokens, even if it has never logged in. Nobody else
-    can get its name.
+    A user also loses their permissions and unused tokens, even if they have never logged in. The
+    name cannot be given to anybody else.
     """
 
     kind: IdentityKind
@@ -137,10 +139,10 @@ class RevokeIdentity(AccessCommand):
 
 
 class GrantAccess(AccessCommand):
-    """Replaces the permissions of a client.
+    """Replaces the permissions of a user.
 
     Attributes:
-        grant: None takes all permissions away.
+        grant: The new permissions, or None to remove all of them.
     """
 
     client: str
@@ -173,7 +175,7 @@ def _is_last_admin(access: AccessState, client: str) -> bool:
 
 
 def _last_admin(client: str) -> Refused:
-    return invalid(f"{client} is the last administrator: grant admin to another client first")
+    return invalid(f"{user} is the last administrator: grant admin to another user first")
 
 
 def _revoked(access: AccessState, client: str) -> Refused:

@@ -19,19 +19,20 @@ IdentityKey = tuple[IdentityKind, str]
 
 @dataclass(slots=True)
 class AccessState:
-    """
+    """The certificate authorities, identities, tokens and permissions of a cluster.
+
     Attributes:
-        authorities: the first one signs; all are trusted. Empty for a cluster without one, or whose
-            authority is kept offline.
-        identities: by kind and name.
-        names_of_keys: the identity of each public key.
-        tokens: by digest, oldest first.
-        grants: the permissions of clients, by name.
-        version: counts changes.
-        revoked_masters: keys that may not speak Raft any more, newest last. Unknown keys may: a
-            master that was down for long does not know all that have joined since.
-        revoked_users: when each was revoked, by the leader's clock. Their names still own their
-            jobs, frameworks and output, so nobody else may get them.
+        authorities: The trusted authorities, of which the first one signs. Empty if the cluster has
+            no authority or keeps it offline.
+        identities: The identities by kind and name.
+        names_of_keys: The identity of each public key.
+        tokens: The tokens by digest, oldest first.
+        grants: The permissions of each user, by name.
+        version: The number of changes so far.
+        revoked_masters: Keys that are excluded from Raft, newest last. Unknown keys are allowed,
+            because a master that was down for long does not know who has joined since.
+        revoked_users: The time of each revocation, by the leader's clock. These names still own
+            their jobs, frameworks and output, so nobody else may get them.
     """
 
     authorities: tuple[AuthorityRecord, ...] = ()
@@ -45,7 +46,7 @@ class AccessState:
     _rules: AccessRules = NO_RULES
 
     @property
-    def is_founded(self) -> bool:
+    def has_authority(self) -> bool:
         return bool(self.authorities)
 
     @property
@@ -53,26 +54,29 @@ class AccessState:
         return b"".join(authority.certificate_pem for authority in self.authorities)
 
     def knows(self, kind: IdentityKind, name: str, key: bytes) -> bool:
-        """Whether a certificate for this name and key is accepted.
+        """Return whether a certificate for this name and key is accepted.
 
-        Without an authority in the registry, every certificate is that the offline authority has
-        signed.
+        If the registry has no authority, every certificate signed by the offline one is accepted.
         """
-        return not self.is_founded or self.names_of_keys.get(key) == (kind, name)
+        return not self.has_authority or self.names_of_keys.get(key) == (kind, name)
 
-    def grant_of(self, client: str) -> Grant | None:
-        """Without an authority in the registry, there are no permissions to restrict anybody."""
-        return self.grants.get(client) if self.is_founded else FULL_ACCESS
+    def grant_of(self, user: str) -> Grant | None:
+        """Return the user's permissions, which are unrestricted if the registry has no
+        authority.
+        """
+        return self.grants.get(user) if self.has_authority else FULL_ACCESS
 
-    def is_limited(self, client: str, *, is_enrolled: bool) -> bool:
-        """Whether the limits for a single client hold: not for operators, nor for clients without a
-        certificate, which cannot be told apart."""
-        grant = self.grant_of(client)
+    def is_limited(self, user: str, *, is_enrolled: bool) -> bool:
+        """Return whether per-user limits apply.
+
+        Operators are exempt, and so are users without a certificate, who cannot be told apart.
+        """
+        grant = self.grant_of(user)
         return is_enrolled and (grant is None or not grant.is_operator)
 
     @property
     def rules(self) -> AccessRules:
-        """What agents need to know; the same object until it changes."""
+        """The access rules that agents need. The same object is returned until they change."""
         if self._rules.version != self.version:
             self._rules = AccessRules(
                 self.version,
@@ -92,7 +96,7 @@ class AccessState:
         self.names_of_keys.update(dict.fromkeys(identity.keys, name))
 
     def trust(self, agent: IdentityRecord, trusted: AgentTraits) -> None:
-        """Nothing may fail after this, since permissions do not note their changes."""
+        """Set an agent's trusted traits. This cannot be rolled back, so a command does it last."""
         if agent.trusted != trusted:
             self.identities[agent.kind, agent.name] = replace(agent, trusted=trusted)
 
@@ -103,23 +107,23 @@ class AccessState:
         if name[0] is IdentityKind.MASTER:
             self.revoked_masters = (*self.revoked_masters, *keys)[-REVOKED_MAX:]
 
-    def tokens_of(self, client: str) -> list[bytes]:
-        """Digests of the tokens with which this client can log in."""
+    def tokens_of(self, user: str) -> list[bytes]:
+        """Return the digests of the tokens with which this user can log in."""
         return [
             digest
             for digest, token in self.tokens.items()
-            if token.kind is IdentityKind.USER and token.name == client
+            if token.kind is IdentityKind.USER and token.name == user
         ]
 
     def put_token(self, token: TokenRecord, at_ms: int) -> None:
-        """Forgets tokens that have ended."""
+        """Store a token and delete the expired ones."""
         self.tokens = {
             digest: known for digest, known in self.tokens.items() if known.ends_at_ms > at_ms
         }
         self.tokens[token.digest] = token
 
     def copy(self) -> "AccessState":
-        """For snapshots. Cheap, since records are immutable."""
+        """Return a copy, which is cheap because records are immutable."""
         return AccessState(
             self.authorities,
             dict(self.identities),

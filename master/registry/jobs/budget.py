@@ -1,7 +1,7 @@
-"""Limits how many jobs a client may have open, and how much memory of the masters they may take.
+"""Limits on the number of a user's open jobs and on the master memory that they use.
 
-Jobs that have ended make room for new ones. The leader puts its settings into the entry of the log,
-so that all masters decide alike.
+Finished jobs are evicted to make room for new ones. The leader puts its settings into the log
+entry, so that all masters reach the same decision.
 """
 
 from collections.abc import Collection, Iterable
@@ -15,10 +15,11 @@ _MIB: Final = 1024 * 1024
 
 
 class JobBudget(Value):
-    """
+    """The limits on jobs that apply to one log entry.
+
     Attributes:
-        client_jobs, client_bytes: limits for the client of this entry.
-        jobs, bytes: limits for all clients together, as far as this client may use them.
+        client_jobs, client_bytes: The limits for the entry's user.
+        jobs, bytes: The limits for all users combined, as far as this user may use them.
     """
 
     client_jobs: int
@@ -27,47 +28,49 @@ class JobBudget(Value):
     bytes: int
 
 
-def why_too_much(
-    jobs: JobsState, client: str, budget: JobBudget, size: int, *, is_new: bool = True
+def validate_budget(
+    jobs: JobsState, user: str, budget: JobBudget, size: int, *, is_new: bool = True
 ) -> str | None:
-    """Why the client may not add a job of `size` bytes; None if there is room, or will be without
-    the jobs that have ended.
+    """Return an error if the user may not add a job of `size` bytes, or None.
+
+    Memory that evicting finished jobs would release counts as available.
 
     Args:
-        is_new: False for another version of a job.
+        is_new: False for a new version of an existing job.
     """
-    open_jobs, all_open = jobs.open_of[client], sum(jobs.open_of.values())
+    open_jobs, all_open = jobs.open_of[user], sum(jobs.open_of.values())
     if is_new and open_jobs >= budget.client_jobs:
-        return f"{client} has {open_jobs} open jobs, and {budget.client_jobs} are allowed"
+        return f"{user} has {open_jobs} open jobs, and {budget.client_jobs} are allowed"
     if is_new and all_open >= budget.jobs:
         return f"there are {all_open} open jobs, and {budget.jobs} are allowed"
-    taken, all_taken = jobs.bytes_of[client], sum(jobs.bytes_of.values())
+    taken, all_taken = jobs.bytes_of[user], sum(jobs.bytes_of.values())
     if taken + size <= budget.client_bytes and all_taken + size <= budget.bytes:
         return None
     ended = {name: jobs.records[name].owner for name in jobs.ended}
-    taken -= sum(jobs.sizes[name] for name, owner in ended.items() if owner == client)
+    taken -= sum(jobs.sizes[name] for name, owner in ended.items() if owner == user)
     all_taken -= sum(jobs.sizes[name] for name in ended)
     if taken + size > budget.client_bytes:
-        used = f"the open jobs of {client} take {_mib(taken)}"
+        used = f"the open jobs of {user} take {_mib(taken)}"
         return f"{used}, this one {_mib(size)}, and {_mib(budget.client_bytes)} are allowed"
     if all_taken + size > budget.bytes:
-        used = f"the open jobs of all clients take {_mib(all_taken)}"
+        used = f"the open jobs of all users take {_mib(all_taken)}"
         return f"{used}, this one {_mib(size)}, and {_mib(budget.bytes)} are allowed"
     return None
 
 
 def make_room(
-    jobs: JobsState, client: str, budget: JobBudget, size: int, needed: Collection[JobName] = ()
+    jobs: JobsState, user: str, budget: JobBudget, size: int, needed: Collection[JobName] = ()
 ) -> None:
-    """Keep only the results of ended jobs, oldest first, until a job of `size` bytes fits in: first
-    those of the client, then those of others.
+    """Reduce finished jobs to their results until a job of `size` bytes fits.
+
+    The user's own jobs go first, then those of others, each oldest first.
 
     Args:
-        needed: jobs that stay, since the new one depends on them.
+        needed: Jobs to keep, because the new one depends on them.
     """
-    excess = jobs.bytes_of[client] + size - budget.client_bytes
+    excess = jobs.bytes_of[user] + size - budget.client_bytes
     if excess > 0:
-        _retire(jobs, jobs.ended_by_age(client), excess, needed)
+        _retire(jobs, jobs.ended_by_age(user), excess, needed)
     excess = sum(jobs.bytes_of.values()) + size - budget.bytes
     if excess > 0:
         _retire(jobs, jobs.ended_by_age(), excess, needed)

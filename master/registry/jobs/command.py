@@ -5,7 +5,7 @@ from typing import Final
 from master.registry.command import Command
 
 _INSTANCES_EACH: Final = 3
-"""Starting or ending an instance takes about a third of a small command."""
+"""Starting or finishing an instance costs about a third as much as a small command."""
 
 
 class JobCommand(Command):
@@ -13,9 +13,9 @@ class JobCommand(Command):
 
 
 def weight_of(instances: int) -> int:
-    """Of a command that starts or ends so many instances."""
+    """Return the weight of a command that starts or finishes this many instances."""
     return 1 + instances // _INSTANCES_EACH
 
 
-def listed(numbers: tuple[int, ...]) -> str:
+def format_numbers(numbers: tuple[int, ...]) -> str:
     return ", ".join(map(str, numbers))

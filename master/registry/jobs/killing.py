@@ -9,7 +9,7 @@ from trimast.model.job import JOBS
 
 
 def stop_task(state: RegistryState, task_id: TaskId) -> TaskRecord:
-    """Order to kill a task. Every leader repeats the order until the task has ended."""
+    """Request that a task be killed. Every leader repeats the order until it terminates."""
     task = state.tasks[TaskKey(JOBS, task_id)]
     if task.kill is None:
         task = replace(task, kill=KillRequest(None))

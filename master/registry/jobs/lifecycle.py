@@ -1,4 +1,4 @@
-"""Decides what follows when an attempt of an instance has ended: a result, or another attempt."""
+"""The retry policy: whether a finished attempt leads to a result or to another attempt."""
 
 from enum import Enum, auto
 from typing import Final
@@ -13,21 +13,21 @@ from trimast.model.task_lifecycle import TaskState
 from trimast.model.value import Value
 
 LOSSES_MAX: Final = 5
-"""An instance that loses its agent so often in a row has failed: it may be what takes them down."""
+"""An instance fails after losing its agent this many times in a row: it may be the cause."""
 AVOIDED_MAX: Final = 5
 HEALTHY_MS: Final = 300_000
-"""An attempt that ran for so long resets the back-off, but not the number of retries."""
+"""An attempt that runs this long resets the backoff, but not the number of retries."""
 FIRST_DELAY_MS: Final = 1_000
 LONGEST_DELAY_MS: Final = 300_000
 
 
 class End(Enum):
-    """How an attempt has ended, as far as its job is concerned."""
+    """How an attempt finished, from the job's point of view."""
 
     SUCCEEDED = auto()
     FAILED = auto()
     KILLED = auto()
-    """By a user, with `trimast task kill`."""
+    """A user killed it with `trimast task kill`."""
     LOST = auto()
     """It never started, or was lost with its agent."""
     INVALID = auto()
@@ -43,9 +43,10 @@ class Result(Enum):
 
 
 class EndedAttempt(Value):
-    """
+    """A finished attempt.
+
     Attributes:
-        at_ms: when its end was committed, by the leader's wall clock.
+        at_ms: The time at which its termination was committed, by the leader's wall clock.
     """
 
     end: End
@@ -69,7 +70,7 @@ def end_of(state: TaskState) -> End:
 def next_step(
     job: JobInfo, number: int, instance: Instance, ended: EndedAttempt
 ) -> Instance | Result:
-    """The result of the instance; or the instance, waiting for its next attempt."""
+    """Return the instance's result, or the instance waiting for its next attempt."""
     is_done = ended.end is End.SUCCEEDED and not job.is_service
     if is_done and not (job.is_gang and instance.stopping is not None):
         return Result.DONE
@@ -100,17 +101,17 @@ def next_step(
         return Result.FAILED
     if ended.end is End.FAILED:
         waiting = _avoid(waiting, ended.agent_id)
-    delay_ms = back_off_ms(f"{job.name}.{number}", failures - forgiven)
+    delay_ms = backoff_ms(f"{job.name}.{number}", failures - forgiven)
     return replace(
         waiting, failures=failures, forgiven=forgiven, not_before_ms=ended.at_ms + delay_ms
     )
 
 
-def back_off_ms(instance: str, failures: int) -> int:
-    """Doubles up to five minutes, minus a part of up to a half that depends on the instance.
+def backoff_ms(instance: str, failures: int) -> int:
+    """Return the delay before the next attempt: exponential backoff of up to five minutes.
 
-    So a thousand instances that failed together do not start again together, and all masters
-    compute the same.
+    A deterministic jitter subtracts up to half. Instances that failed together therefore do not
+    restart together, and all masters compute the same delay.
     """
     longest_ms = min(LONGEST_DELAY_MS, FIRST_DELAY_MS << min(failures - 1, 32))
     part = crc32(f"{instance}/{failures}".encode())

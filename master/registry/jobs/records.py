@@ -12,11 +12,11 @@ from trimast.model.job import JobInfo
 from trimast.model.value import Value
 
 _SHOWN_CHARS: Final = 100
-"""Of the command of a job of which only the result is kept."""
+"""How many characters of the command are kept in a job's result."""
 
 
 class JobState(StrEnum):
-    """Derived from a job's record, never stored."""
+    """The state of a job, which is derived from its record and never stored."""
 
     WAITING = "waiting"
     RUNNING = "running"
@@ -32,31 +32,31 @@ class StopReason(StrEnum):
     DRAINED = "drained"
     MOVED = "moved"
     PREEMPTED = "preempted"
-    """For a job with a higher priority."""
+    """The attempt makes room for a job with a higher priority."""
     RESTARTED = "restarted"
     CANCELLED = "cancelled"
     UPDATED = "updated"
-    """To be started again with the new version of the job."""
+    """The instance restarts with the new version of the job."""
     GANG = "gang"
-    """Another instance has to be started again, and the job starts them only together."""
+    """Another instance of the gang has to restart."""
     DONE = "done"
     """An earlier attempt, on an agent that was unreachable, turned out to have succeeded."""
 
 
 class Instance(Value):
-    """An open instance: running, or waiting to be started again.
+    """An open instance, which is running or waiting to be restarted.
 
     Attributes:
-        attempt: of the newest task; the next one gets a higher number.
-        is_running: the newest task has not ended.
-        not_before_ms: earliest time of the next start, wall clock of the leader.
-        failures: all of them count against the job's retries.
-        forgiven: those before an attempt that ran for long. They do not delay the next one.
-        losses: consecutive agents that were lost under it.
-        avoid: agents on which it failed or was lost, newest last.
-        stopping: why the masters are stopping the newest task; None if they are not.
-        version: of the job, when the newest task was started.
-        is_prefetched: the newest task waits on its agent for the end of another one.
+        attempt: The attempt number of the newest task. The next task gets a higher one.
+        is_running: Whether the newest task has not terminated yet.
+        not_before_ms: The earliest time of the next start, by the leader's wall clock.
+        failures: The number of failures, all of which count against the job's retries.
+        forgiven: The failures before a long-running attempt, which do not add to the backoff.
+        losses: How many times in a row its agent was lost.
+        avoid: The agents on which it failed or was lost, newest last.
+        stopping: Why the masters are stopping the newest task, or None if they are not.
+        version: The job's version when the newest task was started.
+        is_prefetched: Whether the newest task is waiting on its agent for another one to finish.
     """
 
     attempt: int
@@ -72,15 +72,15 @@ class Instance(Value):
 
     @property
     def has_done_its_work(self) -> bool:
-        """Whether it has ended normally, and will be started again in a moment."""
+        """Whether the instance exited normally and is about to be restarted."""
         return not (self.is_running or self.failures or self.losses)
 
 
 class Failure(Value):
-    """The end of an instance that has failed for good.
+    """The final failure of an instance.
 
     Attributes:
-        exit_code: as shells have it: 128 + signal if a signal ended it; 1 if it had no process.
+        exit_code: As in a shell: 128 + the signal number after a signal, 1 if there was no process.
     """
 
     number: int
@@ -100,13 +100,13 @@ class Success(Value):
 
 
 class CronState(Value):
-    """The runs of a job with `cron`.
+    """The runs of a cron job.
 
     Attributes:
-        last_due_ms: of the newest run, also if it was skipped; at first, when it was submitted.
-        runs: jobs that were started, oldest first.
-        skipped_ms: when the last run was due that was skipped; 0: none.
-        skipped_why: the reason why that run was skipped.
+        last_due_ms: When the newest run was due, even if skipped. Initially the submission time.
+        runs: The jobs that were started, oldest first.
+        skipped_ms: When the last skipped run was due, or 0 if none was skipped.
+        skipped_why: Why that run was skipped.
     """
 
     last_due_ms: int
@@ -116,7 +116,7 @@ class CronState(Value):
 
 
 class StableVersion(Value):
-    """The version of a service before its update, to return to if the new one fails."""
+    """The version of a service before a rolling update, kept for rollback."""
 
     number: int
     info: JobInfo
@@ -125,37 +125,37 @@ class StableVersion(Value):
 class JobRecord(Value):
     """A job and its progress.
 
-    Instances below `next` are open, done, failed, or to be started `again`. So an array of a
-    million waiting instances takes no more memory than a single one.
+    Instances below `next` are open, done, failed, or to be started `again`. A job array with a
+    million waiting instances therefore needs no more memory than a single instance.
 
     Attributes:
-        index: log index of the submission.
-        next: number of the first instance that has never been started.
-        done: how many instances have succeeded.
-        failed: bit set of the numbers of failed instances.
-        again: bit set of instances without a result that are to be started once more: after a
-            retry of the job, or because it was cancelled while they ran.
-        failures: the newest failures, oldest first.
-        successes: the newest successes, oldest first.
-        held: why nothing of it is started; "" if it is not held.
-        cancelled: why it was cancelled; "" if it was not.
-        restart_before: running attempts with a lower fence are to be restarted.
-        highest_attempt: of all tasks so far.
-        first_attempt: of an instance that is started for the first time, or after a retry of the
-            job: no earlier task has had its number.
-        ended_at_ms: wall clock; None while it has not ended.
-        owner: the client that has submitted it; "" if unknown.
-        version: what the instances run, counted from 1.
-        newest_version: differs from `version` after a failed update.
-        good: None if there is no update, or no version to return to.
-        is_updating: some instances may run another version, or have not proved healthy.
-        update_fault: why the last update has failed; "" if it has not.
-        rejected: the description that has failed. It is not tried again unless that is ordered, so
-            that a script that submits it repeatedly does not restart the service each time.
-        schedule: None if the job runs by itself.
-        met: jobs in `after` that have succeeded, and were removed since.
-        is_run: a schedule has submitted it.
-        is_enrolled: the registry has the permissions of its owner; see `Entry`.
+        index: The log index of the submission.
+        next: The number of the first instance that has never been started.
+        done: How many instances have succeeded.
+        failed: A bit set of the numbers of failed instances.
+        again: A bit set of instances that have no result and must be restarted, because the job
+            was retried or was cancelled while they ran.
+        failures: The most recent failures, oldest first.
+        successes: The most recent successes, oldest first.
+        held: Why the job is held and starts nothing, or "" if it is not held.
+        cancelled: Why the job was cancelled, or "" if it was not.
+        restart_before: Running attempts with a lower fence must be restarted.
+        highest_attempt: The highest attempt number of any task so far.
+        first_attempt: The attempt number of an instance that starts for the first time or after a
+            retry of the job. No earlier task of the instance has had this number.
+        ended_at_ms: The wall clock time at which the job finished, or None.
+        owner: The user who submitted the job, or "" if unknown.
+        version: The version that the instances should run, counted from 1.
+        newest_version: The last version submitted. It differs from `version` after a rollback.
+        good: The version to roll back to, or None if there is no update or no such version.
+        is_updating: Whether some instances may run another version or are not yet proven healthy.
+        update_error: Why the last rolling update failed, or "" if it did not.
+        rejected: The specification that failed. It is retried only on request, so that a script
+            that submits it repeatedly does not restart the service each time.
+        schedule: The state of a cron job, or None for other jobs.
+        met: Dependencies that succeeded and have since been removed.
+        is_run: Whether a cron job submitted this job.
+        is_enrolled: Whether the registry stores the owner's permissions; see `Entry`.
     """
 
     info: JobInfo
@@ -178,7 +178,7 @@ class JobRecord(Value):
     newest_version: int = 1
     good: StableVersion | None = None
     is_updating: bool = False
-    update_fault: str = ""
+    update_error: str = ""
     rejected: JobInfo | None = None
     schedule: CronState | None = None
     met: tuple[JobName, ...] = ()
@@ -187,7 +187,7 @@ class JobRecord(Value):
 
     @property
     def result(self) -> "JobRecord":
-        """The record of an ended job without what takes much memory."""
+        """The record of a finished job, without its large fields."""
         program = CommandInfo(self.info.template.command.value[:_SHOWN_CHARS])
         template = replace(
             self.info.template,
@@ -210,7 +210,7 @@ class JobRecord(Value):
 
     @property
     def never_tried(self) -> Iterator[int]:
-        """Instances without an open attempt: first those to start again, then new ones."""
+        """The instances without an open attempt: first those to restart, then new ones."""
         again = self._again_wanted
         while again:
             lowest = again & -again
@@ -224,7 +224,7 @@ class JobRecord(Value):
         return self.next > self.info.count
 
     def without_result(self, number: int) -> "JobRecord":
-        """After this instance was closed."""
+        """Return the job with this instance marked as closed without a result."""
         return replace(self, again=self.again | 1 << number)
 
     @property
@@ -236,5 +236,5 @@ class JobRecord(Value):
 
     @property
     def _again_wanted(self) -> int:
-        """Without those that are surplus, since `count` was lowered."""
+        """The bit set `again`, without the instances beyond a lowered `count`."""
         return self.again & ((1 << self.info.count) - 1) if self.again else 0

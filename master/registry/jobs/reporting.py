@@ -1,4 +1,4 @@
-"""Rules for reports about tasks of jobs: they carry the progress of the job."""
+"""Status updates of job tasks, which drive the progress of their jobs."""
 
 from typing import Final
 
@@ -9,7 +9,7 @@ from master.registry.jobs.command import JobCommand, weight_of
 from master.registry.jobs.killing import stop_task
 from master.registry.jobs.lifecycle import End, EndedAttempt, Result, end_of, next_step
 from master.registry.jobs.records import Failure, Instance, JobRecord, StopReason, Success
-from master.registry.jobs.together import stop_all, with_all_again
+from master.registry.jobs.together import reset_gang, stop_all
 from master.registry.outcome import Applied, Outcome
 from master.registry.records import Participant, TaskRecord
 from master.registry.state import RegistryState
@@ -23,7 +23,7 @@ ENDS_KEPT: Final = 100
 
 
 class UpdateInstanceStatuses(JobCommand):
-    """New states of tasks of jobs, the newest of each. They need no acknowledgement."""
+    """Records the newest state of several job tasks. These need no acknowledgement."""
 
     updates: tuple[StatusUpdate, ...]
 
@@ -31,14 +31,14 @@ class UpdateInstanceStatuses(JobCommand):
         freed: list[tuple[AgentId, Participant, Resources]] = []
         stopped: list[TaskRecord] = []
         taken: list[StatusUpdate] = []
-        followers: list[TaskId] = []
+        successors: list[TaskId] = []
         for update in self.updates:
             task = state.tasks.get(TaskKey(JOBS, update.task_id))
             if task is None or task.fence != update.fence or not _is_new(task, update):
                 continue
             update = replace(update, agent_id=task.agent_id)
             if update.state is TaskState.KILLED and task.kill is None:
-                update = _unhealthy(task, update)
+                update = _as_health_failure(task, update)
             taken.append(update)
             if update.state.is_terminal:
                 next_id = state.next_of.get(update.task_id)
@@ -46,11 +46,11 @@ class UpdateInstanceStatuses(JobCommand):
                 if next_id is None:
                     freed.append((task.agent_id, task.participant, released))
                 else:
-                    followers.append(next_id)
-                    # After any other end, the agent returns it.
+                    successors.append(next_id)
+                    # After any other terminal state, the agent returns the successor.
                     if update.state is TaskState.FINISHED:
                         state.jobs.begin(state.tasks[TaskKey(JOBS, next_id)].instance_id)
-                stopped += _end_attempt(state, task, update, commit.at_ms)
+                stopped += _finish_attempt(state, task, update, commit.at_ms)
                 continue
             state.jobs.begin(task.instance_id)
             running = replace(
@@ -61,7 +61,7 @@ class UpdateInstanceStatuses(JobCommand):
                 may_lack_reports=False,
             )
             state.replace_task(running)
-        began = (state.tasks.get(TaskKey(JOBS, task_id)) for task_id in followers)
+        began = (state.tasks.get(TaskKey(JOBS, task_id)) for task_id in successors)
         return Applied(
             freed_on=tuple(freed),
             tasks=tuple(stopped),
@@ -78,33 +78,33 @@ class UpdateInstanceStatuses(JobCommand):
 
 
 def _is_new(task: TaskRecord, update: StatusUpdate) -> bool:
-    # A master reports tasks that are missing on their agent. Such a report has no number.
+    # An update from a master about a task that is missing on its agent has no sequence number.
     is_newer = update.sequence > task.sequence or not update.sequence
     return is_newer and update.state in NEXT_STATES[task.state]
 
 
-def _unhealthy(task: TaskRecord, update: StatusUpdate) -> StatusUpdate:
-    """Nobody has ordered to kill it: its agent did, because a health check has failed."""
+def _as_health_failure(task: TaskRecord, update: StatusUpdate) -> StatusUpdate:
+    """Convert an unrequested kill, which means that a health check failed, into a failure."""
     detail = task.latest.message if task.latest is not None and task.latest.healthy is False else ""
     message = f"its health check has failed{f' ({detail})' if detail else ''}: {update.message}"
     return replace(update, state=TaskState.FAILED, message=message)
 
 
-def _end_attempt(
+def _finish_attempt(
     state: RegistryState, task: TaskRecord, update: StatusUpdate, at_ms: int
 ) -> list[TaskRecord]:
-    """Returns tasks that are to be stopped because of it."""
+    """Record a finished attempt and return the tasks that must be stopped as a result."""
     instance_id = task.instance_id
     name, number, attempt = instance_id.job, instance_id.number, instance_id.attempt
     job = state.jobs.records.get(name)
     instance = state.jobs.instance(name, number)
     if job is None or instance is None:
-        return []  # Another attempt has given the result.
+        return []  # Another attempt has produced the result.
     if task.fence < job.index:
         return []  # It belongs to an earlier job with the same name.
     ended = EndedAttempt(end_of(update.state), task.agent_id, at_ms - task.launched_at_ms, at_ms)
     if attempt != instance.attempt or not instance.is_running:
-        return _end_replaced_attempt(state, job, number, instance, ended)
+        return _finish_replaced_attempt(state, job, number, instance, ended)
     if ended.end is End.INVALID and job.info.is_service and not job.is_updating:
         job = replace(job, held=update.message or "its task is invalid")
     step = next_step(job.info, number, instance, ended)
@@ -123,17 +123,19 @@ def _end_attempt(
     state.jobs.set_instance(name, number, waiting)
     stopped: list[TaskRecord] = []
     if job.info.is_gang and waiting is not None and instance.stopping is None:
-        job = with_all_again(state.jobs, job)
+        job = reset_gang(state.jobs, job)
         stopped = stop_all(state, job, StopReason.GANG)
     state.jobs.put(job, at_ms)
     return stopped
 
 
-def _end_replaced_attempt(
+def _finish_replaced_attempt(
     state: RegistryState, job: JobRecord, number: int, instance: Instance, ended: EndedAttempt
 ) -> list[TaskRecord]:
-    """Its agent was unreachable, so another attempt was started. If this one has succeeded after
-    all, the instance is done and the other attempt is stopped."""
+    """Handle an attempt that was replaced while its agent was unreachable.
+
+    If it succeeded after all, the instance is done and the replacement is stopped.
+    """
     if ended.end is not End.SUCCEEDED or job.info.is_service or job.info.is_gang:
         return []
     replacement = task_id_of(job.info.name, number, instance.attempt)

@@ -1,7 +1,7 @@
-"""Rules for schedules: jobs that start nothing themselves, but submit another job when it is time.
+"""Cron jobs, which start no instances themselves but submit another job for each run.
 
-The name of a run contains its due time, which the leader chooses. So a run exists or it does not,
-and two leaders cannot start it twice.
+The name of a run contains its due time, which the leader chooses, so two leaders cannot start the
+same run twice.
 """
 
 from datetime import UTC, datetime
@@ -10,9 +10,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from master.registry.command import Commit
-from master.registry.jobs.budget import why_too_much
+from master.registry.jobs.budget import validate_budget
 from master.registry.jobs.command import JobCommand
-from master.registry.jobs.permitting import why_not_start
+from master.registry.jobs.permitting import validate_start
 from master.registry.jobs.records import CronState, JobRecord
 from master.registry.jobs.sizes import size_of_info
 from master.registry.jobs.state import JobsState
@@ -23,8 +23,9 @@ from trimast.model.job_choices import Overlap
 from trimast.model.refusal import RefusalReason
 
 RUNS_KEPT: Final = 10
-"""The newest runs of each schedule are kept. So a job that runs every minute does not push all
-others out of the history."""
+"""How many runs of each cron job are kept, so that a job that runs every minute does not evict
+all others from the history.
+"""
 _LATEST_S: Final = 253_402_300_799
 """The end of the year 9999. Whatever is in the log, `apply` must not raise."""
 ACTIVE_MAX: Final = 100
@@ -34,9 +35,9 @@ WRONG_CLOCK_MS: Final = 300_000
 
 
 class RunCronJob(JobCommand):
-    """Submits the run of a schedule that was due at this time, unless there was a later one.
+    """Submits the run of a cron job that was due at `due_ms`, unless there was a later one.
 
-    Holds the schedule if its owner may not run it any more.
+    The cron job is held if its owner may no longer run it.
     """
 
     job: JobName
@@ -45,27 +46,27 @@ class RunCronJob(JobCommand):
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         job = state.jobs.records.get(self.job)
         if job is None or job.schedule is None or job.held or job.cancelled:
-            return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} is no active schedule")
+            return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} is not an active cron job")
         schedule = job.schedule
         if is_past(schedule, self.due_ms, commit.at_ms):
             return refused(RefusalReason.NOTHING_TO_DO, f"this run of {self.job} is over")
         if job.is_enrolled:
-            why = why_not_start(job.owner, state.access.grant_of(job.owner), job)
-            if why is not None:
-                state.jobs.put(replace(job, held=why), commit.at_ms)
+            error = validate_start(job.owner, state.access.grant_of(job.owner), job)
+            if error is not None:
+                state.jobs.put(replace(job, held=error), commit.at_ms)
                 return APPLIED
         runs = [name for name in schedule.runs if name in state.jobs.records]
         active = [name for name in runs if state.jobs.records[name].ended_at_ms is None]
         name = run_name(self.job, self.due_ms)
         overlap = job.info.cron.overlap if job.info.cron is not None else Overlap.SKIP
-        why = None
+        error = None
         if (active and overlap is Overlap.SKIP) or len(active) >= ACTIVE_MAX:
-            why = EARLIER_RUN
+            error = EARLIER_RUN
         elif commit.budget is not None:
-            why = why_too_much(state.jobs, job.owner, commit.budget, size_of_info(job.info))
-        if why is not None:
+            error = validate_budget(state.jobs, job.owner, commit.budget, size_of_info(job.info))
+        if error is not None:
             schedule = replace(
-                schedule, last_due_ms=self.due_ms, skipped_ms=self.due_ms, skipped_why=why
+                schedule, last_due_ms=self.due_ms, skipped_ms=self.due_ms, skipped_why=error
             )
             _put(state.jobs, job, schedule, commit.at_ms)
             return APPLIED
@@ -79,7 +80,7 @@ class RunCronJob(JobCommand):
             run = JobRecord(info, commit.index, commit.at_ms, owner=job.owner, met=job.met)
             state.jobs.put(replace(run, is_run=True), commit.at_ms)
             runs.append(name)
-        runs_kept = _forget_old(state.jobs, runs)
+        runs_kept = _prune_runs(state.jobs, runs)
         schedule = replace(schedule, last_due_ms=self.due_ms, runs=runs_kept)
         _put(state.jobs, job, schedule, commit.at_ms)
         return APPLIED
@@ -92,7 +93,7 @@ def is_past(schedule: CronState, due_ms: int, now_ms: int) -> bool:
     """Return whether the run that is due at `due_ms` has already been handled."""
     if due_ms > schedule.last_due_ms:
         return False
-    # After a wrong clock nobody knows which runs were missed, so none is made up for.
+    # After a clock error it is unknown which runs were missed, so none is started late.
     was_clock_wrong = schedule.last_due_ms > now_ms + WRONG_CLOCK_MS
     return not was_clock_wrong or due_ms < now_ms - WRONG_CLOCK_MS
 
@@ -109,8 +110,8 @@ def _put(jobs: JobsState, job: JobRecord, schedule: CronState, at_ms: int) -> No
     jobs.put(replace(job, schedule=schedule), at_ms)
 
 
-def _forget_old(jobs: JobsState, runs: list[JobName]) -> tuple[JobName, ...]:
-    """Remove the oldest runs that have ended."""
+def _prune_runs(jobs: JobsState, runs: list[JobName]) -> tuple[JobName, ...]:
+    """Remove the oldest finished runs and return the names of the remaining runs."""
     surplus = len(runs) - RUNS_KEPT
     kept: list[JobName] = []
     for name in runs:

@@ -10,38 +10,38 @@ from trimast.model.job import JobInfo
 from trimast.model.resources import Resources
 from trimast.model.value import Value
 
-_TEXT_BYTES: Final = 56
-"""What Python needs for a text besides its characters."""
+_STRING_BYTES: Final = 56
+"""Python's overhead for a string, in addition to its characters."""
 
 
 def size_of(record: JobRecord) -> int:
-    """About how many bytes of memory a job takes, in all of its versions."""
+    """Return the estimated memory of a job in bytes, including all of its versions."""
     good = None if record.good is None else record.good.info
     return size_of_info(record.info) + size_of_info(good) + size_of_info(record.rejected)
 
 
 def size_of_info(info: JobInfo | None) -> int:
-    """About how many bytes of memory the texts of a description take.
+    """Return the estimated memory of the strings in a job specification, in bytes.
 
-    A rule of `apply`: new fields of jobs may only add to it if they are set.
+    The result affects `apply`, so a new job field may add to it only when the field is set.
     """
-    return size_of_texts(info)
+    return size_of_strings(info)
 
 
-def size_of_texts(value: Any) -> int:
-    """The same for any value."""
+def size_of_strings(value: Any) -> int:
+    """Return the estimated memory of the strings in any value, in bytes."""
     if isinstance(value, tuple) and set(map(type, value)) == {str}:
-        return _TEXT_BYTES * len(value) + _length("".join(value))  # There may be 200,000 items.
-    if type(value) is str:  # Not the values of enumerations, which take nothing.
-        return _TEXT_BYTES + _length(value) if value else 0
+        return _STRING_BYTES * len(value) + _length("".join(value))  # There may be 200,000 items.
+    if type(value) is str:  # Enum members are excluded, because they need no extra memory.
+        return _STRING_BYTES + _length(value) if value else 0
     if isinstance(value, bytes):
         return len(value)
     if isinstance(value, Resources):
         return 0
     if isinstance(value, Value):
-        return sum(map(size_of_texts, astuple(value)))
+        return sum(map(size_of_strings, astuple(value)))
     if isinstance(value, Iterable) and not isinstance(value, str):
-        return sum(map(size_of_texts, value))
+        return sum(map(size_of_strings, value))
     return 0
 
 

@@ -6,9 +6,9 @@ from itertools import repeat
 from msgspec.structs import replace
 
 from master.registry.command import Commit
-from master.registry.jobs.command import JobCommand, listed, weight_of
+from master.registry.jobs.command import JobCommand, format_numbers, weight_of
 from master.registry.jobs.records import Instance, JobRecord
-from master.registry.jobs.together import are_all
+from master.registry.jobs.together import is_whole_gang
 from master.registry.outcome import Applied, Outcome, refused
 from master.registry.records import AgentState, TaskRecord
 from master.registry.state import RegistryState
@@ -21,10 +21,11 @@ from trimast.model.value import Value
 
 
 class AgentAssignment(Value):
-    """
+    """The instances to start on one agent.
+
     Attributes:
-        numbers: of the instances.
-        ports: of all these instances, as many for each as the job wants.
+        numbers: The instance numbers.
+        ports: The ports of all these instances, with as many per instance as the job requests.
     """
 
     agent_id: AgentId
@@ -33,12 +34,12 @@ class AgentAssignment(Value):
 
 
 class StartInstances(JobCommand):
-    """Starts instances of one job on agents. The index of this command is the fence of all tasks.
+    """Starts instances of one job. The log index of this command is the fence of all tasks.
 
     Attributes:
-        starts: at most one for each agent.
-        version: of the job.
-        role: see `LaunchTask`.
+        starts: At most one assignment per agent.
+        version: The version of the job.
+        role: See `LaunchTask`.
     """
 
     job: JobName
@@ -51,7 +52,7 @@ class StartInstances(JobCommand):
         return tuple(number for start in self.starts for number in start.numbers)
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
-        """Start those that fit on their agent; the others keep waiting."""
+        """Start the instances that fit on their agent; the others keep waiting."""
         job = state.jobs.records.get(self.job)
         if job is None:
             return refused(RefusalReason.JOB_UNKNOWN, self.job)
@@ -62,11 +63,20 @@ class StartInstances(JobCommand):
             return refused(RefusalReason.NOT_ENOUGH_RESOURCES, detail)
         started: list[TaskRecord] = []
         job, waiting = open_instances(state, job, sorted(self.numbers))
-        for on in self.starts:
-            due = [number for number in on.numbers if number in waiting]
-            for number, ports in zip(due, _ports_with_room(state, job.info, on), strict=False):
+        for assignment in self.starts:
+            due = [number for number in assignment.numbers if number in waiting]
+            for number, ports in zip(
+                due, _ports_with_room(state, job.info, assignment), strict=False
+            ):
                 task = start_attempt(
-                    state, job, number, waiting.pop(number), on.agent_id, commit, ports, self.role
+                    state,
+                    job,
+                    number,
+                    waiting.pop(number),
+                    assignment.agent_id,
+                    commit,
+                    ports,
+                    self.role,
                 )
                 started.append(task)
                 job = with_attempt(job, task)
@@ -74,7 +84,7 @@ class StartInstances(JobCommand):
         return Applied(tasks=tuple(started))
 
     def __str__(self) -> str:
-        return f"start instances {listed(self.numbers)} of job {self.job}"
+        return f"start instances {format_numbers(self.numbers)} of job {self.job}"
 
     @property
     def weight(self) -> int:
@@ -82,9 +92,10 @@ class StartInstances(JobCommand):
 
 
 def _starts_whole_gang(state: RegistryState, job: JobRecord, command: StartInstances) -> bool:
-    """Whether these are all instances of the job, and there is room for each of them."""
-    return are_all(state.jobs, job, command.numbers) and all(
-        len(list(_ports_with_room(state, job.info, on))) == len(on.numbers) for on in command.starts
+    """Return whether the command covers all instances of the job and all of them fit."""
+    return is_whole_gang(state.jobs, job, command.numbers) and all(
+        len(list(_ports_with_room(state, job.info, assignment))) == len(assignment.numbers)
+        for assignment in command.starts
     )
 
 
@@ -134,10 +145,10 @@ def with_attempt(job: JobRecord, task: TaskRecord) -> JobRecord:
 def open_instances(
     state: RegistryState, job: JobRecord, numbers: Iterable[int]
 ) -> tuple[JobRecord, dict[int, Instance]]:
-    """Open these instances, and return those that may be started.
+    """Open these instances, and return the updated job and the instances that may start.
 
     Args:
-        numbers: in ascending order, since new instances are opened one after the other.
+        numbers: Instance numbers in ascending order, because new instances open sequentially.
     """
     name = job.info.name
     waiting: dict[int, Instance] = {}
@@ -158,18 +169,18 @@ def open_instances(
 
 
 def _ports_with_room(
-    state: RegistryState, job: JobInfo, on: AgentAssignment
+    state: RegistryState, job: JobInfo, assignment: AgentAssignment
 ) -> Iterator[tuple[int, ...]]:
-    """The ports of one instance after the other, while the agent has resources for it."""
-    agent = state.agents.get(on.agent_id)
+    """Yield the ports of each instance for as long as the agent has resources for it."""
+    agent = state.agents.get(assignment.agent_id)
     if agent is None or agent.state is not AgentState.ACTIVE or agent.drain is not None:
         return
-    free = state.total_on(on.agent_id) - state.used_on(on.agent_id)
+    free = state.total_on(assignment.agent_id) - state.used_on(assignment.agent_id)
     if not job.ports:
-        yield from repeat((), free.times_covered(job.template.resources, len(on.numbers)))
+        yield from repeat((), free.times_covered(job.template.resources, len(assignment.numbers)))
         return
-    for position in range(len(on.numbers)):
-        ports = on.ports[position * job.ports :][: job.ports]
+    for position in range(len(assignment.numbers)):
+        ports = assignment.ports[position * job.ports :][: job.ports]
         needed = resources_of(job, ports)
         if number_of_ports(needed) < job.ports or not free.covers(needed):
             return

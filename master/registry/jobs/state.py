@@ -15,35 +15,35 @@ from trimast.model.ids import AgentId, JobName
 from trimast.model.job import InstanceId
 
 ENDED_JOBS_MAX: Final = 1_000
-"""Jobs that have ended are kept for their users, the newest of them. If there are more, the client
-with the most of them loses its oldest one."""
+"""How many finished jobs are kept. Beyond that, the user with the most loses their oldest."""
 PAST_JOBS_MAX: Final = 10_000
-"""Of those that were ended before, the results are kept, by the same rule."""
+"""How many results of older finished jobs are kept, with the same eviction rule."""
 
 
 @dataclass(slots=True)
 class JobsState:
-    """
+    """The jobs and their indexes.
+
     Attributes:
-        records: by name, oldest first.
-        instances: the open instances of each job that has some, by number.
-        waiting: those of them that wait for their next attempt.
-        lined_up: those that wait on their agent for the end of another task.
-        running: how many tasks of a job run on each agent, also those that were replaced.
-        ended: names of jobs that have ended.
-        past: results of jobs that have left `records` because of newer ones, oldest first. So
-            clients that were away can still ask for them, and other jobs can depend on them.
-        dependents: the jobs that name each job in their `after`.
-        past_of: names in `past` by the owner of the job, oldest first.
-        sizes: memory of the jobs in `records`, in bytes; see `sizes.py`.
-        bytes_of: the same of all jobs of each owner together.
-        open_of: how many jobs of each owner have not ended.
+        records: The jobs by name, oldest first.
+        instances: The open instances of each job that has any, by number.
+        waiting: The open instances that are waiting for their next attempt.
+        prefetched: The open instances that are waiting on their agent for another task to finish.
+        running: How many tasks of a job run on each agent, including replaced ones.
+        ended: The names of finished jobs.
+        past: The results of jobs that were evicted from `records`, oldest first. Users can still
+            query them, and other jobs can depend on them.
+        dependents: The jobs that depend on each job.
+        past_of: The names in `past` by owner, oldest first.
+        sizes: The memory of each job in `records`, in bytes; see `sizes.py`.
+        bytes_of: The sum of `sizes` for each owner.
+        open_of: The number of unfinished jobs of each owner.
     """
 
     records: dict[JobName, JobRecord] = field(default_factory=dict)
     instances: dict[JobName, dict[int, Instance]] = field(default_factory=dict)
     waiting: dict[JobName, dict[int, None]] = field(default_factory=dict)
-    lined_up: dict[JobName, dict[int, None]] = field(default_factory=dict)
+    prefetched: dict[JobName, dict[int, None]] = field(default_factory=dict)
     running: dict[JobName, Counter[AgentId]] = field(default_factory=dict)
     ended: dict[JobName, None] = field(default_factory=dict)
     dependents: dict[JobName, dict[JobName, None]] = field(default_factory=dict)
@@ -63,11 +63,11 @@ class JobsState:
         return self.number_open(job) - self.number_idle(job)
 
     def number_idle(self, job: JobName) -> int:
-        """How many open instances do not run yet, or not any more."""
-        return len(self.waiting.get(job, ())) + len(self.lined_up.get(job, ()))
+        """Return the number of open instances that are not running."""
+        return len(self.waiting.get(job, ())) + len(self.prefetched.get(job, ()))
 
     def running_on(self, job: JobName) -> Counter[AgentId]:
-        """How many tasks of the job run on each agent, also those that were replaced."""
+        """Return how many of the job's tasks run on each agent, including replaced ones."""
         return self.running.get(job, Counter())
 
     def state_of(self, record: JobRecord) -> JobState:
@@ -78,10 +78,10 @@ class JobsState:
             return JobState.CANCELLED
         return JobState.FAILED if record.failed else JobState.DONE
 
-    # Changing
+    # Changes
 
     def put(self, record: JobRecord, at_ms: int) -> None:
-        """Store a changed record, and note whether the job has ended."""
+        """Store a changed record and track whether the job has finished."""
         name = record.info.name
         open_instances = self.number_open(name)
         started = open_instances + record.done + record.number_failed + record.again.bit_count()
@@ -112,7 +112,7 @@ class JobsState:
             self.ended[name] = None
 
     def forget(self, job: JobName) -> None:
-        """Remove a job that has ended. Jobs that wait for its success remember it."""
+        """Remove a finished job. If it succeeded, its dependents record that in `met`."""
         self._account(job, None)
         record = self.records.pop(job)
         self.ended.pop(job, None)
@@ -146,13 +146,15 @@ class JobsState:
             drop_key(self.past_of, record.owner, job)
 
     def _first_past_to_forget(self) -> JobName:
-        # By name if several have as many: a snapshot does not keep the order of `past_of`.
+        # Ties are broken by name, because a snapshot does not keep the order of `past_of`.
         owner = max(self.past_of, key=lambda owner: (len(self.past_of[owner]), owner))
         return next(iter(self.past_of[owner]))
 
     def _first_to_retire(self) -> JobName:
-        """The oldest ended job of the client that has the most. So nobody can push the jobs of
-        others out, to take their names."""
+        """Return the oldest finished job of the user who has the most.
+
+        This prevents a user from evicting other users' jobs in order to take their names.
+        """
         owners = {name: self.records[name].owner for name in self.ended}
         numbers = Counter(owners.values())
         most = max(numbers.values())
@@ -163,17 +165,19 @@ class JobsState:
             self.dependents.setdefault(each.job, {})[record.info.name] = None
 
     def ended_by_age(self, owner: str | None = None) -> list[JobName]:
-        """Ended jobs of this client, or of all, oldest first."""
+        """Return the finished jobs of this owner, or of all owners, oldest first."""
         found = (name for name in self.ended if owner in (None, self.records[name].owner))
         return sorted(found, key=self._age)
 
     def _account(self, name: JobName, after: JobRecord | None) -> None:
-        """Call it before a record is replaced or removed (None)."""
+        """Update the per-owner totals before a record is replaced, or removed if `after` is
+        None.
+        """
         before = self.records.get(name)
         if before is not None and after is not None:
             was_open, is_open = before.ended_at_ms is None, after.ended_at_ms is None
-            if was_open is is_open and _texts_of(before) == _texts_of(after):
-                return  # The usual case. The texts are the same objects, so this is quick.
+            if was_open is is_open and _spec_ids(before) == _spec_ids(after):
+                return  # The usual case, which only compares object identities.
         if before is not None:
             add(self.bytes_of, before.owner, -self.sizes.pop(name))
             add(self.open_of, before.owner, -(before.ended_at_ms is None))
@@ -183,43 +187,43 @@ class JobsState:
             add(self.open_of, after.owner, after.ended_at_ms is None)
 
     def _age(self, name: JobName) -> tuple[int, int]:
-        """Not the order of `ended`, which a snapshot does not keep."""
+        """Return a sort key by finish time. A snapshot does not keep the order of `ended`."""
         record = self.records[name]
         assert record.ended_at_ms is not None
         return record.ended_at_ms, record.index
 
     def set_instance(self, job: JobName, number: int, instance: Instance | None) -> None:
-        """None closes the instance."""
+        """Store an instance, or close it if `instance` is None."""
         if instance is None:
             drop_key(self.instances, job, number)
         else:
-            self.instances.setdefault(job, {})[number] = _share(instance)
+            self.instances.setdefault(job, {})[number] = _intern(instance)
         if instance is not None and not instance.is_running:
             self.waiting.setdefault(job, {})[number] = None
         else:
             drop_key(self.waiting, job, number)
         if instance is not None and instance.is_prefetched:
-            self.lined_up.setdefault(job, {})[number] = None
+            self.prefetched.setdefault(job, {})[number] = None
         else:
-            drop_key(self.lined_up, job, number)
+            drop_key(self.prefetched, job, number)
 
     def begin(self, instance_id: InstanceId) -> None:
-        """A task that was lined up runs now."""
+        """Mark a prefetched instance as running."""
         name, number, attempt = instance_id.job, instance_id.number, instance_id.attempt
         instance = self.instance(name, number)
         if instance is not None and instance.is_prefetched and instance.attempt == attempt:
             self.set_instance(name, number, replace(instance, is_prefetched=False))
 
     def count_task(self, job: JobName, agent_id: AgentId, by: int) -> None:
-        """A task of the job was started on this agent (1), or has ended there (-1)."""
+        """Count a task of the job as started (1) or finished (-1) on this agent."""
         add_to(self.running, job, agent_id, by)
 
 
 @lru_cache(256)
-def _share(instance: Instance) -> Instance:
+def _intern(instance: Instance) -> Instance:
     """Return an equal value that was seen before. Most instances of a large job are equal."""
     return instance
 
 
-def _texts_of(record: JobRecord) -> tuple[int, ...]:
+def _spec_ids(record: JobRecord) -> tuple[int, ...]:
     return id(record.info), id(record.good), id(record.rejected)

@@ -3,12 +3,12 @@
 from msgspec.structs import replace
 
 from master.registry.command import Commit
-from master.registry.jobs.command import JobCommand, listed, weight_of
+from master.registry.jobs.command import JobCommand, format_numbers, weight_of
 from master.registry.jobs.killing import stop_task
 from master.registry.jobs.lifecycle import End, EndedAttempt, Result, next_step
 from master.registry.jobs.records import Failure, Instance, JobRecord, StopReason
 from master.registry.jobs.reporting import fail
-from master.registry.jobs.together import stop_all, with_all_again
+from master.registry.jobs.together import reset_gang, stop_all
 from master.registry.outcome import Applied, Outcome, refused
 from master.registry.records import TaskRecord
 from master.registry.state import RegistryState
@@ -18,8 +18,7 @@ from trimast.model.refusal import RefusalReason
 
 
 class StopInstances(JobCommand):
-    """Stops the running attempts of these instances; they are started again, unless the job was
-    cancelled."""
+    """Stops the running attempts of instances, which restart unless the job was cancelled."""
 
     job: JobName
     numbers: tuple[int, ...]
@@ -49,13 +48,13 @@ class StopInstances(JobCommand):
                 stopping = replace(instance, stopping=self.why)
                 state.jobs.set_instance(self.job, number, stopping)
         if job.info.is_gang and stopped and not job.cancelled:
-            job = with_all_again(state.jobs, job)
+            job = reset_gang(state.jobs, job)
             stopped += stop_all(state, job, StopReason.GANG)
         state.jobs.put(job, commit.at_ms)
         return Applied(tasks=tuple(stopped))
 
     def __str__(self) -> str:
-        return f"stop instances {listed(self.numbers)} of job {self.job}: {self.why}"
+        return f"stop instances {format_numbers(self.numbers)} of job {self.job}: {self.why}"
 
     @property
     def weight(self) -> int:
@@ -63,9 +62,9 @@ class StopInstances(JobCommand):
 
 
 def is_awaited(state: RegistryState, task: TaskRecord) -> bool:
-    """Whether its job or framework would have to do without this task if its agent is lost.
+    """Return whether a job or framework is still waiting for this task.
 
-    A job also waits for the end of an attempt that it has stopped, until it gives that one up.
+    A job also waits for an attempt that it has stopped to terminate, until it gives up on it.
     """
     if task.kill is None or task.framework_id != JOBS:
         return task.kill is None and not task.state.is_terminal
@@ -83,8 +82,10 @@ def _replace_lost(
     task: TaskRecord,
     at_ms: int,
 ) -> JobRecord:
-    """Start the instance elsewhere. Its old task stays in the registry with the order to kill it,
-    because it may still be running."""
+    """Reschedule the instance of a lost task and return the updated job.
+
+    The old task may still be running, so it stays in the registry with a kill request.
+    """
     was_killed = task.kill is not None
     end = End.KILLED if was_killed else End.LOST
     lost = EndedAttempt(end, task.agent_id, at_ms - task.launched_at_ms, at_ms)

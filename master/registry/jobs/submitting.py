@@ -5,12 +5,12 @@ from enum import StrEnum
 from msgspec.structs import replace
 
 from master.registry.command import Commit
-from master.registry.jobs.budget import JobBudget, make_room, why_too_much
+from master.registry.jobs.budget import JobBudget, make_room, validate_budget
 from master.registry.jobs.command import JobCommand
 from master.registry.jobs.records import CronState, JobRecord, JobState
 from master.registry.jobs.sizes import size_of_info
 from master.registry.jobs.state import JobsState
-from master.registry.jobs.together import with_all_again
+from master.registry.jobs.together import reset_gang
 from master.registry.jobs.updating import change_job, retry_update
 from master.registry.outcome import APPLIED, Outcome, refused
 from master.registry.state import RegistryState
@@ -30,7 +30,7 @@ class JobAction(StrEnum):
     RESTART = "restart"
     """Restart the running instances, those of a service a few at a time."""
     FORGET = "forget"
-    """Remove a job that has ended."""
+    """Remove a finished job."""
 
 
 class SubmitJob(JobCommand):
@@ -39,12 +39,12 @@ class SubmitJob(JobCommand):
     info: JobInfo
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
-        """Idempotent, so that a client can repeat a submission whose answer was lost."""
+        """Submit idempotently, so that a client can retry if the response was lost."""
         name = self.info.name
         known = state.jobs.records.get(name)
-        fault = self.why_no_room(state, commit.by, commit.budget)
-        if fault is not None:
-            return refused(RefusalReason.OVERLOADED, fault)
+        error = self.validate_capacity(state, commit.by, commit.budget)
+        if error is not None:
+            return refused(RefusalReason.OVERLOADED, error)
         if known is None:
             met: list[JobName] = []
             for each in self.info.after:
@@ -83,31 +83,32 @@ class SubmitJob(JobCommand):
             return refused(RefusalReason.NOTHING_TO_DO, f"{name} is submitted already")
         return change_job(state, known, self.info, commit.at_ms)
 
-    def why_no_room(
-        self, state: RegistryState, client: str, budget: JobBudget | None
+    def validate_capacity(
+        self, state: RegistryState, user: str, budget: JobBudget | None
     ) -> str | None:
-        """Why the client has too many jobs for this one; None if it has not."""
+        """Return an error if this job would exceed the user's budget, or None."""
         known = state.jobs.records.get(self.info.name)
         if budget is None or (known is not None and known.info == self.info):
             return None
-        owner, size = client if known is None else known.owner, size_of_info(self.info)
-        return why_too_much(state.jobs, owner, budget, size, is_new=known is None)
+        owner, size = user if known is None else known.owner, size_of_info(self.info)
+        return validate_budget(state.jobs, owner, budget, size, is_new=known is None)
 
     def __str__(self) -> str:
         return f"submit job {self.info.name}"
 
 
 def _highest_attempt(state: RegistryState, name: JobName) -> int:
-    """Of the tasks that an earlier job with this name has left on unreachable agents."""
+    """Return the highest attempt that an earlier job of this name left on unreachable agents."""
     tasks = (task for agent in state.jobs.running_on(name) for task in state.tasks_of_agent(agent))
     found = (task.instance_id for task in tasks if task.framework_id == JOBS)
     return max((each.attempt for each in found if each.job == name), default=0)
 
 
 class ControlJob(JobCommand):
-    """
+    """Applies a `JobAction` to a job.
+
     Attributes:
-        why: shown to users of the job.
+        why: The reason, which is shown to the job's users.
     """
 
     job: JobName
@@ -120,7 +121,7 @@ class ControlJob(JobCommand):
             return refused(RefusalReason.JOB_UNKNOWN, f"there is no job {self.job}")
         if self.order is JobAction.RETRY and job.rejected is not None and not job.cancelled:
             return retry_update(state, job, commit.at_ms)
-        changed = _ordered(state.jobs, job, self, commit.index)
+        changed = _apply_action(state.jobs, job, self, commit.index)
         if (job.held or job.cancelled) and not (changed.held or changed.cancelled):
             changed = _without_missed_runs(changed, commit.at_ms)
         if self.order is JobAction.FORGET:
@@ -139,14 +140,14 @@ class ControlJob(JobCommand):
 
 
 def _without_missed_runs(job: JobRecord, at_ms: int) -> JobRecord:
-    """While a schedule was held or cancelled, its runs were not wanted. Others are made up for."""
+    """Skip the runs that were due while a cron job was held or cancelled."""
     if job.schedule is None:
         return job
     last_due_ms = max(job.schedule.last_due_ms, at_ms)
     return replace(job, schedule=replace(job.schedule, last_due_ms=last_due_ms))
 
 
-def _ordered(jobs: JobsState, job: JobRecord, command: ControlJob, index: int) -> JobRecord:
+def _apply_action(jobs: JobsState, job: JobRecord, command: ControlJob, index: int) -> JobRecord:
     match command.order:
         case JobAction.HOLD:
             return replace(job, held=command.why or "by an operator")
@@ -160,7 +161,7 @@ def _ordered(jobs: JobsState, job: JobRecord, command: ControlJob, index: int) -
             if not (job.failed or job.cancelled):
                 return job
             if job.info.is_gang:
-                job = with_all_again(jobs, job)
+                job = reset_gang(jobs, job)
             return replace(
                 job,
                 cancelled="",

@@ -1,7 +1,7 @@
-"""Rules for jobs whose instances start together.
+"""Gang scheduling: jobs whose instances start together.
 
-They depend on each other, as the processes of a distributed computation do. So if one of them has
-to be started again, all of them are, also those that have already succeeded.
+The instances depend on each other, like the processes of a distributed computation. If one has to
+restart, all of them do, including those that have already succeeded.
 """
 
 from collections.abc import Iterable
@@ -16,15 +16,15 @@ from master.registry.state import RegistryState
 from trimast.model.job import task_id_of
 
 
-def are_all(jobs: JobsState, job: JobRecord, numbers: Iterable[int]) -> bool:
-    """Whether these are all instances of the job, and none of them is running."""
+def is_whole_gang(jobs: JobsState, job: JobRecord, numbers: Iterable[int]) -> bool:
+    """Return whether these are all instances of the job and none of them is running."""
     waiting = jobs.waiting.get(job.info.name, {})
     is_idle = not jobs.number_running(job.info.name)
     return is_idle and sorted(numbers) == sorted((*waiting, *job.never_tried))
 
 
-def with_all_again(jobs: JobsState, job: JobRecord) -> JobRecord:
-    """The job, with instances that have succeeded to be started once more.
+def reset_gang(jobs: JobsState, job: JobRecord) -> JobRecord:
+    """Return the job with its successful instances marked for a restart.
 
     Their next attempts all have the same number.
     """

@@ -1,8 +1,8 @@
-"""Rules for jobs that are submitted again with another description, and for updates of services.
+"""Resubmission of jobs with a changed specification, and rolling updates of services.
 
-The record holds the version that the instances should run, and each instance the one that it runs.
-The leader replaces instances of other versions, a few at a time. So a newer description counts at
-once, whatever became of the one before.
+The job record holds the desired version, and each instance holds the version that it runs. The
+leader replaces instances of other versions a few at a time. A newer specification therefore takes
+effect immediately, regardless of how the previous update went.
 """
 
 from msgspec.structs import replace
@@ -18,44 +18,44 @@ from trimast.model.job import JobInfo
 from trimast.model.refusal import RefusalReason
 
 _FIXED = {"is_service": "service", "is_gang": "gang", "role": "role", "after": "after"}
-"""Attributes that cannot be changed, and the names that users know."""
+"""The attributes that cannot be changed, mapped to their user-facing names."""
 
 
 def change_job(state: RegistryState, job: JobRecord, info: JobInfo, at_ms: int) -> Outcome:
-    fault = _fault_of_change(job, info)
+    fault = _validate_change(job, info)
     if fault is not None:
         return refused(RefusalReason.JOB_EXISTS, fault)
     if job.schedule is not None:
         schedule = job.schedule
-        if info.cron != job.info.cron:  # Its times that are past were not missed.
+        if info.cron != job.info.cron:  # Past times of the new schedule do not count as missed.
             schedule = replace(schedule, last_due_ms=max(schedule.last_due_ms, at_ms))
         state.jobs.put(replace(job, info=info, schedule=schedule), at_ms)
         return APPLIED
     if job.rejected is not None and info.runs_like(job.rejected):
-        detail = f"{job.update_fault}. Change it, or try it again: trimast job retry {info.name}"
+        detail = f"{job.update_error}. Change it, or try it again: trimast job retry {info.name}"
         return refused(RefusalReason.JOB_EXISTS, detail)
     if not info.runs_like(job.info):
         version = job.newest_version + 1
         good = job.good if job.is_updating else StableVersion(job.version, job.info)
         job = replace(job, version=version, newest_version=version, good=good, is_updating=True)
-        _retry_at_once(state.jobs, job)
-    state.jobs.put(replace(job, info=info, update_fault="", rejected=None), at_ms)
+        _reset_backoff(state.jobs, job)
+    state.jobs.put(replace(job, info=info, update_error="", rejected=None), at_ms)
     return APPLIED
 
 
 def retry_update(state: RegistryState, job: JobRecord, at_ms: int) -> Outcome:
-    """Try the description once more that has failed."""
+    """Retry the specification whose rolling update failed."""
     assert job.rejected is not None
     info = job.info.with_tasks_of(job.rejected)
     return change_job(state, replace(job, rejected=None), info, at_ms)
 
 
 class FinishUpdate(JobCommand):
-    """The update of a service to this version is over.
+    """Finishes the rolling update of a service to this version.
 
     Attributes:
-        fault: "" if all instances run it and are healthy; else why it has failed. The job returns
-            to the version before, unless that is what has failed.
+        fault: Why the update failed, or "" if all instances run this version and are healthy.
+            After a failure the job rolls back, unless the rollback itself is what failed.
     """
 
     job: JobName
@@ -70,7 +70,7 @@ class FinishUpdate(JobCommand):
             job = replace(job, is_updating=False, good=None)
         elif job.good is None:
             fault = f"{job.update_fault or f'version {job.version}'}; {self.fault}, too"
-            job = replace(job, is_updating=False, update_fault=f"{fault}: the update has stopped")
+            job = replace(job, is_updating=False, update_error=f"{fault}: the update has stopped")
         else:
             fault = f"version {job.version} has failed: {self.fault}"
             good = job.good
@@ -80,10 +80,10 @@ class FinishUpdate(JobCommand):
                 info=info,
                 version=good.number,
                 good=None,
-                update_fault=fault,
+                update_error=fault,
                 rejected=job.info,
             )
-            _retry_at_once(state.jobs, job)
+            _reset_backoff(state.jobs, job)
         state.jobs.put(job, commit.at_ms)
         return APPLIED
 
@@ -91,7 +91,7 @@ class FinishUpdate(JobCommand):
         return f"end the update of job {self.job} to version {self.version}"
 
 
-def _fault_of_change(job: JobRecord, info: JobInfo) -> str | None:
+def _validate_change(job: JobRecord, info: JobInfo) -> str | None:
     name = info.name
     if job.cancelled:
         return f"{name} was cancelled; start it again first: trimast job retry {name}"
@@ -114,8 +114,8 @@ def _fault_of_change(job: JobRecord, info: JobInfo) -> str | None:
     return None
 
 
-def _retry_at_once(jobs: JobsState, job: JobRecord) -> None:
-    """Earlier failures say nothing about the new version."""
+def _reset_backoff(jobs: JobsState, job: JobRecord) -> None:
+    """Reset the backoff of all instances, since earlier failures concern another version."""
     name = job.info.name
     for number, instance in list(jobs.instances.get(name, {}).items()):
         if instance.failures:

@@ -123,9 +123,9 @@ def test_20_a_bad_version_costs_one_instance_and_is_taken_back_once() -> None:
     assert (least, cluster.count("v1"), cluster.count("bad")) == (4, 5, 0)
     job = cluster.job("web")
     assert (job.version, job.newest_version, job.is_updating) == (1, 2, False)
-    assert job.update_fault.startswith("version 2 has failed: instance 0: ")
+    assert job.update_error.startswith("version 2 has failed: instance 0: ")
     assert len([run for run in cluster.started if run.task.command.value == "bad"]) <= 2
-    assert job.update_fault in explanation(cluster.leader.state, job)[1]
+    assert job.update_error in explanation(cluster.leader.state, job)[1]
 
 
 def test_20_a_description_that_has_failed_is_tried_again_only_if_that_is_ordered() -> None:
@@ -151,7 +151,7 @@ def test_an_update_stops_if_the_version_before_fails_too() -> None:
     cluster.settle(3_000, fails="v1")
     job = cluster.job("web")
     assert not job.is_updating
-    assert job.update_fault.endswith(", too: the update has stopped")
+    assert job.update_error.endswith(", too: the update has stopped")
     assert cluster.state("web") is not JobState.FAILED
 
 

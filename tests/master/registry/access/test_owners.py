@@ -45,10 +45,10 @@ OF_OTHERS: list[Command] = [
 class Cluster:
     """carl and dora are developers, olga is an operator. carl has a job and a framework."""
 
-    def __init__(self, *, is_founded: bool = True) -> None:
+    def __init__(self, *, has_authority: bool = True) -> None:
         self.state = RegistryState()
         self._index = 0
-        if is_founded:
+        if has_authority:
             self.decide(FOUND)
             for name, level in (
                 ("carl", Level.DEVELOPER),
@@ -94,7 +94,7 @@ def test_users_of_the_machine_and_clients_with_a_password_are_not_in_the_registr
 
 
 def test_a_cluster_without_an_authority_has_no_permissions() -> None:
-    cluster = Cluster(is_founded=False)
+    cluster = Cluster(has_authority=False)
     assert isinstance(cluster.decide(ControlJob(JOB, JobAction.CANCEL), "dora"), Applied)
 
 

@@ -8,7 +8,7 @@ from master.registry.jobs.lifecycle import (
     End,
     EndedAttempt,
     Result,
-    back_off_ms,
+    backoff_ms,
     next_step,
 )
 from master.registry.jobs.records import Instance, StopReason
@@ -88,7 +88,7 @@ def test_a_service_that_ends_without_a_failure_starts_again_after_a_second(end: 
 
 
 def test_the_back_off_doubles_and_differs_between_instances() -> None:
-    delays = [back_off_ms("j.0", failures) for failures in range(1, 40)]
+    delays = [backoff_ms("j.0", failures) for failures in range(1, 40)]
     assert all(500 << n <= delay <= 1_000 << n for n, delay in enumerate(delays[:8]))
     assert max(delays) <= LONGEST_DELAY_MS
-    assert len({back_off_ms(f"j.{number}", 5) for number in range(100)}) > 90
+    assert len({backoff_ms(f"j.{number}", 5) for number in range(100)}) > 90

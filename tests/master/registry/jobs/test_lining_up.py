@@ -3,7 +3,7 @@
 import pytest
 
 from master.registry.agents import DrainAgent
-from master.registry.jobs.lining_up import PrefetchInstances, PrefetchQueue, can_line_up
+from master.registry.jobs.lining_up import PrefetchInstances, PrefetchQueue, can_prefetch
 from master.registry.jobs.records import JobState
 from master.registry.jobs.reporting import UpdateInstanceStatuses
 from master.registry.jobs.submitting import ControlJob, JobAction
@@ -19,7 +19,7 @@ from trimast.model.refusal import Refused
 from trimast.model.task_lifecycle import TaskState
 
 
-def lined_up(told: Story, behind: str, *numbers: int) -> list[str]:
+def prefetched(told: Story, behind: str, *numbers: int) -> list[str]:
     outcome = told.decide(PrefetchInstances(JOB, (PrefetchQueue(TaskId(behind), numbers),)))
     assert isinstance(outcome, Applied)
     return [task.info.task_id for task in outcome.tasks]
@@ -52,7 +52,7 @@ def used(told: Story) -> int:
 def test_an_instance_gets_the_resources_of_the_one_before_it() -> None:
     told = story()
     started(told, (A1, (0, 1)))
-    assert lined_up(told, "job.0.0", 2, 3) == ["job.2.0", "job.3.0"]
+    assert prefetched(told, "job.0.0", 2, 3) == ["job.2.0", "job.3.0"]
     assert used(told) == 2_000
     outcome = report(told, "job.0.0")
     assert outcome.freed_on == ()
@@ -67,7 +67,7 @@ def test_an_instance_gets_the_resources_of_the_one_before_it() -> None:
 def test_reports_may_arrive_in_any_order() -> None:
     told = story()
     started(told, (A1, (0,)))
-    lined_up(told, "job.0.0", 1, 2)
+    prefetched(told, "job.0.0", 1, 2)
     report(told, "job.1.0")
     assert told.state.next_of == {"job.0.0": "job.2.0"}
     assert used(told) == 1_000
@@ -81,7 +81,7 @@ def test_reports_may_arrive_in_any_order() -> None:
 def test_one_report_may_contain_a_whole_line() -> None:
     told = story(count=4)
     started(told, (A1, (0,)))
-    lined_up(told, "job.0.0", 1, 2, 3)
+    prefetched(told, "job.0.0", 1, 2, 3)
     assert report(told, "job.0.0", "job.1.0", "job.2.0", "job.3.0").began == ()
     assert used(told) == 0
     assert told.state.jobs.state_of(told.state.jobs.records[JOB]) is JobState.DONE
@@ -90,7 +90,7 @@ def test_one_report_may_contain_a_whole_line() -> None:
 def test_an_instance_that_the_agent_returns_has_lost_nothing() -> None:
     told = story()
     started(told, (A1, (0,)))
-    lined_up(told, "job.0.0", 1, 2)
+    prefetched(told, "job.0.0", 1, 2)
     report(told, "job.0.0", state=TaskState.FAILED)
     report(told, "job.2.0", "job.1.0", state=TaskState.DROPPED)
     assert used(told) == 0
@@ -103,18 +103,18 @@ def test_an_instance_that_the_agent_returns_has_lost_nothing() -> None:
 def test_only_the_last_of_a_line_can_get_another_one_behind_it() -> None:
     told = story()
     started(told, (A1, (0,)))
-    assert lined_up(told, "job.0.0", 1) == ["job.1.0"]
-    assert lined_up(told, "job.0.0", 2) == []
-    assert lined_up(told, "job.9.0", 2) == []
-    assert lined_up(told, "job.1.0", 1, 2) == []
-    assert lined_up(told, "job.1.0", 2) == ["job.2.0"]
+    assert prefetched(told, "job.0.0", 1) == ["job.1.0"]
+    assert prefetched(told, "job.0.0", 2) == []
+    assert prefetched(told, "job.9.0", 2) == []
+    assert prefetched(told, "job.1.0", 1, 2) == []
+    assert prefetched(told, "job.1.0", 2) == ["job.2.0"]
 
 
 def test_nothing_is_lined_up_on_an_agent_that_is_drained() -> None:
     told = story()
     started(told, (A1, (0,)))
     told.decide(DrainAgent(A1, Drain(None)))
-    assert lined_up(told, "job.0.0", 1) == []
+    assert prefetched(told, "job.0.0", 1) == []
 
 
 def test_a_held_job_starts_nothing() -> None:
@@ -128,7 +128,7 @@ def test_a_held_job_starts_nothing() -> None:
 def test_usage_is_counted_from_the_start_and_not_while_it_waits() -> None:
     told = story()
     started(told, (A1, (0,)))
-    lined_up(told, "job.0.0", 1)
+    prefetched(told, "job.0.0", 1)
     report(told, "job.0.0", at_ms=500)
     assert told.state.tasks[TaskKey(JOBS, TaskId("job.1.0"))].launched_at_ms == 500
 
@@ -139,4 +139,4 @@ def test_usage_is_counted_from_the_start_and_not_while_it_waits() -> None:
     ids=lambda more: next(iter(more)),
 )
 def test_some_jobs_cannot_take_over_resources(more: dict[str, object]) -> None:
-    assert not can_line_up(job_from_fields({"name": JOB, "command": "x", "count": 2, **more}))
+    assert not can_prefetch(job_from_fields({"name": JOB, "command": "x", "count": 2, **more}))
