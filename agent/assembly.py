@@ -297,7 +297,7 @@ class RunningAgent:
         if self._containerizer.why_not_isolated:
             log.warning("tasks_not_isolated", why=self._containerizer.why_not_isolated)
         if self._config.recover == CLEANUP:
-            self.submit(ev.StopAsked(end_tasks=True))
+            self.submit(ev.StopRequested(end_tasks=True))
         self._write_ready_file()
         self._systemd.ready()
 
@@ -340,7 +340,7 @@ class RunningAgent:
 
     def _on_core_failed(self, event: ev.AgentEvent, error: Exception) -> None:
         may_start_again = self._failures.add(tasks_of(event, self._state))
-        is_stopping = isinstance(event, ev.StopAsked) or self._state.stopping is not None
+        is_stopping = isinstance(event, ev.StopRequested) or self._state.stopping is not None
         handle_failure = (
             self._after_failure if may_start_again and not is_stopping else abort_after_failure
         )
@@ -388,7 +388,7 @@ def _stop_on_signals(agent: RunningAgent) -> None:
             agent.end(KILLED_TWICE)
         else:
             asked = True
-            agent.submit(ev.StopAsked(end_tasks=number is signal.SIGUSR1))
+            agent.submit(ev.StopRequested(end_tasks=number is signal.SIGUSR1))
 
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGUSR1):

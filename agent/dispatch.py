@@ -11,7 +11,7 @@ from agent.events import (
     ExecutorReported,
     ExecutorSubscribed,
     ExecutorUnsubscribed,
-    ProbeEnded,
+    ProbeCompleted,
 )
 from agent.executors.ending import (
     on_executor_ended,
@@ -26,11 +26,11 @@ from agent.executors.reporting import on_executor_reported
 from agent.executors.resizing import resize_executors
 from agent.executors.subscribing import on_executor_subscribed, on_executor_unsubscribed
 from agent.held.executor import Executor
-from agent.held.task import ProbeOf, Task
+from agent.held.task import ProbePurpose, Task
 from agent.isolation.gpus import on_gpus_checked
 from agent.journaling import written
 from agent.master_orders import on_epoch_written, on_order_received
-from agent.registering import on_id_written, on_link_closed, on_link_opened, on_silence_due
+from agent.registering import on_id_written, on_link_closed, on_link_opened, on_master_timeout
 from agent.reports.batching import set_delays, waits_for_next_report, write_complete, write_deferred
 from agent.reports.exceeded_limits import on_disk_exceeded
 from agent.reports.reporting import on_resend_due, send_ready
@@ -43,13 +43,13 @@ from agent.state import (
     Stamps,
     StartAllowed,
 )
-from agent.stopping import continue_stopping, on_stop_asked
+from agent.stopping import continue_stopping, on_stop_requested
 from agent.tasks.groups import end_broken_groups
 from agent.tasks.killing import on_kill_due
 from agent.tasks.launching import on_process_started, on_start_failed, start
 from agent.tasks.pausing import on_process_paused
 from agent.tasks.reaping import on_process_exited, on_process_missing, on_process_vanished
-from agent.tasks.watching import on_probe_due, on_probe_ended, on_time_up
+from agent.tasks.watching import on_probe_completed, on_probe_due, on_time_up
 from agent.timers import TimerKind
 from agent.volumes.forwarding import on_volumes_gone
 from trimast.model.ids import ExecutorId, ExecutorKey, TaskKey
@@ -109,8 +109,8 @@ class Agent:
                 return on_executor_reported(state, event)
             case ExecutorMessageReceived():
                 return on_executor_message(state, event)
-            case ProbeEnded():
-                return on_probe_ended(state, event, stamps, now_ms)
+            case ProbeCompleted():
+                return on_probe_completed(state, event, stamps, now_ms)
             case (
                 ev.StartFailed() | ev.ProcessExited() | ev.ProcessVanished() | ev.ProcessMissing()
             ) if (executor := executor_at(state, event)) is not None:
@@ -137,8 +137,8 @@ class Agent:
                 return on_link_opened(state, event, now_ms)
             case ev.LinkClosed():
                 return on_link_closed(state, event)
-            case ev.StopAsked():
-                return on_stop_asked(state, event, stamps, now_ms)
+            case ev.StopRequested():
+                return on_stop_requested(state, event, stamps, now_ms)
             case ev.DeadlinePassed():
                 return _on_deadline_passed(state, stamps, now_ms)
             case _:
@@ -178,7 +178,7 @@ def _on_deadline_passed(state: AgentState, stamps: Stamps, now_ms: int) -> list[
     for timer in state.timers.pop_due(now_ms):
         match timer.kind:
             case TimerKind.SILENCE:
-                effects += on_silence_due(state, now_ms)
+                effects += on_master_timeout(state, now_ms)
             case TimerKind.KILL:
                 assert isinstance(timer.key, TaskKey)
                 effects += on_kill_due(state.tasks[timer.key])
@@ -197,7 +197,7 @@ def _on_deadline_passed(state: AgentState, stamps: Stamps, now_ms: int) -> list[
                 effects += on_time_up(state, state.tasks[timer.key], stamps, now_ms)
             case TimerKind.HEALTH_CHECK | TimerKind.CHECK:
                 assert isinstance(timer.key, TaskKey)
-                of = ProbeOf.CHECK if timer.kind is TimerKind.CHECK else ProbeOf.HEALTH
+                of = ProbePurpose.CHECK if timer.kind is TimerKind.CHECK else ProbePurpose.HEALTH
                 effects += on_probe_due(state, state.tasks[timer.key], of, now_ms)
             case TimerKind.EXECUTOR_SILENT:
                 assert isinstance(timer.key, ExecutorKey)

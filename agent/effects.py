@@ -2,8 +2,15 @@
 
 from agent.checkpoints.records import Record
 from agent.executor_messages import ExecutorMessage
-from agent.held.task import ProbeOf
-from agent.log_notes import NoteAdmitted, NoteEnded, NoteExecutor, NoteFound, NoteTaken, RefuseOrder
+from agent.held.task import ProbePurpose
+from agent.log_notes import (
+    LogExecutorEvent,
+    LogRegistered,
+    LogReportsAcknowledged,
+    LogTaskFinished,
+    LogTaskRecovered,
+    RefuseOrder,
+)
 from trimast.model.access import AccessRules
 from trimast.model.agent_link import AgentMessage, LinkId
 from trimast.model.checks import Probe
@@ -123,12 +130,12 @@ class ReleaseSandbox(Value):
     fence: int
 
 
-class EndAgent(Value):
+class ExitAgent(Value):
     exit_code: int
     why: str
 
 
-class KeepAccessRules(Value):
+class SaveAccessRules(Value):
     """Apply access rules to the HTTP server, and persist them across restarts."""
 
     rules: AccessRules
@@ -168,7 +175,7 @@ class CloseExecutorStream(Value):
 
 
 class RunProbe(Value):
-    """Run a check once. `ProbeEnded` follows, at the latest after the timeout.
+    """Run a check once. `ProbeCompleted` follows, at the latest after the timeout.
 
     Attributes:
         environment, user, group: The context in which a command check runs.
@@ -178,7 +185,7 @@ class RunProbe(Value):
     agent_id: AgentId
     key: TaskKey
     fence: int
-    of: ProbeOf
+    of: ProbePurpose
     number: int
     probe: Probe
     timeout_ms: int
@@ -201,17 +208,17 @@ AgentEffect = (
     | PauseProcess
     | ResizeProcess
     | RefuseOrder
-    | NoteAdmitted
-    | NoteFound
-    | NoteEnded
-    | NoteTaken
+    | LogRegistered
+    | LogTaskRecovered
+    | LogTaskFinished
+    | LogReportsAcknowledged
     | ReleaseSandbox
-    | EndAgent
+    | ExitAgent
     | LinkVolumes
     | SendToExecutor
     | CloseExecutorStream
-    | NoteExecutor
+    | LogExecutorEvent
     | RunProbe
     | ReconcileVolumes
-    | KeepAccessRules
+    | SaveAccessRules
 )

@@ -3,7 +3,7 @@
 from enum import StrEnum
 
 from agent.executor_messages import ExecutorStatus
-from agent.held.task import OverDisk, ProbeOf
+from agent.held.task import OverDisk, ProbePurpose
 from trimast.model import agent_link
 from trimast.model.access import AccessRules
 from trimast.model.agent import BrokenGpu
@@ -220,7 +220,7 @@ class VolumesLinked(Value):
     why_not: str = ""
 
 
-class StopAsked(Value):
+class StopRequested(Value):
     """An operator has asked the agent to stop.
 
     Attributes:
@@ -265,7 +265,7 @@ class ExecutorMessageReceived(Value):
     data: bytes
 
 
-class ProbeEnded(Value):
+class ProbeCompleted(Value):
     """A check has completed.
 
     Attributes:
@@ -275,7 +275,7 @@ class ProbeEnded(Value):
 
     key: TaskKey
     fence: int
-    of: ProbeOf
+    of: ProbePurpose
     number: int
     result: CheckResult
     is_healthy: bool
@@ -302,7 +302,7 @@ AgentEvent = (
     | ExecutorUnsubscribed
     | ExecutorReported
     | ExecutorMessageReceived
-    | ProbeEnded
-    | StopAsked
+    | ProbeCompleted
+    | StopRequested
     | DeadlinePassed
 )

@@ -35,7 +35,7 @@ class RefuseOrder(Value):
     detail: str = ""
 
 
-class NoteAdmitted(Value):
+class LogRegistered(Value):
     """Log that a master has registered the agent.
 
     Attributes:
@@ -48,7 +48,7 @@ class NoteAdmitted(Value):
     distrusted: str = ""
 
 
-class NoteFound(Value):
+class LogTaskRecovered(Value):
     """Log that a task still runs after a restart of the agent."""
 
     key: TaskKey
@@ -56,7 +56,7 @@ class NoteFound(Value):
     pid: int
 
 
-class NoteEnded(Value):
+class LogTaskFinished(Value):
     key: TaskKey
     fence: int
     state: TaskState
@@ -64,11 +64,11 @@ class NoteEnded(Value):
     reason: StatusReason | None = None
 
 
-class NoteTaken(Value):
+class LogReportsAcknowledged(Value):
     reports: int
 
 
-class NoteExecutor(Value):
+class LogExecutorEvent(Value):
     """Log and count an event of an executor.
 
     Attributes:

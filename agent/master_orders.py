@@ -100,7 +100,7 @@ def _execute(
         case KeepVolumes() as order:
             return on_keep_volumes(order)
         case AccessRules() as order:
-            return [fx.KeepAccessRules(order)]
+            return [fx.SaveAccessRules(order)]
         case agent_link.FrameworkChanged() as order:
             state.note_framework(order.framework_id, order.framework)
             return []

@@ -4,8 +4,8 @@ from agent import effects as fx
 from agent.checkpoints.records import AgentRegistered
 from agent.events import LinkClosed, LinkOpened
 from agent.journaling import write
-from agent.log_notes import NoteAdmitted
-from agent.reports.reporting import send_all_again
+from agent.log_notes import LogRegistered
+from agent.reports.reporting import resend_all
 from agent.state import AgentState, IdWritten, Link
 from agent.timers import Timer, TimerKind
 from trimast.model import agent_link
@@ -54,10 +54,10 @@ def on_welcome(state: AgentState, order: Welcome, epoch: int, now_ms: int) -> li
     link.master_id = order.master_id
     link.silence_max_ms = order.silence_max_ms
     state.timers.set(Timer(TimerKind.SILENCE), now_ms + order.silence_max_ms)
-    effects.append(NoteAdmitted(order.agent_id, order.master_id, epoch, order.distrusted))
+    effects.append(LogRegistered(order.agent_id, order.master_id, epoch, order.distrusted))
     if order.send_inventory and not is_new:
         effects.append(agent_link.Inventory(link.link_id, inventory(state)))
-    return effects + send_all_again(state, now_ms)
+    return effects + resend_all(state, now_ms)
 
 
 def on_id_written(state: AgentState, written: IdWritten) -> list[fx.AgentEffect]:
@@ -67,7 +67,7 @@ def on_id_written(state: AgentState, written: IdWritten) -> list[fx.AgentEffect]
     return [agent_link.Inventory(written.link_id, inventory(state))]
 
 
-def on_silence_due(state: AgentState, now_ms: int) -> list[fx.AgentEffect]:
+def on_master_timeout(state: AgentState, now_ms: int) -> list[fx.AgentEffect]:
     """Close the link if the master is unresponsive.
 
     The timer is not reset for every message, so it may fire early.

@@ -1,7 +1,7 @@
 """Stops the agent: terminates its tasks if asked to, sends their last reports, and exits."""
 
-from agent.effects import AgentEffect, EndAgent
-from agent.events import StopAsked
+from agent.effects import AgentEffect, ExitAgent
+from agent.events import StopRequested
 from agent.executors.ending import shut_down
 from agent.held.task import Phase, Task
 from agent.reports.batching import write_everything
@@ -13,8 +13,8 @@ GIVE_UP_AFTER_MS = 5_000
 """The time beyond the grace period after which the agent exits even if a process or disk hangs."""
 
 
-def on_stop_asked(
-    state: AgentState, event: StopAsked, stamps: Stamps, now_ms: int
+def on_stop_requested(
+    state: AgentState, event: StopRequested, stamps: Stamps, now_ms: int
 ) -> list[AgentEffect]:
     why = "asked to stop and to end its tasks" if event.end_tasks else "asked to stop"
     return begin_stopping(state, stamps, now_ms, exit_code=0, why=why, end_tasks=event.end_tasks)
@@ -70,7 +70,7 @@ def continue_stopping(state: AgentState, now_ms: int) -> list[AgentEffect]:
             return []
     stopping.is_done = True
     state.timers.cancel(Timer(TimerKind.STOP))
-    return [EndAgent(stopping.exit_code, stopping.why)]
+    return [ExitAgent(stopping.exit_code, stopping.why)]
 
 
 def _is_awaited(stopping: Stopping, task: Task) -> bool:

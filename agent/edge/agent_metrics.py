@@ -10,7 +10,7 @@ from prometheus_client.registry import Collector
 
 from agent.edge.containerizer.launcher_link import LauncherLink
 from agent.edge.mesos.holdings import resources_in
-from agent.held.task import ProbeOf
+from agent.held.task import ProbePurpose
 from agent.isolation.gpus import gpus_in_use
 from agent.log_notes import OrderRefusal
 from agent.state import AgentState
@@ -63,7 +63,7 @@ class AgentMetrics:
             self.refused.labels(reason)
         for what in ("started", "subscribed", "left", "ended"):
             self.executors.labels(what)
-        for kind, of, result in product(ProbeKind, ProbeOf, ("healthy", "unhealthy")):
+        for kind, of, result in product(ProbeKind, ProbePurpose, ("healthy", "unhealthy")):
             self.probes.labels(kind.name.lower(), of, result)
         for outcome in ("ran", "not_run"):
             self.commands.labels(outcome)

@@ -18,11 +18,11 @@ from agent.edge.sandbox.sandboxes import Sandboxes
 from agent.edge.sandbox.volumes import Volumes
 from agent.effects import CloseExecutorStream, LinkVolumes, RunProbe, SendToExecutor
 from agent.log_notes import (
-    NoteAdmitted,
-    NoteEnded,
-    NoteExecutor,
-    NoteFound,
-    NoteTaken,
+    LogExecutorEvent,
+    LogRegistered,
+    LogReportsAcknowledged,
+    LogTaskFinished,
+    LogTaskRecovered,
     OrderRefusal,
     RefuseOrder,
 )
@@ -91,7 +91,7 @@ class Performer:
                 if effect.link_id > 1:
                     self._metrics.reconnects.inc()
                 self._link.send(effect)
-            case fx.KeepAccessRules():
+            case fx.SaveAccessRules():
                 self._access.keep(effect.rules)
             case fx.ReconcileVolumes():
                 self._volumes.reconcile(effect.volumes)
@@ -132,19 +132,19 @@ class Performer:
                 self._volumes.link_soon(self._sandboxes.path(*place), effect)
             case SendToExecutor() | CloseExecutorStream():
                 self._executors.perform(effect)
-            case NoteExecutor():
+            case LogExecutorEvent():
                 self._metrics.executors.labels(effect.what).inc()
                 log.info(f"executor_{effect.what}", **_names(effect), why=effect.why)
-            case NoteFound():
+            case LogTaskRecovered():
                 log.info("task_found", **_names(effect), pid=effect.pid)
                 self._metrics.found.inc()
-            case NoteEnded():
+            case LogTaskFinished():
                 if effect.state is not TaskState.FINISHED or _is_logged(effect):
                     log.info("task_ended", **_names(effect), state=effect.state, how=effect.message)
                 self._metrics.ends.labels(effect.state).inc()
                 if effect.reason is StatusReason.CONTAINER_LIMITATION_MEMORY:
                     self._metrics.memory_exceeded.inc()
-            case NoteTaken():
+            case LogReportsAcknowledged():
                 self._metrics.taken.inc(effect.reports)
             case fx.ReleaseSandbox():
                 assert self._state.agent_id is not None
@@ -156,7 +156,7 @@ class Performer:
                 self._link.open(effect.epoch_min)
             case fx.CloseLink():
                 self._link.close(effect.link_id, effect.why)
-            case NoteAdmitted():
+            case LogRegistered():
                 log.info(
                     "agent_registered",
                     agent_id=effect.agent_id,
@@ -167,7 +167,7 @@ class Performer:
                     remedy = f"an operator can allow it: trimast agent trust {effect.agent_id}"
                     log.warning("claims_not_trusted", claims=effect.distrusted, remedy=remedy)
                 self._on_admitted()
-            case fx.EndAgent():
+            case fx.ExitAgent():
                 log.info("agent_ends", why=effect.why, exit_code=effect.exit_code)
                 self._on_end(effect.exit_code)
             case _:

@@ -17,7 +17,7 @@ from agent.executors.environment import shutdown_grace_ms
 from agent.held.executor import Executor
 from agent.held.task import Kill, Phase, Task
 from agent.journaling import write
-from agent.log_notes import NoteExecutor
+from agent.log_notes import LogExecutorEvent
 from agent.reports.batching import write_everything
 from agent.reports.exceeded_limits import memory_limitation, memory_message
 from agent.reports.reporting import end_by_agent
@@ -56,7 +56,7 @@ def shut_down(
 
 def terminate(state: AgentState, executor: Executor, now_ms: int) -> list[AgentEffect]:
     assert executor.ending is not None
-    effects: list[AgentEffect] = [NoteExecutor(executor.key, executor.fence, "asked_to_end")]
+    effects: list[AgentEffect] = [LogExecutorEvent(executor.key, executor.fence, "asked_to_end")]
     if executor.stream_id is not None:
         effects.append(SendToExecutor(executor.key, executor.stream_id, Shutdown()))
     else:
@@ -87,7 +87,7 @@ def on_subscription_timeout(executor: Executor, now_ms: int) -> list[AgentEffect
     )
     executor.ending = executor.ending or Kill(now_ms, by_order=True)
     return [
-        NoteExecutor(executor.key, executor.fence, "asked_to_end", executor.verdict),
+        LogExecutorEvent(executor.key, executor.fence, "asked_to_end", executor.verdict),
         KillProcess(executor.key.process_key, executor.fence),
     ]
 
@@ -122,7 +122,7 @@ def on_executor_ended(
         effects += end_by_agent(
             state, stamps, task, task_state, reason, message, limitation=_limitation(event, reason)
         )
-    effects.append(NoteExecutor(executor.key, executor.fence, "ended", message))
+    effects.append(LogExecutorEvent(executor.key, executor.fence, "ended", message))
     if state.link is not None and state.is_registered:
         effects.append(agent_link.ExecutorEnded(state.link.link_id, *executor.key, _status(event)))
     return effects + _forget(state, executor)

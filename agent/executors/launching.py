@@ -13,7 +13,7 @@ from agent.held.executor import Executor, ExecutorMetadata
 from agent.held.task import Kill, Phase, Task
 from agent.isolation.gpus import TooFewGpus, choose_gpus, gpu_labels, gpu_variables
 from agent.journaling import write
-from agent.log_notes import NoteExecutor
+from agent.log_notes import LogExecutorEvent
 from agent.reports.reporting import end_by_agent
 from agent.state import AgentState, Stamps
 from agent.timers import Timer, TimerKind
@@ -177,7 +177,7 @@ def on_executor_started(
     executor.pid, executor.start_ticks = event.pid, event.start_ticks
     executor.boot_id = state.info.boot_id
     effects: list[AgentEffect] = [
-        NoteExecutor(executor.key, executor.fence, "found" if is_recovered else "started")
+        LogExecutorEvent(executor.key, executor.fence, "found" if is_recovered else "started")
     ]
     if is_new:
         place = (event.pid, event.start_ticks, executor.boot_id)

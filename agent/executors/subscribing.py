@@ -8,7 +8,7 @@ from agent.executors.launching import deliver_waiting
 from agent.executors.reporting import accept_status
 from agent.held.executor import Executor
 from agent.held.task import Phase
-from agent.log_notes import NoteExecutor
+from agent.log_notes import LogExecutorEvent
 from agent.reports.reporting import end_by_agent
 from agent.state import AgentState, Stamps
 from agent.timers import Timer, TimerKind
@@ -29,7 +29,7 @@ def on_executor_subscribed(
     state.timers.cancel(Timer(TimerKind.EXECUTOR_SILENT, executor.key))
     hello = Subscribed(executor.key.framework_id, executor.metadata, executor.fence)
     effects += [
-        NoteExecutor(executor.key, executor.fence, "subscribed"),
+        LogExecutorEvent(executor.key, executor.fence, "subscribed"),
         SendToExecutor(executor.key, event.stream_id, hello),
     ]
     _forget_acknowledged(state, executor, event)
@@ -52,7 +52,7 @@ def on_executor_unsubscribed(state: AgentState, event: ExecutorUnsubscribed) -> 
     if executor is None or executor.stream_id != event.stream_id:
         return []
     executor.stream_id = None
-    return [NoteExecutor(executor.key, executor.fence, "left")]
+    return [LogExecutorEvent(executor.key, executor.fence, "left")]
 
 
 def _forget_acknowledged(state: AgentState, executor: Executor, event: ExecutorSubscribed) -> None:

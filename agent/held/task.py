@@ -100,7 +100,7 @@ ACKNOWLEDGED_MAX: Final = 1_000
 """The number of acknowledged statuses to remember per task, in case its executor resends them."""
 
 
-class ProbeOf(StrEnum):
+class ProbePurpose(StrEnum):
     HEALTH = "health"
     CHECK = "check"
 
@@ -163,7 +163,7 @@ class Task:
     has_volumes: bool = False
     healthy: bool | None = None
     check: CheckResult | None = None
-    probes: dict[ProbeOf, ProbeState] = field(default_factory=dict)
+    probes: dict[ProbePurpose, ProbeState] = field(default_factory=dict)
     stream: UpdateStream = field(default_factory=UpdateStream)
     acknowledged: dict[bytes, None] = field(default_factory=dict)
 

@@ -9,7 +9,7 @@ from agent.executor_messages import Acknowledged
 from agent.held.executor import Executor
 from agent.held.task import Phase, Task
 from agent.isolation.gpus import gpu_labels
-from agent.log_notes import NoteEnded, NoteTaken
+from agent.log_notes import LogReportsAcknowledged, LogTaskFinished
 from agent.reports.batching import drop_superseded, write_report
 from agent.reports.container_status import status_of_task
 from agent.state import AgentState, Stamps
@@ -115,7 +115,7 @@ def report_end(state: AgentState, task: Task, report: StatusReported) -> list[fx
         executor.is_resized = True
     update = report.update
     return [
-        NoteEnded(task.key, task.fence, update.state, update.message, update.reason),
+        LogTaskFinished(task.key, task.fence, update.state, update.message, update.reason),
         *write_report(state, task, report),
     ]
 
@@ -133,7 +133,7 @@ def send_ready(state: AgentState, tasks: Iterable[Task], now_ms: int) -> list[fx
     return [agent_link.StatusReports(link.link_id, tuple(ready))] if ready else []
 
 
-def send_all_again(state: AgentState, now_ms: int) -> list[fx.AgentEffect]:
+def resend_all(state: AgentState, now_ms: int) -> list[fx.AgentEffect]:
     """Resend all unacknowledged reports, which a new leader may not have received."""
     for task in state.tasks.values():
         task.stream.attempts = 0
@@ -164,7 +164,7 @@ def on_reports_acknowledged(state: AgentState, order: ReportsTaken) -> list[fx.A
     if acknowledged:
         # If this record is lost, the report is sent and acknowledged once more.
         state.deferred.append(ReportsAcknowledged(tuple(acknowledged)))
-        effects.append(NoteTaken(len(acknowledged)))
+        effects.append(LogReportsAcknowledged(len(acknowledged)))
     return effects
 
 

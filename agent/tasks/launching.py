@@ -14,7 +14,7 @@ from agent.executors.launching import assign_executor, dispatch_to_executor
 from agent.held.task import Kill, Phase, Task, TaskMetadata, TaskMonitoring
 from agent.isolation.gpus import TooFewGpus, choose_gpus
 from agent.journaling import write
-from agent.log_notes import NoteFound, OrderRefusal, RefuseOrder
+from agent.log_notes import LogTaskRecovered, OrderRefusal, RefuseOrder
 from agent.reports.batching import write_report
 from agent.reports.reporting import end_by_agent, forget, make_report
 from agent.state import AgentState, Consequence, ReportsWritten, Stamps, StartAllowed
@@ -144,7 +144,7 @@ def on_process_started(
     task.address = event.address
     effects: list[fx.AgentEffect] = []
     if is_recovered:
-        effects.append(NoteFound(task.key, task.fence, event.pid))
+        effects.append(LogTaskRecovered(task.key, task.fence, event.pid))
     if is_new:
         spawned = ProcessSpawned(task.key, task.fence, event.pid, event.start_ticks, task.boot_id)
         running = make_report(state, stamps, task, TaskState.RUNNING)

@@ -1,8 +1,8 @@
 """Schedules the checks of running tasks, reports their results, and kills unhealthy tasks."""
 
 from agent.effects import AgentEffect, RunProbe
-from agent.events import ProbeEnded
-from agent.held.task import Phase, ProbeOf, ProbeState, Task, TaskMonitoring
+from agent.events import ProbeCompleted
+from agent.held.task import Phase, ProbePurpose, ProbeState, Task, TaskMonitoring
 from agent.reports.batching import write_report
 from agent.reports.reporting import make_report
 from agent.state import AgentState, Stamps
@@ -15,7 +15,7 @@ from trimast.model.task_lifecycle import TaskState
 TICK_MS = 10
 """The unit of `start_ticks`: Linux reports start times in hundredths of a second."""
 
-TIMER_OF = {ProbeOf.HEALTH: TimerKind.HEALTH_CHECK, ProbeOf.CHECK: TimerKind.CHECK}
+TIMER_OF = {ProbePurpose.HEALTH: TimerKind.HEALTH_CHECK, ProbePurpose.CHECK: TimerKind.CHECK}
 
 
 def begin_watching(state: AgentState, task: Task, now_ms: int, *, is_recovered: bool) -> None:
@@ -33,7 +33,7 @@ def begin_watching(state: AgentState, task: Task, now_ms: int, *, is_recovered: 
     if watch.max_completion_ms is not None:
         due_ms = began_ms + watch.max_completion_ms
         state.timers.set(Timer(TimerKind.COMPLETION, task.key), due_ms)
-    for of in ProbeOf:
+    for of in ProbePurpose:
         check = _check_of(watch, of)
         if check is not None:
             task.probes[of] = ProbeState(began_ms)
@@ -57,7 +57,7 @@ def is_time_up(task: Task, now_ms: int) -> bool:
     return task.start_ticks * TICK_MS + watch.max_completion_ms <= now_ms
 
 
-def on_probe_due(state: AgentState, task: Task, of: ProbeOf, now_ms: int) -> list[AgentEffect]:
+def on_probe_due(state: AgentState, task: Task, of: ProbePurpose, now_ms: int) -> list[AgentEffect]:
     watch, probe_state = task.metadata.watch, task.probes.get(of)
     if watch is None or probe_state is None or task.kill is not None:
         return []  # It is being killed, so its health does not matter.
@@ -85,8 +85,8 @@ def on_probe_due(state: AgentState, task: Task, of: ProbeOf, now_ms: int) -> lis
     return [probe]
 
 
-def on_probe_ended(
-    state: AgentState, event: ProbeEnded, stamps: Stamps, now_ms: int
+def on_probe_completed(
+    state: AgentState, event: ProbeCompleted, stamps: Stamps, now_ms: int
 ) -> list[AgentEffect]:
     task = state.tasks.get(event.key)
     if task is None or task.fence != event.fence or task.phase is not Phase.RUNNING:
@@ -102,7 +102,7 @@ def on_probe_ended(
     check = _check_of(watch, event.of)
     assert check is not None
     state.timers.set(Timer(TIMER_OF[event.of], task.key), now_ms + check.interval_ms)
-    if event.of is ProbeOf.CHECK:
+    if event.of is ProbePurpose.CHECK:
         return _record_result(state, task, event.result, stamps)
     assert watch.health_check is not None
     if event.is_healthy:
@@ -119,7 +119,7 @@ def _record_failure(
     stamps: Stamps,
     now_ms: int,
 ) -> list[AgentEffect]:
-    probe_state = task.probes[ProbeOf.HEALTH]
+    probe_state = task.probes[ProbePurpose.HEALTH]
     if not probe_state.was_healthy and now_ms - probe_state.began_ms <= health.grace_ms:
         return []
     probe_state.failures += 1
@@ -164,7 +164,7 @@ def _report(
     return write_report(state, task, report)
 
 
-def _check_of(watch: TaskMonitoring, of: ProbeOf) -> Check | None:
-    if of is ProbeOf.CHECK:
+def _check_of(watch: TaskMonitoring, of: ProbePurpose) -> Check | None:
+    if of is ProbePurpose.CHECK:
         return watch.check
     return None if watch.health_check is None else watch.health_check.check

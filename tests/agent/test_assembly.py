@@ -11,7 +11,7 @@ import pytest
 from agent.assembly import RunningAgent
 from agent.config import AgentConfig
 from agent.edge.work_dir import open_work_dir
-from agent.events import StopAsked
+from agent.events import StopRequested
 from protos.trimast.v1 import agent_link_pb2
 from tests.agent.fake_master import FakeMaster, run_task
 from trimast.model.status_update import StatusReason
@@ -149,7 +149,7 @@ def test_an_agent_asked_to_end_its_tasks_reports_their_end(tmp_path: Path) -> No
     async def story(master: FakeMaster, agent: RunningAgent) -> None:
         master.run("t", "sleep 60")
         await master.until_reported("t", TaskState.RUNNING)
-        agent.submit(StopAsked(end_tasks=True))
+        agent.submit(StopRequested(end_tasks=True))
         assert await asyncio.wait_for(agent.ended, 20) == 0
         lost = await master.until_reported("t", TaskState.LOST)
         assert (lost.reason, lost.signal) == (StatusReason.AGENT_RESTARTED, 15)

@@ -84,7 +84,7 @@ class World:
                 self.is_dialling = True
             case fx.CloseLink():
                 self.is_dialling = True
-            case fx.EndAgent():
+            case fx.ExitAgent():
                 raise AssertionError("nobody asked it to end")
             case _:
                 pass

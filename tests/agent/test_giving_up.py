@@ -5,7 +5,7 @@ import pytest
 from agent import events as ev
 from agent.dispatch import Agent
 from agent.effects import AgentEffect, FindProcess
-from agent.giving_up import WHY, give_up, split_suspect_order, tasks_of
+from agent.giving_up import CRASH_MESSAGE, give_up, split_suspect_order, tasks_of
 from agent.journaling import records_of
 from agent.recovering import recover
 from tests.agent.one_agent import (
@@ -67,7 +67,7 @@ def test_a_task_that_was_never_recorded_is_refused() -> None:
     agent, _ = restarted(welcomed_agent(), LaunchId(KEY, 7))
     [update] = agent.state.tasks[KEY].stream.unacknowledged
     assert (update.state, update.reason) == (TaskState.ERROR, StatusReason.TASK_INVALID)
-    assert update.message == WHY
+    assert update.message == CRASH_MESSAGE
     agent.handle(ev.LinkOpened(LINK), 0)
     said(agent, welcome())
     said(agent, ev.RunTasks(run_order().tasks + run_order(OTHER, 8).tasks))

@@ -8,7 +8,7 @@ from agent import events as ev
 from agent.checkpoints import records as rec
 from agent.dispatch import Agent
 from agent.held.task import Phase, TaskMetadata
-from agent.log_notes import NoteEnded, NoteFound
+from agent.log_notes import LogTaskFinished, LogTaskRecovered
 from agent.recovering import recover
 from agent.state import AgentState
 from tests.agent.one_agent import (
@@ -92,7 +92,7 @@ def test_the_agent_looks_for_a_task_that_was_starting() -> None:
 
 def test_a_task_that_still_runs_is_not_reported_again() -> None:
     agent = recovered_agent(RAN)
-    assert agent.handle(started(), 0) == [NoteFound(KEY, 7, 42)]
+    assert agent.handle(started(), 0) == [LogTaskRecovered(KEY, 7, 42)]
     assert agent.state.tasks[KEY].phase is Phase.RUNNING
 
 
@@ -100,7 +100,7 @@ def test_a_task_whose_start_was_not_recorded_is_reported_as_running() -> None:
     agent = recovered_agent([ADMITTED, rec.EpochSeen(3), accepted(), rec.StatusReported(STARTING)])
     [note, write] = agent.handle(started(), 0)
     running = report(101, TaskState.RUNNING, sequence=2)
-    assert note == NoteFound(KEY, 7, 42)
+    assert note == LogTaskRecovered(KEY, 7, 42)
     assert write == fx.WriteRecords(1, (BEGUN, rec.StatusReported(running)))
 
 
@@ -108,7 +108,7 @@ def test_a_task_that_ended_meanwhile_has_its_real_exit_status() -> None:
     agent = recovered_agent(RAN)
     agent.handle(started(), 0)
     [note, _write] = agent.handle(ev.ProcessExited(KEY, 7, 0, None), 0)
-    assert note == NoteEnded(KEY, 7, TaskState.FINISHED, "Command exited with status 0")
+    assert note == LogTaskFinished(KEY, 7, TaskState.FINISHED, "Command exited with status 0")
 
 
 def test_a_task_that_was_never_started_is_dropped() -> None:
@@ -152,7 +152,7 @@ def test_a_task_of_another_boot_is_lost_not_dropped() -> None:
         [ADMITTED, rec.TaskAccepted(KEY, 7, 0, metadata), rec.StatusReported(STARTING)]
     )
     [note, _write] = agent.handle(ev.ProcessMissing(KEY, 7), 0)
-    assert isinstance(note, NoteEnded)
+    assert isinstance(note, LogTaskFinished)
     assert note.state is TaskState.LOST
 
 
@@ -166,10 +166,10 @@ def test_a_task_killed_while_it_is_recovered_gets_the_signal_once_found() -> Non
 def test_a_kill_continues_after_a_restart() -> None:
     agent = recovered_agent(RAN)
     found = replace(started(), asked=ev.StopReason.BY_ORDER)
-    assert agent.handle(found, 0) == [NoteFound(KEY, 7, 42)]
+    assert agent.handle(found, 0) == [LogTaskRecovered(KEY, 7, 42)]
     assert agent.handle(ev.DeadlinePassed(), 3_000) == [fx.KillProcess(KEY, 7)]
     [note, _write] = agent.handle(ev.ProcessExited(KEY, 7, None, 9), 3_001)
-    assert isinstance(note, NoteEnded)
+    assert isinstance(note, LogTaskFinished)
     assert note.state is TaskState.KILLED
 
 
@@ -183,7 +183,7 @@ def test_a_task_without_checkpointing_is_killed_after_a_restart() -> None:
         fx.KillProcess(KEY, 7),
     ]
     [note, _write] = agent.handle(ev.ProcessExited(KEY, 7, None, 9), 0)
-    assert isinstance(note, NoteEnded)
+    assert isinstance(note, LogTaskFinished)
     assert note.state is TaskState.LOST
 
 
@@ -239,7 +239,7 @@ def test_the_numbers_of_reports_continue_after_a_restart() -> None:
     assert recovered(as_it_went) == recovered(rewritten)
     for records in (as_it_went, rewritten):
         agent = recovered_agent(records)
-        assert agent.handle(started(), 0) == [NoteFound(KEY, 7, 42)]
+        assert agent.handle(started(), 0) == [LogTaskRecovered(KEY, 7, 42)]
         agent.handle(ev.ProcessExited(KEY, 7, 0, None), 0)
         unacknowledged = agent.state.tasks[KEY].stream.unacknowledged
         assert [update.sequence for update in unacknowledged] == [3]

@@ -3,7 +3,7 @@
 from agent import effects as fx
 from agent.checkpoints.records import AgentRegistered, EpochSeen
 from agent.events import DeadlinePassed, LinkClosed, LinkOpened
-from agent.log_notes import NoteAdmitted
+from agent.log_notes import LogRegistered
 from tests.agent.one_agent import (
     AGENT,
     EPOCH,
@@ -41,7 +41,7 @@ def test_the_id_is_recorded_at_the_first_registration() -> None:
     assert said(agent, welcome()) == [fx.WriteRecords(1, (EpochSeen(EPOCH),))]
     assert on_disk(agent) == [
         fx.WriteRecords(2, (AgentRegistered(AGENT),)),
-        NoteAdmitted(AGENT, MASTER, EPOCH),
+        LogRegistered(AGENT, MASTER, EPOCH),
     ]
 
 
@@ -68,7 +68,7 @@ def test_the_inventory_is_sent_when_it_is_asked_for() -> None:
     agent.handle(LinkOpened(LinkId(2)), 1)
     effects = said(agent, welcome(send_inventory=True))
     assert effects[:2] == [
-        NoteAdmitted(AGENT, MASTER, EPOCH),
+        LogRegistered(AGENT, MASTER, EPOCH),
         agent_link.Inventory(LinkId(2), HELD),
     ]
 
@@ -129,5 +129,5 @@ def test_an_agent_that_is_rejected_for_now_tries_again() -> None:
 def test_an_agent_that_is_rejected_for_ever_exits_without_ending_its_tasks() -> None:
     for agent in (welcomed_agent(), agent_with_running_task()):
         effects = said(agent, TurnedAway("removed", for_ever=True))
-        assert effects[-1] == fx.EndAgent(1, "rejected by the master: removed")
+        assert effects[-1] == fx.ExitAgent(1, "rejected by the master: removed")
         assert of_type(effects, fx.TerminateProcess) == []

@@ -18,7 +18,7 @@ from agent.edge.containerizer.command_line import (
 from agent.edge.containerizer.executing import ExecFailed, ExecOrder, ExecProcesses
 from agent.edge.sandbox.sandboxes import Sandboxes
 from agent.effects import RunProbe, StartProcess
-from agent.events import ProbeEnded
+from agent.events import ProbeCompleted
 from agent.isolation.gpus import GPU_VARIABLES
 from trimast.edge.fatal import start_critical_task
 from trimast.model.checks import CheckResult, Probe, ProbeKind
@@ -47,7 +47,7 @@ class Prober:
         self,
         sandboxes: Sandboxes,
         exec_processes: ExecProcesses,
-        submit: Callable[[ProbeEnded], None],
+        submit: Callable[[ProbeCompleted], None],
         count: Callable[[str, str, str], None],
     ) -> None:
         self._sandboxes = sandboxes
@@ -82,18 +82,18 @@ class Prober:
             ended = self._failed(order, reason_of_bug(order.key, order.fence, error))
         else:
             detail = _fault_of(found, order.probe)
-            ended = ProbeEnded(
+            ended = ProbeCompleted(
                 order.key, order.fence, order.of, order.number, found, not detail, detail
             )
         result = "healthy" if ended.is_healthy else "unhealthy"
         self._count(order.probe.kind.name.lower(), order.of, result)
         self._submit(ended)
 
-    def _failed(self, order: RunProbe, why: str) -> ProbeEnded:
+    def _failed(self, order: RunProbe, why: str) -> ProbeCompleted:
         kind = order.probe.kind
         result = CheckResult(kind, succeeded=False if kind is ProbeKind.TCP else None)
         detail = f"{kind.name} check failed: {why}"[:1000]
-        return ProbeEnded(order.key, order.fence, order.of, order.number, result, False, detail)
+        return ProbeCompleted(order.key, order.fence, order.of, order.number, result, False, detail)
 
     async def _try(self, order: RunProbe) -> CheckResult:
         """Raises ProbeFailed."""

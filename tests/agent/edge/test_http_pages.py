@@ -3,7 +3,7 @@ from typing import Any
 
 from agent.dispatch import Agent
 from agent.edge.http_pages import add_health, add_isolation_page, own_state
-from agent.events import StopAsked
+from agent.events import StopRequested
 from tests.agent.edge.pages import showing, whole
 from tests.agent.one_agent import agent_with_running_task, new_agent
 
@@ -28,7 +28,7 @@ def test_an_agent_is_healthy_with_and_without_a_leader() -> None:
 
 def test_a_stopping_agent_is_not_healthy() -> None:
     agent = agent_with_running_task()
-    agent.handle(StopAsked(), 0)
+    agent.handle(StopRequested(), 0)
     assert health(agent) == (503, {"error": "stopping"})
 
 
@@ -37,7 +37,7 @@ def test_an_agent_is_ready_while_it_is_registered() -> None:
     assert health(new_agent(), "/ready") == (503, {"error": why})
     running = agent_with_running_task()
     assert health(running, "/ready") == (200, {"agent_id": "agent-1"})
-    running.handle(StopAsked(), 0)
+    running.handle(StopRequested(), 0)
     assert health(running, "/ready") == (503, {"error": "stopping"})
 
 

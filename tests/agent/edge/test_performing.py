@@ -11,7 +11,13 @@ from agent.edge.agent_metrics import AgentMetrics
 from agent.edge.executors.executor_streams import ExecutorStreams
 from agent.edge.performing import Performer
 from agent.edge.sandbox.sandboxes import Sandboxes
-from agent.log_notes import NoteAdmitted, NoteEnded, NoteTaken, OrderRefusal, RefuseOrder
+from agent.log_notes import (
+    LogRegistered,
+    LogReportsAcknowledged,
+    LogTaskFinished,
+    OrderRefusal,
+    RefuseOrder,
+)
 from tests.agent.edge.containerizer.fake_containerizer import FakeContainerizer
 from tests.agent.one_agent import (
     AGENT,
@@ -68,8 +74,8 @@ class Stage:
             {},
             2,
         ),
-        (NoteTaken(3), "reports_taken", {}, 3),
-        (NoteEnded(KEY, 7, TaskState.FAILED, ""), "task_ends", {"state": "failed"}, 1),
+        (LogReportsAcknowledged(3), "reports_taken", {}, 3),
+        (LogTaskFinished(KEY, 7, TaskState.FAILED, ""), "task_ends", {"state": "failed"}, 1),
         (agent_link.Hello(LinkId(1), AGENT, INFO, b"", 0), "link_reconnects", {}, 0),
         (agent_link.Hello(LinkId(2), AGENT, INFO, b"", 0), "link_reconnects", {}, 1),
         (
@@ -91,6 +97,6 @@ def test_effects_are_counted(
 
 def test_registration_and_exit_call_their_callbacks(tmp_path: Path) -> None:
     stage = Stage(tmp_path)
-    stage.performer.perform(NoteAdmitted(AGENT, MASTER, 3))
-    stage.performer.perform(fx.EndAgent(1, "why"))
+    stage.performer.perform(LogRegistered(AGENT, MASTER, 3))
+    stage.performer.perform(fx.ExitAgent(1, "why"))
     assert stage.told == ["admitted", 1]

@@ -151,11 +151,11 @@ def test_an_executor_without_tasks_is_not_started() -> None:
 
 def test_an_agent_that_ends_its_tasks_shuts_executors_down() -> None:
     agent = agent_with_executor()
-    assert Shutdown() in told(agent.handle(ev.StopAsked(end_tasks=True), 0))
+    assert Shutdown() in told(agent.handle(ev.StopRequested(end_tasks=True), 0))
     agent.handle(EXIT, 0)
     assert last_of(agent) == (TaskState.LOST, StatusReason.AGENT_RESTARTED)
 
 
 def test_executors_outlive_an_agent_that_stops() -> None:
     agent = agent_with_executor()
-    assert told(agent.handle(ev.StopAsked(), 0)) == []
+    assert told(agent.handle(ev.StopRequested(), 0)) == []

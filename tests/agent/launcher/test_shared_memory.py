@@ -70,6 +70,6 @@ def test_mounts_of_the_machine_appear_in_running_tasks(held: Rig, tmp_path: Path
 @pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
 def test_without_the_right_to_it_the_reason_is_known() -> None:
     own = PrivateShm()
-    assert bool(own.why_not) is (os.geteuid() != 0)
+    assert bool(own.error) is (os.geteuid() != 0)
     with own.for_children(is_wanted=os.geteuid() != 0):
         pass

@@ -159,6 +159,6 @@ def test_deferred_records_are_written_once() -> None:
 def test_a_stopping_agent_writes_everything_at_once(end_tasks: bool) -> None:
     agent = agent_with_running_task()
     said(agent, ReportsTaken((uuid(1), uuid(2))))
-    agent.handle(ev.StopAsked(end_tasks=end_tasks), 0)
+    agent.handle(ev.StopRequested(end_tasks=end_tasks), 0)
     agent.handle(ev.ProcessExited(KEY, 7, 0, None), 0)
     assert agent.state.deferred == []

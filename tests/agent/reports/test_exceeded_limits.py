@@ -4,7 +4,7 @@ from agent.checkpoints.records import StatusReported
 from agent.effects import KillProcess
 from agent.events import DiskExceeded, KillTasks, ProcessExited
 from agent.held.task import OverDisk
-from agent.log_notes import NoteEnded
+from agent.log_notes import LogTaskFinished
 from agent.reports.exceeded_limits import disk_limitation
 from tests.agent.one_agent import KEY, OTHER, agent_with_running_task, records_in, said
 from trimast.model.agent_link import KillTask
@@ -22,7 +22,7 @@ def test_a_task_that_exceeds_its_disk_is_killed_and_its_end_has_the_reason() -> 
     effects = agent.handle(KILLED, 0)
     message = "Disk usage (5.0MB) exceeds quota (4.0MB)"
     why = StatusReason.CONTAINER_LIMITATION_DISK
-    assert effects[0] == NoteEnded(KEY, 7, TaskState.FAILED, message, why)
+    assert effects[0] == LogTaskFinished(KEY, 7, TaskState.FAILED, message, why)
     [record] = records_in(effects)
     assert isinstance(record, StatusReported)
     assert record.update.reason is why
@@ -39,7 +39,7 @@ def test_a_task_that_was_being_killed_is_reported_as_killed() -> None:
     agent = agent_with_running_task()
     said(agent, KillTasks((KillTask(*KEY, None),)))
     agent.handle(EXCEEDED, 0)
-    [note] = (e for e in agent.handle(KILLED, 0) if isinstance(e, NoteEnded))
+    [note] = (e for e in agent.handle(KILLED, 0) if isinstance(e, LogTaskFinished))
     assert note.state is TaskState.KILLED
 
 

@@ -3,7 +3,7 @@
 from agent.dispatch import Agent
 from agent.effects import ReleaseSandbox
 from agent.events import DeadlinePassed, LinkClosed, LinkOpened, ProcessExited
-from agent.log_notes import NoteTaken
+from agent.log_notes import LogReportsAcknowledged
 from agent.state import AgentRules
 from tests.agent.one_agent import (
     FINISHED,
@@ -48,7 +48,7 @@ def test_unacknowledged_reports_are_repeated_less_and_less_often() -> None:
 def test_acknowledged_reports_are_not_sent_again() -> None:
     agent = ended_agent()
     assert said(agent, ReportsTaken((uuid(1), uuid(2)))) == [
-        NoteTaken(2),
+        LogReportsAcknowledged(2),
     ]
     assert resends_at(agent, 10_000) == [StatusReports(LINK, (FINISHED,), again=True)]
 
@@ -57,7 +57,7 @@ def test_a_task_is_forgotten_once_its_end_is_acknowledged() -> None:
     agent = ended_agent()
     assert said(agent, ReportsTaken((uuid(3),))) == [
         ReleaseSandbox(KEY, 7),
-        NoteTaken(1),
+        LogReportsAcknowledged(1),
     ]
     assert (agent.state.tasks, agent.state.by_uuid) == ({}, {})
     assert agent.state.ended == {KEY: 7}

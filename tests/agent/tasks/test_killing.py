@@ -5,7 +5,7 @@ import pytest
 from agent import effects as fx
 from agent.checkpoints.records import StatusReported
 from agent.events import DeadlinePassed, KillTasks, ProcessExited, StartFailed
-from agent.log_notes import NoteEnded, OrderRefusal, RefuseOrder
+from agent.log_notes import LogTaskFinished, OrderRefusal, RefuseOrder
 from agent.timers import Timer, TimerKind
 from tests.agent.one_agent import (
     EPOCH,
@@ -79,7 +79,7 @@ def test_a_task_killed_before_it_is_recorded_never_starts() -> None:
         message="Killed before it was started",
     )
     assert said(agent, kill()) == [
-        NoteEnded(
+        LogTaskFinished(
             KEY,
             7,
             TaskState.KILLED,
@@ -117,7 +117,7 @@ def test_a_killed_task_that_cannot_start_is_reported_as_killed() -> None:
     on_disk(agent)
     said(agent, kill())
     [note, _write] = agent.handle(StartFailed(KEY, 7, "no such file"), 0)
-    assert note == NoteEnded(
+    assert note == LogTaskFinished(
         KEY, 7, TaskState.KILLED, "no such file", StatusReason.TASK_KILLED_DURING_LAUNCH
     )
 

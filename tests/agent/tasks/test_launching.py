@@ -8,7 +8,7 @@ from agent import events as ev
 from agent.checkpoints.records import ProcessSpawned, StatusReported
 from agent.dispatch import Agent
 from agent.journaling import records_of
-from agent.log_notes import NoteEnded, OrderRefusal, RefuseOrder
+from agent.log_notes import LogTaskFinished, OrderRefusal, RefuseOrder
 from agent.recovering import recover
 from agent.reports.batching import STARTING_DELAY_MS
 from tests.agent.one_agent import (
@@ -90,7 +90,9 @@ def test_a_failed_start_is_reported() -> None:
         message="no such user",
     )
     assert agent.handle(ev.StartFailed(KEY, 7, "no such user"), 0) == [
-        NoteEnded(KEY, 7, TaskState.FAILED, "no such user", StatusReason.CONTAINER_LAUNCH_FAILED),
+        LogTaskFinished(
+            KEY, 7, TaskState.FAILED, "no such user", StatusReason.CONTAINER_LAUNCH_FAILED
+        ),
         fx.WriteRecords(4, (StatusReported(failed),)),
     ]
 
@@ -203,7 +205,7 @@ def test_an_unreadable_task_ends_its_group() -> None:
 
 def test_a_stopping_agent_starts_nothing() -> None:
     agent = agent_with_running_task()
-    agent.handle(ev.StopAsked(), 0)
+    agent.handle(ev.StopRequested(), 0)
     refusal = RefuseOrder(OrderRefusal.STOPPING, EPOCH, OTHER, 7)
     assert said(agent, run_order(OTHER)) == [refusal]
 

@@ -4,8 +4,8 @@ import pytest
 
 from agent.checkpoints.records import StatusReported
 from agent.effects import WriteRecords
-from agent.events import KillTasks, MemoryExceeded, ProcessExited, StopAsked
-from agent.log_notes import NoteEnded
+from agent.events import KillTasks, MemoryExceeded, ProcessExited, StopRequested
+from agent.log_notes import LogTaskFinished
 from tests.agent.one_agent import (
     FINISHED,
     KEY,
@@ -27,7 +27,7 @@ FAILED = StatusReason.COMMAND_EXECUTOR_FAILED
 def test_an_end_is_recorded_then_reported() -> None:
     agent = agent_with_running_task()
     assert agent.handle(ProcessExited(KEY, 7, 0, None), 0) == [
-        NoteEnded(KEY, 7, TaskState.FINISHED, "Command exited with status 0"),
+        LogTaskFinished(KEY, 7, TaskState.FINISHED, "Command exited with status 0"),
         WriteRecords(5, (StatusReported(FINISHED),)),
     ]
     assert on_disk(agent) == [StatusReports(LINK, (FINISHED,))]
@@ -69,7 +69,7 @@ def test_a_task_that_exceeded_its_memory_fails_with_its_usage() -> None:
         " Command terminated with signal Killed"
     )
     reason = StatusReason.CONTAINER_LIMITATION_MEMORY
-    assert note == NoteEnded(KEY, 7, TaskState.FAILED, how, reason)
+    assert note == LogTaskFinished(KEY, 7, TaskState.FAILED, how, reason)
 
 
 @pytest.mark.parametrize(("kill", "state"), [(True, TaskState.KILLED), (False, TaskState.FINISHED)])
@@ -79,7 +79,7 @@ def test_a_killed_or_successful_task_does_not_fail_for_memory(kill: bool, state:
         said(agent, KillTasks((KillTask(*KEY, None),)))
     exceeded = MemoryExceeded(None, 0, 0)
     [note, _write] = agent.handle(ProcessExited(KEY, 7, 0, None, exceeded), 0)
-    assert isinstance(note, NoteEnded)
+    assert isinstance(note, LogTaskFinished)
     assert note.state is state
 
 
@@ -90,13 +90,13 @@ def test_a_task_that_was_being_killed_is_reported_as_killed(
     agent = agent_with_running_task()
     said(agent, KillTasks((KillTask(*KEY, None),)))
     [note, _write] = agent.handle(ProcessExited(KEY, 7, exit_code, signal), 0)
-    assert isinstance(note, NoteEnded)
+    assert isinstance(note, LogTaskFinished)
     assert note.state is TaskState.KILLED
 
 
 def test_a_task_that_ended_because_the_agent_stops_is_lost() -> None:
     agent = agent_with_running_task()
-    agent.handle(StopAsked(end_tasks=True), 0)
+    agent.handle(StopRequested(end_tasks=True), 0)
     [note, _write] = agent.handle(ProcessExited(KEY, 7, None, 15), 0)
     how = "Command terminated with signal Terminated because the agent was stopped"
-    assert note == NoteEnded(KEY, 7, TaskState.LOST, how, StatusReason.AGENT_RESTARTED)
+    assert note == LogTaskFinished(KEY, 7, TaskState.LOST, how, StatusReason.AGENT_RESTARTED)

@@ -5,8 +5,8 @@ from msgspec.structs import replace
 from agent import events as ev
 from agent.dispatch import Agent
 from agent.effects import AgentEffect, KillProcess, RunProbe, TerminateProcess
-from agent.events import ProbeEnded
-from agent.held.task import ProbeOf
+from agent.events import ProbeCompleted
+from agent.held.task import ProbePurpose
 from agent.journaling import records_of
 from agent.recovering import recover
 from tests.agent.one_agent import (
@@ -52,11 +52,15 @@ def healthy_task() -> TaskInfo:
 
 
 def ended(
-    agent: Agent, now_ms: int, is_healthy: bool, of: ProbeOf = ProbeOf.HEALTH, code: int = 0
+    agent: Agent,
+    now_ms: int,
+    is_healthy: bool,
+    of: ProbePurpose = ProbePurpose.HEALTH,
+    code: int = 0,
 ) -> list[AgentEffect]:
     number = agent.state.tasks[KEY].probes[of].tries
     result = CheckResult(ProbeKind.HTTP, status_code=code)
-    event = ProbeEnded(KEY, FENCE, of, number, result, is_healthy, "why")
+    event = ProbeCompleted(KEY, FENCE, of, number, result, is_healthy, "why")
     return agent.handle(event, now_ms)
 
 
@@ -76,7 +80,7 @@ def test_the_first_check_runs_after_the_delay_with_the_tasks_environment() -> No
     agent = agent_with(healthy_task())
     assert tries(agent, 999) == []
     assert tries(agent, 1_000) == [
-        RunProbe(AGENT, KEY, FENCE, ProbeOf.HEALTH, 1, HTTP, 200, (("A", "1"),), "user")
+        RunProbe(AGENT, KEY, FENCE, ProbePurpose.HEALTH, 1, HTTP, 200, (("A", "1"),), "user")
     ]
 
 
@@ -139,7 +143,7 @@ def test_changed_check_results_are_reported_and_never_kill_the_task() -> None:
     assert last(agent).check == CheckResult(ProbeKind.HTTP)
     for now_ms, code, made in ((1_000, 500, 3), (1_500, 500, 3), (2_000, 200, 4)):
         tries(agent, now_ms)
-        ended(agent, now_ms, False, ProbeOf.CHECK, code)
+        ended(agent, now_ms, False, ProbePurpose.CHECK, code)
         assert reports(agent) == made
         assert last(agent).check == CheckResult(ProbeKind.HTTP, status_code=code)
         assert last(agent).reason is StatusReason.TASK_CHECK_STATUS_UPDATED
@@ -149,8 +153,13 @@ def test_a_late_result_is_ignored() -> None:
     agent = agent_with(healthy_task())
     tries(agent, 1_000)
     result = CheckResult(ProbeKind.HTTP)
-    assert agent.handle(ProbeEnded(KEY, FENCE + 1, ProbeOf.HEALTH, 1, result, True), 1_000) == []
-    assert agent.handle(ProbeEnded(KEY, FENCE, ProbeOf.HEALTH, 9, result, True), 1_000) == []
+    assert (
+        agent.handle(ProbeCompleted(KEY, FENCE + 1, ProbePurpose.HEALTH, 1, result, True), 1_000)
+        == []
+    )
+    assert (
+        agent.handle(ProbeCompleted(KEY, FENCE, ProbePurpose.HEALTH, 9, result, True), 1_000) == []
+    )
 
 
 def test_a_task_that_exceeds_its_run_time_is_killed_and_failed() -> None:

@@ -18,8 +18,8 @@ from agent.edge.containerizer.isolation_settings import IsolationSettings
 from agent.edge.containerizer.launcher_containerizer import LauncherContainerizer
 from agent.edge.sandbox.sandboxes import Sandboxes
 from agent.effects import RunProbe, StartProcess
-from agent.events import ProbeEnded, ProcessStarted
-from agent.held.task import ProbeOf
+from agent.events import ProbeCompleted, ProcessStarted
+from agent.held.task import ProbePurpose
 from agent.isolation.modes import Isolation
 from tests.agent.launcher.rig import await_that, is_alive
 from tests.agent.one_agent import AGENT, KEY, task_info
@@ -30,10 +30,12 @@ from trimast.model.command import CommandInfo
 
 def order(probe: Probe, timeout_ms: int = 10_000, user: str = "") -> RunProbe:
     variables = (("WORD", "hi"), ("CUDA_VISIBLE_DEVICES", "3"))
-    return RunProbe(AGENT, KEY, 7, ProbeOf.CHECK, 1, probe, timeout_ms, variables, user)
+    return RunProbe(AGENT, KEY, 7, ProbePurpose.CHECK, 1, probe, timeout_ms, variables, user)
 
 
-async def tried(folder: Path, probe: Probe, timeout_ms: int = 10_000, user: str = "") -> ProbeEnded:
+async def tried(
+    folder: Path, probe: Probe, timeout_ms: int = 10_000, user: str = ""
+) -> ProbeCompleted:
     boxes = Sandboxes(folder / "boxes", kept_max=9, age_max_ms=10**9)
     events: asyncio.Queue[ContainerEvent] = asyncio.Queue()
     uids = ClientUids(folder, range(900_000, 900_010))
@@ -50,7 +52,7 @@ async def tried(folder: Path, probe: Probe, timeout_ms: int = 10_000, user: str 
         info = replace(task_info(), command=held)
         tasks.start(StartProcess(AGENT, KEY, 7, info, user))
         assert isinstance(await asyncio.wait_for(events.get(), 20), ProcessStarted)
-    told: asyncio.Queue[ProbeEnded] = asyncio.Queue()
+    told: asyncio.Queue[ProbeCompleted] = asyncio.Queue()
     counted: list[tuple[str, str, str]] = []
     probes = Prober(
         boxes, tasks.exec_processes, told.put_nowait, lambda *what: counted.append(what)
@@ -149,7 +151,7 @@ async def answering(status: int) -> AsyncIterator[int]:
 def test_the_result_of_an_http_check_is_its_status_code(
     tmp_path: Path, status: int, statuses: tuple[int, ...], is_healthy: bool
 ) -> None:
-    async def main() -> ProbeEnded:
+    async def main() -> ProbeCompleted:
         async with answering(status) as port:
             probe = Probe(ProbeKind.HTTP, port=port, path="/health", statuses=statuses)
             return await tried(tmp_path, probe)
@@ -160,7 +162,7 @@ def test_the_result_of_an_http_check_is_its_status_code(
 
 
 def test_a_closed_port_is_unhealthy(tmp_path: Path) -> None:
-    async def main() -> tuple[ProbeEnded, ProbeEnded, ProbeEnded]:
+    async def main() -> tuple[ProbeCompleted, ProbeCompleted, ProbeCompleted]:
         async with answering(200) as port:
             there = await tried(tmp_path, Probe(ProbeKind.TCP, port=port))
         gone = await tried(tmp_path, Probe(ProbeKind.TCP, port=port))

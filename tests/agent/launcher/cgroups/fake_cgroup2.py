@@ -48,7 +48,7 @@ class FakeCgroup2:
         self._fill(mount)
         for name in ("write", "make_folder", "make_folders", "remove_folder", "read_numbers"):
             monkeypatch.setattr(v2, name, getattr(self, name))
-        monkeypatch.setattr(v2, "read_table", self.read_table)
+        monkeypatch.setattr(v2, "read_counters", self.read_table)
 
     def make_folder(self, parent: int, name: str) -> None:
         self.make_folders(str(_place(parent) / name))
