@@ -245,7 +245,7 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         _replaced_at_ms(state, job),
         tuple(limits_against(state, job.info.role, job.info.template.resources)),
         number_to_restart(state, job),
-        len(jobs.lined_up.get(job.info.name, ())),
+        len(jobs.prefetched.get(job.info.name, ())),
     )
 
 

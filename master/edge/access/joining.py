@@ -141,7 +141,7 @@ class JoinPages:
         if len(addresses) > ADDRESSES_CHARS_MAX:
             raise _Refusal(400, f"addresses are longer than {ADDRESSES_CHARS_MAX} characters")
         identity = IdentityRecord(kind, name, (key,), addresses)
-        _check(EnrollIdentity(digest, identity).why_not(self._access(), self._now_ms()))
+        _check(EnrollIdentity(digest, identity).validate(self._access(), self._now_ms()))
         if token is None or key in self._access().names_of_keys:
             return self._access().names_of_keys[key]  # Of the first try, if its answer was lost.
         enroll = EnrollIdentity(

@@ -76,7 +76,7 @@ def call_back_overdue(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 def lined_up_of(state: LeaderState, name: JobName) -> Iterator[TaskRecord]:
     """The tasks of a job that wait on their agents."""
     jobs = state.registry.jobs
-    for number in jobs.lined_up.get(name, ()):
+    for number in jobs.prefetched.get(name, ()):
         task_id = task_id_of(name, number, jobs.instances[name][number].attempt)
         yield state.registry.tasks[TaskKey(JOBS, task_id)]
 

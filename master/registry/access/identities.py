@@ -145,42 +145,42 @@ class GrantAccess(AccessCommand):
         grant: The new permissions, or None to remove all of them.
     """
 
-    client: str
+    user: str
     grant: Grant | None
 
     def _change(self, access: AccessState, _at_ms: int) -> Outcome:
-        client, grant = self.client, self.grant
-        if access.grants.get(client) == grant:
-            return nothing(f"{client} has these permissions already")
-        if client in access.revoked_users:
-            return _revoked(access, client)
-        if (grant is None or grant.level is not Level.ADMIN) and _is_last_admin(access, client):
-            return _last_admin(client)
+        user, grant = self.user, self.grant
+        if access.grants.get(user) == grant:
+            return nothing(f"{user} has these permissions already")
+        if user in access.revoked_users:
+            return _revoked(access, user)
+        if (grant is None or grant.level is not Level.ADMIN) and _is_last_admin(access, user):
+            return _last_admin(user)
         if grant is None:
-            del access.grants[client]
+            del access.grants[user]
         else:
-            access.grants[client] = grant
+            access.grants[user] = grant
         return APPLIED
 
     def __str__(self) -> str:
         if self.grant is None:
-            return f"take all permissions of {self.client}"
-        return f"grant {self.client} {self.grant.level}"
+            return f"take all permissions of {self.user}"
+        return f"grant {self.user} {self.grant.level}"
 
 
-def _is_last_admin(access: AccessState, client: str) -> bool:
+def _is_last_admin(access: AccessState, user: str) -> bool:
     admins = [name for name, grant in access.grants.items() if grant.level is Level.ADMIN]
     usable = [name for name in admins if (IdentityKind.USER, name) in access.identities]
-    return usable == [client]
+    return usable == [user]
 
 
-def _last_admin(client: str) -> Refused:
+def _last_admin(user: str) -> Refused:
     return invalid(f"{user} is the last administrator: grant admin to another user first")
 
 
-def _revoked(access: AccessState, client: str) -> Refused:
+def _revoked(access: AccessState, user: str) -> Refused:
     return invalid(
-        f"{client} was revoked at {time_text(access.revoked_users[client])}, and whoever has this"
+        f"{user} was revoked at {time_text(access.revoked_users[user])}, and whoever has this"
         " name owns what is left, also output: use another name, or, if the same person returns,"
-        f" trimast token user {client} --same-person"
+        f" trimast token user {user} --same-person"
     )

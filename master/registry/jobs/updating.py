@@ -69,7 +69,7 @@ class FinishUpdate(JobCommand):
         if not self.fault:
             job = replace(job, is_updating=False, good=None)
         elif job.good is None:
-            fault = f"{job.update_fault or f'version {job.version}'}; {self.fault}, too"
+            fault = f"{job.update_error or f'version {job.version}'}; {self.fault}, too"
             job = replace(job, is_updating=False, update_error=f"{fault}: the update has stopped")
         else:
             fault = f"version {job.version} has failed: {self.fault}"
