@@ -23,27 +23,28 @@ MEM_MILLI_MIN = 32_000
 
 Allocation = tuple[AgentId, Participant, Resources]
 Passed = Mapping[Participant, Resources]
-"""Resources that were offered to frameworks, and that they have not used."""
+"""The resources that were offered to each framework and that it did not use."""
 _NOT_PASSED: Final[Passed] = {}
 
 
 @dataclass(slots=True)
 class Allocator:
-    """
+    """Allocates the free resources of candidate agents by fair share.
+
     An agent becomes a candidate when some of its resources become free, when an offer filter on it
-    expires, or when somebody wants resources again. If nobody wants it, it stops being one until
-    that happens again.
+    expires, or when a participant wants resources again. If nobody wants the agent, it stops being
+    a candidate until one of these happens again.
 
     Attributes:
-        order: who wants resources, by fair share.
-        agents: total resources of each agent that may be offered.
-        candidates: agents to examine, the longest waiting first.
-        declined: agents whose last offer was declined. They become candidates in the next round, so
-            that an unwanted agent is not offered from one framework to the next at full speed.
-        kept_for: agents that are given only to these.
-        jobs: those who want resources for jobs.
-        is_held_back: limits or guarantees have kept resources from somebody, who may get them when
-            others use less.
+        order: The participants that want resources, ordered by fair share.
+        agents: The total resources of each agent that may be offered.
+        candidates: The agents to examine, longest waiting first.
+        declined: Agents whose last offer was declined. They become candidates in the next round, so
+            that an unwanted agent does not cycle through the frameworks at full speed.
+        reserved_for: Agents that are allocated to one participant only.
+        jobs: The participants that want resources for jobs.
+        is_held_back: Whether quotas have withheld resources from a participant, which may get them
+            when others use less.
     """
 
     order: RoleTree = field(default_factory=RoleTree)
@@ -51,7 +52,7 @@ class Allocator:
     agents: dict[AgentId, Resources] = field(default_factory=dict)
     candidates: dict[AgentId, None] = field(default_factory=dict)
     declined: dict[AgentId, None] = field(default_factory=dict)
-    kept_for: dict[AgentId, Participant] = field(default_factory=dict)
+    reserved_for: dict[AgentId, Participant] = field(default_factory=dict)
     jobs: dict[Participant, None] = field(default_factory=dict)
     is_held_back: bool = False
 
@@ -69,7 +70,7 @@ class Allocator:
             self.declined.pop(agent_id, None)
 
     def add(self, participants: Iterable[Participant]) -> None:
-        """Start to give them resources. Also after a REVIVE."""
+        """Start allocating to these participants, or resume after a REVIVE."""
         for participant in participants:
             self.order.add(participant)
             if participant.framework_id == JOBS:
@@ -77,17 +78,17 @@ class Allocator:
         self.candidates = dict.fromkeys(self.agents)
 
     def remove(self, participants: Iterable[Participant]) -> None:
-        """Stop to give them resources."""
+        """Stop allocating to these participants."""
         for participant in participants:
             self.order.remove(participant)
             self.jobs.pop(participant, None)
 
     def remove_framework(self, framework_id: FrameworkId) -> None:
-        """Stop to give it resources in any role."""
+        """Stop allocating to a framework in all of its roles."""
         self.remove([each for each in self.order.wanting if each.framework_id == framework_id])
 
     def reconsider(self, agent_ids: Iterable[AgentId]) -> None:
-        """Make these agents candidates: something on them is free, or may be wanted now."""
+        """Make these agents candidates, because resources were freed or may be wanted now."""
         for agent_id in agent_ids:
             if agent_id in self.agents:
                 self.candidates[agent_id] = None
@@ -119,28 +120,28 @@ class Allocator:
                 while there are candidates.
         """
         allocations: list[Allocation] = []
-        looks = 0
+        checks = 0
         for agent_id in list(islice(self.candidates, checks_max)):
-            if looks >= checks_max:
+            if checks >= checks_max:
                 break
             del self.candidates[agent_id]
             left, passed = free_on(agent_id), passed_on(agent_id)
             while is_worth_offering(left):
-                taker, part, asked = self._taker(agent_id, left, passed, now_ms)
-                looks += asked
-                if taker is None:
+                recipient, part, examined = self._find_recipient(agent_id, left, passed, now_ms)
+                checks += examined
+                if recipient is None:
                     break
-                allocations.append((agent_id, taker, part))
-                self.order.give(taker, part)
+                allocations.append((agent_id, recipient, part))
+                self.order.give(recipient, part)
                 left = NOTHING if part is left else left - part
-            looks += 1
+            checks += 1
         return allocations
 
     def is_next(
         self, participant: Participant, agent_id: AgentId, resources: Resources, now_ms: int
     ) -> bool:
-        """Whether it would get these resources if they became free on this agent."""
-        only = self.kept_for.get(agent_id)
+        """Return whether the participant would get these resources if they became free."""
+        only = self.reserved_for.get(agent_id)
         for other in self.order.least_served():
             if only not in (None, other):
                 continue
@@ -152,18 +153,17 @@ class Allocator:
                 return False
         return False
 
-    def _taker(
+    def _find_recipient(
         self, agent_id: AgentId, left: Resources, passed: Passed, now_ms: int
     ) -> tuple[Participant | None, Resources, int]:
-        """Returns the least served one who wants part of this agent, that part, and how many were
-        examined."""
+        """Return the next eligible participant, its part of `left`, and the number examined."""
         nothing_reserved = is_plain(left)
         allows = self.filters.allows
-        only = self.kept_for.get(agent_id)
-        asked = 0
+        only = self.reserved_for.get(agent_id)
+        examined = 0
         again: tuple[Participant, Resources] | None = None
-        for participant in self._by_turn(left, passed):
-            asked += 1
+        for participant in self._allocation_order(left, passed):
+            examined += 1
             if only is not None and participant != only:
                 continue
             seen = left if nothing_reserved else visible_to(left, participant.role)
@@ -176,12 +176,12 @@ class Allocator:
                 participant, agent_id, seen, now_ms
             ):
                 if participant not in passed or not passed[participant].covers(seen):
-                    return participant, seen, asked
+                    return participant, seen, examined
                 again = again or (participant, seen)
-        return (None, NOTHING, asked) if again is None else (*again, asked)
+        return (None, NOTHING, examined) if again is None else (*again, examined)
 
-    def _by_turn(self, left: Resources, passed: Passed) -> Iterator[Participant]:
-        """Jobs come first to what somebody did not want, until more becomes free."""
+    def _allocation_order(self, left: Resources, passed: Passed) -> Iterator[Participant]:
+        """Return participants by fair share, but with jobs first if `left` was offered in vain."""
         by_share = self.order.least_served()
         if self.jobs and any(unused.covers(left) for unused in passed.values()):
             return chain(self.order.in_order(self.jobs), by_share)
@@ -189,7 +189,7 @@ class Allocator:
 
 
 def is_worth_offering(resources: Resources) -> bool:
-    """False for remainders that are too small for a task. Same limits as in Mesos."""
+    """Return whether the resources are large enough for a task, by the limits of Mesos."""
     for name, milli in resources.scalars:
         if (name == "cpus" and milli >= CPUS_MILLI_MIN) or (
             name == "mem" and milli >= MEM_MILLI_MIN

@@ -1,21 +1,23 @@
-"""Cuts resources to what a role may use, by its limit and the guarantees of others."""
+"""Caps resources at what a role's quota limit and other roles' guarantees allow."""
 
 from collections.abc import Mapping
 
 from trimast.model.resources import NOTHING, Resources
 
 _NEEDED = ("cpus", "mem")
-"""Without these, nothing can run."""
+"""No task can run without these resources."""
 
 
 def within(resources: Resources, allowed: Mapping[str, int]) -> Resources:
-    """The part that may be offered. What is reserved is never cut, and neither are ports.
+    """Return the part of `resources` that may be offered.
+
+    Reserved resources and ports are never capped.
 
     Args:
-        allowed: as from `RoleTree.allowed`.
+        allowed: The result of `RoleTree.allowed`.
 
     Returns:
-        the same object if all of it is allowed; nothing if no task could run on the rest.
+        The same object if all of it is allowed, or nothing if no task could run on the rest.
     """
     scalars = resources.scalars
     if all(milli <= allowed.get(name, milli) for name, milli in scalars):
@@ -28,7 +30,7 @@ def within(resources: Resources, allowed: Mapping[str, int]) -> Resources:
 
 
 def times_within(one: Resources, allowed: Mapping[str, int], most: int) -> int:
-    """How many instances that need `one` may start, up to `most`."""
+    """Return how many instances that each need `one` may start, up to `most`."""
     for name, milli in one.amounts.scalars:
         if name in allowed:
             most = min(most, allowed[name] // milli)

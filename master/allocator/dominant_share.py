@@ -4,13 +4,13 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 WHOLE_CLUSTER: Final = 1 << 40
-"""Share of a framework that holds all of some resource."""
+"""The share of a framework that holds all of some resource."""
 
 
 def dominant_share(held: Iterable[tuple[str, int]], cluster: Mapping[str, int]) -> int:
-    """The largest fraction of any one resource that is held, from 0 to `WHOLE_CLUSTER`.
+    """Return the largest fraction held of any resource, from 0 to `WHOLE_CLUSTER`.
 
-    An integer, because frameworks are sorted by it all the time, and comparing fractions is ten
+    It is an integer because frameworks are constantly sorted by it, and comparing fractions is ten
     times slower. Resources that the cluster does not have are ignored.
     Source: Ghodsi et al., "Dominant Resource Fairness", NSDI 2011, section 4.
 

@@ -1,4 +1,4 @@
-"""Nodes of the tree of roles, with what is used and kept free below each of them."""
+"""Nodes of the role tree, with the used and guaranteed resources of each subtree."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -7,27 +7,26 @@ from typing import Final
 from master.registry.records import WEIGHT_MILLI, Participant
 
 Place = tuple[int, int, "RoleNode"]
-"""Share by weight, age, node. No two nodes have the same age."""
+"""A node's sort key: weighted share, age and the node itself. Ages are unique."""
 Amounts = dict[str, int]
-"""Thousandths by the name of the resource."""
-PAST: Final = 1_000_000
-"""Past use is counted in this part of a thousandth: a week is long."""
+"""Amounts in thousandths, by resource name."""
+PAST_USAGE_SCALE: Final = 1_000_000
+"""Past usage is counted in this fraction of a thousandth, because it is averaged over a week."""
 
 
 @dataclass(slots=True, eq=False)
 class RoleNode:
-    """The root, a role, the participants of a role together, or one of these.
+    """The root, a role, the group of a role's participants, or a single participant.
 
     Attributes:
-        key: its name among the children of its parent; "" for the participants of a role.
-        used: by all below it.
-        idle: reserved for the role or one below it, and not used.
-        past: average of what was used lately, in parts of a thousandth: see `PAST`. It counts only
-            for the order.
-        kept: free resources that it is guaranteed and does not use; at least those of its children.
-        kept_below: the sum of its children's.
-        waiting: those of its children that want resources, in their order.
-        place: its own one in that list of its parent; None if nobody below it wants any.
+        key: The node's name among its siblings, or "" for the group of a role's participants.
+        used: The resources that the subtree uses.
+        idle: Unused resources that are reserved for the role or its sub-roles.
+        past: The average recent usage, scaled by `PAST_USAGE_SCALE`. It affects only the order.
+        kept: The unused part of its guarantee, and at least the sum of its children's.
+        kept_below: The sum of `kept` over its children.
+        waiting: The children that want resources, in allocation order.
+        place: Its entry in the parent's `waiting`, or None if the subtree wants no resources.
     """
 
     parent: "RoleNode | None"
@@ -45,14 +44,14 @@ class RoleNode:
     place: Place | None = None
 
     @property
-    def is_useless(self) -> bool:
+    def is_empty(self) -> bool:
         return self.place is None and not (
             self.children or self.idle or self.past or any(self.used.values())
         )
 
 
-def has(node: RoleNode, name: str) -> int:
-    """What counts for limits and guarantees."""
+def quota_usage(node: RoleNode, name: str) -> int:
+    """Return the amount of a resource that counts against the node's quota."""
     return node.used.get(name, 0) + node.idle.get(name, 0)
 
 
@@ -63,14 +62,14 @@ def child_of(node: RoleNode, key: str) -> RoleNode:
     return child
 
 
-def upwards(node: RoleNode | None) -> Iterator[RoleNode]:
+def path_to_root(node: RoleNode | None) -> Iterator[RoleNode]:
     while node is not None:
         yield node
         node = node.parent
 
 
 def leaves_of(root: RoleNode) -> Iterator[Participant]:
-    """Without recursion: usually only the first one is needed."""
+    """Yield the waiting participants in order, lazily: usually only the first is needed."""
     path = [iter(root.waiting)]
     while path:
         for _, _, node in path[-1]:
@@ -84,12 +83,12 @@ def leaves_of(root: RoleNode) -> Iterator[Participant]:
 
 
 def places_above(leaf: RoleNode) -> list[tuple[int, int]]:
-    """From the root to the leaf, so that comparing these gives the order of the tree."""
-    return [node.place[:2] for node in upwards(leaf) if node.place is not None][::-1]
+    """Return the sort keys from the root to the leaf, which compare in the order of the tree."""
+    return [node.place[:2] for node in path_to_root(leaf) if node.place is not None][::-1]
 
 
-def changes_to(after: Amounts, before: Amounts) -> list[tuple[str, int]]:
-    """By how much each amount differs."""
+def diff_amounts(after: Amounts, before: Amounts) -> list[tuple[str, int]]:
+    """Return the difference of each amount."""
     names = after | before
     return [(name, after.get(name, 0) - before.get(name, 0)) for name in names]
 

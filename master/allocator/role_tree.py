@@ -12,16 +12,16 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from master.allocator.role_node import (
-    PAST,
+    PAST_USAGE_SCALE,
     Amounts,
     RoleNode,
     add_to,
-    changes_to,
     child_of,
-    has,
+    diff_amounts,
     leaves_of,
+    path_to_root,
     places_above,
-    upwards,
+    quota_usage,
 )
 from master.registry.records import WEIGHT_MILLI, Participant, RoleRecord
 from trimast.model.framework import ancestor_roles
@@ -29,18 +29,19 @@ from trimast.model.job import JOBS
 from trimast.model.resources import NOTHING, Resources
 
 _WHOLE: Final = 1 << 60
-"""Share of all of a resource."""
+"""The share that corresponds to all of a resource."""
 
 
 @dataclass(slots=True)
 class RoleTree:
-    """
+    """The hierarchy of roles and their participants, ordered by weighted dominant share.
+
     A change costs O(log n) in the number of children of each node from the participant upwards.
 
     Attributes:
-        cluster: thousandths of each resource of all agents together.
-        roles: what operators have set. Call `set_up` after a change.
-        wanting: who wants resources; changed by `add` and `remove`.
+        cluster: The total of each resource over all agents, in thousandths.
+        roles: The roles that operators have configured. Call `set_up` after a change.
+        wanting: The participants that want resources, maintained by `add` and `remove`.
     """
 
     cluster: Amounts = field(default_factory=dict)
@@ -49,11 +50,11 @@ class RoleTree:
     _root: RoleNode = field(default_factory=lambda: RoleNode(None, ""))
     _leaves: dict[Participant, RoleNode] = field(default_factory=dict)
     _guaranteed: frozenset[str] = frozenset()
-    """Resources of which some role has a guarantee."""
+    """The resources for which some role has a guarantee."""
     _has_limits: bool = False
     _with_past: set[str] = field(default_factory=set)
     _factors: Amounts = field(default_factory=dict)
-    """Shares by thousandth of each resource, since divisions take longer."""
+    """The share per thousandth of each resource, precomputed because division is slower."""
     _cluster_changed: bool = False
     _places_given: int = 0
 
@@ -61,68 +62,70 @@ class RoleTree:
         self.set_up(self.roles)
 
     def __len__(self) -> int:
-        """Number of participants that want resources."""
+        """Return the number of participants that want resources."""
         return len(self.wanting)
 
     def __contains__(self, participant: Participant) -> bool:
         return participant in self.wanting
 
     def least_served(self) -> Iterator[Participant]:
-        """All who want resources, in their order. Do not change the tree while iterating."""
+        """Iterate over waiting participants in order. Do not change the tree while iterating."""
         self._refresh()
         return leaves_of(self._root)
 
     def in_order(self, participants: Iterable[Participant]) -> list[Participant]:
-        """Some of those who want resources, in their order."""
+        """Sort participants that want resources into allocation order."""
         self._refresh()
         return sorted(participants, key=lambda each: places_above(self._leaves[each]))
 
     def add(self, participant: Participant) -> None:
-        """Note that it wants resources."""
+        """Record that the participant wants resources."""
         if participant not in self.wanting:
             self.wanting[participant] = None
-            self._join(self._leaf(participant))
+            self._enqueue(self._leaf(participant))
 
     def remove(self, participant: Participant) -> None:
-        """It wants no more resources. What it uses still counts."""
+        """Record that the participant wants no more resources. Its usage still counts."""
         if participant in self.wanting:
             del self.wanting[participant]
-            self._leave(self._leaves[participant])
-            self._forget(self._leaves[participant])
+            self._dequeue(self._leaves[participant])
+            self._prune(self._leaves[participant])
 
     def set_used(self, participant: Participant, used: Resources) -> None:
         leaf = self._leaf(participant)
-        self._use(leaf, changes_to(dict(used.amounts.scalars), leaf.used))
-        self._forget(leaf)
+        self._add_usage(leaf, diff_amounts(dict(used.amounts.scalars), leaf.used))
+        self._prune(leaf)
 
     def give(self, participant: Participant, more: Resources) -> None:
-        """Add resources to those that it uses."""
-        self._use(self._leaves[participant], more.amounts.scalars)
+        """Add resources to the participant's usage."""
+        self._add_usage(self._leaves[participant], more.amounts.scalars)
 
     def set_idle(self, role: str, idle: Resources) -> None:
-        """Set what is reserved for exactly this role, and not used."""
+        """Set the unused resources that are reserved for exactly this role."""
         node = self._group(role)
-        changes = changes_to(dict(idle.amounts.scalars), node.idle)
-        for each in upwards(node):
+        changes = diff_amounts(dict(idle.amounts.scalars), node.idle)
+        for each in path_to_root(node):
             add_to(each.idle, changes)
-            self._keep(each)
-        self._forget(node)
+            self._update_kept(each)
+        self._prune(node)
 
     def set_past(self, past: Mapping[str, Mapping[str, float]]) -> None:
-        """Set what was used lately in each role, in thousandths, as an average over that time."""
+        """Set the average recent usage of each role, in thousandths."""
         for role in self._with_past - past.keys():
             self._change_past(role, {})
         for role, amounts in past.items():
-            self._change_past(role, {name: round(milli * PAST) for name, milli in amounts.items()})
+            self._change_past(
+                role, {name: round(milli * PAST_USAGE_SCALE) for name, milli in amounts.items()}
+            )
         self._with_past = set(past)
         self._cluster_changed = True
 
     def _change_past(self, role: str, past: Amounts) -> None:
         node = self._group(role)
-        changes = changes_to(past, node.past)
-        for each in upwards(node):
+        changes = diff_amounts(past, node.past)
+        for each in path_to_root(node):
             add_to(each.past, changes)
-        self._forget(node)
+        self._prune(node)
 
     def resize_cluster(self, before: Resources = NOTHING, after: Resources = NOTHING) -> None:
         """Replace an agent's resources `before` by `after`. This changes all shares."""
@@ -133,67 +136,67 @@ class RoleTree:
         self._cluster_changed = True
 
     def set_up(self, names: Iterable[str]) -> None:
-        """Follow the changed settings of these roles."""
+        """Apply the changed settings of these roles."""
         limits = (role.limit for role in self.roles.values())
         self._has_limits = any(limit.each for limit in limits)
         guaranteed = {one.name for role in self.roles.values() for one in role.guarantee.each}
-        self._guaranteed |= guaranteed  # Those without a guarantee now are not kept any more.
+        # Resources whose last guarantee was removed must be released too.
+        self._guaranteed |= guaranteed
         for name in names:
             node = self._role(name)
             self._set_up(node, name)
-            for each in upwards(node):
-                self._keep(each)
-            self._forget(node)
+            for each in path_to_root(node):
+                self._update_kept(each)
+            self._prune(node)
         self._guaranteed = frozenset(guaranteed)
         self._cluster_changed = True
 
     def allowed(self, participant: Participant) -> Amounts:
-        """How much more it may use now, by the limits of its roles and the guarantees of others.
+        """Return how much more the participant may use under its limits and others' guarantees.
 
         Returns:
-            thousandths; a resource that is absent is not limited.
+            Thousandths by resource name. A resource that is absent is unlimited.
         """
         if not (self._has_limits or self._guaranteed):
             return {}
         node = self._leaf(participant)
         allowed = self._not_kept_for_others(node)
-        for each in upwards(node):
+        for each in path_to_root(node):
             for name, most in each.limit.items():
-                left = max(0, most - has(each, name))
+                left = max(0, most - quota_usage(each, name))
                 allowed[name] = min(left, allowed.get(name, left))
-        self._forget(node)
+        self._prune(node)
         return allowed
 
     def limits_against(
         self, role: str, more: Resources
     ) -> Iterator[tuple[RoleRecord, str, int, int]]:
-        """The limits that do not allow so much more: role, name of the resource, how much of it is
-        used, and how much may be."""
+        """Yield the limits that `more` would exceed, as (role, resource, used, limit)."""
         for name in (role, *ancestor_roles(role)):
             record = self.roles.get(name)
             if record is None:
                 continue
             node = self._role(name)
             for one in record.limit.each:
-                used, asked = has(node, one.name), more.amounts.scalar_milli(one.name)
+                used, asked = quota_usage(node, one.name), more.amounts.scalar_milli(one.name)
                 if asked and used + asked > one.milli:
                     yield record, one.name, used, one.milli
 
     def used(self, role: str, name: str) -> int:
-        """Thousandths of a resource that the role and those below it use or have reserved."""
-        return has(self._role(role), name)
+        """Return the thousandths of a resource that a role's subtree uses or has reserved."""
+        return quota_usage(self._role(role), name)
 
     def is_exceeded(self, role: str) -> bool:
-        """Whether a role uses more than its limit."""
+        """Return whether a role uses more than its limit."""
         node = self._role(role)
-        return any(has(node, name) > most for name, most in node.limit.items())
+        return any(quota_usage(node, name) > most for name, most in node.limit.items())
 
     def times_owed(self, role: str, one: Resources, most: int) -> int:
-        """How many times `one` is missing in what this role, or one above it, is guaranteed."""
+        """Return how many times `one` fits into the unmet guarantee of the role or an ancestor."""
         times = 0
-        for node in upwards(self._role(role)):
+        for node in path_to_root(self._role(role)):
             missing = [
-                max(0, node.guarantee[name] - has(node, name)) // milli
+                max(0, node.guarantee[name] - quota_usage(node, name)) // milli
                 for name, milli in one.amounts.scalars
                 if name in node.guarantee
             ]
@@ -202,58 +205,61 @@ class RoleTree:
         return times
 
     def can_spare(self, role: str, less: Resources, other: str) -> bool:
-        """Whether a role, and those above it, keep their guarantees without so much of what they
-        use, if it goes to another role."""
-        shared = set(upwards(self._role(other)))
+        """Return whether `role` and its ancestors keep their guarantees if `less` goes to
+        `other`.
+        """
+        shared = set(path_to_root(self._role(other)))
         return all(
-            has(node, name) - milli >= node.guarantee.get(name, 0)
-            for node in upwards(self._role(role))
+            quota_usage(node, name) - milli >= node.guarantee.get(name, 0)
+            for node in path_to_root(self._role(role))
             if node not in shared
             for name, milli in less.amounts.scalars
         )
 
     def _not_kept_for_others(self, leaf: RoleNode) -> Amounts:
-        """What is free without the guarantees of others. A role below its own guarantee may use as
-        much as is missing, even if there is too little for all. Jobs can be stopped later, so they
-        borrow what is kept for roles that want nothing."""
+        """Return the free resources that are not set aside for the guarantees of others.
+
+        A role below its own guarantee may use the shortfall, even if there is too little for all
+        roles. Jobs can be preempted later, so they may borrow what is guaranteed to idle roles.
+        """
         root, allowed = self._root, Amounts()
         is_job = isinstance(leaf.key, Participant) and leaf.key.framework_id == JOBS
         lent = [each for each in root.children.values() if each.place is None] if is_job else []
         for name in self._guaranteed:
             for_others = -sum(each.kept.get(name, 0) for each in lent)
-            for node in upwards(leaf):
+            for node in path_to_root(leaf):
                 if node.parent is not None:
                     for_others += node.parent.kept_below.get(name, 0) - node.kept.get(name, 0)
-            free = self.cluster.get(name, 0) - has(root, name)
+            free = self.cluster.get(name, 0) - quota_usage(root, name)
             allowed[name] = max(0, max(free, root.kept_below.get(name, 0)) - for_others)
         return allowed
 
-    def _use(self, leaf: RoleNode, changes: Collection[tuple[str, int]]) -> None:
-        """Most of the time of an allocation is spent here."""
+    def _add_usage(self, leaf: RoleNode, changes: Collection[tuple[str, int]]) -> None:
+        """Apply usage changes from a leaf up to the root. This is the allocator's hot path."""
         node: RoleNode | None = leaf
         while node is not None:
             used, place, parent = node.used, node.place, node.parent
             for name, milli in changes:
                 used[name] = used.get(name, 0) + milli
             if self._guaranteed:
-                self._keep(node)
+                self._update_kept(node)
             # The order of a single child does not matter.
             if place is not None and parent is not None and len(parent.waiting) > 1:
                 share = self._share(node)
                 if share != place[0]:
                     waiting = parent.waiting
                     del waiting[0 if waiting[0] is place else bisect_left(waiting, place)]
-                    # Of equal shares, the one that was served last comes last. Otherwise the newest
-                    # of many roles would never have a turn.
+                    # Among equal shares, the most recently served comes last. Otherwise the newest
+                    # of many roles would starve.
                     self._places_given += 1
                     node.place = (share, self._places_given if share > place[0] else place[1], node)
                     insort(waiting, node.place)
             node = parent
 
-    def _keep(self, node: RoleNode) -> None:
-        """Adapt what is kept for a role to what it uses."""
+    def _update_kept(self, node: RoleNode) -> None:
+        """Recompute the unused part of a node's guarantee."""
         for name in self._guaranteed:
-            owed = node.guarantee.get(name, 0) - has(node, name)
+            owed = node.guarantee.get(name, 0) - quota_usage(node, name)
             kept = max(0, owed, node.kept_below.get(name, 0))
             change = kept - node.kept.get(name, 0)
             if change:
@@ -261,8 +267,8 @@ class RoleTree:
                 if node.parent is not None:
                     add_to(node.parent.kept_below, [(name, change)])
 
-    def _join(self, node: RoleNode) -> None:
-        """Enter a node, and those above it, into the lists of those who wait."""
+    def _enqueue(self, node: RoleNode) -> None:
+        """Insert a node and its ancestors into their parents' `waiting` lists."""
         parent = node.parent
         if node.place is not None or parent is None:
             return
@@ -272,15 +278,15 @@ class RoleTree:
         self._places_given += 1
         node.place = (self._share(node), self._places_given, node)
         insort(parent.waiting, node.place)
-        self._join(parent)
+        self._enqueue(parent)
 
-    def _leave(self, node: RoleNode) -> None:
+    def _dequeue(self, node: RoleNode) -> None:
         parent, place = node.parent, node.place
         if parent is None or place is None or node.waiting:
             return
         del parent.waiting[bisect_left(parent.waiting, place)]
         node.place = None
-        self._leave(parent)
+        self._dequeue(parent)
 
     def _share(self, node: RoleNode) -> int:
         share = 0
@@ -290,7 +296,10 @@ class RoleTree:
             if part > share:
                 share = part
         if node.past:
-            share += max(milli * factors.get(name, 0) // PAST for name, milli in node.past.items())
+            share += max(
+                milli * factors.get(name, 0) // PAST_USAGE_SCALE
+                for name, milli in node.past.items()
+            )
         return share * WEIGHT_MILLI // node.weight_milli
 
     def _refresh(self) -> None:
@@ -315,7 +324,7 @@ class RoleTree:
         return leaf
 
     def _group(self, role: str) -> RoleNode:
-        """The node of the participants of a role."""
+        """Return the node that groups the participants of a role."""
         return child_of(self._role(role), "")
 
     def _role(self, name: str) -> RoleNode:
@@ -334,9 +343,9 @@ class RoleTree:
         node.limit = {one.name: one.milli for one in role.limit.each}
         node.guarantee = {one.name: one.milli for one in role.guarantee.each}
 
-    def _forget(self, node: RoleNode) -> None:
-        """Drop nodes without any meaning. Those with limits or guarantees stay."""
-        while node.parent is not None and node.is_useless and not (node.limit or node.guarantee):
+    def _prune(self, node: RoleNode) -> None:
+        """Remove empty nodes, except those with a limit or a guarantee."""
+        while node.parent is not None and node.is_empty and not (node.limit or node.guarantee):
             del node.parent.children[node.key]
             if isinstance(node.key, Participant):
                 del self._leaves[node.key]

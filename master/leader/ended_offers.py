@@ -48,7 +48,7 @@ def _make_room(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEf
 def _usable(state: LeaderState, accept: Accept) -> Resources:
     """What could be offered to the framework now, with the offers that were still valid."""
     agent_id = accept.agent_id
-    is_kept = agent_id in state.allocator.kept_for
+    is_kept = agent_id in state.allocator.reserved_for
     link = state.agents.link_of.get(agent_id)
     is_short_of_space = link is not None and link.is_short_of_space
     if is_kept or is_short_of_space or state.registry.agents[agent_id].drain is not None:

@@ -10,7 +10,7 @@ from typing import Any, Final
 from master.leader.effects import CloseFrameworkStream, LeaderEffect, NotifyWhenDrained
 from master.leader.events import StreamDrained
 from master.leader.state import LeaderState
-from master.presence.frameworks import FrameworkStream, LongAnswer
+from master.presence.frameworks import BatchedResponse, FrameworkStream
 
 PORTION_EFFECTS_MAX: Final = 100
 PORTION_ITEMS_MAX: Final = 1_000
@@ -29,14 +29,14 @@ def answer_each(
     Short answers are sent at once. Since the state may change between portions, pass keys as items,
     and let `answer` look up the current records.
     """
-    if len(stream.long_answers) >= WAITING_MAX:
+    if len(stream.batched_responses) >= WAITING_MAX:
         return [
             CloseFrameworkStream(
                 stream.stream_id, "Framework sends requests faster than it reads the answers"
             )
         ]
-    is_first = not stream.long_answers
-    stream.long_answers.append(LongAnswer(iter(items), answer))
+    is_first = not stream.batched_responses
+    stream.batched_responses.append(BatchedResponse(iter(items), answer))
     return _next_portion(stream, now_ms) if is_first else []
 
 
@@ -48,12 +48,12 @@ def on_stream_drained(state: LeaderState, event: StreamDrained, now_ms: int) -> 
 def _next_portion(stream: FrameworkStream, now_ms: int) -> list[LeaderEffect]:
     effects: list[LeaderEffect] = []
     looked_at = 0
-    while stream.long_answers:
-        long_answer = stream.long_answers[0]
+    while stream.batched_responses:
+        long_answer = stream.batched_responses[0]
         for item in long_answer.items:
             effects += long_answer.answer(item, now_ms)
             looked_at += 1
             if len(effects) >= PORTION_EFFECTS_MAX or looked_at >= PORTION_ITEMS_MAX:
                 return [*effects, NotifyWhenDrained(stream.stream_id)]
-        stream.long_answers.popleft()
+        stream.batched_responses.popleft()
     return effects

@@ -13,7 +13,7 @@ from master.allocator.allocating import is_worth_offering
 from master.allocator.allowances import within
 from master.leader.state import LeaderState
 from master.offers.ledger import OpenOffer, holder_of
-from master.presence.frameworks import FrameworkStream, Silence
+from master.presence.frameworks import FrameworkStream, OfferBackoff
 from master.registry.records import Participant
 from trimast.model.ids import AgentId, FrameworkId, OfferId
 from trimast.model.job import JOBS
@@ -43,7 +43,7 @@ def note_answer(state: LeaderState, stream: FrameworkStream, now_ms: int) -> Non
     shared = state.allocator.filters.shared.pop(stream.framework_id, None)
     if shared is not None:
         state.offer_soon(state.allocator.filters.of(shared), now_ms)
-    silence = state.frameworks.silences.pop(stream.framework_id, None)
+    silence = state.frameworks.backoffs.pop(stream.framework_id, None)
     if silence is not None:
         for role, agent_id in silence.ended:
             holder = Participant(stream.framework_id, role)
@@ -71,14 +71,14 @@ def count_silence(state: LeaderState, opened: OpenOffer, now_ms: int) -> None:
     framework_id, agent_id = offer.framework_id, offer.agent_id
     if _has_answered(state, offer, opened.made_ms):
         return  # It works with other agents, and may have this one again after all others.
-    silence = state.frameworks.silences.setdefault(framework_id, Silence())
+    silence = state.frameworks.backoffs.setdefault(framework_id, OfferBackoff())
     silence.ended[offer.role, agent_id] = offer.offer_id
     wait_ms = min(_next_wait_ms(silence, opened, now_ms), LONGEST_WAIT_MS)
     state.allocator.filters.add(holder_of(offer), agent_id, offer.resources, now_ms + wait_ms)
     shared = state.allocator.filters.shared.get(framework_id)
     if shared is None:
         return
-    silence = state.frameworks.silences.setdefault(shared.framework_id, Silence())
+    silence = state.frameworks.backoffs.setdefault(shared.framework_id, OfferBackoff())
     if now_ms - silence.counted_ms > LONGEST_WAIT_MS:
         silence.times = 0  # Long ago, and perhaps of frameworks that are gone.
     wait_ms = min(_next_wait_ms(silence, opened, now_ms), LONGEST_SHARED_WAIT_MS)
@@ -102,7 +102,7 @@ def end_filters_of(state: LeaderState, framework_id: FrameworkId, roles: Collect
     One that was silent gets a single offer. Once it answers, it gets all others.
     """
     filters = state.allocator.filters
-    silence = state.frameworks.silences.get(framework_id)
+    silence = state.frameworks.backoffs.get(framework_id)
     silent = [] if silence is None else [place for place in silence.ended if place[0] in roles]
     for role in roles:
         holder = Participant(framework_id, role)
@@ -154,7 +154,7 @@ def ended_offers(
     state: LeaderState, framework_id: FrameworkId
 ) -> dict[OfferId, tuple[Participant, AgentId, Resources]]:
     """Offers to which a late answer still counts."""
-    silence = state.frameworks.silences.get(framework_id)
+    silence = state.frameworks.backoffs.get(framework_id)
     if silence is None:
         return {}
     found: dict[OfferId, tuple[Participant, AgentId, Resources]] = {}
@@ -165,7 +165,7 @@ def ended_offers(
     return found
 
 
-def _next_wait_ms(silence: Silence, opened: OpenOffer, now_ms: int) -> int:
+def _next_wait_ms(silence: OfferBackoff, opened: OpenOffer, now_ms: int) -> int:
     if opened.made_ms > silence.counted_ms:
         silence.times += 1
         silence.counted_ms = now_ms

@@ -14,7 +14,7 @@ from master.leader.deliveries import Deliveries
 from master.leader.settings import LeaderSettings
 from master.leader.steps import Step
 from master.offers.ledger import OfferLedger
-from master.offers.offer_ids import marked, was_offered
+from master.offers.offer_ids import signed_offer_id, was_offered
 from master.presence.agents import AgentPresence
 from master.presence.frameworks import FrameworkPresence, StreamId
 from master.registry.command import Command
@@ -180,7 +180,7 @@ class LeaderState:
         return self._accepts_begun
 
     def new_offer_id(self, taker: Participant, agent_id: AgentId) -> OfferId:
-        return marked(self._new_id("O"), taker, agent_id, self._offer_secrets[0])
+        return signed_offer_id(self._new_id("O"), taker, agent_id, self._offer_secrets[0])
 
     def role_of_offer(
         self, offer_id: OfferId, framework_id: FrameworkId, agent_id: AgentId

@@ -112,7 +112,7 @@ def on_framework_disconnected(
     if stream is None or stream.framework_id not in state.registry.frameworks:
         return []
     state.allocator.remove_framework(stream.framework_id)
-    if stream.framework_id not in state.frameworks.silences:
+    if stream.framework_id not in state.frameworks.backoffs:
         state.allocator.filters.clear_framework(stream.framework_id)
     effects = [*abandon_updates(stream), *discard_offers_to(state, stream.framework_id, now_ms)]
     if stream.is_leaving:

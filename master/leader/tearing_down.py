@@ -39,7 +39,7 @@ def on_framework_removed(
     state.frameworks.removed_at_ms.pop(framework_id, None)
     state.allocator.remove_framework(framework_id)
     state.allocator.filters.clear_framework(framework_id)
-    state.frameworks.silences.pop(framework_id, None)
+    state.frameworks.backoffs.pop(framework_id, None)
     state.frameworks.answered.discard(framework_id)
     effects = discard_offers_to(state, framework_id, now_ms)
     state.allocator.filters.shared.pop(framework_id, None)

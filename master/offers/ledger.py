@@ -13,15 +13,16 @@ from trimast.model.resource_kind import is_plain, reserved_amounts
 from trimast.model.resources import NOTHING, Resources, total_of
 
 PASSED_MAX: Final = 1_000
-"""Limit of frameworks that are remembered for one agent."""
+"""The maximum number of frameworks in an agent's `passed_by`."""
 
 
 @dataclass(frozen=True, slots=True)
 class OpenOffer:
-    """
+    """An outstanding offer.
+
     Attributes:
-        expires_ms: the offer is rescinded then.
-        made_ms: when it was sent. Both are monotonic.
+        expires_ms: The monotonic time at which the offer is rescinded.
+        made_ms: The monotonic time at which it was sent.
     """
 
     offer: Offer
@@ -31,16 +32,16 @@ class OpenOffer:
 
 @dataclass(slots=True)
 class AgentAccount:
-    """Resources of one agent. The four parts always add up to `total`.
+    """The resources of one agent. The four parts always add up to `total`.
 
     Attributes:
-        total: as registered. While tasks and launches hold more than that, it is what they hold:
-            the agent has shrunk, and the log is about to refuse some of the launches.
-        shrunk_to: the registered total in that case; otherwise None.
-        passed_by: who was offered these resources and has used none of them. The next offer goes to
-            others first.
-        lost: what tasks on an unreachable agent use, which does not count for any share: their
-            replacements might never start. None if the agent is reachable.
+        total: The registered resources, or what tasks and launches hold if that is more. In that
+            case the agent has shrunk, and the registry is about to refuse some of the launches.
+        shrunk_to: The registered total if the agent has shrunk, otherwise None.
+        passed_by: The participants that were offered these resources and used none of them. The
+            next offer goes to others first.
+        lost: The resources of tasks on an unreachable agent, or None if it is reachable. They count
+            against no share, because their replacements might otherwise never start.
     """
 
     total: Resources
@@ -58,12 +59,13 @@ class AgentAccount:
 
 @dataclass(slots=True)
 class OfferLedger:
-    """
+    """The accounts of all agents, and the outstanding offers.
+
     Attributes:
-        held: scalar resources offered to, promised to and used by each framework, by role: the
-            basis of fair sharing. Ranges and sets, such as ports, are left out: each agent has its
-            own.
-        idle: scalar resources that are reserved for each role, and free.
+        held: The scalar resources offered to, promised to and used by each framework, by role. This
+            is the basis of fair sharing. Ranges and sets, such as ports, are per agent and left
+                out.
+        idle: The free scalar resources that are reserved for each role.
     """
 
     accounts: dict[AgentId, AgentAccount] = field(default_factory=dict)
@@ -78,27 +80,27 @@ class OfferLedger:
     def add_agent(self, agent_id: AgentId, total: Resources, used: Resources = NOTHING) -> None:
         assert agent_id not in self.accounts
         self.accounts[agent_id] = AgentAccount(total=total, free=total - used, used=used)
-        self._note_idle(NOTHING, total - used)
+        self._update_idle(NOTHING, total - used)
 
     def resume(self, holder: Participant, held: Resources) -> None:
-        """Count what tasks use that an earlier leader has started."""
+        """Count the resources of tasks that an earlier leader launched."""
         self._hold(holder, held)
 
     def set_total(self, agent_id: AgentId, total: Resources) -> None:
-        """Set new resources of an agent. None of them may be offered at this moment."""
+        """Set the total resources of an agent, which must have no outstanding offers."""
         account = self.accounts[agent_id]
         assert account.offered == NOTHING
         taken = account.promised + account.used
         account.shrunk_to = None if total.covers(taken) else total
         account.total = total if account.shrunk_to is None else taken
         before, account.free = account.free, account.total - taken
-        self._note_idle(before, account.free)
+        self._update_idle(before, account.free)
         account.assert_balanced()
 
     def remove_agent(self, agent_id: AgentId) -> None:
         account = self.accounts[agent_id]
         assert account.free == account.total, f"{agent_id} is still in use"
-        self._note_idle(account.free, NOTHING)
+        self._update_idle(account.free, NOTHING)
         del self.accounts[agent_id]
 
     def open(self, offer: Offer, *, made_ms: int, expires_ms: int) -> None:
@@ -137,7 +139,7 @@ class OfferLedger:
         self._take(account, resources)
         account.promised += resources
         if holder.framework_id == JOBS:
-            account.passed_by.clear()  # They have had their turn, and the next one is by share.
+            account.passed_by.clear()  # Jobs have been served, so the next allocation is by share.
         else:
             account.passed_by.pop(holder, None)
         self._hold(holder, resources)
@@ -168,7 +170,7 @@ class OfferLedger:
         account.assert_balanced()
 
     def release(self, agent_id: AgentId, holder: Participant, resources: Resources) -> None:
-        """Move resources of a task that has ended from used back to free."""
+        """Move the resources of a finished task from used back to free."""
         account = self.accounts[agent_id]
         account.used -= resources
         self._give_back(account, resources)
@@ -182,11 +184,11 @@ class OfferLedger:
         if account.shrunk_to is not None:
             self.set_total(agent_id, account.shrunk_to)
 
-    def lose(self, agent_id: AgentId, held: dict[Participant, Resources]) -> None:
-        """The agent is unreachable, so the tasks there do not count any more.
+    def mark_unreachable(self, agent_id: AgentId, held: dict[Participant, Resources]) -> None:
+        """Stop counting the tasks of an unreachable agent against shares.
 
         Args:
-            held: scalar resources of all these tasks.
+            held: The scalar resources of those tasks, by participant.
         """
         account = self.accounts[agent_id]
         if account.lost is None:
@@ -194,15 +196,15 @@ class OfferLedger:
             for holder, amounts in held.items():
                 self._release(holder, amounts)
 
-    def find(self, agent_id: AgentId) -> None:
-        """The agent is reachable again, and its tasks count."""
+    def mark_reachable(self, agent_id: AgentId) -> None:
+        """Count the tasks of an agent again, now that it is reachable."""
         account = self.accounts[agent_id]
         lost, account.lost = account.lost, None
         for holder, amounts in (lost or {}).items():
             self._hold(holder, amounts)
 
     def renew(self, offer_id: OfferId, expires_ms: int) -> None:
-        """Let the framework keep an offer for longer than all others."""
+        """Extend an offer, which must then expire after all others."""
         opened = self.open_offers.pop(offer_id)
         self.open_offers[offer_id] = replace(opened, expires_ms=expires_ms)
 
@@ -216,7 +218,7 @@ class OfferLedger:
         return [self.open_offers[o] for o in self._offers_of.get(agent_id, ())]
 
     def expired_offers(self, now_ms: int, most: int) -> list[Offer]:
-        """All offers have the same timeout, so the oldest ones expire first."""
+        """Return up to `most` expired offers. With one timeout for all, the oldest expire first."""
         expired: list[Offer] = []
         for opened in islice(self.open_offers.values(), most):
             if opened.expires_ms > now_ms:
@@ -228,31 +230,31 @@ class OfferLedger:
         return self.held.get(holder.framework_id, {}).get(holder.role, NOTHING)
 
     def held_by_framework(self, framework_id: FrameworkId) -> Resources:
-        """In all of its roles."""
+        """Return the resources that a framework holds in all of its roles."""
         return total_of(self.held.get(framework_id, {}).values())
 
     def take_changed_holders(self) -> list[Participant]:
-        """Those whose resources have changed since the last call."""
+        """Return the participants whose resources have changed since the last call."""
         changed, self._changed_holders = self._changed_holders, {}
         return list(changed)
 
     def take_changed_idle(self) -> list[str]:
-        """Roles whose idle reservations have changed since the last call."""
+        """Return the roles whose idle reservations have changed since the last call."""
         changed, self._changed_idle = self._changed_idle, {}
         return list(changed)
 
     def _take(self, account: AgentAccount, resources: Resources) -> None:
         account.free -= resources
         if not is_plain(resources):
-            self._note_idle(resources, NOTHING)
+            self._update_idle(resources, NOTHING)
 
     def _give_back(self, account: AgentAccount, resources: Resources) -> None:
         account.free += resources
         if not is_plain(resources):
-            self._note_idle(NOTHING, resources)
+            self._update_idle(NOTHING, resources)
 
-    def _note_idle(self, less: Resources, more: Resources) -> None:
-        """Free resources have changed: count those that are reserved."""
+    def _update_idle(self, less: Resources, more: Resources) -> None:
+        """Update `idle` with the reserved part of a change in free resources."""
         for role, amounts in reserved_amounts(more):
             self.idle[role] = self.idle.get(role, NOTHING) + amounts
             self._changed_idle[role] = None

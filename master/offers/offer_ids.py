@@ -1,8 +1,8 @@
-"""Ids of offers, from which every later leader can tell what was offered to whom.
+"""Offer ids from which any later leader can verify what was offered to whom.
 
-An offer ends with its leader, but the framework may launch on it all the same. So its id has a mark
-that only masters can make: a hash of the framework, its role and the agent, with a secret of the
-registry.
+Offers do not survive a change of leader, but a framework may still launch on one. Its id therefore
+has a signature that only masters can create: a hash of the framework, its role, the agent and a
+secret from the registry.
 """
 
 import hashlib
@@ -12,26 +12,29 @@ from typing import Final
 from master.registry.records import Participant
 from trimast.model.ids import AgentId, OfferId
 
-_MARK_BYTES: Final = 6
+_SIGNATURE_BYTES: Final = 6
 
 
-def marked(name: str, taker: Participant, agent_id: AgentId, secret: bytes) -> OfferId:
-    """
+def signed_offer_id(name: str, recipient: Participant, agent_id: AgentId, secret: bytes) -> OfferId:
+    """Return an offer id that consists of `name` and its signature.
+
     Args:
-        name: unique in the cluster.
+        name: A name that is unique in the cluster.
         secret: b"" in a cluster without an authority, where frameworks trust each other.
     """
-    return OfferId(f"{name}-{_mark(name, taker, agent_id, secret)}")
+    return OfferId(f"{name}-{_sign(name, recipient, agent_id, secret)}")
 
 
 def was_offered(
-    offer_id: OfferId, taker: Participant, agent_id: AgentId, secrets: Iterable[bytes]
+    offer_id: OfferId, recipient: Participant, agent_id: AgentId, secrets: Iterable[bytes]
 ) -> bool:
-    """Whether a leader of this cluster has offered this agent to this taker by this id."""
-    name, _, mark = offer_id.rpartition("-")
-    return any(mark == _mark(name, taker, agent_id, secret) for secret in secrets)
+    """Return whether a leader of this cluster offered this agent to the recipient under this id."""
+    name, _, signature = offer_id.rpartition("-")
+    return any(signature == _sign(name, recipient, agent_id, secret) for secret in secrets)
 
 
-def _mark(name: str, taker: Participant, agent_id: AgentId, secret: bytes) -> str:
-    text = f"{name}\n{taker.framework_id}\n{taker.role}\n{agent_id}\n".encode(errors="replace")
-    return hashlib.blake2b(text + secret, digest_size=_MARK_BYTES).hexdigest()
+def _sign(name: str, recipient: Participant, agent_id: AgentId, secret: bytes) -> str:
+    text = f"{name}\n{recipient.framework_id}\n{recipient.role}\n{agent_id}\n".encode(
+        errors="replace"
+    )
+    return hashlib.blake2b(text + secret, digest_size=_SIGNATURE_BYTES).hexdigest()

@@ -19,18 +19,19 @@ class LinkStage(Enum):
 
 @dataclass(slots=True)
 class AgentLink:
-    """
+    """The leader's state for one agent connection.
+
     Attributes:
-        last_message_ms: arrival of the last message of any kind.
-        pinged_ms, ping_after_ms: time of the last ping, and the interval to the next one, which the
-            agent was promised. An agent that misses a ping asks the masters who leads.
-        was_unreachable: frameworks were told that its tasks are unreachable, so they must also be
-            told that they are back.
-        is_short_of_space: its disk is nearly full, so it takes no new tasks.
-        ip_address: from which it has connected; "" if unknown.
-        is_new: it has just been given its id.
-        can_bridge: tasks without an image can have an address of their own there.
-        broken_gpus: as it has reported them last.
+        last_message_ms: When the last message of any kind arrived.
+        pinged_ms, ping_after_ms: The time of the last ping, and the announced interval until the
+            next one. An agent that misses a ping asks the masters who the leader is.
+        was_unreachable: Whether frameworks were told that its tasks are unreachable, in which case
+            they must also be told that the tasks are back.
+        is_short_of_space: Whether its disk is nearly full, so that it accepts no new tasks.
+        ip_address: The address that it connected from, or "" if unknown.
+        is_new: Whether it has just been assigned its id.
+        can_bridge: Whether tasks without an image can have their own IP address there.
+        broken_gpus: The broken GPUs that it last reported.
     """
 
     link_id: LinkId
@@ -51,12 +52,13 @@ class AgentLink:
 
 @dataclass(slots=True)
 class AgentPresence:
-    """
+    """The connections and disconnection deadlines of all agents.
+
     Attributes:
-        links: all connected agents; the least recently pinged comes first.
-        lost_at_ms: deadline for each disconnected agent, after which it becomes unreachable.
-        uncounted: unreachable agents whose tasks still count for the shares of others.
-        marking: agents with a `MarkAgentUnreachable` that is not decided yet.
+        links: All connected agents, least recently pinged first.
+        lost_at_ms: The deadline after which each disconnected agent becomes unreachable.
+        uncounted: Unreachable agents whose tasks still count in the fair shares.
+        marking: Agents with a pending `MarkAgentUnreachable` proposal.
     """
 
     links: dict[LinkId, AgentLink] = field(default_factory=dict)
@@ -66,7 +68,7 @@ class AgentPresence:
     marking: set[AgentId] = field(default_factory=set)
 
     def connect(self, link: AgentLink) -> AgentLink | None:
-        """Make this the agent's link. Returns the link that it replaces."""
+        """Make this the agent's link, and return the link that it replaces."""
         former = self.link_of.get(link.agent_id)
         if former is not None:
             del self.links[former.link_id]
@@ -76,7 +78,7 @@ class AgentPresence:
         return former
 
     def disconnect(self, link_id: LinkId, lost_at_ms: int) -> AgentLink | None:
-        """Returns the link, or None if another one has replaced it."""
+        """Remove a link and return it, or return None if another link has replaced it."""
         link = self.links.pop(link_id, None)
         if link is None:
             return None
@@ -85,16 +87,16 @@ class AgentPresence:
         return link
 
     def move_to_end(self, link: AgentLink) -> None:
-        """Keeps `links` ordered by the time of the last ping."""
+        """Move a link to the end of `links`, which is ordered by the time of the last ping."""
         del self.links[link.link_id]
         self.links[link.link_id] = link
 
     def lost_by(self, now_ms: int) -> list[AgentId]:
-        """Agents that did not reconnect in time."""
+        """Return the agents that did not reconnect in time."""
         return [agent_id for agent_id, due_ms in self.lost_at_ms.items() if due_ms <= now_ms]
 
     def short_of_space(self) -> frozenset[AgentId]:
-        """Agents that take no new tasks, because their disk is nearly full."""
+        """Return the agents that accept no new tasks because their disk is nearly full."""
         return frozenset(a for a, link in self.link_of.items() if link.is_short_of_space)
 
     def active_link(self, agent_id: AgentId) -> AgentLink | None:

@@ -12,11 +12,11 @@ StreamId = NewType("StreamId", int)
 
 @dataclass(frozen=True, slots=True)
 class ProposedUpdate:
-    """An UPDATE_FRAMEWORK call that waits for the log.
+    """An UPDATE_FRAMEWORK call that is waiting to be committed.
 
     Attributes:
-        request: identifies the response.
-        suppressed: roles for which it gets no more offers after this update.
+        request: The id of the request to respond to.
+        suppressed: The roles for which the framework gets no offers after this update.
     """
 
     request: int
@@ -24,12 +24,12 @@ class ProposedUpdate:
 
 
 @dataclass(frozen=True, slots=True)
-class LongAnswer:
-    """A response that is sent in portions.
+class BatchedResponse:
+    """A response that is sent in batches.
 
     Attributes:
-        items: what is still to be answered.
-        answer: called with an item and the time; returns effects.
+        items: The items that remain to be processed.
+        answer: A function that takes an item and the time, and returns effects.
     """
 
     items: Iterator[Any]
@@ -37,13 +37,13 @@ class LongAnswer:
 
 
 @dataclass(slots=True)
-class Silence:
-    """A framework that has not answered its latest offers.
+class OfferBackoff:
+    """The backoff state of a framework that has ignored its latest offers.
 
     Attributes:
-        times: how often in a row. Offers that it had at the same time count once.
-        counted_ms: when the last time was counted.
-        ended: the last of these offers by role and agent. It is not offered these for a while.
+        times: How many times in a row. Offers that were outstanding together count once.
+        counted_ms: When `times` was last incremented.
+        ended: The last ignored offer by role and agent. These are not offered again for a while.
     """
 
     times: int = 0
@@ -53,19 +53,20 @@ class Silence:
 
 @dataclass(slots=True)
 class FrameworkStream:
-    """
+    """The leader's state for one subscription stream.
+
     Attributes:
-        suppressed: roles for which it got no offers when it subscribed.
-        client: that has subscribed it; "" if that is not identified.
-        is_enrolled: whether the client has a certificate.
-        subscription: the registry's counter for this subscription; 0 until it is admitted.
-        is_leaving: the framework asked for its own teardown, so its disconnection is expected.
-        launched_ms: time of its newest launch; None before the first.
-        answered_ms: time of its newest answer to an offer; None before the first.
-        updates: proposed and not decided yet, in order.
-        long_answers: still to be sent; the first one is in progress.
-        undelivered: tasks whose reports are still in `long_answers`. Newer reports about them must
-            wait, or they would overtake.
+        suppressed: The roles for which offers were suppressed when the framework subscribed.
+        client: The user who subscribed the framework, or "" if unidentified.
+        is_enrolled: Whether the user has a certificate.
+        subscription: The registry's counter for this subscription, or 0 until it is admitted.
+        is_leaving: Whether the framework requested its teardown, so a disconnection is expected.
+        launched_ms: The time of its latest launch, or None.
+        answered_ms: The time of its latest response to an offer, or None.
+        updates: The pending framework updates, in order.
+        batched_responses: The responses still to be sent. The first one is in progress.
+        undelivered: Tasks whose status updates are still in `batched_responses`. Newer updates for
+            them must wait, to preserve the order.
     """
 
     stream_id: StreamId
@@ -79,36 +80,37 @@ class FrameworkStream:
     launched_ms: int | None = None
     answered_ms: int | None = None
     updates: deque[ProposedUpdate] = field(default_factory=deque)
-    long_answers: deque[LongAnswer] = field(default_factory=deque)
+    batched_responses: deque[BatchedResponse] = field(default_factory=deque)
     undelivered: dict[TaskId, None] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
 class FrameworkPresence:
-    """
+    """The streams and failover deadlines of all frameworks.
+
     Attributes:
-        streams: all open streams, including those that are still subscribing.
-        stream_of: the current stream of each subscribed framework.
-        removed_at_ms: deadline for each disconnected framework, after which it is removed.
-        silences: frameworks that do not answer offers. They stay when it reconnects.
-        answered: frameworks that have ever answered an offer of this leader.
+        streams: All open streams, including those that are still subscribing.
+        stream_of: The current stream of each subscribed framework.
+        removed_at_ms: The deadline after which each disconnected framework is removed.
+        backoffs: The frameworks that ignore offers. An entry survives a reconnection.
+        answered: The frameworks that have ever responded to an offer from this leader.
     """
 
     streams: dict[StreamId, FrameworkStream] = field(default_factory=dict)
     stream_of: dict[FrameworkId, FrameworkStream] = field(default_factory=dict)
     removed_at_ms: dict[FrameworkId, int] = field(default_factory=dict)
-    silences: dict[FrameworkId, Silence] = field(default_factory=dict)
+    backoffs: dict[FrameworkId, OfferBackoff] = field(default_factory=dict)
     answered: set[FrameworkId] = field(default_factory=set)
 
     def subscribed(self, stream_id: StreamId) -> FrameworkStream | None:
-        """The stream, if it is the current one of its framework."""
+        """Return the stream if it is the current one of its framework, otherwise None."""
         stream = self.streams.get(stream_id)
         if stream is None or self.stream_of.get(stream.framework_id) is not stream:
             return None
         return stream
 
     def subscribe(self, stream: FrameworkStream) -> FrameworkStream | None:
-        """Make this the framework's current stream. Returns the one that it replaces."""
+        """Make this the framework's current stream, and return the one that it replaces."""
         former = self.stream_of.get(stream.framework_id)
         if former is not None:
             del self.streams[former.stream_id]
@@ -117,7 +119,7 @@ class FrameworkPresence:
         return former
 
     def disconnect(self, stream_id: StreamId) -> FrameworkStream | None:
-        """Returns the stream if it was the current one of its framework."""
+        """Remove a stream, and return it if it was the current one of its framework."""
         stream = self.streams.pop(stream_id, None)
         if stream is None or self.stream_of.get(stream.framework_id) is not stream:
             return None

@@ -53,7 +53,7 @@ def _verdict_for(state: LeaderState, taker: Participant, agent_id: AgentId, now_
     allocator = state.allocator
     if agent_id not in allocator.agents:
         return Verdict.CLOSED
-    if agent_id in allocator.kept_for:
+    if agent_id in allocator.reserved_for:
         return Verdict.KEPT
     free = usable_free(state, agent_id)
     if not is_worth_offering(free):
@@ -65,7 +65,7 @@ def _verdict_for(state: LeaderState, taker: Participant, agent_id: AgentId, now_
     if not is_worth_offering(seen):
         return Verdict.LIMITED
     if not allocator.filters.allows(taker, agent_id, seen, now_ms):
-        silence = state.frameworks.silences.get(taker.framework_id)
+        silence = state.frameworks.backoffs.get(taker.framework_id)
         is_silent = silence is not None and (taker.role, agent_id) in silence.ended
         if is_silent:
             return Verdict.SILENT

@@ -82,9 +82,9 @@ def _keep_free(state: LeaderState, kept: KeptFree | None) -> None:
     state.jobs.kept_free = kept
     job = None if kept is None else state.registry.jobs.records.get(kept.job)
     if kept is None or job is None:
-        state.allocator.kept_for = {}
+        state.allocator.reserved_for = {}
     else:
-        state.allocator.kept_for = dict.fromkeys(kept.agent_ids, jobs_of(job.info.role))
+        state.allocator.reserved_for = dict.fromkeys(kept.agent_ids, jobs_of(job.info.role))
 
 
 def _is_useful(state: LeaderState, kept: KeptFree) -> bool:

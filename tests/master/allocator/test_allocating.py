@@ -117,7 +117,7 @@ def test_very_small_remainders_are_not_offered() -> None:
 def test_an_agent_that_is_kept_for_one_framework_is_offered_to_no_other() -> None:
     allocator = an_allocator((A1, A2), F1, F2)
     allocator.order.set_used(F2, NODE)
-    allocator.kept_for = {A1: F2}
+    allocator.reserved_for = {A1: F2}
     assert allocate(allocator, Free(A1, A2)) == [(A1, F2, NODE), (A2, F1, NODE)]
 
 
@@ -147,6 +147,6 @@ def test_who_is_next_would_get_resources_that_become_free() -> None:
     allocator.filters.add(F1, A1, part, until_ms=100)
     assert allocator.is_next(JOBS_OF_ALL, A1, part, 0), "the framework does not want so little"
     assert not allocator.is_next(JOBS_OF_ALL, A1, part, 200)
-    allocator.kept_for = {A1: JOBS_OF_ALL}
+    allocator.reserved_for = {A1: JOBS_OF_ALL}
     assert allocator.is_next(JOBS_OF_ALL, A1, part, 200)
     assert not allocator.is_next(F1, A1, part, 200)

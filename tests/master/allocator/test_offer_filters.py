@@ -50,6 +50,6 @@ def test_declining_the_same_agent_repeatedly_takes_no_more_memory() -> None:
     for day in range(100):
         filters.clear(F1)
         filters.add(F1, A1, SOME, until_ms=1_000 + day)
-    assert len(filters._ends[F1]) == 1
+    assert len(filters._expiries[F1]) == 1
     assert filters.drop_expired(1_098) == []
     assert filters.drop_expired(1_099) == [A1]

@@ -1,11 +1,11 @@
 """An offer belongs to one framework and one agent, and every leader can tell."""
 
-from master.offers.offer_ids import marked, was_offered
+from master.offers.offer_ids import signed_offer_id, was_offered
 from master.registry.records import Participant
 from trimast.model.ids import AgentId, FrameworkId, OfferId
 
 F, A, SECRET = Participant(FrameworkId("f"), "*"), AgentId("a"), b"secret"
-OFFER = marked("c-1-O7", F, A, SECRET)
+OFFER = signed_offer_id("c-1-O7", F, A, SECRET)
 
 
 def test_an_offer_is_known_after_a_rotation_of_the_secret() -> None:

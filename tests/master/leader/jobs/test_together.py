@@ -70,12 +70,12 @@ def test_after_some_time_agents_are_kept_free_on_a_busy_cluster() -> None:
         cluster.end(cluster.all_running[0], wait_ms=10_000)
     lines = explanation(cluster.leader.state, cluster.job("gang"))
     assert "  2 agents are kept free for it: a1, a2" in lines
-    assert set(cluster.leader.state.allocator.kept_for) == {"a1", "a2"}, "also of frameworks"
+    assert set(cluster.leader.state.allocator.reserved_for) == {"a1", "a2"}, "also of frameworks"
     cluster.end(*cluster.all_running, wait_ms=TICK_MS)
     assert len(of_gang(cluster)) == 4
     cluster.end(*of_gang(cluster), wait_ms=TICK_MS)
     assert len(cluster.all_running) == 4, "the others go on"
-    assert cluster.leader.state.allocator.kept_for == {}
+    assert cluster.leader.state.allocator.reserved_for == {}
 
 
 def test_agents_with_services_are_not_kept_free_in_vain() -> None:
