@@ -118,7 +118,7 @@ def stop_counting(state: LeaderState, agent_id: AgentId) -> None:
     state.agents.uncounted.pop(agent_id, None)
     agent = state.registry.agents.get(agent_id)
     if agent is not None and agent.state is AgentState.UNREACHABLE:
-        state.ledger.lose(agent_id, state.registry.held_on(agent_id))
+        state.ledger.mark_unreachable(agent_id, state.registry.held_on(agent_id))
 
 
 def _disconnect(state: LeaderState, link: AgentLink, why: str, now_ms: int) -> list[LeaderEffect]:

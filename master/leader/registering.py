@@ -74,7 +74,7 @@ def on_agent_admitted(
         return [SendOrder(link.link_id, TurnedAway(f"{link.agent_id}: {event.outcome.detail}"))]
     effects = _fit_account(state, command.agent_id)
     state.agents.uncounted.pop(command.agent_id, None)
-    state.ledger.find(command.agent_id)
+    state.ledger.mark_reachable(command.agent_id)
     if link is None:  # It has disconnected in the meantime, and may reconnect.
         lost_at_ms = now_ms + state.settings.agent_silence_max_ms
         if command.agent_id not in state.agents.link_of:
