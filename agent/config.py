@@ -113,7 +113,7 @@ class AgentConfig:
 
     Tasks and kill requests can override it.
     """
-    silence_max_ms: int = 10_000
+    link_timeout_ms: int = 10_000
     """How long the agent waits for a new master to register it before it tries again, in
     milliseconds. At least 100."""
     resend_first_ms: int = 10_000
@@ -377,7 +377,7 @@ class AgentConfig:
             ("client_calls_max", 1),
             ("disk_reserve_bytes", 0),
             ("kill_grace_ms", 0),
-            ("silence_max_ms", 100),
+            ("link_timeout_ms", 100),
             ("resend_first_ms", 1),
             ("resend_most_ms", self.resend_first_ms),
             ("stop_flush_ms", 0),

@@ -56,7 +56,7 @@ Order = (
     | PauseTasks
     | agent_link.ReportsTaken
     | agent_link.Ping
-    | agent_link.TurnedAway
+    | agent_link.AgentRejected
     | agent_link.ExecutorMessage
     | agent_link.ShutDownExecutor
     | agent_link.FrameworkChanged

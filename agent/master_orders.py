@@ -25,12 +25,12 @@ from agent.volumes.forwarding import on_keep_volumes
 from trimast.model import agent_link
 from trimast.model.access import AccessRules
 from trimast.model.agent_link import (
+    AgentRejected,
     ExecutorMessage,
     KeepVolumes,
     Ping,
     ReportsTaken,
     ShutDownExecutor,
-    TurnedAway,
     Welcome,
 )
 
@@ -81,7 +81,7 @@ def _execute(
             return [agent_link.Pong(link.link_id)]
         case Welcome() as order:
             return on_welcome(state, order, event.epoch, now_ms)
-        case TurnedAway() as order:
+        case AgentRejected() as order:
             return _on_rejected(state, order, stamps, now_ms)
         case ev.UnreadableOrder() as order:
             return _execute_remainder(state, event, order, stamps, now_ms)
@@ -132,10 +132,10 @@ def _execute_remainder(
 
 
 def _on_rejected(
-    state: AgentState, order: TurnedAway, stamps: Stamps, now_ms: int
+    state: AgentState, order: AgentRejected, stamps: Stamps, now_ms: int
 ) -> list[fx.AgentEffect]:
     why = f"rejected by the master: {order.reason}"
     effects = close_link(state, why)
-    if order.for_ever:
+    if order.is_permanent:
         effects += begin_stopping(state, stamps, now_ms, exit_code=1, why=why, end_tasks=False)
     return effects

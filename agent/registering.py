@@ -14,9 +14,9 @@ from trimast.model.inventory import HeldTask, inventory_digest
 
 
 def on_link_opened(state: AgentState, event: LinkOpened, now_ms: int) -> list[fx.AgentEffect]:
-    silence_max_ms = state.rules.silence_max_ms
-    state.link = Link(event.link_id, last_message_ms=now_ms, silence_max_ms=silence_max_ms)
-    state.timers.set(Timer(TimerKind.SILENCE), now_ms + silence_max_ms)
+    link_timeout_ms = state.rules.link_timeout_ms
+    state.link = Link(event.link_id, last_message_ms=now_ms, link_timeout_ms=link_timeout_ms)
+    state.timers.set(Timer(TimerKind.SILENCE), now_ms + link_timeout_ms)
     digest = inventory_digest(inventory(state))
     is_short = bool(state.disk_shortage)
     return [
@@ -52,8 +52,8 @@ def on_welcome(state: AgentState, order: Welcome, epoch: int, now_ms: int) -> li
         then = [IdWritten(link.link_id)] if order.send_inventory else []
         effects.append(write(state, [AgentRegistered(order.agent_id)], then))
     link.master_id = order.master_id
-    link.silence_max_ms = order.silence_max_ms
-    state.timers.set(Timer(TimerKind.SILENCE), now_ms + order.silence_max_ms)
+    link.link_timeout_ms = order.link_timeout_ms
+    state.timers.set(Timer(TimerKind.SILENCE), now_ms + order.link_timeout_ms)
     effects.append(LogRegistered(order.agent_id, order.master_id, epoch, order.distrusted))
     if order.send_inventory and not is_new:
         effects.append(agent_link.Inventory(link.link_id, inventory(state)))
@@ -76,8 +76,8 @@ def on_master_timeout(state: AgentState, now_ms: int) -> list[fx.AgentEffect]:
     if link is None:
         return []
     idle_ms = now_ms - link.last_message_ms
-    if idle_ms < link.silence_max_ms:
-        state.timers.set(Timer(TimerKind.SILENCE), link.last_message_ms + link.silence_max_ms)
+    if idle_ms < link.link_timeout_ms:
+        state.timers.set(Timer(TimerKind.SILENCE), link.last_message_ms + link.link_timeout_ms)
         return []
     return close_link(state, f"the master has been silent for {idle_ms} ms")
 

@@ -36,7 +36,7 @@ class AgentRules(Value):
     """The settings that the core needs; see `config.py`."""
 
     kill_grace_ms: int = 3_000
-    silence_max_ms: int = 10_000
+    link_timeout_ms: int = 10_000
     resend_first_ms: int = 10_000
     resend_most_ms: int = 600_000
     stop_flush_ms: int = 2_000
@@ -64,7 +64,7 @@ class Link:
 
     link_id: LinkId
     last_message_ms: int
-    silence_max_ms: int
+    link_timeout_ms: int
     master_id: MasterId | None = None
 
 

@@ -18,7 +18,7 @@ def rules_of(config: AgentConfig) -> AgentRules:
     gpus = gpus_of(config)
     return AgentRules(
         kill_grace_ms=config.kill_grace_ms,
-        silence_max_ms=config.silence_max_ms,
+        link_timeout_ms=config.link_timeout_ms,
         resend_first_ms=config.resend_first_ms,
         resend_most_ms=config.resend_most_ms,
         stop_flush_ms=config.stop_flush_ms,

@@ -24,16 +24,16 @@ from trimast.edge.wire.volume_codec import held_volume_to_proto, kept_volume_fro
 from trimast.model.agent import BrokenGpu
 from trimast.model.agent_link import (
     AgentMessage,
+    AgentRejected,
     BrokenGpus,
     DiskSpace,
-    ExecutorEnded,
-    ExecutorSaid,
+    ExecutorExited,
     Hello,
     Inventory,
     KeepVolumes,
+    MessageFromExecutor,
     Pong,
     StatusReports,
-    TurnedAway,
     VolumesDestroyed,
     Welcome,
 )
@@ -102,12 +102,12 @@ def messages_from(said: AgentMessage) -> Iterator[pb.AgentMessage]:
                 for t in said.tasks
             ]
             yield pb.AgentMessage(inventory=pb.Inventory(tasks=held))
-        case ExecutorSaid(_, framework_id, executor_id, data):
+        case MessageFromExecutor(_, framework_id, executor_id, data):
             executor = {"framework_id": framework_id, "executor_id": executor_id}
-            yield pb.AgentMessage(executor_said=pb.ExecutorMessage(**executor, data=data))
-        case ExecutorEnded(_, framework_id, executor_id, status):
+            yield pb.AgentMessage(from_executor=pb.ExecutorMessage(**executor, data=data))
+        case ExecutorExited(_, framework_id, executor_id, status):
             executor = {"framework_id": framework_id, "executor_id": executor_id}
-            yield pb.AgentMessage(executor_ended=pb.ExecutorEnded(**executor, status=status))
+            yield pb.AgentMessage(executor_ended=pb.ExecutorExited(**executor, status=status))
         case Hello():
             hello = pb.Hello(
                 agent_id=said.agent_id or "",
@@ -138,8 +138,8 @@ def _checked(order: ev.Order) -> ev.Order:
             fault = validate_id(order.agent_id)
             if fault is not None:
                 raise BadMessage(f"agent id: {fault}")
-            return replace(order, silence_max_ms=max(SILENCE_LEAST_MS, order.silence_max_ms))
-        case TurnedAway():
+            return replace(order, link_timeout_ms=max(SILENCE_LEAST_MS, order.link_timeout_ms))
+        case AgentRejected():
             return replace(order, reason=order.reason[:1000])
         case _:
             return order

@@ -18,7 +18,13 @@ from trimast.edge.fatal import start_critical_task
 from trimast.edge.leader_finder import LeaderAddress, LeaderFinder, NoLeader
 from trimast.edge.next_leader import Heartbeats, next_leader
 from trimast.edge.wire.bad_message import BadMessage
-from trimast.model.agent_link import AgentMessage, ExecutorSaid, LinkId, StatusReports, Welcome
+from trimast.model.agent_link import (
+    AgentMessage,
+    LinkId,
+    MessageFromExecutor,
+    StatusReports,
+    Welcome,
+)
 from trimast.model.backoff import retry_delay_ms
 
 log = structlog.get_logger()
@@ -54,7 +60,7 @@ class _Outbox:
                 if len(self._reports) + len(message.reports) > OUTBOX_REPORTS_MAX:
                     raise OverflowError
                 self._reports.put(message.reports)
-            case ExecutorSaid() if len(self._messages) >= OUTBOX_WORDS_MAX:
+            case MessageFromExecutor() if len(self._messages) >= OUTBOX_WORDS_MAX:
                 return  # They may be lost.
             case _:
                 self._messages.extend(messages_from(message))

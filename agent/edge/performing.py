@@ -100,8 +100,8 @@ class Performer:
                 | agent_link.DiskSpace()
                 | agent_link.BrokenGpus()
                 | agent_link.Pong()
-                | agent_link.ExecutorSaid()
-                | agent_link.ExecutorEnded()
+                | agent_link.MessageFromExecutor()
+                | agent_link.ExecutorExited()
                 | agent_link.VolumesDestroyed()
             ):
                 self._link.send(effect)

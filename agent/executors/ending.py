@@ -4,7 +4,7 @@ from signal import strsignal
 from typing import Final
 
 from agent import events as ev
-from agent.checkpoints.records import ExecutorEnded
+from agent.checkpoints.records import ExecutorExited
 from agent.effects import (
     AgentEffect,
     CloseExecutorStream,
@@ -124,7 +124,7 @@ def on_executor_ended(
         )
     effects.append(LogExecutorEvent(executor.key, executor.fence, "ended", message))
     if state.link is not None and state.is_registered:
-        effects.append(agent_link.ExecutorEnded(state.link.link_id, *executor.key, _status(event)))
+        effects.append(agent_link.ExecutorExited(state.link.link_id, *executor.key, _status(event)))
     return effects + _forget(state, executor)
 
 
@@ -142,7 +142,7 @@ def _forget(state: AgentState, executor: Executor) -> list[AgentEffect]:
         *effects,
         # Write the tasks' terminal reports first, because a restart could not reconstruct them.
         *(write_everything(state) if state.held_reports else ()),
-        write(state, [ExecutorEnded(key, fence)], [ExecutorEndWritten(key.process_key, fence)]),
+        write(state, [ExecutorExited(key, fence)], [ExecutorEndWritten(key.process_key, fence)]),
     ]
 
 

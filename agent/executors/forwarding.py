@@ -5,7 +5,7 @@ from agent.events import ExecutorMessageReceived
 from agent.executor_messages import FrameworkMessage
 from agent.executors.ending import shut_down
 from agent.state import AgentState
-from trimast.model.agent_link import ExecutorMessage, ExecutorSaid, ShutDownExecutor
+from trimast.model.agent_link import ExecutorMessage, MessageFromExecutor, ShutDownExecutor
 
 
 def on_forward_to_executor(state: AgentState, order: ExecutorMessage) -> list[AgentEffect]:
@@ -25,4 +25,4 @@ def on_shut_down_executor(
 def on_executor_message(state: AgentState, event: ExecutorMessageReceived) -> list[AgentEffect]:
     if state.link is None or not state.is_registered:
         return []
-    return [ExecutorSaid(state.link.link_id, *event.key, event.data)]
+    return [MessageFromExecutor(state.link.link_id, *event.key, event.data)]

@@ -90,14 +90,14 @@ def event_from_message(
             return agent_link.DiskSpace(link_id, message.disk_space.is_short)
         case "broken_gpus":
             return agent_link.BrokenGpus(link_id, _broken_gpus(message.broken_gpus.gpus))
-        case "executor_said":
-            received = message.executor_said
+        case "from_executor":
+            received = message.from_executor
             framework_id, executor_id = _executor(received.framework_id, received.executor_id)
-            return agent_link.ExecutorSaid(link_id, framework_id, executor_id, received.data)
+            return agent_link.MessageFromExecutor(link_id, framework_id, executor_id, received.data)
         case "executor_ended":
             ended = message.executor_ended
             framework_id, executor_id = _executor(ended.framework_id, ended.executor_id)
-            return agent_link.ExecutorEnded(link_id, framework_id, executor_id, ended.status)
+            return agent_link.ExecutorExited(link_id, framework_id, executor_id, ended.status)
         case "volumes_destroyed":
             check_text(message.volumes_destroyed)
             gone = map(held_volume_from_proto, message.volumes_destroyed.volumes)

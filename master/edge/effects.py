@@ -16,7 +16,7 @@ from master.leader import effects as fx
 from master.leader.events import LeaderEvent, StreamDrained
 from master.registry.command import Command
 from master.registry.outcome import Outcome
-from trimast.model.agent_link import Order, TurnedAway, Welcome
+from trimast.model.agent_link import AgentRejected, Order, Welcome
 
 log = structlog.get_logger()
 
@@ -92,7 +92,7 @@ class EffectPerformer:
         self.links.put(effect.link_id, effect.order)
         if isinstance(effect.order, Welcome):
             log.info("agent_connected", agent_id=effect.order.agent_id)
-        elif isinstance(effect.order, TurnedAway):
+        elif isinstance(effect.order, AgentRejected):
             log.warning("agent_rejected", reason=effect.order.reason)
             self.links.close(effect.link_id)
 

@@ -50,10 +50,10 @@ def on_agent_disconnected(
 
 def drop_silent_links(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Disconnect agents that have sent nothing for too long."""
-    silence_max_ms = state.settings.agent_silence_max_ms
+    link_timeout_ms = state.settings.agent_silence_max_ms
     effects: list[LeaderEffect] = []
     for link in list(state.agents.links.values()):
-        if now_ms - link.last_message_ms >= silence_max_ms:
+        if now_ms - link.last_message_ms >= link_timeout_ms:
             why = f"no message for {now_ms - link.last_message_ms} ms"
             effects += _disconnect(state, link, why, now_ms)
             effects.append(CloseAgentLink(link.link_id, f"{link.agent_id}: {why}"))

@@ -87,9 +87,9 @@ class Leader:
                 return on_disk_pressure_changed(state, event, now_ms)
             case agent_link.BrokenGpus():
                 return on_broken_gpus(state, event, now_ms)
-            case agent_link.ExecutorSaid():
+            case agent_link.MessageFromExecutor():
                 return on_executor_message(state, event, now_ms)
-            case agent_link.ExecutorEnded():
+            case agent_link.ExecutorExited():
                 return on_executor_ended(state, event, now_ms)
             case ev.FrameworkMessageReceived():
                 return on_framework_message(state, event)

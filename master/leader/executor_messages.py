@@ -7,7 +7,12 @@ from master.leader.state import LeaderState
 from master.presence.frameworks import StreamId
 from master.registry.records import AgentExecutorKey, TaskRecord
 from master.registry.tasks import RequestKill
-from trimast.model.agent_link import ExecutorEnded, ExecutorMessage, ExecutorSaid, ShutDownExecutor
+from trimast.model.agent_link import (
+    ExecutorExited,
+    ExecutorMessage,
+    MessageFromExecutor,
+    ShutDownExecutor,
+)
 from trimast.model.executor import ExecutorKind
 from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey
 
@@ -57,7 +62,9 @@ def _tasks_of_built_in_executor(
     return [task]
 
 
-def on_executor_message(state: LeaderState, event: ExecutorSaid, now_ms: int) -> list[LeaderEffect]:
+def on_executor_message(
+    state: LeaderState, event: MessageFromExecutor, now_ms: int
+) -> list[LeaderEffect]:
     route = _route(state, event, now_ms)
     if route is None:
         return []
@@ -65,7 +72,7 @@ def on_executor_message(state: LeaderState, event: ExecutorSaid, now_ms: int) ->
     return [SendExecutorMessage(stream_id, agent_id, event.executor_id, event.data)]
 
 
-def on_executor_ended(state: LeaderState, event: ExecutorEnded, now_ms: int) -> list[LeaderEffect]:
+def on_executor_ended(state: LeaderState, event: ExecutorExited, now_ms: int) -> list[LeaderEffect]:
     route = _route(state, event, now_ms)
     if route is None:
         return []
@@ -74,7 +81,7 @@ def on_executor_ended(state: LeaderState, event: ExecutorEnded, now_ms: int) -> 
 
 
 def _route(
-    state: LeaderState, event: ExecutorSaid | ExecutorEnded, now_ms: int
+    state: LeaderState, event: MessageFromExecutor | ExecutorExited, now_ms: int
 ) -> tuple[StreamId, AgentId] | None:
     """Stream of the framework, and the agent of the executor; None if either is disconnected."""
     link = state.agents.links.get(event.link_id)

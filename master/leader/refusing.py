@@ -8,7 +8,7 @@ from master.leader.events import FrameworkSubscribed, OffersAccepted, RequestRef
 from master.leader.requests import answer_request, request_number
 from master.leader.state import LeaderState
 from master.leader.steps import InvalidGroup, InvalidOperation, InvalidTask, Step, TaskGroup
-from trimast.model.agent_link import Hello, TurnedAway
+from trimast.model.agent_link import AgentRejected, Hello
 from trimast.model.operation import Operation
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.task import TaskInfo
@@ -26,7 +26,7 @@ def on_request_refused(
         case FrameworkSubscribed():
             return [CloseFrameworkStream(request.stream_id, why)]
         case Hello():
-            return [SendOrder(request.link_id, TurnedAway(why))]
+            return [SendOrder(request.link_id, AgentRejected(why))]
         case _:
             refused = Refused(RefusalReason.INTERNAL_ERROR, why)
             return answer_request(request_number(request), refused)

@@ -14,12 +14,12 @@ from master.registry.agents import AdmitAgent, TrustAgent
 from master.registry.outcome import Outcome
 from master.registry.records import AgentState, TaskRecord
 from trimast.model.agent_link import (
+    AgentRejected,
     Hello,
     Inventory,
     KeepVolumes,
     KillTask,
     LinkId,
-    TurnedAway,
     Welcome,
 )
 from trimast.model.ids import AgentId, MasterId, TaskKey
@@ -35,7 +35,7 @@ def on_agent_connected(state: LeaderState, event: Hello, now_ms: int) -> list[Le
             f"the agent has seen epoch {event.epoch_seen}, but this master leads epoch "
             f"{state.epoch}: they belong to different clusters, or another master leads now"
         )
-        return [SendOrder(event.link_id, TurnedAway(reason))]
+        return [SendOrder(event.link_id, AgentRejected(reason))]
     agent_id = event.agent_id or state.new_agent_id()
     link = AgentLink(
         event.link_id, agent_id, event.info, event.digest, LinkStage.ADMITTING, now_ms, now_ms
@@ -71,7 +71,7 @@ def on_agent_admitted(
         state.agents.disconnect(link.link_id, now_ms + state.settings.agent_silence_max_ms)
         if event.outcome.reason is RefusalReason.OVERLOADED:
             return [CloseAgentLink(link.link_id, event.outcome.detail)]
-        return [SendOrder(link.link_id, TurnedAway(f"{link.agent_id}: {event.outcome.detail}"))]
+        return [SendOrder(link.link_id, AgentRejected(f"{link.agent_id}: {event.outcome.detail}"))]
     effects = _fit_account(state, command.agent_id)
     state.agents.uncounted.pop(command.agent_id, None)
     state.ledger.mark_reachable(command.agent_id)

@@ -34,8 +34,8 @@ class FakeMaster(agent_link_pb2_grpc.AgentLinkServicer):
         self.is_leading = True
         self.takes_reports = takes_reports
         self.send_inventory = False
-        self.silence_max_ms = 10_000
-        self.turns_away: agent_link_pb2.TurnedAway | None = None
+        self.link_timeout_ms = 10_000
+        self.rejection: agent_link_pb2.AgentRejected | None = None
         self.said: list[agent_link_pb2.AgentMessage] = []
         self.reports: list[StatusUpdate] = []
         self.links = 0
@@ -123,14 +123,14 @@ class FakeMaster(agent_link_pb2_grpc.AgentLinkServicer):
 
     def _answer(self, message: agent_link_pb2.AgentMessage) -> None:
         if message.HasField("hello"):
-            if self.turns_away is not None:
-                self.order(turned_away=self.turns_away)
+            if self.rejection is not None:
+                self.order(rejected=self.rejection)
                 return
             self.order(
                 welcome=agent_link_pb2.Welcome(
                     agent_id=message.hello.agent_id or AGENT_ID,
                     master_id="m-1",
-                    silence_max_ms=self.silence_max_ms,
+                    link_timeout_ms=self.link_timeout_ms,
                     send_inventory=self.send_inventory,
                 )
             )

@@ -114,7 +114,7 @@ def test_reports_survive_the_loss_of_the_link(tmp_path: Path) -> None:
 
 def test_a_silent_master_is_replaced_by_another(tmp_path: Path) -> None:
     master = FakeMaster()
-    master.silence_max_ms = 100
+    master.link_timeout_ms = 100
 
     async def story(master: FakeMaster, _agent: RunningAgent) -> None:
         await master.until_welcomed(links=2)
@@ -159,7 +159,7 @@ def test_an_agent_asked_to_end_its_tasks_reports_their_end(tmp_path: Path) -> No
 
 def test_a_rejected_agent_exits_with_an_error(tmp_path: Path) -> None:
     master = FakeMaster()
-    master.turns_away = agent_link_pb2.TurnedAway(reason="removed", for_ever=True)
+    master.rejection = agent_link_pb2.AgentRejected(reason="removed", is_permanent=True)
 
     async def story(_master: FakeMaster, agent: RunningAgent) -> None:
         assert await asyncio.wait_for(agent.ended, 20) == 1

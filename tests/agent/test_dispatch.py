@@ -25,7 +25,7 @@ KEYS = [TaskKey(FrameworkId("f"), TaskId(name)) for name in "abc"]
 class World:
     """An agent with a disk that loses unsynced data, a master that repeats orders, and crashes."""
 
-    rules = AgentRules(silence_max_ms=100_000)
+    rules = AgentRules(link_timeout_ms=100_000)
 
     def __init__(self, seed: int) -> None:
         self.random = Random(seed)

@@ -23,7 +23,7 @@ from tests.agent.one_agent import (
     welcomed_agent,
 )
 from trimast.model import agent_link
-from trimast.model.agent_link import KillTask, LinkId, Ping, ReportsTaken, TurnedAway
+from trimast.model.agent_link import AgentRejected, KillTask, LinkId, Ping, ReportsTaken
 
 KILL = ev.KillTasks((KillTask(*KEY, None),))
 EVERY_ORDER = [
@@ -31,7 +31,7 @@ EVERY_ORDER = [
     KILL,
     ReportsTaken((uuid(1),)),
     Ping(),
-    TurnedAway("x", for_ever=True),
+    AgentRejected("x", is_permanent=True),
     welcome(),
 ]
 

@@ -21,7 +21,7 @@ from tests.agent.one_agent import (
     welcomed_agent,
 )
 from trimast.model import agent_link
-from trimast.model.agent_link import LinkId, Ping, TurnedAway
+from trimast.model.agent_link import AgentRejected, LinkId, Ping
 from trimast.model.ids import AgentId
 from trimast.model.inventory import HeldTask, inventory_digest
 
@@ -120,7 +120,7 @@ def test_the_end_of_an_earlier_link_is_ignored() -> None:
 def test_an_agent_that_is_rejected_for_now_tries_again() -> None:
     agent = welcomed_agent()
     why = "rejected by the master: busy"
-    assert said(agent, TurnedAway("busy", for_ever=False)) == [
+    assert said(agent, AgentRejected("busy", is_permanent=False)) == [
         fx.CloseLink(LINK, why),
         fx.OpenLink(EPOCH),
     ]
@@ -128,6 +128,6 @@ def test_an_agent_that_is_rejected_for_now_tries_again() -> None:
 
 def test_an_agent_that_is_rejected_for_ever_exits_without_ending_its_tasks() -> None:
     for agent in (welcomed_agent(), agent_with_running_task()):
-        effects = said(agent, TurnedAway("removed", for_ever=True))
+        effects = said(agent, AgentRejected("removed", is_permanent=True))
         assert effects[-1] == fx.ExitAgent(1, "rejected by the master: removed")
         assert of_type(effects, fx.TerminateProcess) == []

@@ -19,7 +19,7 @@ from tests.agent.one_agent import (
     uuid,
     welcomed_agent,
 )
-from trimast.model.agent_link import ReportsTaken, StatusReports, TurnedAway
+from trimast.model.agent_link import AgentRejected, ReportsTaken, StatusReports
 
 END = ExitAgent(0, "asked to stop and to end its tasks")
 
@@ -110,7 +110,7 @@ def test_the_agent_waits_for_tasks_that_are_starting() -> None:
 
 def test_tasks_keep_running_if_a_master_rejects_the_agent() -> None:
     agent = agent_with_running_task()
-    effects = said(agent, TurnedAway("its tasks hold more than it has", for_ever=True))
+    effects = said(agent, AgentRejected("its tasks hold more than it has", is_permanent=True))
     assert of_type(effects, TerminateProcess, KillProcess) == []
     assert of_type(effects, ExitAgent) != []
 

@@ -32,7 +32,7 @@ class Welcome(Value):
     """Confirms that the agent is registered.
 
     Attributes:
-        silence_max_ms: The agent closes the link after this time without a message.
+        link_timeout_ms: The agent closes the link after this time without a message.
         send_inventory: The digest of the agent's tasks differs from the expected one.
         ping_ms: The time until the first ping.
         distrusted: A description of the agent's claims that exceed its trusted traits.
@@ -40,7 +40,7 @@ class Welcome(Value):
 
     agent_id: AgentId
     master_id: MasterId
-    silence_max_ms: int
+    link_timeout_ms: int
     send_inventory: bool
     ping_ms: int = 0
     distrusted: str = ""
@@ -158,15 +158,15 @@ class Ping(Value):
     next_ms: int = 0
 
 
-class TurnedAway(Value):
+class AgentRejected(Value):
     """Rejects the registration of an agent.
 
     Attributes:
-        for_ever: The rejection is permanent, so the agent must not retry.
+        is_permanent: The rejection is permanent, so the agent must not retry.
     """
 
     reason: str
-    for_ever: bool = False
+    is_permanent: bool = False
 
 
 Order = (
@@ -181,7 +181,7 @@ Order = (
     | KeepVolumes
     | AccessRules
     | Ping
-    | TurnedAway
+    | AgentRejected
 )
 
 
@@ -248,7 +248,7 @@ class Pong(Value):
     link_id: LinkId
 
 
-class ExecutorSaid(Value):
+class MessageFromExecutor(Value):
     """Bytes from an executor to its framework. They may be lost."""
 
     link_id: LinkId
@@ -257,7 +257,7 @@ class ExecutorSaid(Value):
     data: bytes
 
 
-class ExecutorEnded(Value):
+class ExecutorExited(Value):
     """Reports that an executor has exited, with its `status` as returned by wait(2)."""
 
     link_id: LinkId
@@ -280,7 +280,7 @@ AgentMessage = (
     | Inventory
     | StatusReports
     | Pong
-    | ExecutorSaid
-    | ExecutorEnded
+    | MessageFromExecutor
+    | ExecutorExited
     | VolumesDestroyed
 )

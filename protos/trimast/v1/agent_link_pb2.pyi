@@ -4,7 +4,7 @@ isort:skip_file
 Messages between agents and masters, over one stream for each link.
 
 The agent connects and sends a hello; the master registers or rejects it. The stream is the link:
-when it ends, the agent searches for the leader again.
+when it closes, the agent searches for the leader again.
 """
 
 from collections import abc as _abc
@@ -32,7 +32,7 @@ class AgentMessage(_message.Message):
     INVENTORY_FIELD_NUMBER: _builtins.int
     REPORTS_FIELD_NUMBER: _builtins.int
     PONG_FIELD_NUMBER: _builtins.int
-    EXECUTOR_SAID_FIELD_NUMBER: _builtins.int
+    FROM_EXECUTOR_FIELD_NUMBER: _builtins.int
     EXECUTOR_ENDED_FIELD_NUMBER: _builtins.int
     VOLUMES_DESTROYED_FIELD_NUMBER: _builtins.int
     DISK_SPACE_FIELD_NUMBER: _builtins.int
@@ -46,9 +46,9 @@ class AgentMessage(_message.Message):
     @_builtins.property
     def pong(self) -> Global___Pong: ...
     @_builtins.property
-    def executor_said(self) -> Global___ExecutorMessage: ...
+    def from_executor(self) -> Global___ExecutorMessage: ...
     @_builtins.property
-    def executor_ended(self) -> Global___ExecutorEnded: ...
+    def executor_ended(self) -> Global___ExecutorExited: ...
     @_builtins.property
     def volumes_destroyed(self) -> Global___VolumesDestroyed: ...
     @_builtins.property
@@ -62,17 +62,17 @@ class AgentMessage(_message.Message):
         inventory: Global___Inventory | None = ...,
         reports: Global___StatusReports | None = ...,
         pong: Global___Pong | None = ...,
-        executor_said: Global___ExecutorMessage | None = ...,
-        executor_ended: Global___ExecutorEnded | None = ...,
+        from_executor: Global___ExecutorMessage | None = ...,
+        executor_ended: Global___ExecutorExited | None = ...,
         volumes_destroyed: Global___VolumesDestroyed | None = ...,
         disk_space: Global___DiskSpace | None = ...,
         broken_gpus: Global___BrokenGpus | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "executor_said", b"executor_said", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "executor_said", b"executor_said", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "hello", b"hello", "inventory", b"inventory", "pong", b"pong", "reports", b"reports", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["hello", "inventory", "reports", "pong", "executor_said", "executor_ended", "volumes_destroyed", "disk_space", "broken_gpus"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["hello", "inventory", "reports", "pong", "from_executor", "executor_ended", "volumes_destroyed", "disk_space", "broken_gpus"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -88,7 +88,7 @@ class MasterMessage(_message.Message):
     KILL_FIELD_NUMBER: _builtins.int
     TAKEN_FIELD_NUMBER: _builtins.int
     PING_FIELD_NUMBER: _builtins.int
-    TURNED_AWAY_FIELD_NUMBER: _builtins.int
+    REJECTED_FIELD_NUMBER: _builtins.int
     PAUSE_FIELD_NUMBER: _builtins.int
     TO_EXECUTOR_FIELD_NUMBER: _builtins.int
     SHUTDOWN_FIELD_NUMBER: _builtins.int
@@ -108,7 +108,7 @@ class MasterMessage(_message.Message):
     @_builtins.property
     def ping(self) -> Global___Ping: ...
     @_builtins.property
-    def turned_away(self) -> Global___TurnedAway: ...
+    def rejected(self) -> Global___AgentRejected: ...
     @_builtins.property
     def pause(self) -> Global___PauseTasks: ...
     @_builtins.property
@@ -130,7 +130,7 @@ class MasterMessage(_message.Message):
         kill: Global___KillTasks | None = ...,
         taken: Global___ReportsTaken | None = ...,
         ping: Global___Ping | None = ...,
-        turned_away: Global___TurnedAway | None = ...,
+        rejected: Global___AgentRejected | None = ...,
         pause: Global___PauseTasks | None = ...,
         to_executor: Global___ExecutorMessage | None = ...,
         shutdown: Global___ShutDownExecutor | None = ...,
@@ -138,11 +138,11 @@ class MasterMessage(_message.Message):
         access: Global___AccessRules | None = ...,
         framework_changed: Global___FrameworkChanged | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "framework_changed", b"framework_changed", "keep_volumes", b"keep_volumes", "kill", b"kill", "pause", b"pause", "ping", b"ping", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "turned_away", b"turned_away", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "framework_changed", b"framework_changed", "keep_volumes", b"keep_volumes", "kill", b"kill", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "epoch", b"epoch", "framework_changed", b"framework_changed", "keep_volumes", b"keep_volumes", "kill", b"kill", "pause", b"pause", "ping", b"ping", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "turned_away", b"turned_away", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "epoch", b"epoch", "framework_changed", b"framework_changed", "keep_volumes", b"keep_volumes", "kill", b"kill", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "welcome", b"welcome", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["welcome", "run", "kill", "taken", "ping", "turned_away", "pause", "to_executor", "shutdown", "keep_volumes", "access", "framework_changed"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["welcome", "run", "kill", "taken", "ping", "rejected", "pause", "to_executor", "shutdown", "keep_volumes", "access", "framework_changed"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -170,14 +170,14 @@ class Hello(_message.Message):
     epoch_seen: _builtins.int
     """The highest epoch that the agent has seen; 0 for none."""
     inventory_digest: _builtins.bytes
-    """Of the agent's tasks: see trimast/model/inventory.py."""
+    """The digest of the agent's tasks; see trimast/model/inventory.py."""
     is_short_of_space: _builtins.bool
     """As in DiskSpace."""
     can_bridge: _builtins.bool
-    """It can give tasks without an image an address of their own, in the network `bridge`."""
+    """Whether the agent supports bridge networking for tasks without an image."""
     @_builtins.property
     def info(self) -> _mesos_pb2.AgentInfo:
-        """Hostname, port, resources and attributes; `id` is left out."""
+        """The hostname, port, resources and attributes; `id` is omitted."""
 
     @_builtins.property
     def broken_gpus(self) -> _containers.RepeatedCompositeFieldContainer[Global___BrokenGpu]:
@@ -206,7 +206,7 @@ Global___Hello: _TypeAlias = Hello  # noqa: Y015
 
 @_typing.final
 class BrokenGpus(_message.Message):
-    """All GPUs that take no new task now. Sent after each change."""
+    """All GPUs that are currently unavailable for new tasks. Sent after each change."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -233,9 +233,9 @@ class BrokenGpu(_message.Message):
     GPU_FIELD_NUMBER: _builtins.int
     WHY_FIELD_NUMBER: _builtins.int
     gpu: _builtins.str
-    """Its number."""
+    """The index of the GPU."""
     why: _builtins.str
-    """For people."""
+    """A human-readable reason."""
     def __init__(
         self,
         *,
@@ -252,7 +252,7 @@ Global___BrokenGpu: _TypeAlias = BrokenGpu  # noqa: Y015
 
 @_typing.final
 class DiskSpace(_message.Message):
-    """Sent after each change. An agent with a nearly full disk accepts no new tasks: it answers
+    """Sent after each change. An agent with a nearly full disk accepts no new tasks: it rejects
     launches with TASK_DROPPED. Running tasks continue.
     """
 
@@ -281,35 +281,35 @@ class Welcome(_message.Message):
 
     AGENT_ID_FIELD_NUMBER: _builtins.int
     MASTER_ID_FIELD_NUMBER: _builtins.int
-    SILENCE_MAX_MS_FIELD_NUMBER: _builtins.int
+    LINK_TIMEOUT_MS_FIELD_NUMBER: _builtins.int
     SEND_INVENTORY_FIELD_NUMBER: _builtins.int
     PING_MS_FIELD_NUMBER: _builtins.int
     DISTRUSTED_FIELD_NUMBER: _builtins.int
     agent_id: _builtins.str
     master_id: _builtins.str
-    silence_max_ms: _builtins.int
+    link_timeout_ms: _builtins.int
     """The agent closes the link after this time without a message."""
     send_inventory: _builtins.bool
     """The digest differs from that of the registry, so the agent must send its inventory."""
     ping_ms: _builtins.int
-    """Longest interval between messages of the master. After a longer silence the agent asks the
+    """The maximum interval between messages from the master. After that, the agent queries the
     other masters for the leader.
     """
     distrusted: _builtins.str
-    """What the agent claims about itself that the masters do not believe: see TrustAgent."""
+    """A description of the agent's claims that exceed its trusted traits; see TrustAgent."""
     def __init__(
         self,
         *,
         agent_id: _builtins.str = ...,
         master_id: _builtins.str = ...,
-        silence_max_ms: _builtins.int = ...,
+        link_timeout_ms: _builtins.int = ...,
         send_inventory: _builtins.bool = ...,
         ping_ms: _builtins.int = ...,
         distrusted: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "distrusted", b"distrusted", "master_id", b"master_id", "ping_ms", b"ping_ms", "send_inventory", b"send_inventory", "silence_max_ms", b"silence_max_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "distrusted", b"distrusted", "link_timeout_ms", b"link_timeout_ms", "master_id", b"master_id", "ping_ms", b"ping_ms", "send_inventory", b"send_inventory"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -317,7 +317,7 @@ Global___Welcome: _TypeAlias = Welcome  # noqa: Y015
 
 @_typing.final
 class Inventory(_message.Message):
-    """All tasks of the agent: those that run, and ended ones with unacknowledged reports."""
+    """All tasks of the agent: live ones, and terminated ones with unacknowledged reports."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -400,22 +400,22 @@ class RunTask(_message.Message):
     fence: _builtins.int
     """The log index of the launch. A task is started only once for each fence."""
     user: _builtins.str
-    """The user of the framework, for commands without a user."""
+    """The framework's Unix user, for commands that do not name one."""
     ends_with_agent: _builtins.bool
-    """The framework does not checkpoint, so the task ends with its agent."""
+    """The framework does not checkpoint, so an agent restart kills the task."""
     role: _builtins.str
     """The role to which its resources were offered, for the environment of the task."""
     owner: _builtins.str
-    """The client that has started the framework or job. It may read the files of the task."""
+    """The user who started the framework or job, and who may read the task's files."""
     group_size: _builtins.int
-    """Number of tasks that the executor must receive together; 0 for a single one."""
+    """The number of tasks in the task group; 0 for a single task."""
     predecessor: _builtins.str
-    """A task of the same framework: start this one when that one has ended. Absent: at once."""
+    """For a prefetched task, the task of the same framework that must terminate first."""
     @_builtins.property
     def task(self) -> _mesos_pb2.TaskInfo: ...
     @_builtins.property
     def framework(self) -> _mesos_pb2.FrameworkInfo:
-        """For tasks with an executor: SUBSCRIBED contains it."""
+        """Set for tasks with an executor, which receives it in SUBSCRIBED."""
 
     def __init__(
         self,
@@ -443,7 +443,7 @@ Global___RunTask: _TypeAlias = RunTask  # noqa: Y015
 
 @_typing.final
 class AccessRules(_message.Message):
-    """The clients that may use the agent's HTTP port. Sent after the welcome and after each change.
+    """The users who may access the agent's HTTP port. Sent after the welcome and after each change.
     Agents store the rules, so that they apply while there is no leader.
     """
 
@@ -458,7 +458,7 @@ class AccessRules(_message.Message):
     """All trusted certificate authorities."""
     @_builtins.property
     def identities(self) -> _containers.RepeatedCompositeFieldContainer[_access_pb2.IdentityRecord]:
-        """Of masters and clients."""
+        """The identities of masters and users."""
 
     @_builtins.property
     def grants(self) -> _containers.RepeatedCompositeFieldContainer[_access_pb2.UserGrant]: ...
@@ -509,9 +509,9 @@ class KillTask(_message.Message):
     framework_id: _builtins.str
     task_id: _builtins.str
     grace_ms: _builtins.int
-    """Time between SIGTERM and SIGKILL. If absent, that of the task, or the agent's default."""
+    """The time between SIGTERM and SIGKILL. Defaults to the task's grace period, then the agent's."""
     unless_started: _builtins.bool
-    """Only if it still waits for another task."""
+    """Only revoke a prefetched task that has not started yet."""
     def __init__(
         self,
         *,
@@ -608,9 +608,9 @@ class StatusReport(_message.Message):
     FENCE_FIELD_NUMBER: _builtins.int
     framework_id: _builtins.str
     sequence: _builtins.int
-    """Number of the report about this task, from 1."""
+    """The sequence number among the reports of this task, starting at 1."""
     fence: _builtins.int
-    """Of the task's launch, since a task id can be used again after the task has ended."""
+    """The fence of the task's launch, since a task id can be reused after the task terminates."""
     @_builtins.property
     def status(self) -> _mesos_pb2.TaskStatus: ...
     def __init__(
@@ -631,7 +631,7 @@ Global___StatusReport: _TypeAlias = StatusReport  # noqa: Y015
 
 @_typing.final
 class ReportsTaken(_message.Message):
-    """These reports are committed or not needed, so the agent can forget them."""
+    """These reports are committed or not needed, so the agent can delete them."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -679,8 +679,8 @@ class ExecutorMessage(_message.Message):
 Global___ExecutorMessage: _TypeAlias = ExecutorMessage  # noqa: Y015
 
 @_typing.final
-class ExecutorEnded(_message.Message):
-    """The process of an executor has ended. This may be lost; reports about its tasks are not."""
+class ExecutorExited(_message.Message):
+    """The process of an executor has exited. This message may be lost; reports about its tasks are not."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -704,11 +704,11 @@ class ExecutorEnded(_message.Message):
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___ExecutorEnded: _TypeAlias = ExecutorEnded  # noqa: Y015
+Global___ExecutorExited: _TypeAlias = ExecutorExited  # noqa: Y015
 
 @_typing.final
 class ShutDownExecutor(_message.Message):
-    """The framework shuts this executor down, with its tasks."""
+    """An order to shut down an executor and its tasks, at the request of its framework."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -856,7 +856,7 @@ class Ping(_message.Message):
 
     NEXT_MS_FIELD_NUMBER: _builtins.int
     next_ms: _builtins.int
-    """Longest time until the next message of the master."""
+    """The maximum time until the next message from the master."""
     def __init__(
         self,
         *,
@@ -886,26 +886,26 @@ class Pong(_message.Message):
 Global___Pong: _TypeAlias = Pong  # noqa: Y015
 
 @_typing.final
-class TurnedAway(_message.Message):
-    """The master rejects this agent, and ends the stream."""
+class AgentRejected(_message.Message):
+    """The master rejects this agent, and closes the stream."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     REASON_FIELD_NUMBER: _builtins.int
-    FOR_EVER_FIELD_NUMBER: _builtins.int
+    IS_PERMANENT_FIELD_NUMBER: _builtins.int
     reason: _builtins.str
-    for_ever: _builtins.bool
-    """The agent must not try again with this id."""
+    is_permanent: _builtins.bool
+    """The agent must not retry with this id."""
     def __init__(
         self,
         *,
         reason: _builtins.str = ...,
-        for_ever: _builtins.bool = ...,
+        is_permanent: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["for_ever", b"for_ever", "reason", b"reason"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_permanent", b"is_permanent", "reason", b"reason"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___TurnedAway: _TypeAlias = TurnedAway  # noqa: Y015
+Global___AgentRejected: _TypeAlias = AgentRejected  # noqa: Y015

@@ -4,7 +4,7 @@ isort:skip_file
 Messages between agents and masters, over one stream for each link.
 
 The agent connects and sends a hello; the master registers or rejects it. The stream is the link:
-when it ends, the agent searches for the leader again.
+when it closes, the agent searches for the leader again.
 """
 
 from collections import abc as _abc
@@ -19,7 +19,7 @@ GRPC_VERSION: str
 class AgentLinkStub:
     def __init__(self, channel: _aio.Channel) -> None: ...
     Connect: _aio.StreamStreamMultiCallable[_agent_link_pb2.AgentMessage, _agent_link_pb2.MasterMessage]
-    """Only the leader accepts this stream. Other masters end it with FAILED_PRECONDITION. If they
+    """Only the leader accepts this stream. Other masters fail it with FAILED_PRECONDITION. If they
     know the leader, the trailing metadata "trimast-leader" has its gRPC address.
     """
 
@@ -30,7 +30,7 @@ class AgentLinkServicer(metaclass=_abc_1.ABCMeta):
         request_iterator: _abc.AsyncIterator[_agent_link_pb2.AgentMessage],
         context: _aio.ServicerContext[_abc.AsyncIterator[_agent_link_pb2.AgentMessage], _abc.AsyncIterator[_agent_link_pb2.MasterMessage]],
     ) -> _abc.AsyncIterator[_agent_link_pb2.MasterMessage]:
-        """Only the leader accepts this stream. Other masters end it with FAILED_PRECONDITION. If they
+        """Only the leader accepts this stream. Other masters fail it with FAILED_PRECONDITION. If they
         know the leader, the trailing metadata "trimast-leader" has its gRPC address.
         """
 

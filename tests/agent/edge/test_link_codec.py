@@ -16,18 +16,18 @@ from trimast.edge.wire.status_codec import status_report_from_proto
 from trimast.model.access import AccessRules, Grant, KnownIdentity, Level
 from trimast.model.agent_link import (
     AgentMessage,
+    AgentRejected,
     DiskSpace,
-    ExecutorEnded,
-    ExecutorSaid,
+    ExecutorExited,
     Hello,
     Inventory,
     KeepVolumes,
     KillTask,
+    MessageFromExecutor,
     Ping,
     Pong,
     ReportsTaken,
     StatusReports,
-    TurnedAway,
     VolumesDestroyed,
     Welcome,
 )
@@ -46,9 +46,9 @@ def kill(framework_id: str = "f", task_id: str = "t", **more: Any) -> agent_link
     return agent_link_pb2.KillTasks(tasks=[task])
 
 
-def welcome(agent_id: str = AGENT, silence_max_ms: int = 5_000) -> agent_link_pb2.Welcome:
+def welcome(agent_id: str = AGENT, link_timeout_ms: int = 5_000) -> agent_link_pb2.Welcome:
     return agent_link_pb2.Welcome(
-        agent_id=agent_id, master_id=MASTER, silence_max_ms=silence_max_ms, send_inventory=True
+        agent_id=agent_id, master_id=MASTER, link_timeout_ms=link_timeout_ms, send_inventory=True
     )
 
 
@@ -59,8 +59,8 @@ def test_every_order_is_converted() -> None:
     taken = agent_link_pb2.ReportsTaken(uuids=[b"a", b"b"])
     assert order_from_proto(message(taken=taken)) == ReportsTaken((b"a", b"b"))
     assert order_from_proto(message(ping=agent_link_pb2.Ping())) == Ping()
-    away = agent_link_pb2.TurnedAway(reason="r", for_ever=True)
-    assert order_from_proto(message(turned_away=away)) == TurnedAway("r", True)
+    away = agent_link_pb2.AgentRejected(reason="r", is_permanent=True)
+    assert order_from_proto(message(rejected=away)) == AgentRejected("r", True)
 
 
 def test_an_order_to_run_a_task_is_converted_completely() -> None:
@@ -101,7 +101,7 @@ def test_an_order_of_a_later_version_is_unreadable() -> None:
 
 
 def test_a_master_cannot_make_the_agent_close_its_link_for_a_short_silence() -> None:
-    order = order_from_proto(message(welcome=welcome(silence_max_ms=0)))
+    order = order_from_proto(message(welcome=welcome(link_timeout_ms=0)))
     assert order == Welcome(AGENT, MASTER, 100, True)
 
 
@@ -193,8 +193,8 @@ def test_messages_have_the_bytes_that_version_0_1_has_sent() -> None:
         Inventory(LINK, (HeldTask(*KEY, 7),)),
         StatusReports(LINK, (RUNNING, FINISHED)),
         Pong(LINK),
-        ExecutorSaid(LINK, *executor, b"data"),
-        ExecutorEnded(LINK, *executor, 256),
+        MessageFromExecutor(LINK, *executor, b"data"),
+        ExecutorExited(LINK, *executor, 256),
         VolumesDestroyed(LINK, (HeldVolume("web", "v", 1),)),
     ]
     sent = [(str(m.WhichOneof("what")), m.SerializeToString()) for m in map(sole_message, messages)]

@@ -4,7 +4,7 @@ from agent.events import ExecutorMessageReceived, ExecutorUnsubscribed, LinkClos
 from agent.executor_messages import FrameworkMessage
 from tests.agent.executors.one_executor import EXECUTOR, agent_with_executor, told
 from tests.agent.one_agent import LINK, of_type, said
-from trimast.model.agent_link import ExecutorMessage, ExecutorSaid
+from trimast.model.agent_link import ExecutorMessage, MessageFromExecutor
 
 
 def test_messages_of_the_framework_reach_a_subscribed_executor() -> None:
@@ -17,6 +17,6 @@ def test_messages_of_the_framework_reach_a_subscribed_executor() -> None:
 def test_messages_of_the_executor_are_sent_over_the_link() -> None:
     agent = agent_with_executor()
     said_something = ExecutorMessageReceived(EXECUTOR, b"hi")
-    assert agent.handle(said_something, 0) == [ExecutorSaid(LINK, *EXECUTOR, b"hi")]
+    assert agent.handle(said_something, 0) == [MessageFromExecutor(LINK, *EXECUTOR, b"hi")]
     agent.handle(LinkClosed(LINK, "cut"), 0)
-    assert of_type(agent.handle(said_something, 0), ExecutorSaid) == []
+    assert of_type(agent.handle(said_something, 0), MessageFromExecutor) == []

@@ -162,7 +162,7 @@ def test_a_task_whose_executor_finds_too_few_can_run_elsewhere() -> None:
 class GpuWorld(World):
     """Its tasks ask for one or two of three GPUs."""
 
-    rules = replace(RULES, silence_max_ms=100_000)
+    rules = replace(RULES, link_timeout_ms=100_000)
 
     def launch(self, key: TaskKey, fence: int) -> ev.RunTasks:
         return an_order(key, self.random.choice([1, 1, 2]), fence)

@@ -40,13 +40,13 @@ def _inventory(known: KnownIds) -> pb.AgentMessage:
     return pb.AgentMessage(inventory=pb.Inventory(tasks=[held]))
 
 
-def _executor_said(known: KnownIds) -> pb.AgentMessage:
+def _from_executor(known: KnownIds) -> pb.AgentMessage:
     said = pb.ExecutorMessage(framework_id=known.framework_id, executor_id="e", data=b"data")
-    return pb.AgentMessage(executor_said=said)
+    return pb.AgentMessage(from_executor=said)
 
 
 def _executor_ended(known: KnownIds) -> pb.AgentMessage:
-    ended = pb.ExecutorEnded(framework_id=known.framework_id, executor_id="e", status=256)
+    ended = pb.ExecutorExited(framework_id=known.framework_id, executor_id="e", status=256)
     return pb.AgentMessage(executor_ended=ended)
 
 
@@ -66,7 +66,7 @@ def _pong(_known: KnownIds) -> pb.AgentMessage:
 _MESSAGES: Final = (
     _reports,
     _inventory,
-    _executor_said,
+    _from_executor,
     _executor_ended,
     _volumes_destroyed,
     _broken_gpus,

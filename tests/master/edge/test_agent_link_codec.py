@@ -22,13 +22,13 @@ from trimast.edge.wire.status_codec import EXIT_CODE_LABEL, status_report_to_pro
 from trimast.edge.wire.task_codec import task_info_from_proto
 from trimast.model import agent_link
 from trimast.model.agent_link import (
+    AgentRejected,
     KeepVolumes,
     KillTask,
     Order,
     Ping,
     ReportsTaken,
     RunTask,
-    TurnedAway,
 )
 from trimast.model.inventory import HeldTask
 from trimast.model.task_lifecycle import TaskState
@@ -140,12 +140,12 @@ def test_other_orders_have_their_own_message() -> None:
         welcome,
         Ping(2_000),
         Ping(2_000),
-        TurnedAway("why"),
+        AgentRejected("why"),
     )
-    assert [m.WhichOneof("what") for m in sent] == ["welcome", "ping", "ping", "turned_away"]
+    assert [m.WhichOneof("what") for m in sent] == ["welcome", "ping", "ping", "rejected"]
     told = sent[0].welcome
-    assert (told.master_id, told.silence_max_ms, told.ping_ms) == ("m1", 30_000, 2_000)
-    assert sent[3].turned_away.reason == "why"
+    assert (told.master_id, told.link_timeout_ms, told.ping_ms) == ("m1", 30_000, 2_000)
+    assert sent[3].rejected.reason == "why"
 
 
 def test_orders_share_a_message_up_to_a_size() -> None:

@@ -52,6 +52,7 @@ from trimast.framework.reserving import create_volume, reserve, tracked
 from trimast.model.access import AccessRules, Grant, KnownIdentity, Level
 from trimast.model.agent import AgentInfo
 from trimast.model.agent_link import (
+    AgentRejected,
     ExecutorMessage,
     FrameworkChanged,
     KeepVolumes,
@@ -62,7 +63,6 @@ from trimast.model.agent_link import (
     ReportsTaken,
     RunTask,
     ShutDownExecutor,
-    TurnedAway,
 )
 from trimast.model.attributes import Attribute
 from trimast.model.checks import Check, CheckResult, HealthCheck, Probe, ProbeKind
@@ -114,7 +114,7 @@ ORDERS: Final[list[Order]] = [
         (KnownIdentity(IdentityKind.USER, "ann", (b"key",)),),
         (("ann", Grant(Level.DEVELOPER, ("team/*",), ("web",))),),
     ),
-    TurnedAway("why"),
+    AgentRejected("why"),
     FrameworkChanged(FRAMEWORK, FRAMEWORK_INFO),
 ]
 

@@ -18,10 +18,10 @@ from tests.master.led_cluster import (
     orders_in,
 )
 from trimast.model.agent_link import (
-    ExecutorEnded,
+    ExecutorExited,
     ExecutorMessage,
-    ExecutorSaid,
     KillTask,
+    MessageFromExecutor,
     ShutDownExecutor,
 )
 from trimast.model.command import CommandInfo
@@ -47,17 +47,17 @@ def test_messages_to_disconnected_agents_are_dropped() -> None:
 
 def test_a_framework_receives_messages_and_the_end_of_its_executor() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    said = ExecutorSaid(LINK, FRAMEWORK, NAME, b"hi")
+    said = MessageFromExecutor(LINK, FRAMEWORK, NAME, b"hi")
     assert cluster.feed(said) == [SendExecutorMessage(STREAM, AGENT, NAME, b"hi")]
-    ended = ExecutorEnded(LINK, FRAMEWORK, NAME, 9)
+    ended = ExecutorExited(LINK, FRAMEWORK, NAME, 9)
     assert cluster.feed(ended) == [AnnounceExecutorEnd(STREAM, AGENT, NAME, 9)]
 
 
 def test_messages_to_disconnected_frameworks_are_dropped() -> None:
     cluster = a_cluster_with_agent_and_framework()
     other = FrameworkId("f9")
-    assert cluster.feed(ExecutorSaid(LINK, other, NAME, b"hi")) == []
-    assert cluster.feed(ExecutorEnded(LINK, other, NAME, 9)) == []
+    assert cluster.feed(MessageFromExecutor(LINK, other, NAME, b"hi")) == []
+    assert cluster.feed(ExecutorExited(LINK, other, NAME, 9)) == []
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ from tests.master.led_cluster import (
     a_task,
 )
 from trimast.model import agent_link
-from trimast.model.agent_link import LinkId, TurnedAway
+from trimast.model.agent_link import AgentRejected, LinkId
 from trimast.model.ids import TaskKey
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.task_lifecycle import TaskState
@@ -46,7 +46,7 @@ def test_clients_that_wait_get_the_reason() -> None:
     subscribed = ev.FrameworkSubscribed(StreamId(9), FRAMEWORK, FRAMEWORK_INFO)
     assert cluster.feed(refused(subscribed)) == [CloseFrameworkStream(StreamId(9), WHY)]
     connected = agent_link.Hello(LinkId(9), AGENT, AGENT_INFO, b"", 0)
-    assert cluster.feed(refused(connected)) == [SendOrder(LinkId(9), TurnedAway(WHY))]
+    assert cluster.feed(refused(connected)) == [SendOrder(LinkId(9), AgentRejected(WHY))]
 
 
 def test_calls_without_an_answer_have_no_effect() -> None:

@@ -25,7 +25,7 @@ from tests.master.led_cluster import (
     updates_in,
 )
 from trimast.model.access_records import IdentityRecord
-from trimast.model.agent_link import Inventory, KillTask, LinkId, RunTask, TurnedAway, Welcome
+from trimast.model.agent_link import AgentRejected, Inventory, KillTask, LinkId, RunTask, Welcome
 from trimast.model.attributes import Attribute
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, TaskId, TaskKey
@@ -77,7 +77,7 @@ def test_a_second_link_of_an_agent_closes_the_first() -> None:
 
 def test_an_agent_that_has_seen_a_later_epoch_is_rejected() -> None:
     cluster = LedCluster()
-    [away] = orders_in(cluster.agent_connects(epoch_seen=9), TurnedAway)
+    [away] = orders_in(cluster.agent_connects(epoch_seen=9), AgentRejected)
     assert "has seen epoch 9, but this master leads epoch 1" in away.reason
     assert cluster.registry.agents == {}
 
@@ -87,7 +87,7 @@ def test_an_agent_needs_at_least_the_resources_of_its_tasks() -> None:
     cluster.running_task()
     cluster.feed(AgentDisconnected(LINK))
     small = replace(AGENT_INFO, resources=ONE_CORE - ONE_CORE)
-    [away] = orders_in(cluster.agent_connects(link_id=AGAIN, info=small), TurnedAway)
+    [away] = orders_in(cluster.agent_connects(link_id=AGAIN, info=small), AgentRejected)
     assert "its tasks use cpus:1;mem:512" in away.reason
     assert cluster.registry.agents[AGENT].info == AGENT_INFO
 

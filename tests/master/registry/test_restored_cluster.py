@@ -21,12 +21,12 @@ from tests.master.led_cluster import (
     orders_in,
 )
 from trimast.model.agent_link import (
+    AgentRejected,
     Hello,
     Inventory,
     KillTask,
     ReportsTaken,
     StatusReports,
-    TurnedAway,
 )
 from trimast.model.ids import TaskId, TaskKey
 from trimast.model.inventory import HeldTask, inventory_digest
@@ -67,7 +67,7 @@ def come(cluster: LedCluster, *held: HeldTask) -> list[LeaderEffect]:
 def test_agents_with_newer_epochs_than_the_backup_can_connect() -> None:
     snapshot = a_backup()
     without = LedCluster(registry=RegistryState(epoch=snapshot.epoch))
-    assert orders_in(come(without), TurnedAway)
+    assert orders_in(come(without), AgentRejected)
     assert EPOCHS_SKIPPED > SEEN_AFTER_THE_BACKUP
     cluster = restored(snapshot)
     assert come(cluster, HeldTask(FRAMEWORK, TASK, 4)) == [

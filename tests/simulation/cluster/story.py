@@ -17,7 +17,7 @@ from tests.simulation.cluster.bugs import Bugs, no_bugs
 from tests.simulation.cluster.framework_actor import FrameworkActor
 from tests.simulation.cluster.masters import ActiveLeader, Masters
 from tests.simulation.cluster.world import Pipe, World
-from trimast.model.agent_link import LinkId, Order, TurnedAway
+from trimast.model.agent_link import AgentRejected, LinkId, Order
 from trimast.model.ids import FrameworkId
 from trimast.model.resources import Resources
 
@@ -239,7 +239,7 @@ class Story:
         match effect:
             case fx.SendOrder(link_id, order):
                 self._order(leader, link_id, order)
-                if isinstance(order, TurnedAway):
+                if isinstance(order, AgentRejected):
                     self._close(link_id)
             case fx.CloseAgentLink():
                 self._close(effect.link_id)

@@ -22,6 +22,6 @@ SINGLE_ORDERS: Final[dict[str, MessageMap[Any, Any]]] = {
     "framework_changed": MessageMap(agent_link.FrameworkChanged, pb.FrameworkChanged, _FRAMEWORKS),
     "keep_volumes": MessageMap(agent_link.KeepVolumes, pb.KeepVolumes, _VOLUMES),
     "ping": MessageMap(agent_link.Ping, pb.Ping),
-    "turned_away": MessageMap(agent_link.TurnedAway, pb.TurnedAway),
+    "rejected": MessageMap(agent_link.AgentRejected, pb.AgentRejected),
 }
 """By their field of `MasterMessage`. Of the others, a message has several."""
