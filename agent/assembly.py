@@ -22,8 +22,8 @@ from agent.edge.containerizer.isolation_settings import isolation_settings
 from agent.edge.containerizer.launcher_containerizer import LauncherContainerizer
 from agent.edge.containerizer.launcher_link import LauncherUnusable
 from agent.edge.containerizer.podman_rules import podman_rules
-from agent.edge.core_failure import FailureNotes, start_again
-from agent.edge.disk_space import DiskSpace
+from agent.edge.core_failure import FailureHistory, restart_process
+from agent.edge.disk_space import DiskSpaceMonitor
 from agent.edge.executors.executor_streams import ExecutorStreams
 from agent.edge.fetcher.fetch_metrics import FetchMetrics
 from agent.edge.fetcher.fetcher import Fetcher
@@ -74,7 +74,7 @@ async def run_agent(config: AgentConfig) -> int:
             from agent.edge.access.joining import join_if_new  # See `agent_access.py`.
 
             await join_if_new(config, work_dir.journal)
-        agent = RunningAgent(config, work_dir, after_failure=start_again)
+        agent = RunningAgent(config, work_dir, after_failure=restart_process)
         # Install the handlers first: a stop signal may arrive as soon as the agent is ready.
         _stop_on_signals(agent)
         await agent.start()
@@ -118,7 +118,7 @@ class RunningAgent:
         self._is_closing = False
         self.ended: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         self._after_failure = after_failure
-        self._failures = FailureNotes(work_dir.failures)
+        self._failures = FailureHistory(work_dir.failures)
         stamps = RealStamps()
         self._state, self._first_effects = restore(config, work_dir, self._failures.tasks, stamps)
 
@@ -133,7 +133,7 @@ class RunningAgent:
             identity=self._access.identity,
         )
         self._link = MasterLink(finder, random=random, submit=self._on_link_event)
-        self._disk_space = DiskSpace(
+        self._disk_space = DiskSpaceMonitor(
             work_dir.path,
             reserve_bytes=config.disk_reserve_bytes,
             on_change=self.submit,
@@ -272,7 +272,7 @@ class RunningAgent:
             self._performer.perform(effect)
         self._containerizer.end_unknown()
         self._background_tasks = [
-            start_critical_task(self._disk_space.keep_looking()),
+            start_critical_task(self._disk_space.run_checks()),
             start_critical_task(self._gpus.keep_checking()),
             start_critical_task(self._sandboxes.keep_collecting(held)),
             start_critical_task(self._logs.keep_rotating()),
@@ -351,9 +351,9 @@ class RunningAgent:
         if isinstance(order, ev.UnreadableOrder):
             order = order.rest
         if isinstance(order, ev.RunTasks):
-            self._access.note_owners(order.tasks)
+            self._access.record_owners(order.tasks)
             # The disk may have filled up since the last check.
-            self._disk_space.look()
+            self._disk_space.check()
         if isinstance(event, ev.OrderReceived):
             for part in split_suspect_order(event.order, self._failures.suspects):
                 self.submit(replace(event, order=part))

@@ -1,1 +1,1 @@
-"""The agent's side effects: processes, files, HTTP, and the connection to the masters."""
+"""The agent's I/O layer: processes, files, HTTP, and the connection to the masters."""

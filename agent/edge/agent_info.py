@@ -11,12 +11,12 @@ from trimast.model.resources_text import resources_from_text
 from trimast.model.version import VERSION
 
 
-def agent_info(config: AgentConfig, work_dir: WorkDir) -> AgentInfo:
+def build_agent_info(config: AgentConfig, work_dir: WorkDir) -> AgentInfo:
     gpus = len(gpus_of(config))
     if config.resources:
         resources = resources_from_text(config.resources)
     else:
-        found = machine.resources_found(work_dir.path, config.agents_on_machine)
+        found = machine.detect_resources(work_dir.path, config.agents_on_machine)
         more = f"ports:[{config.ports}]" + (f";gpus:{gpus}" if gpus else "")
         resources = found + resources_from_text(more)
     return AgentInfo(

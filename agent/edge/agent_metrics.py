@@ -22,41 +22,42 @@ _FSYNC_BUCKETS_S = (0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5
 
 
 class AgentMetrics:
-    """
+    """The agent's counters and histograms.
+
     Args:
-        state: the gauges are read from it at each scrape.
+        state: The source of the gauges, which are read at each scrape.
     """
 
     def __init__(self, registry: CollectorRegistry, state: AgentState) -> None:
-        def counter(name: str, about: str, labels: Iterable[str] = ()) -> Counter:
-            return Counter(f"trimast_agent_{name}", about, labels, registry=registry)
+        def counter(name: str, description: str, labels: Iterable[str] = ()) -> Counter:
+            return Counter(f"trimast_agent_{name}", description, labels, registry=registry)
 
         self._registry = registry
-        self.launches = counter("launches_total", "Tasks whose start was ordered.")
+        self.launches = counter("launches_total", "Tasks launched.")
         self.found = counter("tasks_found_total", "Tasks still running after an agent restart.")
-        self.ends = counter("task_ends_total", "Ended tasks, by their last state.", ["state"])
+        self.ends = counter("task_ends_total", "Terminated tasks, by final state.", ["state"])
         self.memory_exceeded = counter(
             "tasks_ended_for_memory_total", "Tasks killed for exceeding their memory limit."
         )
         self.reconnects = counter("link_reconnects_total", "Reconnects to a master.")
-        self.sent = counter("reports_sent_total", "Task reports sent, without repetitions.")
+        self.sent = counter("reports_sent_total", "Task reports sent, excluding retransmissions.")
         self.resent = counter("reports_resent_total", "Task reports sent again.")
         self.taken = counter("reports_taken_total", "Task reports acknowledged by masters.")
         self.refused = counter(
-            "orders_refused_total", "Orders of masters that were refused, by reason.", ["reason"]
+            "orders_refused_total", "Orders from masters that were refused, by reason.", ["reason"]
         )
-        self.executors = counter("executors_total", "Events of executors, by kind.", ["what"])
-        self.probes = counter("probes_total", "Runs of checks, by result.", _PROBED)
+        self.executors = counter("executors_total", "Executor events, by kind.", ["what"])
+        self.probes = counter("probes_total", "Checks run, by result.", _PROBED)
         self.commands = counter(
-            "commands_total", "Commands that clients have run in tasks, by result.", ["result"]
+            "commands_total", "Commands that users have run in tasks, by result.", ["result"]
         )
         self.fsync = Histogram(
             "trimast_agent_journal_fsync_seconds",
-            "Duration of a write to the journal with its fsync.",
+            "Duration of a journal write, including its fsync.",
             buckets=_FSYNC_BUCKETS_S,
             registry=registry,
         )
-        # So that each series exists from the start, with value 0.
+        # Initialize each series, so that it is exported with value 0 from the start.
         for state_name in sorted(TERMINAL_STATES):
             self.ends.labels(state_name)
         for reason in OrderRefusal:
@@ -77,7 +78,7 @@ class AgentMetrics:
 
 
 def milli_in_use(state: AgentState) -> Tally[str]:
-    """Thousandths of each resource that running tasks and executors have requested."""
+    """Return the resources requested by running tasks and executors, in thousandths."""
     requests = Tally(
         task.metadata.resources for task in state.tasks.values() if task.holds_resources
     )
@@ -123,7 +124,7 @@ class _Gauges(Collector):
         )
         yield GaugeMetricFamily(
             "trimast_agent_epoch_seen",
-            "The highest epoch in a message of a master.",
+            "The highest epoch received from a master.",
             value=state.epoch_seen,
         )
 
@@ -139,7 +140,7 @@ class _Gauges(Collector):
         yield family
         family = GaugeMetricFamily(
             "trimast_agent_gpu_broken",
-            "1 while this GPU is missing or reports errors, and so takes no new task.",
+            "1 while this GPU is missing or reports errors, and is unavailable for new tasks.",
             labels=["gpu"],
         )
         broken = {each.gpu for each in self._state.broken_gpus}
@@ -149,12 +150,12 @@ class _Gauges(Collector):
 
     def _resources(self) -> Iterable[Metric]:
         total, used_milli = self._state.info.resources, milli_in_use(self._state)
-        for resource, name, about, unit in (
+        for resource, name, description, unit in (
             ("cpus", "cpus", "CPU cores", 1),
             ("mem", "memory_bytes", "Memory", 1024 * 1024),
         ):
-            about += " of this agent: total, and requested by running tasks (used)."
-            family = GaugeMetricFamily(f"trimast_agent_{name}", about, labels=["of"])
+            description += " of this agent: total, and requested by running tasks (used)."
+            family = GaugeMetricFamily(f"trimast_agent_{name}", description, labels=["of"])
             family.add_metric(["total"], total.scalar_milli(resource) * unit / 1000)
             family.add_metric(["used"], used_milli[resource] * unit / 1000)
             yield family

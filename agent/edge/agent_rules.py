@@ -35,9 +35,10 @@ def rules_of(config: AgentConfig) -> AgentRules:
 
 
 def gpus_of(config: AgentConfig) -> tuple[str, ...]:
-    """Numbers of the GPUs that tasks may use. Agents that share a machine need a list.
+    """Return the indexes of the GPUs that tasks may use.
 
-    If `resources` has fewer, only the first ones: the masters subtract each broken one from these.
+    Agents that share a machine need an explicit list. If `resources` declares fewer GPUs, only the
+    first ones are returned, because the masters subtract each broken GPU from that count.
     """
     if config.gpus == "auto":
         gpus = detect_gpus() if config.agents_on_machine == 1 else ()
@@ -47,17 +48,17 @@ def gpus_of(config: AgentConfig) -> tuple[str, ...]:
 
 
 def task_users(config: AgentConfig, own_uid: int) -> TaskUsers:
-    """See docs/decisions/0018-users-of-tasks.md."""
-    named = config.task_users
-    if not named and (own_uid != 0 or _is_on_one_machine(config)):
+    """Return the Unix users that tasks may run as; see docs/decisions/0018-users-of-tasks.md."""
+    configured = config.task_users
+    if not configured and (own_uid != 0 or _is_on_one_machine(config)):
         # Without root, tasks can run only as the agent's own user. On loopback, only users of this
         # machine that the operator has allowed can launch tasks.
         return EVERY_USER
-    if "*" in named:
+    if "*" in configured:
         return EVERY_USER
-    allowed = named or (UNPRIVILEGED,)
-    default = "" if _name_of(own_uid) in allowed else allowed[0]
-    return TaskUsers(allowed, default, per_client=not named and bool(config.task_uids))
+    allowed = configured or (UNPRIVILEGED,)
+    default = "" if _user_name(own_uid) in allowed else allowed[0]
+    return TaskUsers(allowed, default, per_client=not configured and bool(config.task_uids))
 
 
 def _is_on_one_machine(config: AgentConfig) -> bool:
@@ -65,7 +66,7 @@ def _is_on_one_machine(config: AgentConfig) -> bool:
     return all(is_loopback(host.strip("[]")) for host in hosts)
 
 
-def _name_of(uid: int) -> str:
+def _user_name(uid: int) -> str:
     try:
         return pwd.getpwuid(uid).pw_name
     except KeyError:

@@ -21,16 +21,16 @@ from trimast.edge.fatal import abort_process, start_critical_task
 log = structlog.get_logger()
 
 FULL_DISK_WAIT_S: Final = 1.0
-_FULL: Final = {errno.ENOSPC, errno.EDQUOT}
+_DISK_FULL_ERRNOS: Final = {errno.ENOSPC, errno.EDQUOT}
 _NEW_SUFFIX: Final = ".new"
 
 
 class CheckpointsUnusable(Exception):
-    """The journal is damaged or of another version; the text says what an operator can do."""
+    """The journal is corrupt or has an incompatible version. The message gives the remedy."""
 
 
 def read_journal(path: Path) -> list[Record]:
-    """Read all records, and cut off an incomplete last write.
+    """Read all records, and truncate an incomplete last write.
 
     Raises CheckpointsUnusable, OSError.
     """
@@ -43,8 +43,9 @@ def read_journal(path: Path) -> list[Record]:
             records = [record for payload in payloads for record in records_from_bytes(payload)]
         except (JournalDamagedError, JournalVersionError, DecodeError) as error:
             raise CheckpointsUnusable(
-                f"{path}: {error}. Tasks may still run that only this file has a record of. Move"
-                " the file away to start as a new agent, which ends these tasks"
+                f"{path}: {error}. Tasks that are recorded only in this file may still be "
+                "running. Move the file away to start as a new agent, which kills these "
+                "tasks"
             ) from error
         if good_bytes < len(data):
             file.truncate(good_bytes)
@@ -54,11 +55,12 @@ def read_journal(path: Path) -> list[Record]:
 
 
 class CheckpointFiles:
-    """
+    """The writer of the agent's journal.
+
     Args:
-        path: `read_journal` must have read it before.
-        bytes_max: beyond this size, the journal is rewritten with the result of `all_records`.
-        on_written: called with the number of the last batch on disk, and the seconds it took.
+        path: The journal, which `read_journal` must have read first.
+        bytes_max: The size beyond which the journal is compacted to the result of `all_records`.
+        on_written: Called with the id of the last durable batch and the write time in seconds.
     """
 
     def __init__(
@@ -78,42 +80,45 @@ class CheckpointFiles:
         self._bytes = os.fstat(self._file).st_size
         self._space = Preallocator(self._file, self._bytes)
         self._pool = ThreadPoolExecutor(1, thread_name_prefix="journal")
-        self._waiting: list[Record] = []
+        self._pending: list[Record] = []
         self._batch_id = 0
         self._is_busy = False
         self._is_closed = False
 
     def append(self, batch_id: int, records: tuple[Record, ...]) -> None:
-        """Batches of the same turn of the loop, or while the disk is busy, are written together."""
-        self._waiting += records
+        """Queue a batch of records for writing.
+
+        Batches that arrive in the same event loop iteration, or during a write, share one write.
+        """
+        self._pending += records
         self._batch_id = batch_id
         if not self._is_busy:
             self._is_busy = True
-            asyncio.get_running_loop().call_soon(self._write_waiting)
+            asyncio.get_running_loop().call_soon(self._write_pending)
 
     async def close(self) -> None:
-        """Finish the current write first, unless the disk is full."""
+        """Close the journal after the current write, or without it if the disk is full."""
         self._is_closed = True
         await asyncio.to_thread(self._pool.shutdown)
         os.close(self._file)
 
-    def _write_waiting(self) -> None:
+    def _write_pending(self) -> None:
         batch_id = self._batch_id
         if self._bytes > self._limit and self._can_rewrite():
-            # This includes the waiting records.
+            # The snapshot includes the pending records.
             data = frame(records_to_bytes(self._all_records()))
             job = self._rewrite
             self._limit = max(self._bytes_max, 2 * len(data))
             self._bytes = len(data)
         else:
-            data = frame(records_to_bytes(self._waiting))
+            data = frame(records_to_bytes(self._pending))
             job = self._append
             self._bytes += len(data)
-        self._waiting = []
+        self._pending = []
         self._writing = start_critical_task(self._write(batch_id, job, data))
 
     def _can_rewrite(self) -> bool:
-        """On a full disk the journal grows within its reserved space instead."""
+        """Return whether there is space to compact; if not, the journal uses its reserved space."""
         return free_bytes(str(self._path)) > 2 * self._bytes
 
     async def _write(
@@ -124,22 +129,22 @@ class CheckpointFiles:
             await asyncio.sleep(FULL_DISK_WAIT_S)
             if self._is_closed:
                 return
-        self._is_busy = bool(self._waiting)
+        self._is_busy = bool(self._pending)
         if self._is_busy:
-            self._write_waiting()
+            self._write_pending()
         self._on_written(batch_id, took_s)
 
     def _append(self, data: bytes) -> float | None:
-        """Returns the seconds it took; None if the disk is full and nothing was written."""
+        """Append and sync data. Return the duration in seconds, or None if the disk is full."""
         begin_s = time.monotonic()
         try:
             size_bytes = os.fstat(self._file).st_size
             try:
                 write_all(self._file, data)
             except OSError as error:
-                if error.errno not in _FULL:
+                if error.errno not in _DISK_FULL_ERRNOS:
                     raise
-                # A failed write can be repeated after its beginning is cut off; a failed fsync
+                # A failed write can be retried once the partial data is truncated; a failed fsync
                 # cannot.
                 os.ftruncate(self._file, size_bytes)
                 log.error("journal_waits_for_space", path=str(self._path), error=str(error))
@@ -162,7 +167,7 @@ class CheckpointFiles:
             try:
                 write_all(new_file, data)
             except OSError as error:
-                if error.errno not in _FULL:
+                if error.errno not in _DISK_FULL_ERRNOS:
                     raise
                 os.close(new_file)
                 new_path.unlink()

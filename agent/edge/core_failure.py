@@ -1,9 +1,9 @@
-"""Starts the agent again after an exception in its core.
+"""Restarts the agent after an exception in its core.
 
 The process replaces itself (execve), instead of building a new core beside the broken one. So
 nothing can still use the inconsistent state: no thread, no timer, no pending write to the journal.
 The new agent begins with the journal, as after a crash. Tasks keep running, because they belong to
-the launcher. The agent does this itself because it may have no supervisor: `trimast up` is none.
+the launcher. The agent does this itself because it may have no supervisor: `trimast up` is not one.
 """
 
 import os
@@ -23,7 +23,7 @@ from trimast.model.value import Value
 log = structlog.get_logger()
 
 FAILURES_MAX: Final = 5
-"""With more failures in `PERIOD_MS`, starting again does not help, and the process ends."""
+"""With more failures than this in `PERIOD_MS`, the process exits instead of restarting."""
 PERIOD_MS: Final = 60_000
 _TASKS_MAX: Final = 1_000
 
@@ -37,14 +37,14 @@ class _StoredFailures(Value):
 _DECODER: Final = Decoder[_StoredFailures](_StoredFailures)
 
 
-class FailureNotes:
-    """The tasks at which the core has failed, and when it did. They outlast the process.
+class FailureHistory:
+    """A persistent record of when the core failed, and which tasks it was handling.
 
     Args:
-        path: in a folder that exists.
+        path: The file to use, in an existing directory.
 
     Attributes:
-        suspects: tasks of orders at which the core has failed, one of which was the reason.
+        suspects: The tasks of multi-task orders that crashed the core; one of them was the cause.
     """
 
     def __init__(self, path: Path) -> None:
@@ -62,18 +62,18 @@ class FailureNotes:
             log.error("failure_notes_unreadable", path=str(path), error=str(error))
 
     def add(self, tasks: list[LaunchId]) -> bool:
-        """Note a failure, which is on disk when this returns.
+        """Record a failure durably.
 
         Args:
-            tasks: those that the core was working on.
+            tasks: The tasks that the core was handling.
 
         Returns:
-            Whether the agent may start again. Not if that would hardly help: it has failed too
-            often, or could not note why.
+            Whether the agent may restart. False if it has failed too often, or could not record the
+                failure.
         """
         now_ms = monotonic_ms()
         if len(tasks) == 1:
-            # Earlier tasks stay, because their ends may not be recorded yet.
+            # Keep earlier tasks, because their termination may not be recorded yet.
             self.tasks = [*self.tasks, *tasks][-_TASKS_MAX:]
         else:
             self.suspects = [*self.suspects, *(task.key for task in tasks)][-_TASKS_MAX:]
@@ -88,7 +88,7 @@ class FailureNotes:
         return len(recent) <= FAILURES_MAX
 
 
-def start_again(event: object, error: Exception) -> NoReturn:
+def restart_process(event: object, error: Exception) -> NoReturn:
     """Replace this process by a new agent with the same arguments and the same pid."""
     log.critical("core_failed", what=type(event).__name__, then="starts_again", exc_info=error)
     sys.stderr.flush()

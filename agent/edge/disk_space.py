@@ -13,17 +13,18 @@ from agent.events import DiskSpaceChanged
 
 log = structlog.get_logger()
 
-EVERY_S: Final = 1.0
-FILES_LEAST: Final = 1_000
+CHECK_INTERVAL_S: Final = 1.0
+FREE_INODES_MIN: Final = 1_000
 """Free inodes: a disk can run out of them while it still has free bytes."""
 MIB: Final = 1024 * 1024
 
 
-class DiskSpace:
-    """
+class DiskSpaceMonitor:
+    """A monitor of the free space in the work directory.
+
     Args:
-        reserve_bytes: a shortage begins with less free space than this, and ends with twice as
-            much. on_change: called when a shortage begins or ends.
+        reserve_bytes: A shortage begins with less free space than this, and ends at twice as much.
+        on_change: Called when a shortage begins or ends.
     """
 
     def __init__(
@@ -44,8 +45,8 @@ class DiskSpace:
             registry=registry,
         )
 
-    def look(self) -> None:
-        """Called regularly, and before every launch."""
+    def check(self) -> None:
+        """Check the free space. Called periodically and before every launch."""
         if not self._reserve_bytes:
             return
         try:
@@ -56,26 +57,24 @@ class DiskSpace:
         free_bytes = disk.f_bavail * disk.f_frsize
         self._free.set(free_bytes)
         factor = 2 if self._is_short else 1
-        lacks_files = disk.f_files > 0 and disk.f_favail < factor * FILES_LEAST
+        lacks_files = disk.f_files > 0 and disk.f_favail < factor * FREE_INODES_MIN
         is_short = lacks_files or free_bytes < factor * self._reserve_bytes
         if is_short != self._is_short:
             self._is_short = is_short
-            self._tell(free_bytes, disk.f_favail if lacks_files else None)
+            self._notify(free_bytes, disk.f_favail if lacks_files else None)
 
-    async def keep_looking(self) -> None:
+    async def run_checks(self) -> None:
         while True:
-            self.look()
-            await asyncio.sleep(EVERY_S)
+            self.check()
+            await asyncio.sleep(CHECK_INTERVAL_S)
 
-    def _tell(self, free_bytes: int, free_files: int | None) -> None:
+    def _notify(self, free_bytes: int, free_files: int | None) -> None:
         if not self._is_short:
             log.info("disk_has_space_again", path=str(self._path), free_bytes=free_bytes)
             self._on_change(DiskSpaceChanged(""))
             return
         if free_files is not None:
-            shortage = (
-                f"its disk has room for only {free_files} more files; {FILES_LEAST} are reserved"
-            )
+            shortage = f"its disk has room for only {free_files} more files; {FREE_INODES_MIN} are reserved"
         else:
             reserve_mib = self._reserve_bytes / MIB
             shortage = (

@@ -13,7 +13,7 @@ from trimast.edge.mesos.endpoints import add_endpoint
 from trimast.edge.mesos.facts import AGENT
 
 
-def add_health(app: web.Application, state: AgentState) -> None:
+def add_health_routes(app: web.Application, state: AgentState) -> None:
     async def health(_request: web.Request) -> web.Response:
         if state.stopping is not None:
             return json_error(503, "stopping")
@@ -30,8 +30,8 @@ def add_health(app: web.Application, state: AgentState) -> None:
     app.router.add_get("/ready", ready)
 
 
-def add_isolation_page(app: web.Application, isolation: Callable[[], dict[str, str]]) -> None:
-    """How tasks are limited. `/state` has the same, with all tasks."""
+def add_isolation_route(app: web.Application, isolation: Callable[[], dict[str, str]]) -> None:
+    """Add `/isolation`, which reports how tasks are isolated, without the task list of `/state`."""
 
     async def show(_request: web.Request) -> web.Response:
         return web.json_response(isolation())
@@ -42,11 +42,13 @@ def add_isolation_page(app: web.Application, isolation: Callable[[], dict[str, s
 def own_state(
     state: AgentState, masters: tuple[str, ...], isolation: dict[str, str]
 ) -> dict[str, Any]:
-    """Lists are iterators, so that a long answer can be made in pieces; see `json_pieces`.
+    """Return the fields of `/state` that Mesos does not have.
+
+    Lists are iterators, so that a long response can be rendered in chunks; see `json_pieces`.
 
     Args:
-        masters: the addresses of the masters that are known by now.
-        isolation: how tasks are limited.
+        masters: The addresses of the currently known masters.
+        isolation: How tasks are isolated.
     """
     return {
         "boot_id": state.info.boot_id,
@@ -55,12 +57,12 @@ def own_state(
         "masters": masters,
         "isolation": isolation,
         "reports_unacknowledged": len(state.by_uuid),
-        "tasks": map(_task, list(state.tasks.values())),
-        "executors": map(_executor, list(state.executors.values())),
+        "tasks": map(_task_document, list(state.tasks.values())),
+        "executors": map(_executor_document, list(state.executors.values())),
     }
 
 
-def _executor(executor: Executor) -> dict[str, Any]:
+def _executor_document(executor: Executor) -> dict[str, Any]:
     return {
         "id": executor.executor_id,
         "framework_id": executor.key.framework_id,
@@ -73,7 +75,7 @@ def _executor(executor: Executor) -> dict[str, Any]:
     }
 
 
-def _task(task: Task) -> dict[str, Any]:
+def _task_document(task: Task) -> dict[str, Any]:
     last = task.stream.unacknowledged[-1] if task.stream.unacknowledged else None
     return {
         "id": task.key.task_id,

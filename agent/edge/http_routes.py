@@ -14,10 +14,10 @@ from agent.edge.access.owners import RequestOwners
 from agent.edge.agent_metrics import AgentMetrics
 from agent.edge.containerizer.launcher_containerizer import LauncherContainerizer
 from agent.edge.exec_checks import ExecChecks
-from agent.edge.exec_page import ExecPage
+from agent.edge.exec_page import ExecHandler
 from agent.edge.executors.executor_api import ExecutorApi
 from agent.edge.executors.executor_streams import ExecutorStreams
-from agent.edge.http_pages import add_health, add_isolation_page, own_state
+from agent.edge.http_pages import add_health_routes, add_isolation_route, own_state
 from agent.edge.mesos.file_calls import FileCalls
 from agent.edge.mesos.holdings import Holding
 from agent.edge.mesos.legacy_pages import add_legacy_pages
@@ -32,9 +32,9 @@ from agent.edge.sandbox.log_rotation import LogRotation
 from agent.edge.sandbox.path_lookup import PathLookup
 from agent.edge.sandbox.sandbox_page import add_sandbox_page
 from agent.edge.sandbox.sandboxes import Sandboxes
-from agent.edge.task_usage_page import add_task_usage_page
-from agent.edge.terminal_page import TerminalPage
-from agent.edge.usage_pages import add_usage_pages
+from agent.edge.task_usage_page import add_task_usage_route
+from agent.edge.terminal_page import TerminalHandler
+from agent.edge.usage_pages import add_usage_routes
 from agent.events import AgentEvent
 from agent.held.executor import Executor
 from agent.state import AgentState
@@ -48,7 +48,7 @@ from trimast.model.addresses import is_loopback
 log = structlog.get_logger()
 
 SECRET_SETTINGS: Final = frozenset({"podman_args", "podman_run_args"})
-"""May contain secrets, so they are not shown among the flags."""
+"""Settings that may contain secrets, and are therefore not listed among the flags."""
 
 
 def add_routes(
@@ -68,11 +68,11 @@ def add_routes(
     executors: ExecutorStreams,
     submit: Callable[[AgentEvent], None],
 ) -> ExecutorApi:
-    """Returns the API for executors, which is not mounted yet.
+    """Add the agent's routes, and return the executor API, which is not mounted yet.
 
     Args:
-        masters: returns the addresses of the masters that are known by now.
-        submit: receives the messages of executors.
+        masters: Returns the addresses of the currently known masters.
+        submit: Receives the events of executors.
     """
     if not is_loopback(config.http_host) and access.identity is None:
         log.warning(
@@ -84,16 +84,16 @@ def add_routes(
         )
     names = HostNames(config.http_host, (config.hostname, *config.host_names))
     CrossSiteGuard(names, config.jsonp_origins).mount(app)
-    add_health(app, state)
-    places = PathLookup(sandboxes, work_dir)
-    access.guard(app, registry, RequestOwners(sandboxes, places))
+    add_health_routes(app, state)
+    paths = PathLookup(sandboxes, work_dir)
+    access.guard(app, registry, RequestOwners(sandboxes, paths))
     add_sandbox_page(app, sandboxes, logs.lock)
     add_job_files_page(app, sandboxes, logs.lock)
     renderer = Renderer(registry, "agent")
-    add_usage_pages(app, state, renderer, containerizer.usage)
-    add_task_usage_page(app, state, sandboxes, containerizer.usage)
-    add_isolation_page(app, containerizer.isolation)
-    FilesApi(places, logs.lock).add_to(app)
+    add_usage_routes(app, state, renderer, containerizer.usage)
+    add_task_usage_route(app, state, sandboxes, containerizer.usage)
+    add_isolation_route(app, containerizer.isolation)
+    FilesApi(paths, logs.lock).add_to(app)
     flags = flags_of(config, SECRET_SETTINGS)
     flags |= {"work_dir": str(work_dir), "port": str(config.http_port)}
     snapshot = MetricsSnapshot(
@@ -109,7 +109,7 @@ def add_routes(
         flags=flags,
         metrics=snapshot.take,
         renderer=renderer,
-        directory=lambda holding: _directory(state, sandboxes, holding),
+        directory=lambda entry: _directory(state, sandboxes, entry),
         start_s=wall_ms() / 1000,
         master_host=lambda: leader_host() if state.is_registered else "",
         own_state=lambda: own_state(state, masters(), containerizer.isolation()),
@@ -121,7 +121,7 @@ def add_routes(
         metrics=snapshot.take,
         renderer=renderer,
         usage=containerizer.usage,
-        files=FileCalls(places, logs.lock),
+        files=FileCalls(paths, logs.lock),
         nested=nested,
         nested_calls=NestedCalls(
             nested,
@@ -135,25 +135,25 @@ def add_routes(
         state, sandboxes, is_allowed=may_exec(config), in_container=containerizer.in_container
     )
     execs, count = containerizer.exec_processes, metrics.count_command
-    ExecPage(checks, execs, count).add_to(app)
-    TerminalPage(checks, containerizer.terminals, execs, count).add_to(app)
+    ExecHandler(checks, execs, count).add_to(app)
+    TerminalHandler(checks, containerizer.terminals, execs, count).add_to(app)
     return ExecutorApi(
         state,
         executors,
         submit,
         needs_token=config.executor_token,
-        user_of=lambda executor: _user_of(state, sandboxes, executor),
+        user_of=lambda executor: _executor_uid(state, sandboxes, executor),
     )
 
 
-def _directory(state: AgentState, sandboxes: Sandboxes, holding: Holding) -> str:
+def _directory(state: AgentState, sandboxes: Sandboxes, entry: Holding) -> str:
     if state.agent_id is None:
         return ""
-    return str(sandboxes.path(state.agent_id, holding.key, holding.fence))
+    return str(sandboxes.path(state.agent_id, entry.key, entry.fence))
 
 
-def _user_of(state: AgentState, sandboxes: Sandboxes, executor: Executor) -> int | None:
-    """The owner of its sandbox, which is the user that it was started as."""
+def _executor_uid(state: AgentState, sandboxes: Sandboxes, executor: Executor) -> int | None:
+    """Return the uid that an executor was started as, which is the owner of its sandbox."""
     if state.agent_id is None:
         return None
     try:

@@ -9,8 +9,8 @@ from pathlib import Path
 from trimast.model.resources import Resources
 
 _MIB = 1024 * 1024
-_KEPT_MEM_MIB = 1024
-_KEPT_DISK_MIB = 5 * 1024
+_RESERVED_MEM_MIB = 1024
+_RESERVED_DISK_MIB = 5 * 1024
 
 
 def hostname() -> str:
@@ -18,15 +18,15 @@ def hostname() -> str:
 
 
 def address(host: str) -> str:
-    """Where other machines reach an agent that listens on `host`; "" if unknown."""
+    """Return the address at which others reach an agent that listens on `host`; "" if unknown."""
     try:
         listens_on = ipaddress.ip_address(host)
     except ValueError:
-        return _address_of(host or hostname())
-    return _address_of(hostname()) if listens_on.is_unspecified else host
+        return _resolve(host or hostname())
+    return _resolve(hostname()) if listens_on.is_unspecified else host
 
 
-def _address_of(name: str) -> str:
+def _resolve(name: str) -> str:
     try:
         found = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
     except OSError:
@@ -34,21 +34,21 @@ def _address_of(name: str) -> str:
     return str(found[0][4][0])
 
 
-def resources_found(work_dir: Path, agents: int = 1) -> Resources:
-    """The resources for tasks: all cores, and memory and disk less what Mesos reserves, too.
+def detect_resources(work_dir: Path, agents: int = 1) -> Resources:
+    """Detect the resources for tasks: all cores, and memory and disk less what Mesos reserves.
 
-    Ports are a setting.
+    Ports are configured separately.
 
     Args:
-        agents: how many share this machine. Each gets its part, but at least one core: tasks can
-            share cores, and most ask for a whole one.
+        agents: The number of agents on this machine. Each gets an equal share, but at least one
+            core: tasks can share cores, and most request a whole one.
     """
     mem_mib = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") // _MIB
     disk_mib = shutil.disk_usage(work_dir).total // _MIB
     return Resources.of(
         {
             "cpus": max(len(os.sched_getaffinity(0)) * 1000 // agents, 1000),
-            "mem": max(mem_mib - _KEPT_MEM_MIB, mem_mib // 2) // agents * 1000,
-            "disk": max(disk_mib - _KEPT_DISK_MIB, disk_mib // 2) // agents * 1000,
+            "mem": max(mem_mib - _RESERVED_MEM_MIB, mem_mib // 2) // agents * 1000,
+            "disk": max(disk_mib - _RESERVED_DISK_MIB, disk_mib // 2) // agents * 1000,
         }
     )

@@ -35,7 +35,7 @@ from trimast.model.task_lifecycle import TaskState
 
 log = structlog.get_logger()
 
-_EXPECTED = {
+_EXPECTED_REFUSALS = {
     OrderRefusal.ALREADY_HELD,
     OrderRefusal.ALREADY_ENDED,
     OrderRefusal.TASK_UNKNOWN,
@@ -44,10 +44,11 @@ _EXPECTED = {
 
 
 class Performer:
-    """
+    """Executes the effects of the agent's core.
+
     Args:
-        on_admitted: called when a master has registered the agent.
-        on_end: called with the exit code when the agent must exit.
+        on_admitted: Called when a master has registered the agent.
+        on_end: Called with the exit code when the agent must exit.
     """
 
     def __init__(
@@ -107,7 +108,7 @@ class Performer:
                 self._link.send(effect)
             case fx.StartProcess():
                 if _is_logged(effect):
-                    log.info("task_launched", **_names(effect), user=effect.user)
+                    log.info("task_launched", **_log_fields(effect), user=effect.user)
                 self._metrics.launches.inc()
                 self._containerizer.start(effect)
             case fx.CancelStart():
@@ -115,13 +116,13 @@ class Performer:
             case fx.FindProcess():
                 self._containerizer.find(effect)
             case fx.TerminateProcess():
-                log.info("task_terminating", **_names(effect), by_order=effect.by_order)
+                log.info("task_terminating", **_log_fields(effect), by_order=effect.by_order)
                 self._containerizer.terminate(effect.key, effect.fence, by_order=effect.by_order)
             case fx.KillProcess():
-                log.info("task_killed", **_names(effect))
+                log.info("task_killed", **_log_fields(effect))
                 self._containerizer.kill(effect.key, effect.fence)
             case fx.PauseProcess():
-                log.info("task_pause_ordered", **_names(effect), paused=effect.paused)
+                log.info("task_pause_ordered", **_log_fields(effect), paused=effect.paused)
                 self._containerizer.pause(effect.key, effect.fence, paused=effect.paused)
             case fx.ResizeProcess():
                 self._containerizer.resize(effect)
@@ -134,13 +135,15 @@ class Performer:
                 self._executors.perform(effect)
             case LogExecutorEvent():
                 self._metrics.executors.labels(effect.what).inc()
-                log.info(f"executor_{effect.what}", **_names(effect), why=effect.why)
+                log.info(f"executor_{effect.what}", **_log_fields(effect), why=effect.why)
             case LogTaskRecovered():
-                log.info("task_found", **_names(effect), pid=effect.pid)
+                log.info("task_found", **_log_fields(effect), pid=effect.pid)
                 self._metrics.found.inc()
             case LogTaskFinished():
                 if effect.state is not TaskState.FINISHED or _is_logged(effect):
-                    log.info("task_ended", **_names(effect), state=effect.state, how=effect.message)
+                    log.info(
+                        "task_ended", **_log_fields(effect), state=effect.state, how=effect.message
+                    )
                 self._metrics.ends.labels(effect.state).inc()
                 if effect.reason is StatusReason.CONTAINER_LIMITATION_MEMORY:
                     self._metrics.memory_exceeded.inc()
@@ -179,11 +182,11 @@ class Performer:
         names = {} if key is None else {**key._asdict(), "fence": effect.fence}
         if effect.detail:
             names["detail"] = effect.detail
-        say = log.debug if effect.reason in _EXPECTED else log.warning
-        say("order_refused", reason=effect.reason, epoch=effect.epoch, **names)
+        log_at_level = log.debug if effect.reason in _EXPECTED_REFUSALS else log.warning
+        log_at_level("order_refused", reason=effect.reason, epoch=effect.epoch, **names)
 
 
-class _AboutTask(Protocol):
+class _TaskEffect(Protocol):
     @property
     def key(self) -> TaskKey | ExecutorKey: ...
 
@@ -191,10 +194,10 @@ class _AboutTask(Protocol):
     def fence(self) -> int: ...
 
 
-def _is_logged(about: _AboutTask) -> bool:
-    """A job may have 100,000 instances, each of which would fill two lines of the log."""
-    return about.key.framework_id != JOBS or logging.root.isEnabledFor(logging.DEBUG)
+def _is_logged(effect: _TaskEffect) -> bool:
+    """Return whether to log a routine event. Jobs are skipped: one may have 100,000 instances."""
+    return effect.key.framework_id != JOBS or logging.root.isEnabledFor(logging.DEBUG)
 
 
-def _names(about: _AboutTask) -> dict[str, Any]:
-    return {**about.key._asdict(), "fence": about.fence}
+def _log_fields(effect: _TaskEffect) -> dict[str, Any]:
+    return {**effect.key._asdict(), "fence": effect.fence}

@@ -1,4 +1,4 @@
-"""Reads orders to run a task. A task that cannot be read is refused, and all others start."""
+"""Decodes orders to run a task. An undecodable task is refused, and all others start."""
 
 from functools import lru_cache
 
@@ -19,25 +19,26 @@ from trimast.model.task import NO_COMMAND, TaskInfo
 
 
 def run_task_from_proto(message: agent_link_pb2.RunTask) -> RunTask:
-    """
+    """Decode an order to run a task.
+
     Raises:
-        BadMessage: there is no valid key or fence, so that its end could not be reported.
+        BadMessage: The order has no valid key or fence, so no status could be reported for it.
     """
     if not message.fence:
         raise BadMessage("an order to run a task must contain its fence")
     task_id = TaskId(valid_text(message.task.task_id.value))
     for what, text in (("framework", message.framework_id), ("task", task_id)):
-        fault = validate_id(text)
-        if fault is not None:
-            raise BadMessage(f"{what} id: {fault}")
+        id_error = validate_id(text)
+        if id_error is not None:
+            raise BadMessage(f"{what} id: {id_error}")
     framework: FrameworkInfo | None = None
-    fault = ""
+    decode_error = ""
     try:
-        task = _task(message.task)
+        task = _decode_task(message.task)
         if message.HasField("framework"):
             framework = framework_info_from_proto(message.framework)
-    except Exception as error:  # Also our own mistakes: the master would repeat them for ever.
-        task, fault = _outline(task_id, message.task), why_unreadable(error)
+    except Exception as error:  # Catch our own bugs too: the master would resend forever.
+        task, decode_error = _placeholder_task(task_id, message.task), describe_decode_error(error)
     return RunTask(
         FrameworkId(message.framework_id),
         task,
@@ -48,18 +49,18 @@ def run_task_from_proto(message: agent_link_pb2.RunTask) -> RunTask:
         message.group_size,
         message.role,
         message.owner,
-        fault,
+        decode_error,
         TaskId(message.predecessor) if message.HasField("predecessor") else None,
     )
 
 
-def why_unreadable(error: Exception) -> str:
+def describe_decode_error(error: Exception) -> str:
     text = str(error) if isinstance(error, BadMessage) else f"{type(error).__name__}: {error}"
     return text[:900]
 
 
-def _task(message: mesos_pb2.TaskInfo) -> TaskInfo:
-    """Raises BadMessage."""
+def _decode_task(message: mesos_pb2.TaskInfo) -> TaskInfo:
+    """Decode and validate a task. Raises BadMessage."""
     check_text(message)
     known_bytes = message.ByteSize()
     message.DiscardUnknownFields()
@@ -74,15 +75,15 @@ def _task(message: mesos_pb2.TaskInfo) -> TaskInfo:
 
 @lru_cache(maxsize=1024)
 def _check_resources(resources: Resources) -> None:
-    """The journal has them as text, which must be readable after a restart. Raises BadMessage."""
+    """Raise BadMessage unless the resources can be parsed from their string in the journal."""
     try:
         resources_from_text(str(plain(without_volumes(resources))))
     except ValueError as error:
         raise BadMessage(f"Task's resources cannot be recorded: {error}") from None
 
 
-def _outline(task_id: TaskId, message: mesos_pb2.TaskInfo) -> TaskInfo:
-    """What the agent needs to refuse a task: its id, and the group that it ends with it."""
+def _placeholder_task(task_id: TaskId, message: mesos_pb2.TaskInfo) -> TaskInfo:
+    """Return the minimum that is needed to refuse a task: its id and its task group's executor."""
     executor_id = message.executor.executor_id.value
     executor: ExecutorInfo | None = None
     if isinstance(executor_id, str) and validate_id(executor_id) is None:

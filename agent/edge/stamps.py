@@ -12,7 +12,7 @@ _VERSION_4: Final = 0x4 << 76 | 0x2 << 62
 
 class RealStamps:
     def report_uuid(self) -> bytes:
-        """Of version 4 (RFC 9562), without the system call that `uuid.uuid4` makes for each."""
+        """Return a version 4 UUID (RFC 9562), without the system call that `uuid.uuid4` makes."""
         return (random.getrandbits(128) & ~_FIXED_BITS | _VERSION_4).to_bytes(16)
 
     def token(self) -> str:

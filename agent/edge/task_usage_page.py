@@ -1,6 +1,6 @@
-"""`GET /usage/<framework>/<task>`: serves the resource usage of one task, beside what it asked for.
+"""`GET /usage/<framework>/<task>`: serves the resource usage and requests of one task.
 
-Tasks of an executor share its processes, so they have the usage of the whole executor.
+The tasks of an executor share its processes, so each reports the usage of the whole executor.
 """
 
 from collections.abc import Awaitable, Callable, Mapping
@@ -19,7 +19,7 @@ from trimast.model.ids import FrameworkId, LaunchId, TaskId, TaskKey
 Usage = Mapping[LaunchId, TaskUsage]
 
 
-def add_task_usage_page(
+def add_task_usage_route(
     app: web.Application,
     state: AgentState,
     sandboxes: Sandboxes,
@@ -30,32 +30,30 @@ def add_task_usage_page(
     async def show(request: web.Request) -> web.Response:
         names = request.match_info
         key = TaskKey(FrameworkId(names["framework_id"]), TaskId(names["task_id"]))
-        holding = _holding_of(state, key)
-        used = (
-            None if holding is None else (await usage()).get(LaunchId(holding.key, holding.fence))
-        )
-        if holding is None or used is None:
+        entry = _find_entry(state, key)
+        used = None if entry is None else (await usage()).get(LaunchId(entry.key, entry.fence))
+        if entry is None or used is None:
             return json_error(404, "this agent runs no such task")
-        sandbox = sandboxes.live().get(LaunchId(holding.key, holding.fence))
+        sandbox = sandboxes.live().get(LaunchId(entry.key, entry.fence))
         disk_bytes = None if sandbox is None else await sizes.of(sandbox)
-        return web.json_response({**_figures(holding, used), "disk_bytes": disk_bytes})
+        return web.json_response({**_usage_document(entry, used), "disk_bytes": disk_bytes})
 
     app.router.add_get("/usage/{framework_id}/{task_id}", show)
 
 
-def _holding_of(state: AgentState, key: TaskKey) -> Holding | None:
-    """The executor that runs the task, or the task itself."""
+def _find_entry(state: AgentState, key: TaskKey) -> Holding | None:
+    """Return the entry of the executor that runs the task, or of the task itself."""
     task = state.tasks.get(key)
     if task is None or not task.is_live:
         return None
     return next((held for held in holdings(state) if any(t is task for t in held.tasks)), None)
 
 
-def _figures(holding: Holding, used: TaskUsage) -> dict[str, Any]:
-    """`asked` is in thousandths; memory and disk in MiB, as in all resources."""
+def _usage_document(entry: Holding, used: TaskUsage) -> dict[str, Any]:
+    """Return the response. `asked` is in thousandths, with memory and disk in MiB."""
     return {
         "at_s": used.at_s,
-        "asked": dict(holding.resources.amounts.scalars),
+        "asked": dict(entry.resources.amounts.scalars),
         "cpu_s": used.cpu_user_s + used.cpu_system_s,
         "throttled_s": used.throttled_s,
         "mem_bytes": used.mem_bytes,

@@ -1,10 +1,12 @@
-"""WebSockets for terminals: `/attach/<framework>/<task>` for that of a task, and
-`/exec/<framework>/<task>` for a command in it.
+"""WebSocket endpoints for terminals.
+
+`/attach/<framework>/<task>` attaches to a task's terminal, and `/exec/<framework>/<task>` runs a
+command in the task.
 
 Binary messages are input and output. The client sends its size as {"rows": n, "columns": n}; for a
 command, the first message also has "command": ["program", ...]. The last message of a command is
-{"exit_code": n} or {"signal": n}. A refusal is {"error": reason}: clients of WebSockets cannot read
-the body of an HTTP error.
+{"exit_code": n} or {"signal": n}. A refusal is {"error": reason}, because WebSocket clients cannot
+read the body of an HTTP error.
 """
 
 import asyncio
@@ -19,8 +21,8 @@ from aiohttp import ClientError, WSMsgType, web
 
 from agent.edge.containerizer.executing import ExecFailed, ExecOrder, ExecProcesses
 from agent.edge.containerizer.terminals import Terminals
-from agent.edge.exec_checks import ExecChecks, NotPossible
-from agent.edge.exec_page import BadCommand, command_in, command_text, how_it_ended
+from agent.edge.exec_checks import ExecChecks, ExecRefused
+from agent.edge.exec_page import BadCommand, describe_command, exit_status_document, parse_command
 from agent.held.task import Task
 from trimast.edge.access.access_log import note_run
 from trimast.edge.access.client_calls import ClientCalls, TooManyCalls, usable_limit
@@ -34,7 +36,7 @@ log = structlog.get_logger()
 ATTACHED_MAX: Final = 32
 FIRST_MESSAGE_TIMEOUT_S: Final = 10.0
 LAST_OUTPUT_S: Final = 5.0
-"""Background processes may keep the terminal of a command open."""
+"""How long to wait for output after a command exits: background processes may keep writing."""
 NO_TERMINAL: Final = (
     "the task has no terminal: see its output with `trimast task logs`, or run a command in it with"
     " `trimast task exec --tty`"
@@ -46,18 +48,19 @@ LastMessage = Mapping[str, int | str]
 
 class AnyTerminal(Protocol):
     async def read(self) -> bytes:
-        """Returns b"" at the end."""
+        """Return the next output, or b"" at EOF."""
 
     async def write(self, data: bytes) -> None:
-        """Raises OSError."""
+        """Write input to the terminal. Raises OSError."""
 
     def resize(self, rows: int, columns: int) -> None: ...
 
 
-class TerminalPage:
-    """
+class TerminalHandler:
+    """The handler of the terminal endpoints.
+
     Args:
-        count: called with "ran" or "not_run" for each command.
+        count: Called with "ran" or "not_run" for each command.
     """
 
     def __init__(
@@ -76,9 +79,9 @@ class TerminalPage:
 
     def add_to(self, app: web.Application) -> None:
         for path, serve in (("attach", self._attach), ("exec", self._exec)):
-            app.router.add_get(f"/{path}/{{framework_id}}/{{task_id}}", self._limited(serve))
+            app.router.add_get(f"/{path}/{{framework_id}}/{{task_id}}", self._with_limit(serve))
 
-    def _limited(
+    def _with_limit(
         self, serve: Callable[[web.Request, web.WebSocketResponse], Awaitable[LastMessage]]
     ) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
         async def handle(request: web.Request) -> web.StreamResponse:
@@ -90,10 +93,10 @@ class TerminalPage:
             try:
                 if self._attached > usable_limit(current_principal(), ATTACHED_MAX):
                     why = f"the limit of {ATTACHED_MAX} open terminals is reached"
-                    raise NotPossible(503, why)
+                    raise ExecRefused(503, why)
                 with self._clients.counting(current_principal()):
                     last = await serve(request, client)
-            except (NotPossible, TooManyCalls) as error:
+            except (ExecRefused, TooManyCalls) as error:
                 last = {"error": str(error)}
             finally:
                 self._attached -= 1
@@ -105,12 +108,12 @@ class TerminalPage:
         return handle
 
     async def _attach(self, request: web.Request, client: web.WebSocketResponse) -> LastMessage:
-        """Raises NotPossible."""
-        task, _ = self._checks.running_task(request)
+        """Attach the client to the task's terminal. Raises ExecRefused."""
+        task, _ = self._checks.require_running_task(request)
         note_run(f"attach to the terminal of task {task.key.task_id} of {task.key.framework_id}")
         terminal = await self._terminals.attach(LaunchId(task.key, task.fence))
         if terminal is None:
-            raise NotPossible(409, NO_TERMINAL)
+            raise ExecRefused(409, NO_TERMINAL)
         log.info("terminal_attached", **task.key._asdict())
         try:
             await _connect(client, terminal)
@@ -119,15 +122,15 @@ class TerminalPage:
         return {}
 
     async def _exec(self, request: web.Request, client: web.WebSocketResponse) -> LastMessage:
-        """Raises NotPossible."""
-        task, sandbox = self._checks.task_for_command(request)
+        """Read a command from the client and run it in a new terminal. Raises ExecRefused."""
+        task, sandbox = self._checks.require_exec_target(request)
         try:
             async with asyncio.timeout(FIRST_MESSAGE_TIMEOUT_S):
                 first = json.loads(await client.receive_str())
-            command = command_in(first)
+            command = parse_command(first)
             size = int(first.get("rows", 0)), int(first.get("columns", 0))
         except (BadCommand, ValueError, TypeError, RecursionError, TimeoutError) as error:
-            raise NotPossible(400, str(error) or "the first message did not arrive") from None
+            raise ExecRefused(400, str(error) or "the first message did not arrive") from None
         order = ExecOrder(
             LaunchId(task.key, task.fence),
             command[0],
@@ -142,14 +145,14 @@ class TerminalPage:
     async def _run(
         self, client: web.WebSocketResponse, task: Task, order: ExecOrder
     ) -> LastMessage:
-        """Raises NotPossible."""
-        note_run(command_text(task, order.arguments))
+        """Run a command and return its exit status. Raises ExecRefused."""
+        note_run(describe_command(task, order.arguments))
         try:
             process = await self._exec_processes.start(order)
         except ExecFailed as failure:
             self._count("not_run")
             why = os.strerror(failure.errno) if failure.is_program else str(failure)
-            raise NotPossible(503, f"{order.program}: {why}") from None
+            raise ExecRefused(503, f"{order.program}: {why}") from None
         self._count("ran")
         log.info("command_run", **task.key._asdict(), program=order.program, pid=process.pid)
         assert process.pipes is not None
@@ -163,22 +166,22 @@ class TerminalPage:
         finally:
             connected.cancel()
             await self._exec_processes.end(process)
-        return how_it_ended(process.ended.result())
+        return exit_status_document(process.ended.result())
 
 
 async def _connect(client: web.WebSocketResponse, terminal: AnyTerminal) -> None:
-    """Runs until the output ends, or the client disconnects."""
-    await run_until_first_done(_show(client, terminal), _type(client, terminal))
+    """Forward input and output until the output ends or the client disconnects."""
+    await run_until_first_done(_forward_output(client, terminal), _forward_input(client, terminal))
 
 
-async def _show(client: web.WebSocketResponse, terminal: AnyTerminal) -> None:
+async def _forward_output(client: web.WebSocketResponse, terminal: AnyTerminal) -> None:
     with suppress(OSError, ClientError):
         while data := await terminal.read():
             await client.send_bytes(data)
 
 
-async def _type(client: web.WebSocketResponse, terminal: AnyTerminal) -> None:
-    """Ignores what it cannot understand: a newer client may send more."""
+async def _forward_input(client: web.WebSocketResponse, terminal: AnyTerminal) -> None:
+    """Forward the client's input. Unknown messages are ignored: a newer client may send them."""
     async for message in client:
         with suppress(OSError, ValueError, TypeError, KeyError, RecursionError):
             if message.type is WSMsgType.BINARY:

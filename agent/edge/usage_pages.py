@@ -19,13 +19,13 @@ from trimast.model.ids import LaunchId
 Usage = Mapping[LaunchId, TaskUsage]
 
 
-def add_usage_pages(
+def add_usage_routes(
     app: web.Application,
     state: AgentState,
     renderer: Renderer,
     usage: Callable[[], Awaitable[Usage]],
 ) -> None:
-    def showing(rows: Callable[[Usage], Iterator[dict[str, Any]]]) -> Handler:
+    def make_handler(rows: Callable[[Usage], Iterator[dict[str, Any]]]) -> Handler:
         async def show(request: web.Request) -> web.StreamResponse:
             used = await usage()
             # The id of the sample is a part of the cache key.
@@ -36,66 +36,66 @@ def add_usage_pages(
 
     def statistics(usage: Usage) -> Iterator[dict[str, Any]]:
         return (
-            {**_names(holding), "statistics": _statistics(holding, used)}
-            for holding, used in _live(state, usage)
+            {**_executor_fields(entry), "statistics": _statistics(entry, used)}
+            for entry, used in _live(state, usage)
             if used is not None
         )
 
     def containers(usage: Usage) -> Iterator[dict[str, Any]]:
         return (_container(state, *each) for each in _live(state, usage))
 
-    add_endpoint(app, AGENT, "/monitor/statistics", showing(statistics))
-    add_endpoint(app, AGENT, "/containers", showing(containers))
+    add_endpoint(app, AGENT, "/monitor/statistics", make_handler(statistics))
+    add_endpoint(app, AGENT, "/containers", make_handler(containers))
 
 
 def _live(state: AgentState, usage: Usage) -> list[tuple[Holding, TaskUsage | None]]:
     return [
-        (holding, usage.get(LaunchId(holding.key, holding.fence)))
-        for holding in holdings(state)
-        if holding.is_live and holding.pid
+        (entry, usage.get(LaunchId(entry.key, entry.fence)))
+        for entry in holdings(state)
+        if entry.is_live and entry.pid
     ]
 
 
-def _names(holding: Holding) -> dict[str, Any]:
-    """As in Mesos, a task without an executor gets one with the task's id."""
+def _executor_fields(entry: Holding) -> dict[str, Any]:
+    """Return the executor's ids. As in Mesos, a task without an executor gets one with its id."""
     return {
-        "framework_id": holding.key.framework_id,
-        "executor_id": holding.key.task_id,
-        "executor_name": holding.name,
-        "source": holding.source,
+        "framework_id": entry.key.framework_id,
+        "executor_id": entry.key.task_id,
+        "executor_name": entry.name,
+        "source": entry.source,
     }
 
 
-def _container(state: AgentState, holding: Holding, used: TaskUsage | None) -> dict[str, Any]:
-    is_own = holding.executor is None
-    place = (
-        status_of_task(state, holding.tasks[0])
-        if holding.executor is None
-        else status_of_executor(state, holding.executor)
+def _container(state: AgentState, entry: Holding, used: TaskUsage | None) -> dict[str, Any]:
+    is_own = entry.executor is None
+    container = (
+        status_of_task(state, entry.tasks[0])
+        if entry.executor is None
+        else status_of_executor(state, entry.executor)
     )
-    is_paused = is_own and holding.tasks[0].is_paused
+    is_paused = is_own and entry.tasks[0].is_paused
     status = {
-        **container_status_document(place),
-        "executor_pid": place.pid,
+        **container_status_document(container),
+        "executor_pid": container.pid,
         "paused": is_paused,
     }
-    figures = {} if used is None else {"statistics": _statistics(holding, used)}
+    figures = {} if used is None else {"statistics": _statistics(entry, used)}
     return {
-        **_names(holding),
-        "container_id": place.container_id,
+        **_executor_fields(entry),
+        "container_id": container.container_id,
         "status": status,
         **figures,
     }
 
 
-def _statistics(holding: Holding, used: TaskUsage) -> dict[str, Any]:
-    asked = holding.resources.amounts
-    cpus_milli = asked.scalar_milli("cpus")
+def _statistics(entry: Holding, used: TaskUsage) -> dict[str, Any]:
+    requested = entry.resources.amounts
+    cpus_milli = requested.scalar_milli("cpus")
     return {
         "timestamp": used.at_s,
         "cpus_limit": cpus_milli / 1000,
         "cpus_soft_limit": cpus_milli / 1000,
-        "mem_soft_limit_bytes": asked.scalar_milli("mem") * 2**20 // 1000,
+        "mem_soft_limit_bytes": requested.scalar_milli("mem") * 2**20 // 1000,
         "cpus_user_time_secs": used.cpu_user_s,
         "cpus_system_time_secs": used.cpu_system_s,
         "cpus_throttled_time_secs": used.throttled_s,

@@ -1,4 +1,4 @@
-"""Creates and locks the agent's work directory, and names the places in it."""
+"""Creates and locks the agent's work directory, and defines its layout."""
 
 import fcntl
 import os
@@ -14,11 +14,11 @@ _LAUNCHER: Final = "launcher"
 
 
 class WorkDirUnusable(Exception):
-    """The text names the directory and the problem."""
+    """The work directory cannot be used. The message names the directory and the problem."""
 
 
 class WorkDir:
-    """Locked from `open_work_dir` until `close`, or until the process ends."""
+    """The work directory, which is locked from `open_work_dir` until `close` or process exit."""
 
     def __init__(self, path: Path, lock: int) -> None:
         self.path = path

@@ -152,7 +152,7 @@ class Ping(Value):
     """A heartbeat, to be answered with a pong.
 
     Attributes:
-        next_ms: time until the next ping.
+        next_ms: The time until the next ping.
     """
 
     next_ms: int = 0
@@ -210,14 +210,14 @@ class Hello(Value):
 
 
 class BrokenGpus(Value):
-    """All GPUs of the agent that take no new task now. Sent after each change."""
+    """All GPUs of the agent that are unavailable for new tasks. Sent after each change."""
 
     link_id: LinkId
     gpus: tuple[BrokenGpu, ...]
 
 
 class DiskSpace(Value):
-    """The agent's disk is nearly full, so it takes no new tasks; or it has space again."""
+    """Reports whether the agent's disk is nearly full, in which case it accepts no new tasks."""
 
     link_id: LinkId
     is_short: bool

@@ -9,7 +9,7 @@ from aiohttp import web
 from prometheus_client import CollectorRegistry
 
 from agent.config import AgentConfig
-from agent.edge.access.audit_page import add_audit_page
+from agent.edge.access.audit_page import add_audit_routes
 from agent.edge.access.owners import OrderedLaunches, RequestOwners
 from agent.edge.access.routes import AGENT_ROUTES
 from agent.edge.access.rules_file import RulesFile
@@ -27,20 +27,21 @@ if TYPE_CHECKING:  # Agents without a certificate save 4 MiB if they do not impo
 
 
 class AgentAccess:
-    """
+    """Authentication and authorization for the agent's HTTP port.
+
     Args:
-        folder: where rules and the access log are kept.
+        folder: The directory for the access rules and the access log.
 
     Attributes:
-        identity: None if clients are identified as users of this machine.
+        identity: The agent's certificate, or None if callers are identified as local users.
 
     Raises:
-        TlsFilesRefused
+        TlsFilesRefused: The identity cannot be loaded.
     """
 
     def __init__(self, config: AgentConfig, folder: Path) -> None:
         self._allow_users = config.allow_users
-        self.identity = None if config.identity is None else _own_identity(config.identity)
+        self.identity = None if config.identity is None else _load_identity(config.identity)
         self._rules = RulesFile(folder)
         self._access_log = AccessLog(folder)
         self._ordered = OrderedLaunches()
@@ -53,10 +54,10 @@ class AgentAccess:
         registry: CollectorRegistry,
         owners: RequestOwners,
     ) -> None:
-        """Add the checks, and the page of the access log, to the HTTP server."""
+        """Add the access checks and the audit endpoints to the HTTP server."""
         app.on_startup.append(AGENT_ROUTES.check)
         self._access_log.mount(app)
-        add_audit_page(app, self._access_log.file)
+        add_audit_routes(app, self._access_log.file)
         if self.identity is None:
             # Executors run as other users, and authenticate with tokens.
             restrict_to_local_users(
@@ -70,31 +71,31 @@ class AgentAccess:
         self._http = HttpAccess(
             identifier,
             AGENT_ROUTES,
-            owner_of=owners.of_request,
+            owner_of=owners.owner_of_request,
             is_missing=owners.is_missing,
         )
         app.middlewares.append(self._http.middleware)
         app.middlewares.append(self._client_calls.middleware)
 
     def keep(self, rules: AccessRules) -> None:
-        """Apply the rules of the masters."""
+        """Apply and store the access rules from the masters."""
         self._rules.keep(rules)
         if self.identity is not None and rules.authorities_pem:
             self.identity.trust(rules.authorities_pem)
         if self._http is not None:
             self._http.close_outdated_connections()
 
-    def note_owners(self, runs: Iterable[RunTask]) -> None:
-        """Called for all tasks that a master has ordered to run."""
+    def record_owners(self, runs: Iterable[RunTask]) -> None:
+        """Record the owners of tasks that a master has ordered to run."""
         if self.identity is not None:
             self._ordered.note(runs)
 
     def owner_of_launch(self, fence: int) -> str:
-        """The client that has started its framework or job; "" if that does not matter here."""
+        """Return the user who started a launch's framework or job; "" if owners are not tracked."""
         return self._ordered.owner_of(fence)
 
 
-def _own_identity(folder: Path) -> "OwnIdentity":
+def _load_identity(folder: Path) -> "OwnIdentity":
     from trimast.edge.tls.own_identity import OwnIdentity
 
     return OwnIdentity(folder)

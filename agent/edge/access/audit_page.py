@@ -1,7 +1,7 @@
-"""Shows operators the access log of this agent: `GET /audit`, and `/audit/check` for changes of it.
+"""Serves the agent's access log at `GET /audit`, and verifies it at `GET /audit/check`.
 
-`by` selects the entries of a client, and `last` the newest ones. The answer is a JSON object for
-each entry, one a line.
+`by` selects the entries of one user, and `last` the newest ones. The response has one JSON object
+per line.
 """
 
 import asyncio
@@ -12,10 +12,10 @@ from aiohttp import web
 from trimast.edge.access.chained_file import ChainedFile
 from trimast.edge.http_server import json_error
 
-LINES_A_PIECE: Final = 1_000
+LINES_PER_CHUNK: Final = 1_000
 
 
-def add_audit_page(app: web.Application, file: ChainedFile) -> None:
+def add_audit_routes(app: web.Application, file: ChainedFile) -> None:
     async def entries(request: web.Request) -> web.StreamResponse:
         by, last = request.query.get("by", ""), request.query.get("last", "0")
         if not last.isdecimal() or len(last) > 9:
@@ -26,8 +26,8 @@ def add_audit_page(app: web.Application, file: ChainedFile) -> None:
             return json_error(500, f"the access log is unreadable: {error}")
         response = web.StreamResponse(headers={"Content-Type": "application/x-ndjson"})
         await response.prepare(request)
-        for start in range(0, len(found), LINES_A_PIECE):
-            await response.write(b"".join(found[start : start + LINES_A_PIECE]))
+        for start in range(0, len(found), LINES_PER_CHUNK):
+            await response.write(b"".join(found[start : start + LINES_PER_CHUNK]))
         await response.write_eof()
         return response
 

@@ -21,22 +21,21 @@ RETRY_S: Final = 2.0
 
 
 async def join_if_new(config: AgentConfig, journal: Path) -> None:
-    """Waits until the masters of a new cluster run.
+    """Obtain a certificate if the agent has none, retrying until the masters are reachable.
 
     Args:
-        journal: of this agent. If it has an id already, the certificate is for that.
+        journal: The agent's journal. If it has an agent id, the certificate is issued for that id.
 
-    Raises:
-        CheckpointsUnusable, TlsFilesRefused
+    Raises CheckpointsUnusable, TlsFilesRefused.
     """
     folder = config.identity
     if folder is None or not config.join or (folder / CERTIFICATE_FILE).exists():
         return
     try:
-        token = parse_token(_text(config.join))
+        token = parse_token(_read_token(config.join))
     except (BadToken, OSError) as error:
         raise TlsFilesRefused(f"join: {error}") from error
-    enrolled = await _join(token, load_or_create_key(folder), _id_in(journal))
+    enrolled = await _join(token, load_or_create_key(folder), _read_agent_id(journal))
     write_identity(
         folder,
         authorities_pem=enrolled.authorities_pem,
@@ -55,12 +54,12 @@ async def _join(token: JoinToken, key: EllipticCurvePrivateKey, name: str) -> En
             await asyncio.sleep(RETRY_S)
 
 
-def _id_in(journal: Path) -> str:
-    """Empty for a new agent."""
+def _read_agent_id(journal: Path) -> str:
+    """Return the agent id in the journal, or "" for a new agent."""
     ids = [each.agent_id for each in read_journal(journal) if isinstance(each, AgentRegistered)]
     return ids[-1] if ids else ""
 
 
-def _text(token_or_file: str) -> str:
+def _read_token(token_or_file: str) -> str:
     is_file = "@" not in token_or_file
     return Path(token_or_file).read_text(encoding="ascii") if is_file else token_or_file

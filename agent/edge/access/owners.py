@@ -1,4 +1,4 @@
-"""Finds the client that has started the launch that a request is about."""
+"""Finds the user who owns the launch that a request refers to."""
 
 import re
 from collections.abc import Iterable
@@ -19,7 +19,7 @@ _FENCE: Final = re.compile(r"[0-9]{1,19}", re.ASCII)
 
 
 class OrderedLaunches:
-    """Owners of the newest launches that masters have ordered, until they have a sandbox."""
+    """The owners of the most recently ordered launches, which may not have a sandbox yet."""
 
     def __init__(self) -> None:
         self._owners: dict[int, str] = {}
@@ -32,20 +32,20 @@ class OrderedLaunches:
             del self._owners[next(iter(self._owners))]
 
     def owner_of(self, fence: int) -> str:
-        """All tasks of a launch have the same; "" if unknown."""
+        """Return the owner of all tasks of a launch, or "" if it is unknown."""
         return self._owners.get(fence, UNKNOWN)
 
 
 class RequestOwners:
-    def __init__(self, sandboxes: Sandboxes, places: PathLookup) -> None:
+    def __init__(self, sandboxes: Sandboxes, paths: PathLookup) -> None:
         self._sandboxes = sandboxes
-        self._places = places
+        self._paths = paths
 
-    def of_request(self, request: web.Request) -> str | None:
-        """The owner of the launch that the handler of the request will find.
+    def owner_of_request(self, request: web.Request) -> str | None:
+        """Return the owner of the launch that the request's handler will find.
 
-        None if the request is about something else, or about several launches: then its handler
-        leaves out those that the client may not read.
+        Return None if the request refers to no launch or to several. In the latter case, the
+        handler omits the launches that the user may not read.
         """
         names = request.match_info
         if "task_id" in names:
@@ -57,9 +57,10 @@ class RequestOwners:
         return UNKNOWN if sandbox is None else owner_of(sandbox)
 
     def is_missing(self, request: web.Request) -> bool:
-        """Whether the request names a task without a sandbox on this agent.
+        """Return whether the request names a task without a sandbox on this agent.
 
-        Other paths that lead nowhere, such as /etc/passwd, are no mistake of an honest client.
+        Other unknown paths, such as /etc/passwd, do not count: a well-behaved client never sends
+        them.
         """
         path = request.query.get("path", "")
         names_task = "task_id" in request.match_info or path.startswith("/frameworks/")
@@ -68,15 +69,15 @@ class RequestOwners:
     def _sandbox_of(self, request: web.Request) -> Path | None:
         names = request.match_info
         if "task_id" not in names:
-            place = self._places.find(request.query.get("path", ""), _fence_in(request))
-            return None if place is None else place.sandbox
-        # Only output can be that of an earlier launch. Commands run in the newest one.
+            resolved = self._paths.find(request.query.get("path", ""), _parse_fence(request))
+            return None if resolved is None else resolved.sandbox
+        # Only output can be requested for an earlier launch. Commands run in the newest one.
         is_output = request.path.startswith("/sandbox/")
         key = TaskKey(FrameworkId(names["framework_id"]), TaskId(names["task_id"]))
-        return self._sandboxes.find(key, _fence_in(request) if is_output else None)
+        return self._sandboxes.find(key, _parse_fence(request) if is_output else None)
 
 
-def _fence_in(request: web.Request) -> int | None:
-    """None for the newest launch. Handlers refuse what is no number."""
+def _parse_fence(request: web.Request) -> int | None:
+    """Return the requested fence, or None for the newest launch. Handlers reject non-numbers."""
     text = request.query.get("fence", "")
     return int(text) or None if _FENCE.fullmatch(text) else None

@@ -8,7 +8,7 @@ from trimast.model.access import Verb
 AGENT_ROUTES: Final = Routes(
     [
         ("/(health|ready|version)(/.*)?", "", None),
-        ("/files/debug(/.*)?", "", Verb.VIEW),  # Names only what the client may read.
+        ("/files/debug(/.*)?", "", Verb.VIEW),  # Lists only what the user may read.
         ("/(sandbox|jobs|files)/.*", "", Verb.LOGS),
         ("/(exec|attach)/.*", "", Verb.EXEC),
         # Calls that read files or run commands are checked by their handlers.

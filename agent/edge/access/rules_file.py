@@ -1,4 +1,4 @@
-"""Keeps the access rules of the cluster on disk, so that they hold while no master leads."""
+"""Stores the cluster's access rules on disk, so that they apply while there is no leader."""
 
 from pathlib import Path
 from typing import Final
@@ -17,34 +17,36 @@ _DECODER: Final = Decoder[AccessRules](AccessRules)
 
 
 class RulesFile:
-    """
+    """The stored access rules.
+
     Args:
-        folder: exists.
+        folder: An existing directory for the file.
     """
 
     def __init__(self, folder: Path) -> None:
         self._path = folder / NAME
-        self._follow(self._read())
+        self._apply(self._read())
 
     @property
     def rules(self) -> AccessRules:
         return self._rules
 
     def keep(self, rules: AccessRules) -> None:
-        """Apply the rules, and write them down."""
+        """Apply the rules and write them to disk."""
         if rules == self._rules:
             return  # Every leader sends them.
-        self._follow(rules)
+        self._apply(rules)
         try:
             write_private(self._path, encode(rules))
         except OSError as error:
             log.error("access_rules_not_written", path=str(self._path), error=str(error))
 
     def knows(self, kind: IdentityKind, name: str, key: bytes) -> bool:
-        """Whether a certificate for this name and key is accepted.
+        """Return whether a certificate for this name and key is accepted.
 
-        Without rules, every certificate of the authority is: either that is kept offline, or this
-        agent is new and has no tasks. The rules do not list agents, which may do nothing here.
+        Without rules, every certificate of the authority is accepted: either the authority is kept
+        offline, or this agent is new and has no tasks. The rules do not list agents, which have no
+        permissions here.
         """
         is_listed = self._names_of_keys.get(key) == (kind, name)
         return is_listed or kind is IdentityKind.AGENT or not self._rules.version
@@ -52,7 +54,7 @@ class RulesFile:
     def grant_of(self, client: str) -> Grant | None:
         return self._grants.get(client) if self._rules.version else FULL_ACCESS
 
-    def _follow(self, rules: AccessRules) -> None:
+    def _apply(self, rules: AccessRules) -> None:
         self._rules = rules
         self._names_of_keys = {
             key: (each.kind, each.name) for each in rules.identities for key in each.keys

@@ -27,20 +27,21 @@ from trimast.model.ids import LaunchId
 from trimast.model.resources import NOTHING
 from trimast.model.task import TaskInfo
 
-AT_ONCE_MAX: Final = 64
-"""More checks than this wait, so that they do not overload a machine with many tasks."""
+CONCURRENT_CHECKS_MAX: Final = 64
+"""The limit of concurrent checks, so that they do not overload a machine with many tasks."""
 HOST: Final = "127.0.0.1"
 _HEALTHY: Final = range(200, 400)
 
 
 class ProbeFailed(Exception):
-    """The check has no result; the text says why, for people."""
+    """The check produced no result. The message gives a human-readable reason."""
 
 
 class Prober:
-    """
+    """Runs the checks of tasks.
+
     Args:
-        count: called for each check with its kind, its purpose and its result.
+        count: Called for each check with its kind, its purpose and its result.
     """
 
     def __init__(
@@ -52,9 +53,9 @@ class Prober:
     ) -> None:
         self._sandboxes = sandboxes
         self._count = count
-        self._besides = exec_processes
+        self._exec_processes = exec_processes
         self._submit = submit
-        self._places = asyncio.Semaphore(AT_ONCE_MAX)
+        self._slots = asyncio.Semaphore(CONCURRENT_CHECKS_MAX)
         self._running: set[asyncio.Task[None]] = set()
 
     def start(self, order: RunProbe) -> None:
@@ -72,8 +73,8 @@ class Prober:
 
     async def _run(self, order: RunProbe) -> None:
         try:
-            async with self._places, asyncio.timeout(order.timeout_ms / 1000 or None):
-                found = await self._try(order)
+            async with self._slots, asyncio.timeout(order.timeout_ms / 1000 or None):
+                found = await self._probe(order)
         except TimeoutError:
             ended = self._failed(order, f"no result within {order.timeout_ms} ms")
         except ProbeFailed as failure:
@@ -81,7 +82,7 @@ class Prober:
         except Exception as error:
             ended = self._failed(order, reason_of_bug(order.key, order.fence, error))
         else:
-            detail = _fault_of(found, order.probe)
+            detail = _describe_failure(found, order.probe)
             ended = ProbeCompleted(
                 order.key, order.fence, order.of, order.number, found, not detail, detail
             )
@@ -95,35 +96,39 @@ class Prober:
         detail = f"{kind.name} check failed: {why}"[:1000]
         return ProbeCompleted(order.key, order.fence, order.of, order.number, result, False, detail)
 
-    async def _try(self, order: RunProbe) -> CheckResult:
-        """Raises ProbeFailed."""
+    async def _probe(self, order: RunProbe) -> CheckResult:
+        """Run the check once and return its result. Raises ProbeFailed."""
         host = order.address or HOST
         match order.probe.kind:
             case ProbeKind.COMMAND:
                 folder = self._sandboxes.path(order.agent_id, order.key, order.fence)
                 try:
-                    code = await _run_command(order, folder, self._besides)
+                    code = await _run_command(order, folder, self._exec_processes)
                     return CheckResult(ProbeKind.COMMAND, code)
                 except (ExecFailed, ValueError) as error:
                     raise ProbeFailed(str(error)) from error
             case ProbeKind.HTTP:
-                return CheckResult(ProbeKind.HTTP, status_code=await _status_of(order.probe, host))
+                return CheckResult(
+                    ProbeKind.HTTP, status_code=await _get_http_status(order.probe, host)
+                )
             case ProbeKind.TCP:
-                return CheckResult(ProbeKind.TCP, succeeded=await _connects(order.probe.port, host))
+                return CheckResult(
+                    ProbeKind.TCP, succeeded=await _can_connect(order.probe.port, host)
+                )
 
 
-def _fault_of(result: CheckResult, probe: Probe) -> str:
-    """Why the task is unhealthy; "" if it is healthy."""
+def _describe_failure(result: CheckResult, probe: Probe) -> str:
+    """Return why the task is unhealthy, or "" if it is healthy."""
     if result.exit_code:
         return f"COMMAND check failed: the command exited with status {result.exit_code}"
     code = result.status_code
     if code is not None and code not in (probe.statuses or _HEALTHY):
-        return f"HTTP check failed: the answer was {code}"
+        return f"HTTP check failed: the response status was {code}"
     return ""
 
 
-async def _status_of(probe: Probe, host: str) -> int:
-    """The status code of the first answer. Redirects are not followed."""
+async def _get_http_status(probe: Probe, host: str) -> int:
+    """Return the status code of an HTTP check, without following redirects."""
     url = f"{probe.scheme}://{host}:{probe.port}{probe.path}"
     try:
         async with (
@@ -135,7 +140,7 @@ async def _status_of(probe: Probe, host: str) -> int:
         raise ProbeFailed(str(error) or type(error).__name__) from error
 
 
-async def _connects(port: int, host: str) -> bool:
+async def _can_connect(port: int, host: str) -> bool:
     try:
         _, writer = await asyncio.open_connection(host, port)
     except OSError as error:
@@ -179,8 +184,8 @@ async def _run_command(order: RunProbe, folder: Path, exec_processes: ExecProces
 
 
 def _as_task(order: RunProbe, command: CommandInfo) -> StartProcess:
-    """Describe the command as a task, to give it the environment and user of one."""
-    # The uris of the task were fetched already.
+    """Describe the command as a task, so that it gets a task's environment and user."""
+    # The task's URIs have already been fetched.
     what = replace(command, environment=order.environment + command.environment, uris=())
     task = TaskInfo(order.key.task_id, order.key.task_id, order.agent_id, NOTHING, what)
     return StartProcess(order.agent_id, order.key, order.fence, task, order.user, order.group)

@@ -5,23 +5,23 @@ from pathlib import Path
 import pytest
 
 from agent.edge import core_failure
-from agent.edge.core_failure import FAILURES_MAX, PERIOD_MS, FailureNotes
+from agent.edge.core_failure import FAILURES_MAX, PERIOD_MS, FailureHistory
 from tests.agent.one_agent import KEY, OTHER
 from trimast.model.ids import LaunchId
 
 
 def test_notes_outlast_the_process(tmp_path: Path) -> None:
     path = tmp_path / "failures"
-    assert FailureNotes(path).tasks == []
-    assert FailureNotes(path).add([LaunchId(KEY, 7)])
-    assert FailureNotes(path).add([LaunchId(OTHER, 8)])
-    assert FailureNotes(path).tasks == [LaunchId(KEY, 7), LaunchId(OTHER, 8)]
+    assert FailureHistory(path).tasks == []
+    assert FailureHistory(path).add([LaunchId(KEY, 7)])
+    assert FailureHistory(path).add([LaunchId(OTHER, 8)])
+    assert FailureHistory(path).tasks == [LaunchId(KEY, 7), LaunchId(OTHER, 8)]
 
 
 def test_of_several_tasks_none_is_given_up_yet(tmp_path: Path) -> None:
     path = tmp_path / "failures"
-    assert FailureNotes(path).add([LaunchId(KEY, 7), LaunchId(OTHER, 8)])
-    assert (FailureNotes(path).tasks, FailureNotes(path).suspects) == ([], [KEY, OTHER])
+    assert FailureHistory(path).add([LaunchId(KEY, 7), LaunchId(OTHER, 8)])
+    assert (FailureHistory(path).tasks, FailureHistory(path).suspects) == ([], [KEY, OTHER])
 
 
 def test_an_agent_that_fails_too_often_may_not_start_again(
@@ -30,17 +30,17 @@ def test_an_agent_that_fails_too_often_may_not_start_again(
     now_ms = 0
     monkeypatch.setattr(core_failure, "monotonic_ms", lambda: now_ms)
     path = tmp_path / "failures"
-    may = [FailureNotes(path).add([]) for _ in range(FAILURES_MAX + 1)]
+    may = [FailureHistory(path).add([]) for _ in range(FAILURES_MAX + 1)]
     assert may == [True] * FAILURES_MAX + [False]
     now_ms += PERIOD_MS
-    assert FailureNotes(path).add([])
+    assert FailureHistory(path).add([])
 
 
 def test_without_a_note_the_agent_would_fail_again(tmp_path: Path) -> None:
-    assert not FailureNotes(tmp_path / "missing" / "failures").add([LaunchId(KEY, 7)])
+    assert not FailureHistory(tmp_path / "missing" / "failures").add([LaunchId(KEY, 7)])
 
 
 def test_damaged_notes_do_not_keep_the_agent_from_starting(tmp_path: Path) -> None:
     path = tmp_path / "failures"
     path.write_text('{"tasks": [["f"]]}')
-    assert FailureNotes(path).tasks == []
+    assert FailureHistory(path).tasks == []

@@ -12,7 +12,7 @@ from aiohttp.test_utils import TestClient, TestServer
 
 from agent.edge.containerizer.executing import ExecProcesses
 from agent.edge.exec_checks import ExecChecks
-from agent.edge.exec_page import AT_ONCE_MAX, ExecPage
+from agent.edge.exec_page import CONCURRENT_COMMANDS_MAX, ExecHandler
 from agent.edge.sandbox.sandboxes import Sandboxes
 from tests.agent.one_agent import AGENT, KEY, agent_with_running_task
 from trimast.edge.access.principal import Principal, acting_for
@@ -27,7 +27,7 @@ def post(root: Path, path: str, *, is_allowed: bool, **headers: str) -> tuple[in
     state = agent_with_running_task().state
     boxes = Sandboxes(root, kept_max=9, age_max_ms=10**9)
     app = new_application()
-    ExecPage(ExecChecks(state, boxes, is_allowed=is_allowed), NO_BESIDES, print).add_to(app)
+    ExecHandler(ExecChecks(state, boxes, is_allowed=is_allowed), NO_BESIDES, print).add_to(app)
 
     async def main() -> tuple[int, str]:
         server = HttpServer(app, host="127.0.0.1", port=0)
@@ -75,7 +75,7 @@ def test_a_client_leaves_commands_for_others(tmp_path: Path) -> None:
 
     async def story() -> None:
         app = web.Application(middlewares=[identify])
-        ExecPage(ExecChecks(state, boxes, is_allowed=True), NO_BESIDES, print).add_to(app)
+        ExecHandler(ExecChecks(state, boxes, is_allowed=True), NO_BESIDES, print).add_to(app)
         path = f"/exec/{KEY.framework_id}/{KEY.task_id}"
         async with TestClient(TestServer(app)) as client, asyncio.TaskGroup() as held:
             is_over = asyncio.Event()
@@ -88,7 +88,10 @@ def test_a_client_leaves_commands_for_others(tmp_path: Path) -> None:
                 async with client.post(path, headers={"Name": name}, data=body) as answer:
                     return answer.status
 
-            begun = [held.create_task(status("ann", silence())) for _ in range(AT_ONCE_MAX // 2)]
+            begun = [
+                held.create_task(status("ann", silence()))
+                for _ in range(CONCURRENT_COMMANDS_MAX // 2)
+            ]
             while await status("ann") != 429:
                 pass
             assert await status("ben") == 400, "it names no command"

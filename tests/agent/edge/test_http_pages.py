@@ -2,7 +2,7 @@ import asyncio
 from typing import Any
 
 from agent.dispatch import Agent
-from agent.edge.http_pages import add_health, add_isolation_page, own_state
+from agent.edge.http_pages import add_health_routes, add_isolation_route, own_state
 from agent.events import StopRequested
 from tests.agent.edge.pages import showing, whole
 from tests.agent.one_agent import agent_with_running_task, new_agent
@@ -11,7 +11,7 @@ from tests.agent.one_agent import agent_with_running_task, new_agent
 def health(agent: Agent, path: str = "/health") -> tuple[int, Any]:
     async def main() -> tuple[int, Any]:
         async with (
-            showing(lambda app: add_health(app, agent.state)) as get,
+            showing(lambda app: add_health_routes(app, agent.state)) as get,
             get(path) as answer,
         ):
             return answer.status, await answer.json()
@@ -46,7 +46,7 @@ def test_people_can_see_how_tasks_are_limited() -> None:
 
     async def main() -> Any:
         async with (
-            showing(lambda app: add_isolation_page(app, lambda: isolation)) as get,
+            showing(lambda app: add_isolation_route(app, lambda: isolation)) as get,
             get("/isolation") as answer,
         ):
             return await answer.json()

@@ -4,7 +4,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from agent.edge.link_codec import messages_from, order_from_proto
+from agent.edge.link_codec import message_to_protos, order_from_proto
 from agent.events import KillTasks, RunTasks, UnreadableOrder
 from protos.trimast.v1 import access_pb2, agent_link_pb2
 from tests.agent.fake_master import run_task
@@ -148,7 +148,7 @@ def test_a_client_with_an_unknown_level_gets_no_access() -> None:
 
 
 def sole_message(said: AgentMessage) -> agent_link_pb2.AgentMessage:
-    [message] = messages_from(said)
+    [message] = message_to_protos(said)
     return message
 
 
@@ -173,7 +173,7 @@ def test_reports_are_converted_completely_and_in_order() -> None:
 
 def test_reports_with_much_data_are_split_into_messages_that_grpc_accepts() -> None:
     large = replace(RUNNING, data=bytes(64 * 1024))
-    sent = list(messages_from(StatusReports(LINK, (large,) * 500)))
+    sent = list(message_to_protos(StatusReports(LINK, (large,) * 500)))
     assert max(message.ByteSize() for message in sent) < MESSAGE_BYTES_MAX // 4
     assert sum(len(message.reports.reports) for message in sent) == 500
 

@@ -7,13 +7,13 @@ from agent.launcher.proc_stat import boot_id
 
 
 def test_the_machine_has_resources_for_tasks(tmp_path: Path) -> None:
-    found = machine.resources_found(tmp_path)
+    found = machine.detect_resources(tmp_path)
     for name in ("cpus", "mem", "disk"):
         assert found.scalar_milli(name) > 0
 
 
 def test_agents_share_the_machine(tmp_path: Path) -> None:
-    whole, third = (machine.resources_found(tmp_path, agents) for agents in (1, 3))
+    whole, third = (machine.detect_resources(tmp_path, agents) for agents in (1, 3))
     for name in ("mem", "disk"):
         assert 3 * third.scalar_milli(name) <= whole.scalar_milli(name)
     assert third.scalar_milli("cpus") == max(1000, whole.scalar_milli("cpus") // 3)

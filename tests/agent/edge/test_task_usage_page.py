@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any
 
 from agent.edge.sandbox.sandboxes import Sandboxes
-from agent.edge.task_usage_page import Usage, add_task_usage_page
+from agent.edge.task_usage_page import Usage, add_task_usage_route
 from tests.agent.edge.pages import showing
 from tests.agent.edge.test_usage_pages import USED
 from tests.agent.one_agent import AGENT, KEY, agent_with_running_task
@@ -22,7 +22,7 @@ def get(tmp_path: Path, path: str, used: Usage) -> tuple[int, Any]:
     async def main() -> tuple[int, Any]:
         state = agent_with_running_task().state
         async with (
-            showing(lambda app: add_task_usage_page(app, state, sandboxes, usage)) as get,
+            showing(lambda app: add_task_usage_route(app, state, sandboxes, usage)) as get,
             get(path) as answer,
         ):
             return answer.status, await answer.json()

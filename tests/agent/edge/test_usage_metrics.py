@@ -7,7 +7,7 @@ from contextlib import suppress
 from prometheus_client import CollectorRegistry
 
 from agent.edge.containerizer.usage import TaskUsage
-from agent.edge.usage_metrics import ROUNDS_UNSEEN_MOST, SAMPLE_EVERY_S, UsageMetrics
+from agent.edge.usage_metrics import SAMPLE_INTERVAL_S, UNSCRAPED_ROUNDS_MAX, UsageMetrics
 from tests.virtual_time_loop import run_in_virtual_time
 
 ROUNDS = 60
@@ -26,7 +26,7 @@ def samples_taken(*, scraped_each: int | None) -> int:
     async def main() -> None:
         keeping = asyncio.create_task(metrics.keep_sampling(usage))
         for number in range(ROUNDS):
-            await asyncio.sleep(SAMPLE_EVERY_S)
+            await asyncio.sleep(SAMPLE_INTERVAL_S)
             if scraped_each is not None and number % scraped_each == 0:
                 list(metrics.collect())
         keeping.cancel()
@@ -57,4 +57,4 @@ def test_regular_scrapes_get_a_recent_sample() -> None:
 
 
 def test_without_scrapes_samples_are_rare() -> None:
-    assert ROUNDS // ROUNDS_UNSEEN_MOST <= samples_taken(scraped_each=None) <= ROUNDS // 3
+    assert ROUNDS // UNSCRAPED_ROUNDS_MAX <= samples_taken(scraped_each=None) <= ROUNDS // 3

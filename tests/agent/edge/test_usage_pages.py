@@ -9,7 +9,7 @@ from prometheus_client import CollectorRegistry
 from agent.container_names import container_id
 from agent.edge.containerizer.usage import TaskUsage
 from agent.edge.usage_metrics import UsageMetrics
-from agent.edge.usage_pages import add_usage_pages
+from agent.edge.usage_pages import add_usage_routes
 from tests.agent.edge.pages import giving_way, showing
 from tests.agent.one_agent import KEY, agent_with_running_task
 from trimast.model.ids import LaunchId
@@ -24,7 +24,7 @@ def get(path: str, used: Mapping[LaunchId, TaskUsage]) -> Any:
     async def main() -> Any:
         state = agent_with_running_task().state
         async with (
-            showing(lambda app: add_usage_pages(app, state, giving_way(), usage)) as get,
+            showing(lambda app: add_usage_routes(app, state, giving_way(), usage)) as get,
             get(path) as answer,
         ):
             return await answer.json()

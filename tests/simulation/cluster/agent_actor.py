@@ -7,7 +7,7 @@ from agent import effects as fx
 from agent import events as ev
 from agent.checkpoints.records import AgentRegistered, Record
 from agent.dispatch import Agent
-from agent.edge.link_codec import messages_from, order_from_proto
+from agent.edge.link_codec import message_to_protos, order_from_proto
 from agent.recovering import recover
 from agent.state import AgentRules
 from protos.trimast.v1 import agent_link_pb2
@@ -156,7 +156,7 @@ class AgentActor:
             case fx.CloseLink():
                 self._feed_later(ev.LinkClosed(effect.link_id, effect.why))
             case Hello() | Inventory() | StatusReports() | Pong():
-                for message in messages_from(effect):
+                for message in message_to_protos(effect):
                     self._send(message)
             case _:
                 pass  # Notes, and sandboxes that are not here.

@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from agent.edge.access.audit_page import add_audit_page
+from agent.edge.access.audit_page import add_audit_routes
 from tests.agent.edge.pages import showing
 from trimast.edge.access.chained_file import ChainedFile
 
 
 def get(path: str, file: ChainedFile) -> tuple[int, str]:
     async def main() -> tuple[int, str]:
-        async with showing(lambda app: add_audit_page(app, file)) as get, get(path) as answer:
+        async with showing(lambda app: add_audit_routes(app, file)) as get, get(path) as answer:
             return answer.status, await answer.text()
 
     return asyncio.run(main())

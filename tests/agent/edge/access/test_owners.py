@@ -64,7 +64,7 @@ def test_the_owner_is_that_of_the_launch(
     boxes = launched(tmp_path)
     match_info = UrlMappingMatchInfo(names, None)  # type: ignore[arg-type]
     request = make_mocked_request("GET", path, match_info=match_info)
-    assert RequestOwners(boxes, PathLookup(boxes, Path("/w"))).of_request(request) == owner
+    assert RequestOwners(boxes, PathLookup(boxes, Path("/w"))).owner_of_request(request) == owner
 
 
 @pytest.mark.parametrize(

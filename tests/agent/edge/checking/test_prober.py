@@ -119,7 +119,7 @@ def test_a_bug_in_a_check_makes_only_its_task_unhealthy(
     async def broken(*_: object) -> None:
         raise KeyError("a bug")
 
-    monkeypatch.setattr(prober, "_connects", broken)
+    monkeypatch.setattr(prober, "_can_connect", broken)
     ended = asyncio.run(tried(tmp_path, Probe(ProbeKind.TCP, port=1)))
     assert not ended.is_healthy
     assert "an internal error of the agent, see its log: KeyError: 'a bug'" in ended.detail
