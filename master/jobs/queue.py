@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from master.allocator.dominant_share import dominant_share
-from master.allocator.role_node import PAST
+from master.allocator.role_node import PAST_USAGE_SCALE
 from trimast.model.ids import JobName
 from trimast.model.job import JobInfo
 
@@ -95,8 +95,8 @@ class JobQueue:
         """Set what clients have used lately, by role: in thousandths, as an average."""
         self._past_shares = {}
         for key, used in past.items():
-            finer = ((name, round(milli * PAST)) for name, milli in used.items())
-            self._past_shares[key] = dominant_share(finer, self.cluster) // PAST
+            finer = ((name, round(milli * PAST_USAGE_SCALE)) for name, milli in used.items())
+            self._past_shares[key] = dominant_share(finer, self.cluster) // PAST_USAGE_SCALE
 
     def of(self, role: str) -> Iterator[JobName]:
         """Waiting jobs of a role, the next one to serve first. Do not change the queue while

@@ -2,7 +2,7 @@
 
 import pytest
 
-from master.leader import batched_responses
+from master.leader import long_answers
 from master.leader.effects import CloseFrameworkStream, NotifyWhenDrained, SendUpdate
 from master.leader.events import FrameworkDisconnected, ReconciliationRequested, StreamDrained
 from master.presence.frameworks import StreamId
@@ -32,7 +32,7 @@ def a_cluster_with_five_tasks() -> LedCluster:
 
 @pytest.fixture(autouse=True)
 def short_portions(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(batched_responses, "PORTION_EFFECTS_MAX", 2)
+    monkeypatch.setattr(long_answers, "PORTION_EFFECTS_MAX", 2)
 
 
 def test_the_next_portion_is_sent_when_the_last_one_was_read() -> None:
@@ -76,7 +76,7 @@ def test_new_reports_do_not_overtake_pending_ones() -> None:
 def test_a_framework_that_does_not_read_answers_is_disconnected(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(batched_responses, "WAITING_MAX", 1)
+    monkeypatch.setattr(long_answers, "WAITING_MAX", 1)
     cluster = a_cluster_with_five_tasks()
     question = ReconciliationRequested(STREAM, ())
     cluster.leader.handle(question, cluster.now_ms)
