@@ -17,7 +17,7 @@ from agent.edge.access.agent_access import AgentAccess
 from agent.edge.agent_metrics import AgentMetrics, LauncherMetrics
 from agent.edge.checking.prober import Prober
 from agent.edge.checkpoint_files import CheckpointFiles, CheckpointsUnusable
-from agent.edge.containerizer.bridge_network import why_no_bridge
+from agent.edge.containerizer.bridge_network import validate_bridge_support
 from agent.edge.containerizer.isolation_settings import isolation_settings
 from agent.edge.containerizer.launcher_containerizer import LauncherContainerizer
 from agent.edge.containerizer.launcher_link import LauncherUnusable
@@ -182,7 +182,7 @@ class RunningAgent:
         registry.register(LauncherMetrics(self._containerizer.link))
         self._loop_watch = LoopWatch(registry, period_s=LOOP_WATCH_S)
         self._systemd = SystemdNotify()
-        self._usage = UsageMetrics(lambda: not self._containerizer.why_not_isolated)
+        self._usage = UsageMetrics(lambda: not self._containerizer.no_isolation_reason)
         registry.register(self._usage)
         self._executors = ExecutorStreams()
         exec_processes, metrics = self._containerizer.exec_processes, self._metrics
@@ -291,11 +291,11 @@ class RunningAgent:
             resources=str(self._state.info.resources),
             launcher=self._containerizer.link.pid,
             isolation=self._containerizer.link.isolation,
-            bridge=why_no_bridge() or "yes",
+            bridge=validate_bridge_support() or "yes",
             tasks_held=len(self._state.tasks),
         )
-        if self._containerizer.why_not_isolated:
-            log.warning("tasks_not_isolated", why=self._containerizer.why_not_isolated)
+        if self._containerizer.no_isolation_reason:
+            log.warning("tasks_not_isolated", why=self._containerizer.no_isolation_reason)
         if self._config.recover == CLEANUP:
             self.submit(ev.StopRequested(end_tasks=True))
         self._write_ready_file()

@@ -5,7 +5,7 @@ import pwd
 from typing import Final
 
 from agent.config import AgentConfig
-from agent.edge.containerizer.bridge_network import why_no_bridge
+from agent.edge.containerizer.bridge_network import validate_bridge_support
 from agent.isolation.users import EVERY_USER, TaskUsers
 from agent.state import AgentRules
 from trimast.edge.gpus import detect_gpus
@@ -30,7 +30,7 @@ def rules_of(config: AgentConfig) -> AgentRules:
         task_users=task_users(config, os.geteuid()),
         gpus=gpus,
         has_gpus=bool(gpus or detect_gpus()),
-        can_bridge=not why_no_bridge(),
+        can_bridge=not validate_bridge_support(),
     )
 
 

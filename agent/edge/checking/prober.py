@@ -8,12 +8,12 @@ from typing import Final
 import aiohttp
 from msgspec.structs import replace
 
-from agent.edge.containerizer.bugs import reason_of_bug
+from agent.edge.containerizer.bugs import report_internal_error
 from agent.edge.containerizer.command_line import (
     CannotStart,
     environment,
     program_and_arguments,
-    user_in,
+    user_of_sandbox,
 )
 from agent.edge.containerizer.executing import ExecFailed, ExecOrder, ExecProcesses
 from agent.edge.sandbox.sandboxes import Sandboxes
@@ -80,7 +80,7 @@ class Prober:
         except ProbeFailed as failure:
             ended = self._failed(order, str(failure))
         except Exception as error:
-            ended = self._failed(order, reason_of_bug(order.key, order.fence, error))
+            ended = self._failed(order, report_internal_error(order.key, order.fence, error))
         else:
             detail = _describe_failure(found, order.probe)
             ended = ProbeCompleted(
@@ -162,7 +162,7 @@ async def _run_command(order: RunProbe, folder: Path, exec_processes: ExecProces
     assert command is not None
     as_task = _as_task(order, command)
     try:
-        user = user_in(folder, as_task)
+        user = user_of_sandbox(folder, as_task)
     except (CannotStart, OSError) as error:
         raise ValueError(str(error)) from error
     program, arguments = program_and_arguments(as_task.task.command)

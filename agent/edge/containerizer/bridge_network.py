@@ -1,7 +1,7 @@
-"""The bridge for tasks with an address of their own: its plugins, subnet and firewall rules.
+"""The bridge network for tasks with their own IP address: plugins, subnet and firewall rules.
 
-The plugins could also add the rules, one set for each task. But they can remove these only while
-the network of the task still exists, which ends with its last process.
+The CNI plugins could add one set of rules per task. But they can remove the rules only while the
+task's network namespace exists, and it disappears with the task's last process.
 """
 
 import json
@@ -15,13 +15,13 @@ from typing import Any, Final
 from trimast.model.container import PortMapping
 
 FOLDERS: Final = ("/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni")
-"""Where Debian, the makers of the plugins, and Fedora install them."""
+"""The directories where Debian, upstream and Fedora install the CNI plugins."""
 PLUGINS: Final = ("bridge", "host-local", "portmap")
 INTERFACE: Final = "trimast0"
 ADDRESSES: Final = "/run/trimast/addresses"
-"""Shared by all agents of a machine. Empty after the machine has restarted, as it should be."""
+"""The address allocations, shared by all agents of a machine and cleared by a reboot."""
 LOCK_MAX_S: Final = "30"
-"""Others may change the firewall at the same time."""
+"""How long to wait for the iptables lock, which other programs may hold."""
 _COMMON: Final[dict[str, Any]] = {"cniVersion": "0.4.0", "name": "trimast"}
 _RULES: Final = (
     "nat POSTROUTING -s {subnet} ! -d {subnet} -j MASQUERADE",
@@ -34,9 +34,10 @@ _RULES: Final = (
 
 
 class BridgeNetwork:
-    """
+    """The CNI configuration and the firewall rules of the bridge.
+
     Args:
-        subnet: like 172.27.64.0/20.
+        subnet: The subnet of the bridge, such as 172.27.64.0/20.
     """
 
     def __init__(self, subnet: str) -> None:
@@ -44,7 +45,7 @@ class BridgeNetwork:
         self._lock = Lock()
 
     def plugins(self, ports: Iterable[PortMapping]) -> tuple[str, ...]:
-        """The configuration of each plugin, as JSON, for a task with these ports."""
+        """Return the JSON configuration of each plugin for a task with these ports."""
         addresses = {
             "type": "host-local",
             "dataDir": ADDRESSES,
@@ -75,29 +76,29 @@ class BridgeNetwork:
         return tuple(json.dumps({**_COMMON, **each}) for each in chain)
 
     def set_rules(self) -> None:
-        """Let tasks reach other machines. Raises OSError.
+        """Add the firewall rules that let tasks reach other machines. Raises OSError.
 
-        Called in threads, before each start: a firewall that is reloaded deletes the rules.
+        Called in worker threads before each launch, because reloading a firewall deletes the rules.
         """
         with self._lock:
             for rule in _RULES:
-                table, words = rule.format(subnet=self._subnet, name=INTERFACE).split(" ", 1)
-                if _iptables(table, "-C", words):
-                    why = _iptables(table, "-I", words)
+                table, rule_spec = rule.format(subnet=self._subnet, name=INTERFACE).split(" ", 1)
+                if _iptables(table, "-C", rule_spec):
+                    why = _iptables(table, "-I", rule_spec)
                     if why:
                         raise OSError(f"network bridge: iptables has failed: {why}")
 
 
 def plugin_folder(folders: Iterable[str] = FOLDERS) -> str:
-    """The folder that has all of the plugins; "" if there is none."""
+    """Return the directory that contains all plugins, or "" if there is none."""
     for folder in folders:
         if all(os.access(os.path.join(folder, name), os.X_OK) for name in PLUGINS):
             return folder
     return ""
 
 
-def why_no_bridge() -> str:
-    """Why tasks cannot have an address of their own on this machine; "" if they can."""
+def validate_bridge_support() -> str | None:
+    """Return why this machine does not support bridge networking, or None if it does."""
     if os.geteuid() != 0:
         return "the network bridge needs an agent that runs as root"
     if not plugin_folder():
@@ -105,11 +106,11 @@ def why_no_bridge() -> str:
             "the network bridge needs the Debian package containernetworking-plugins on this"
             " machine; restart the agent once it is installed"
         )
-    return ""
+    return None
 
 
-def _iptables(table: str, action: str, words: str) -> str:
-    """Returns why it has failed; "" if it has not."""
-    command = ["iptables", "--wait", LOCK_MAX_S, "-t", table, action, *shlex.split(words)]
+def _iptables(table: str, action: str, rule_spec: str) -> str:
+    """Run iptables, and return its error message, or "" on success."""
+    command = ["iptables", "--wait", LOCK_MAX_S, "-t", table, action, *shlex.split(rule_spec)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     return "" if done.returncode == 0 else done.stderr.strip() or f"status {done.returncode}"

@@ -1,7 +1,7 @@
-"""Tasks with an address of their own: how they get it, and how it is released after their end.
+"""Allocates the IP addresses of tasks on the bridge network, and releases them afterwards.
 
-Each has a record, a file that exists from before its start until its address and its ports are
-released. So nothing stays taken if the agent or the launcher dies in between.
+Each task has a record file from before its launch until its address and ports are released, so
+nothing leaks if the agent or the launcher crashes in between.
 """
 
 import asyncio
@@ -14,7 +14,11 @@ import structlog
 from msgspec.structs import replace
 
 from agent.codecs.json_codec import Decoder, encode
-from agent.edge.containerizer.bridge_network import BridgeNetwork, plugin_folder, why_no_bridge
+from agent.edge.containerizer.bridge_network import (
+    BridgeNetwork,
+    plugin_folder,
+    validate_bridge_support,
+)
 from agent.edge.containerizer.command_line import CannotStart
 from agent.edge.containerizer.containerizer import ContainerEvent
 from agent.edge.containerizer.podman_records import container_name, owner_of
@@ -31,10 +35,11 @@ _DECODER: Final = Decoder[Bridge](Bridge)
 
 
 class Bridges:
-    """
+    """The bridge network attachments of this agent's tasks.
+
     Args:
-        folder: of the launcher.
-        subnet: of the bridge.
+        folder: The launcher's directory.
+        subnet: The subnet of the bridge.
     """
 
     def __init__(
@@ -49,17 +54,17 @@ class Bridges:
         self._releasing: set[asyncio.Task[None]] = set()
 
     def open(self) -> None:
-        """Raises OSError."""
+        """Load the records from before a restart. Raises OSError."""
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._unknown = {name for name in os.listdir(self._folder) if not name.endswith(_ADDRESS)}
 
     def order(self, launch: LaunchId, ports: tuple[PortMapping, ...]) -> Bridge:
-        """Record the task, and say how it gets its address. Called in threads.
+        """Record the task, and return its network configuration. Called in worker threads.
 
         Raises CannotStart, OSError.
         """
-        if why_not := why_no_bridge():
-            raise CannotStart(why_not)
+        if error := validate_bridge_support():
+            raise CannotStart(error)
         self._network.set_rules()
         name = container_name(launch, self._owner)
         plugins = self._network.plugins(ports)
@@ -69,7 +74,7 @@ class Bridges:
         return bridge
 
     def keep(self, run: LaunchId) -> None:
-        """The agent still knows this task after a restart."""
+        """Mark a task as still known to the agent after a restart."""
         name = self._name(run)
         if name in self._unknown:
             self._unknown.remove(name)
@@ -79,57 +84,64 @@ class Bridges:
         return bool(self._known) and self._name(run) in self._known
 
     def on_event(self, run: LaunchId, event: ContainerEvent) -> None:
-        """An event of a task. Its end is submitted once its address and its ports are released:
-        from then on, masters give the ports to other tasks."""
+        """Forward an event of a task.
+
+        A termination is submitted only after the task's address and ports are released, because the
+        masters then give the ports to other tasks.
+        """
         name = self._name(run)
         if isinstance(event, ProcessStarted):
             address = self._address_file(name)
-            # After the death of a launcher, a task may be found before it has its address.
+            # After a launcher crash, a task may be recovered before it has an address.
             known = address.read_text(encoding="ascii") if address.exists() else ""
             self._on_event(replace(event, address=known))
         elif isinstance(event, ProcessPaused):
             self._on_event(event)
         else:
             self._known.discard(name)
-            self._own(self._release(name, event))
+            self._spawn(self._release(name, event))
 
     @property
     def has_unknown(self) -> bool:
-        """Some that the agent does not know are still to be released."""
+        """Whether attachments of unknown tasks remain to be released."""
         return bool(self._unknown)
 
     def end_unknown(self, live: Iterable[LaunchId]) -> None:
-        """Release what belongs to no task.
+        """Release the attachments that belong to no task.
 
         Args:
-            live: launches that the agent does not know either, and that have not ended yet.
+            live: Unknown launches that are still running, whose attachments must be kept for now.
         """
-        still = {container_name(launch, self._owner) for launch in live} if self._unknown else set()
-        for name in self._unknown - still:
-            self._own(self._release(name))
-        self._unknown &= still
+        running = (
+            {container_name(launch, self._owner) for launch in live} if self._unknown else set()
+        )
+        for name in self._unknown - running:
+            self._spawn(self._release(name))
+        self._unknown &= running
 
     def forget(self, run: LaunchId) -> None:
-        """It has ended, or was never started."""
+        """Delete the record of a task that has terminated or was never started."""
         if self.has(run):
             self._known.remove(self._name(run))
             self._drop(self._name(run))
 
     async def close(self, *, end: bool) -> None:
-        """
+        """Wait for pending releases.
+
         Args:
-            end: all tasks have ended.
+            end: All tasks have terminated, so release their attachments too.
         """
         if end:
             for name in (*self._known, *self._unknown):
-                self._own(self._release(name))
+                self._spawn(self._release(name))
         if self._releasing:
             await asyncio.wait(self._releasing)
 
     async def _release(self, name: str, end: ContainerEvent | None = None) -> None:
-        """
+        """Release a task's address and ports.
+
         Args:
-            end: submitted afterwards.
+            end: The event to submit afterwards.
         """
         try:
             bridge = _DECODER.decode((self._folder / name).read_bytes())
@@ -138,14 +150,14 @@ class Bridges:
         except ValueError:
             self._drop(name)  # Its write was interrupted, so the task never started.
         except OSError as error:
-            remedy = "the agent tries it again when it starts"
+            remedy = "the agent retries when it restarts"
             log.error("address_not_released", name=name, why=str(error), remedy=remedy)
         if end is not None:
             self._on_event(end)
 
     def _drop(self, name: str) -> None:
         self._address_file(name).unlink(missing_ok=True)
-        # Last, because the other one is found through it.
+        # Delete the record last, because the address file is found through it.
         (self._folder / name).unlink(missing_ok=True)
 
     def _address_file(self, name: str) -> Path:
@@ -154,7 +166,7 @@ class Bridges:
     def _name(self, run: LaunchId) -> str:
         return container_name(run, self._owner)
 
-    def _own(self, work: Coroutine[Any, Any, None]) -> None:
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         task = start_critical_task(work)
         self._releasing.add(task)
         task.add_done_callback(self._releasing.discard)

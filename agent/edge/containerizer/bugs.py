@@ -7,11 +7,7 @@ from trimast.model.ids import TaskKey
 log = structlog.get_logger()
 
 
-def reason_of_bug(key: TaskKey, fence: int, error: Exception) -> str:
-    """Log an exception that nobody has expected while one task was handled.
-
-    Returns:
-        The reason for the report about that task.
-    """
-    log.error("task_met_a_bug", **key._asdict(), fence=fence, exc_info=error)
+def report_internal_error(key: TaskKey, fence: int, error: Exception) -> str:
+    """Log an unexpected exception from handling one task, and return the reason to report."""
+    log.error("task_internal_error", **key._asdict(), fence=fence, exc_info=error)
     return f"an internal error of the agent, see its log: {type(error).__name__}: {error}"

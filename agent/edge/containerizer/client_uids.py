@@ -1,7 +1,7 @@
-"""Gives each client a uid of its own on this agent, for tasks that name no user.
+"""Allocates a uid on this agent for each user, for tasks that name no Unix user.
 
-So a task cannot read the files, environment or memory of another client's. A uid is never given to
-a second client: files of the first may be left.
+A task therefore cannot read the files, environment or memory of another user's tasks. A uid is
+never reassigned, because files of its first user may remain.
 """
 
 import pwd
@@ -21,19 +21,19 @@ log = structlog.get_logger()
 NAME: Final = "client_uids.json"
 IMAGE_NAME: Final = "client_image_uids.json"
 IMAGE_UIDS: Final = 65_536
-"""How many an image may use."""
+"""The number of uids that an image may use."""
 _DECODER: Final = Decoder[dict[str, int]](dict[str, int])
 
 
-class ClientUids:
-    """May be used by several threads.
+class UidAllocator:
+    """A thread-safe, persistent mapping from users to uids.
 
     Args:
-        folder: exists.
-        uids: those that the agent may give away.
-        size: how many each client gets. Its user is the first of them.
-        name: of the file that says who has which.
-        claims: compares them with those of other agents on this machine.
+        folder: An existing directory for the file.
+        uids: The range to allocate from.
+        size: The number of uids per user. Tasks run as the first one.
+        name: The name of the file that stores the mapping.
+        claims: Prevents conflicts with other agents on this machine.
     """
 
     def __init__(
@@ -53,11 +53,11 @@ class ClientUids:
         self._lock = threading.Lock()
 
     def user(self, name: str) -> str:
-        """The user to run as: for `client:ann` the number of its uid, otherwise the same name.
+        """Return the Unix user to run as: the allocated uid for `client:ann`, otherwise `name`.
 
         Raises:
-            OSError: the new uid cannot be written down.
-            ValueError: the file is damaged, or no uid is left.
+            OSError: The new uid cannot be stored.
+            ValueError: The file is corrupt, or no uid is left.
         """
         if not name.startswith(CLIENT):
             return name
@@ -65,14 +65,14 @@ class ClientUids:
         with self._lock:
             known = self._read()
             if client not in known:
-                uid = self._next(known)
-                # Written first: after a crash, another client must not get it.
+                uid = self._find_free_uid(known)
+                # Persist the uid before using it, so that no other user gets it after a crash.
                 write_private(self._path, encode({**known, client: uid}))
                 known[client] = uid
                 log.info("client_uid_given", client=client, uid=uid)
             return str(known[client])
 
-    def _next(self, known: dict[str, int]) -> int:
+    def _find_free_uid(self, known: dict[str, int]) -> int:
         used = set(known.values())
         for uid in self._uids[:: self._size]:
             is_whole = uid + self._size - 1 in self._uids
@@ -100,7 +100,7 @@ class ClientUids:
 
 
 def _exists(uid: int) -> bool:
-    """Whether the machine has a user with this uid."""
+    """Return whether the machine has a Unix user with this uid."""
     try:
         pwd.getpwuid(uid)
     except KeyError:

@@ -14,14 +14,15 @@ PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
 class CannotStart(Exception):
-    """The task cannot run on this agent; the text goes to its framework."""
+    """The task cannot run on this agent. The message is sent to its framework."""
 
 
 @dataclass(frozen=True, slots=True)
 class User:
-    """
+    """A Unix user.
+
     Attributes:
-        groups: all groups of the user.
+        groups: All groups of the user.
     """
 
     name: str
@@ -31,23 +32,25 @@ class User:
 
 
 def program_and_arguments(command: CommandInfo) -> tuple[str, list[str]]:
-    """The first argument is the name of the program, as in execve(2)."""
+    """Return the program and its argv, which begins with the program's name as in execve(2)."""
     if command.shell:
         return "/bin/sh", ["sh", "-c", command.value]
     return command.value, list(command.arguments) or [command.value]
 
 
 def environment(order: StartProcess, sandbox: Path, user: User | None) -> dict[str, str]:
-    """Contains nothing of the agent's own. Variables of the task take precedence."""
-    place = str(sandbox)
+    """Return a task's environment. Nothing is inherited, and the task's variables take
+    precedence.
+    """
+    sandbox_path = str(sandbox)
     container = order.task.container
     has_terminal = container is not None and container.terminal is not None
     return {
         "PATH": PATH,
-        "HOME": place,
+        "HOME": sandbox_path,
         **({"USER": user.name, "LOGNAME": user.name} if user is not None else {}),
-        "MESOS_SANDBOX": place,
-        "MESOS_DIRECTORY": place,
+        "MESOS_SANDBOX": sandbox_path,
+        "MESOS_DIRECTORY": sandbox_path,
         "MESOS_AGENT_ID": order.agent_id,
         "MESOS_SLAVE_ID": order.agent_id,
         "MESOS_FRAMEWORK_ID": order.key.framework_id,
@@ -61,11 +64,11 @@ def environment(order: StartProcess, sandbox: Path, user: User | None) -> dict[s
 
 
 def user_of(order: StartProcess) -> User | None:
-    """The user to run the task as; None for the agent's own. Raises CannotStart."""
+    """Return the Unix user to run the task as, or None for the agent's own. Raises CannotStart."""
     name = order.task.command.user or order.user
     if not name:
         return None
-    if name.isdecimal() and os.geteuid() == 0:  # Of a client, see `client_uids.py`.
+    if name.isdecimal() and os.geteuid() == 0:  # A uid from `UidAllocator`.
         return User(name, int(name), int(name), (int(name),))
     try:
         entry = pwd.getpwnam(name)
@@ -78,19 +81,21 @@ def user_of(order: StartProcess) -> User | None:
     return User(name, entry.pw_uid, entry.pw_gid, tuple(os.getgrouplist(name, entry.pw_gid)))
 
 
-def user_in(sandbox: Path, order: StartProcess) -> User | None:
-    """The same for a task with a sandbox, which belongs to the uid of its client if it has one.
+def user_of_sandbox(sandbox: Path, order: StartProcess) -> User | None:
+    """Like `user_of`, for a task whose sandbox exists and is owned by its allocated uid, if any.
 
     Raises CannotStart, OSError.
     """
     if order.task.command.user or not order.user.startswith(CLIENT):
         return user_of(order)
-    facts = sandbox.stat()
-    return User(str(facts.st_uid), facts.st_uid, facts.st_gid, (facts.st_gid,))
+    info = sandbox.stat()
+    return User(str(info.st_uid), info.st_uid, info.st_gid, (info.st_gid,))
 
 
 def runs_as_image_user(order: StartProcess) -> bool:
-    """Whether the image chooses the user, because the task has an image and names no user."""
+    """Return whether the image chooses the user, because the task has an image and names no
+    user.
+    """
     container = order.task.container
     has_image = container is not None and container.image is not None
     return has_image and not order.task.command.user and user_of(order) is None

@@ -17,38 +17,38 @@ ContainerEvent = (
 
 
 class Containerizer(Protocol):
-    """The results of orders are submitted as events, later, in the thread of the event loop.
+    """Runs tasks, and later submits the results as events in the event loop's thread.
 
     Every `start` leads to either `StartFailed`, or `ProcessStarted` and then `ProcessExited` or
-    `ProcessVanished`. Every `find` leads to one of these, too, or to `ProcessMissing`; if only the
-    end is known, that comes alone. When an end is submitted, all processes of the task are gone.
+    `ProcessVanished`. Every `find` leads to one of these too, or to `ProcessMissing`; if only the
+    termination is known, it is the only event. When a termination is submitted, all processes of
+    the task are gone.
 
-    Tasks keep running when a containerizer is closed, and the next one finds them.
+    Tasks keep running when a containerizer is closed, and the next containerizer recovers them.
     """
 
     async def open(self) -> None:
-        """Called before all others. Raises LauncherUnusable."""
+        """Initialize the containerizer, before any other call. Raises LauncherUnusable."""
 
     def start(self, order: StartProcess) -> None:
-        """Called at most once for a key and fence."""
+        """Start a task. Called at most once for a key and fence."""
 
     def cancel_start(self, key: TaskKey, fence: int) -> None:
-        """Do not start the process after all. No effect if it has started already."""
+        """Cancel a pending start. This has no effect if the process has already started."""
 
     def find(self, order: FindProcess) -> None:
-        """Find a task that the agent had before it restarted.
-
-        Called once for each, before any `start`.
+        """Recover a task from before the agent's restart. Called once per task, before any
+        `start`.
         """
 
     def end_unknown(self) -> None:
-        """End all tasks that were neither started nor found. Called after `find`."""
+        """Kill all tasks that were neither started nor recovered. Called after `find`."""
 
     def terminate(self, key: TaskKey, fence: int, *, by_order: bool) -> None:
-        """Send SIGTERM to all processes of the task, if it runs.
+        """Send SIGTERM to all processes of the task, if it is running.
 
         Args:
-            by_order: is recorded with the process: see `ProcessStarted`.
+            by_order: Recorded with the process; see `ProcessStarted`.
         """
 
     def kill(self, key: TaskKey, fence: int) -> None:
@@ -62,13 +62,14 @@ class Containerizer(Protocol):
         """
 
     def resize(self, order: ResizeProcess) -> None:
-        """Change the limits of a running task. No effect where tasks have none."""
+        """Change the limits of a running task. This has no effect if limits are not enforced."""
 
     def forget(self, key: TaskKey, fence: int) -> None:
-        """The end of the task is recorded, and will not be asked for again."""
+        """Discard the state of a task whose termination has been recorded."""
 
     async def close(self, *, end: bool) -> None:
-        """
+        """Close the containerizer.
+
         Args:
-            end: kill all tasks, without events.
+            end: Kill all tasks, without submitting events.
         """

@@ -17,10 +17,11 @@ KILLED: Final = -9
 
 
 class ExecFailed(Exception):
-    """
+    """A command could not be started.
+
     Attributes:
-        errno: 0 if the kernel has returned none.
-        is_program: only this program cannot be run; False if no command can.
+        errno: The kernel's error number, or 0.
+        is_program: True if only this program cannot be run; False if no command can.
     """
 
     def __init__(self, why: str, errno: int = 0, *, is_program: bool = False) -> None:
@@ -31,13 +32,14 @@ class ExecFailed(Exception):
 
 @dataclass(frozen=True, slots=True)
 class ExecOrder:
-    """
+    """A request to run a command in a task.
+
     Attributes:
-        environment, user: None for the task's.
-        has_pipes: False to read nothing, and to discard the output.
-        has_terminal: a terminal instead of pipes. It becomes the controlling terminal.
-        terminal_size: rows and columns.
-        inherited: see `StartExec`.
+        environment, user: None to use the task's.
+        has_pipes: False to provide no input and discard the output.
+        has_terminal: Use a controlling terminal instead of pipes.
+        terminal_size: Rows and columns.
+        inherited: See `StartExec`.
     """
 
     launch: LaunchId
@@ -54,11 +56,12 @@ class ExecOrder:
 
 @dataclass(slots=True)
 class ExecProcess:
-    """
+    """A command that runs in a task.
+
     Attributes:
-        pid: 0 until it runs.
-        ended: its exit code, or the negative number of the signal that ended it.
-        remote_files: the command's ends of its pipes, open until the launcher has taken them over.
+        pid: 0 until the command runs.
+        ended: The exit code, or the negated number of the signal that killed the command.
+        remote_files: The command's ends of its pipes, open until the launcher has received them.
     """
 
     number: int
@@ -74,9 +77,10 @@ class ExecProcess:
 
 
 class ExecProcesses:
-    """
+    """The commands that currently run in tasks.
+
     Args:
-        send: sends an order to the launcher, if one is connected.
+        send: Sends an order to the launcher, if one is connected.
     """
 
     def __init__(self, send: Callable[[msg.StartExec | msg.SignalExec], None]) -> None:
@@ -85,7 +89,7 @@ class ExecProcesses:
         self._running: dict[int, ExecProcess] = {}
 
     async def start(self, order: ExecOrder) -> ExecProcess:
-        """The caller must call `end` afterwards. Raises ExecFailed."""
+        """Start a command. The caller must call `end` afterwards. Raises ExecFailed."""
         self._number += 1
         loop = asyncio.get_running_loop()
         process = ExecProcess(self._number, loop.create_future(), loop.create_future())
@@ -102,7 +106,7 @@ class ExecProcesses:
         return process
 
     async def end(self, process: ExecProcess) -> None:
-        """Afterwards, all of its process group has ended or been killed."""
+        """Kill the command's process group if it is still running, and close its pipes."""
         if not process.ended.done():
             self._send(msg.SignalExec(process.number))
             await asyncio.wait([process.ended], timeout=END_TIMEOUT_S)
@@ -111,7 +115,7 @@ class ExecProcesses:
             process.pipes.close()
 
     def signal(self, process: ExecProcess, number: int = signal.SIGKILL) -> None:
-        """Signal its process group."""
+        """Send a signal to the command's process group."""
         self._send(msg.SignalExec(process.number, int(number)))
 
     def on_report(self, report: msg.ExecReport) -> None:
@@ -130,7 +134,7 @@ class ExecProcesses:
                 process.ended.set_result(report.code)
 
     def on_launcher_lost(self) -> None:
-        """The launcher has ended, and all exec processes with it."""
+        """Fail all commands, which have terminated with the launcher."""
         for process in list(self._running.values()):
             if not process.ended.done():
                 _fail(process, ExecFailed("the launcher of the task has ended"))
@@ -158,7 +162,7 @@ def _start_order(process: ExecProcess, order: ExecOrder) -> msg.StartExec:
 
 
 async def _open_files(order: ExecOrder, remote_files: list[int]) -> Pipes | None:
-    """Raises ExecFailed."""
+    """Open the terminal or pipes that the order requests. Raises ExecFailed."""
     try:
         if order.has_terminal:
             return await open_terminal(remote_files, order.terminal_size)

@@ -1,10 +1,10 @@
-"""Fetches the uris of tasks after their sandbox is created, and before they start."""
+"""Fetches the URIs of tasks after their sandbox is created, and before they start."""
 
 import asyncio
 from collections.abc import Callable
 
-from agent.edge.containerizer.bugs import reason_of_bug
-from agent.edge.containerizer.command_line import CannotStart, user_in
+from agent.edge.containerizer.bugs import report_internal_error
+from agent.edge.containerizer.command_line import CannotStart, user_of_sandbox
 from agent.edge.containerizer.preparing import Prepared
 from agent.edge.fetcher.fetcher import Fetcher
 from agent.edge.fetcher.rules import FetchFailed
@@ -16,10 +16,11 @@ from trimast.model.ids import LaunchId
 CANCELLED = "it was killed while its uris were being fetched"
 
 
-class Fetching:
-    """
+class LaunchFetcher:
+    """The fetches that are in progress, one per launch.
+
     Args:
-        on_fetched: called with what `begin` was given, and why it failed; "" if it did not.
+        on_fetched: Called with the launch, its `Prepared`, and an error message or "".
     """
 
     def __init__(
@@ -31,45 +32,45 @@ class Fetching:
         self._fetcher = fetcher
         self._sandboxes = sandboxes
         self._on_fetched = on_fetched
-        self._under_way: dict[LaunchId, asyncio.Task[str]] = {}
-        self._owners: set[asyncio.Task[None]] = set()
+        self._in_progress: dict[LaunchId, asyncio.Task[str]] = {}
+        self._waiters: set[asyncio.Task[None]] = set()
 
     def begin(self, order: StartProcess, prepared: Prepared) -> None:
         run = LaunchId(order.key, order.fence)
         fetch = asyncio.get_running_loop().create_task(self._fetch(order))
-        self._under_way[run] = fetch
+        self._in_progress[run] = fetch
         owner = start_critical_task(self._wait(run, fetch, prepared))
-        self._owners.add(owner)
-        owner.add_done_callback(self._owners.discard)
+        self._waiters.add(owner)
+        owner.add_done_callback(self._waiters.discard)
 
     def cancel(self, run: LaunchId) -> bool:
-        """False if nothing is being fetched for it."""
-        fetch = self._under_way.get(run)
+        """Cancel the fetch of a launch. Return False if none is in progress."""
+        fetch = self._in_progress.get(run)
         return fetch is not None and fetch.cancel()
 
     async def close(self) -> None:
-        for fetch in list(self._under_way.values()):
+        for fetch in list(self._in_progress.values()):
             fetch.cancel()
-        if self._owners:
-            await asyncio.wait(self._owners)
+        if self._waiters:
+            await asyncio.wait(self._waiters)
 
     async def _wait(self, run: LaunchId, fetch: "asyncio.Task[str]", prepared: Prepared) -> None:
         await asyncio.wait([fetch])
-        del self._under_way[run]
-        why_not = CANCELLED if fetch.cancelled() else fetch.result()
-        self._on_fetched(run, prepared, why_not)
+        del self._in_progress[run]
+        failure = CANCELLED if fetch.cancelled() else fetch.result()
+        self._on_fetched(run, prepared, failure)
 
     async def _fetch(self, order: StartProcess) -> str:
-        """Returns why it failed; "" if it did not."""
+        """Fetch the task's URIs, and return an error message, or "" on success."""
         if self._fetcher is None:
             return "this agent cannot fetch uris"
         sandbox = self._sandboxes.path(order.agent_id, order.key, order.fence)
         try:
-            user = user_in(sandbox, order)
+            user = user_of_sandbox(sandbox, order)
             owner = None if user is None else (user.uid, user.gid)
             await self._fetcher.fetch(order.task.command.uris, sandbox, owner)
         except (FetchFailed, CannotStart, OSError) as error:
             return str(error)
         except Exception as error:
-            return reason_of_bug(order.key, order.fence, error)
+            return report_internal_error(order.key, order.fence, error)
         return ""

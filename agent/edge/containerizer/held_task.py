@@ -7,14 +7,14 @@ from agent.launcher.messages import ResizeTask, SignalTask, StartTask, WatchTask
 
 @dataclass(slots=True)
 class HeldTask:
-    """Includes the orders to repeat if the launcher is replaced.
+    """The state of a task, including the orders to resend if the launcher is replaced.
 
     Attributes:
-        order: `StartTask` until the task runs, `WatchTask` from then on.
-        last_signal: the last order to signal it.
-        resize: the last order to change its limits.
-        is_reported: the core knows that it runs.
-        has_ended: the core knows its end, but has not recorded it yet.
+        order: `StartTask` until the task runs, and `WatchTask` from then on.
+        last_signal: The last order to signal the task.
+        resize: The last order to change its limits.
+        is_reported: The core knows that the task is running.
+        has_ended: The core knows that the task has terminated, but has not recorded that yet.
     """
 
     order: StartTask | WatchTask

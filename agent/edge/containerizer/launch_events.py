@@ -6,19 +6,19 @@ from agent.launcher.messages import LaunchPhase, TaskReport
 from trimast.model.ids import LaunchId
 
 
-def started(run: LaunchId, report: TaskReport) -> ev.ProcessStarted:
+def started_event(run: LaunchId, report: TaskReport) -> ev.ProcessStarted:
     stop_reason = ev.StopReason(report.mark) if report.mark else None
     return ev.ProcessStarted(*run, report.pid, report.start_ticks, stop_reason)
 
 
-def end_of(run: LaunchId, report: TaskReport) -> ContainerEvent:
+def termination_event(run: LaunchId, report: TaskReport) -> ContainerEvent:
     match report.phase:
         case LaunchPhase.ENDED:
-            return ev.ProcessExited(*run, report.exit_code, report.signal, _exceeded(report))
+            return ev.ProcessExited(*run, report.exit_code, report.signal, _memory_exceeded(report))
         case LaunchPhase.FAILED:
             return start_failed(run, report.why)
         case LaunchPhase.REVOKED:
-            return revoked(run)
+            return revoked_event(run)
         case LaunchPhase.VANISHED:
             return ev.ProcessVanished(*run, ev.VanishReason(report.why))
         case _:
@@ -26,14 +26,14 @@ def end_of(run: LaunchId, report: TaskReport) -> ContainerEvent:
             return ev.ProcessMissing(*run)
 
 
-def _exceeded(report: TaskReport) -> ev.MemoryExceeded | None:
+def _memory_exceeded(report: TaskReport) -> ev.MemoryExceeded | None:
     if not report.memory:
         return None
     limit, usage, peak = report.memory
     return ev.MemoryExceeded(limit, usage or 0, peak or 0)
 
 
-def revoked(run: LaunchId) -> ev.StartFailed:
+def revoked_event(run: LaunchId) -> ev.StartFailed:
     return ev.StartFailed(*run, "Returned to the masters before it was started", is_revoked=True)
 
 

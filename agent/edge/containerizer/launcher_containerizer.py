@@ -13,21 +13,26 @@ import structlog
 from agent.edge.containerizer.bridges import Bridges
 from agent.edge.containerizer.containerizer import ContainerEvent
 from agent.edge.containerizer.executing import ExecProcesses
-from agent.edge.containerizer.fetching import Fetching
+from agent.edge.containerizer.fetching import LaunchFetcher
 from agent.edge.containerizer.held_task import HeldTask
 from agent.edge.containerizer.isolation_settings import NO_ISOLATION, IsolationSettings
-from agent.edge.containerizer.launch_events import end_of, revoked, start_failed, started
+from agent.edge.containerizer.launch_events import (
+    revoked_event,
+    start_failed,
+    started_event,
+    termination_event,
+)
 from agent.edge.containerizer.launcher_link import IDLE_S, LauncherLink, LauncherUnusable
-from agent.edge.containerizer.line import Line
+from agent.edge.containerizer.line import PrefetchQueue
 from agent.edge.containerizer.podman import Podman
 from agent.edge.containerizer.podman_containers import RECORDS, Containers
 from agent.edge.containerizer.podman_orders import PodmanOrders
 from agent.edge.containerizer.podman_records import ContainerRecords
 from agent.edge.containerizer.podman_rules import NO_PODMAN, PodmanRules
-from agent.edge.containerizer.preparing import Prepared, Preparing, watch_order
-from agent.edge.containerizer.preparing_threads import PreparingThreads
+from agent.edge.containerizer.preparing import LaunchPreparer, Prepared, watch_order
+from agent.edge.containerizer.preparing_threads import LaunchPreparerPool
 from agent.edge.containerizer.terminals import Terminals
-from agent.edge.containerizer.usage import TaskUsage, UsageQuestion
+from agent.edge.containerizer.usage import TaskUsage, UsageQuery
 from agent.edge.fetcher.fetcher import Fetcher
 from agent.edge.sandbox.sandboxes import Sandboxes
 from agent.edge.sandbox.volumes import Volumes
@@ -43,17 +48,18 @@ log = structlog.get_logger()
 
 
 class LauncherContainerizer:
-    """
+    """The containerizer that runs tasks through the launcher.
+
     Args:
-        folder: of the launcher.
-        fetcher: without one, tasks with uris fail.
-        volumes: without them, tasks that want a persistent volume fail.
-        podman: without it, tasks with an image fail.
+        folder: The launcher's directory.
+        fetcher: If None, tasks with URIs fail.
+        volumes: If None, tasks with a persistent volume fail.
+        podman: By default, tasks with an image fail.
 
     Attributes:
-        link: to the launcher.
-        exec_processes: runs commands in tasks.
-        terminals: of tasks that have one.
+        link: The connection to the launcher.
+        exec_processes: Runs commands in tasks.
+        terminals: The terminals of tasks that have one.
     """
 
     def __init__(
@@ -89,7 +95,7 @@ class LauncherContainerizer:
         )
         self._bridges = Bridges(folder, isolation.bridge_subnet, on_event)
         self.terminals = Terminals(folder)
-        preparing = Preparing(
+        preparer = LaunchPreparer(
             sandboxes,
             isolation,
             self._has_cgroups,
@@ -99,15 +105,15 @@ class LauncherContainerizer:
             volumes,
             lambda: self.link.can_close_devices,
         )
-        self._preparing = PreparingThreads(preparing, self._on_prepared)
+        self._preparer_pool = LaunchPreparerPool(preparer, self._on_prepared)
         self._on_event = on_event
         self._held: dict[LaunchId, HeldTask] = {}
         self._cancelled: set[LaunchId] = set()
-        self._line = Line()
+        self._prefetch_queue = PrefetchQueue()
         self._to_forget: list[LaunchId] = []
-        self._fetching = Fetching(fetcher, sandboxes, self._on_fetched)
+        self._fetches = LaunchFetcher(fetcher, sandboxes, self._on_fetched)
         self._is_closed = False
-        self._usage = UsageQuestion()
+        self._usage = UsageQuery()
         self.link = LauncherLink(
             folder,
             on_report=self._on_report,
@@ -121,15 +127,15 @@ class LauncherContainerizer:
         return self.link.isolation != PROCESS and self._isolation.mode is not Isolation.PROCESS
 
     @property
-    def why_not_isolated(self) -> str:
-        """The reason why tasks have no limits; "" if they have."""
+    def no_isolation_reason(self) -> str:
+        """The reason why resource limits are not enforced, or "" if they are."""
         if self._isolation.mode is Isolation.PROCESS:
             return "it is switched off: --isolation process"
         return self.link.isolation_why if self.link.isolation == PROCESS else ""
 
     def isolation(self) -> dict[str, str]:
-        """How tasks are limited, for people; if they are not, why."""
-        why = self.why_not_isolated
+        """Return the kind of isolation, with a human-readable reason if there is none."""
+        why = self.no_isolation_reason
         return {"kind": PROCESS, "why": why} if why else {"kind": self.link.isolation}
 
     async def open(self) -> None:
@@ -137,7 +143,7 @@ class LauncherContainerizer:
         self._bridges.open()
         await self.link.open()
         if self._isolation.mode is Isolation.CGROUP and self.link.isolation == PROCESS:
-            # The next attempt needs a new launcher, so this one should not stay.
+            # The next attempt needs a new launcher, so let this one exit.
             await self.link.close(msg.Detach())
             raise LauncherUnusable(
                 f"--isolation cgroup needs cgroups, and there are none: {self.link.isolation_why};"
@@ -145,16 +151,16 @@ class LauncherContainerizer:
             )
 
     def start(self, order: StartProcess) -> None:
-        self._line.begin(LaunchId(order.key, order.fence))
-        self._preparing.add(order)
+        self._prefetch_queue.begin(LaunchId(order.key, order.fence))
+        self._preparer_pool.add(order)
 
     def cancel_start(self, key: TaskKey, fence: int) -> None:
         run = LaunchId(key, fence)
-        if self._containers.cancel(run) or self._fetching.cancel(run):
+        if self._containers.cancel(run) or self._fetches.cancel(run):
             return
         held = self._held.get(run)
-        if self._line.cancel(run):
-            self._fail(revoked(run))
+        if self._prefetch_queue.cancel(run):
+            self._fail(revoked_event(run))
         elif held is None:
             self._cancelled.add(run)
         elif isinstance(held.order, msg.StartTask) and held.order.predecessor:
@@ -186,7 +192,7 @@ class LauncherContainerizer:
         held = self._held.get(run)
         if held is None or held.has_ended:
             return
-        if self._containers.pauses(run):
+        if self._containers.is_paused_by_podman(run):
             self._containers.pause(run, paused=paused)
         else:
             self.link.send(msg.PauseTask(run, paused))
@@ -206,7 +212,7 @@ class LauncherContainerizer:
         self._bridges.forget(LaunchId(key, fence))
         self.terminals.forget(LaunchId(key, fence))
         if not self._to_forget:
-            # Sent in the next turn of the loop, so that those of this turn share one message.
+            # Send in the next event loop iteration, so that all tasks of this one share a message.
             asyncio.get_running_loop().call_soon(self._send_forget)
         self._to_forget.append(LaunchId(key, fence))
 
@@ -219,7 +225,7 @@ class LauncherContainerizer:
         return self._containers.has(LaunchId(key, fence))
 
     async def usage(self) -> dict[LaunchId, TaskUsage]:
-        """Of the tasks that have a cgroup. Empty if the launcher does not answer in time."""
+        """Return the resource usage of each task with a cgroup, or {} if the launcher times out."""
         return await self._usage.ask(lambda: self.link.send(msg.GetUsage()))
 
     async def close(self, *, end: bool) -> None:
@@ -228,8 +234,8 @@ class LauncherContainerizer:
         self._is_closed = True
         self._send_forget()
         self.exec_processes.on_launcher_lost()
-        await self._fetching.close()
-        await self._preparing.close()
+        await self._fetches.close()
+        await self._preparer_pool.close()
         await self.link.close(msg.Shutdown() if end else msg.Detach())
         await self._containers.close(end=end)
         await self._bridges.close(end=end)
@@ -243,25 +249,25 @@ class LauncherContainerizer:
         held.last_signal = msg.SignalTask(run, number, stop_reason or "")
         self.link.send(held.last_signal)
 
-    # Starting.
+    # Starting tasks.
 
     def _on_prepared(self, order: StartProcess, outcome: Prepared | StartFailed) -> None:
         run = LaunchId(order.key, order.fence)
         if isinstance(outcome, StartFailed):
             self._fail(outcome)
         elif run in self._cancelled:
-            self._fail(revoked(run))
+            self._fail(revoked_event(run))
         elif order.task.command.uris:
-            self._fetching.begin(order, outcome)
+            self._fetches.begin(order, outcome)
         else:
             self._provide_container(run, outcome)
         self._cancelled.discard(run)
 
-    def _on_fetched(self, run: LaunchId, prepared: Prepared, why_not: str) -> None:
+    def _on_fetched(self, run: LaunchId, prepared: Prepared, failure: str) -> None:
         if self._is_closed:
             return
-        if why_not:
-            self._fail(start_failed(run, why_not))
+        if failure:
+            self._fail(start_failed(run, failure))
         else:
             self._provide_container(run, prepared)
 
@@ -271,36 +277,36 @@ class LauncherContainerizer:
             self._send_start(start)
             return
 
-        def on_provided(why_not: str) -> None:
+        def on_ready(failure: str) -> None:
             if self._is_closed:
                 return
-            if why_not:
-                self._fail(start_failed(run, why_not))
+            if failure:
+                self._fail(start_failed(run, failure))
             else:
                 self._send_start(start)
 
-        self._containers.provide(run, container, on_provided)
+        self._containers.provide(run, container, on_ready)
 
     def _send_start(self, start: msg.StartTask) -> None:
-        if self._line.must_wait(start):
+        if self._prefetch_queue.must_wait(start):
             return
         self._held[start.launch] = HeldTask(start)
         self.link.send(start)
-        follower = self._line.release(start.launch)
-        if follower is not None:
-            self._send_start(follower)
+        successor = self._prefetch_queue.release(start.launch)
+        if successor is not None:
+            self._send_start(successor)
 
     def _fail(self, event: StartFailed) -> None:
-        """The task will not start, and neither will one that waits for its end."""
+        """Report a failed start, and revoke the prefetched task that waits for this one."""
         self._on_event(event)
-        follower = self._line.release(LaunchId(event.key, event.fence))
-        if follower is not None:
-            self._fail(revoked(follower.launch))
+        successor = self._prefetch_queue.release(LaunchId(event.key, event.fence))
+        if successor is not None:
+            self._fail(revoked_event(successor.launch))
 
-    # The launcher.
+    # Events from the launcher.
 
     def _on_open(self, again: bool) -> None:
-        """Repeat all orders to a new launcher. It starts nothing twice: see `StartTask`."""
+        """Resend all orders to a new launcher, which starts nothing twice; see `StartTask`."""
         if not again:
             return  # The core is about to call `find` for each task.
         self.exec_processes.on_launcher_lost()
@@ -331,16 +337,16 @@ class LauncherContainerizer:
         run = report.launch
         held = self._held.get(run)
         if held is None and self._bridges.has_unknown:
-            self.end_unknown()  # One of them may have ended.
+            self.end_unknown()  # An unknown task on the bridge may have terminated.
         if held is None or held.has_ended:
             return
         is_running = report.phase is msg.LaunchPhase.RUNNING
         if not held.is_reported and (is_running or report.phase is msg.LaunchPhase.ENDED):
             held.is_reported = True
             if is_running:
-                place = (report.pid, report.start_ticks, report.boot_id)
-                held.order = watch_order(run, *place, held.order.folder)
-            self._submit(run, started(run, report))
+                identity = (report.pid, report.start_ticks, report.boot_id)
+                held.order = watch_order(run, *identity, held.order.folder)
+            self._submit(run, started_event(run, report))
         if is_running and report.paused != held.is_paused:
             held.is_paused = report.paused
             self._submit(run, ProcessPaused(*run, held.is_paused))
@@ -349,18 +355,20 @@ class LauncherContainerizer:
             self._submit_end(run, held, report)
 
     def _submit_end(self, run: LaunchId, held: HeldTask, report: msg.TaskReport) -> None:
-        end = end_of(run, report)
+        end = termination_event(run, report)
         if held.is_reported or not report.pid:
             self._submit(run, end)
             return
-        self._submit(run, end, started(run, report))
+        self._submit(run, end, started_event(run, report))
 
     def _submit(
         self, run: LaunchId, event: ContainerEvent, unreported: ProcessStarted | None = None
     ) -> None:
-        """
+        """Route an event to the component that manages the task.
+
         Args:
-            unreported: the start of a task whose end is the first that the agent learns of it.
+            unreported: The start of a task whose termination is the first event that the agent
+                sees.
         """
         if self._containers.has(run):
             self._containers.on_podman_event(run, event, unreported)

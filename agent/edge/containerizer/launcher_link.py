@@ -22,12 +22,12 @@ log = structlog.get_logger()
 LOG_NAME: Final = "log"
 LOG_BYTES_MAX: Final = 1024 * 1024
 IDLE_S: Final = 60.0
-"""A launcher without an agent and without a running task ends after this time."""
+"""A launcher without an agent and without a running task exits after this time."""
 ATTEMPTS: Final = 5
-ANSWER_TIMEOUT_S: Final = 10.0
-RETRY_MOST_S: Final = 5.0
-SHORT_LIFE_S: Final = 0.5
-"""After a connection that was shorter, the next attempt waits as long."""
+RESPONSE_TIMEOUT_S: Final = 10.0
+BACKOFF_MAX_S: Final = 5.0
+SHORT_CONNECTION_S: Final = 0.5
+"""After a connection that lasted less than this, the next attempt is delayed by this time."""
 _READ_BYTES: Final = 256 * 1024
 _INCOMPATIBLE_REMEDY: Final = (
     "Its tasks keep running. Start the agent of the launcher's version, with --recover cleanup if"
@@ -36,23 +36,24 @@ _INCOMPATIBLE_REMEDY: Final = (
 
 
 class LauncherUnusable(Exception):
-    """No launcher runs, and none could be started; the text says why."""
+    """No launcher is running, and none could be started. The message gives the reason."""
 
 
 class LauncherLink:
-    """
+    """The connection to the launcher.
+
     Args:
-        folder: of the launcher. An agent keeps it across restarts.
-        cgroups_root: parent of the tasks' cgroups; "" for none.
-        on_open: called for each new connection, with True if there was an earlier one. The
-            launcher then has no orders of this agent yet.
+        folder: The launcher's directory, which stays the same across agent restarts.
+        cgroups_root: The parent of the tasks' cgroups; "" for none.
+        on_open: Called for each new connection, with True for a reconnection. The launcher has then
+            received no orders from this agent yet.
 
     Attributes:
-        pid: of the launcher; 0 while there is none.
-        starts: how many launchers were started since the agent started.
-        isolation: how the launcher limits tasks: a kind of `cgroups/contract.py`.
-        isolation_why: the reason if that is only PROCESS.
-        can_close_devices: whether the launcher can deny tasks access to devices.
+        pid: The launcher's pid; 0 while there is no launcher.
+        starts: The number of launchers started since the agent started.
+        isolation: How the launcher limits tasks; one of the kinds in `cgroups/contract.py`.
+        isolation_why: The reason why `isolation` is only PROCESS, if it is.
+        can_close_devices: Whether the launcher can deny tasks access to devices.
     """
 
     def __init__(
@@ -80,16 +81,16 @@ class LauncherLink:
         self._keepers: dict[int, int] = {}
 
     async def open(self) -> None:
-        """Raises LauncherUnusable."""
+        """Connect to the launcher, starting one if necessary. Raises LauncherUnusable."""
         reader, messages = await self._connect()
         self._on_open(False)
         self._running = start_critical_task(self._run(reader, messages))
 
     def send(self, order: msg.Order) -> None:
-        """Dropped while there is no launcher: `on_open` repeats all that matters."""
+        """Send an order. Without a launcher it is dropped, and `on_open` resends what matters."""
         if self._writer is not None and not self._writer.is_closing():
             if not self._unsent:
-                # Each write would wake the launcher, so the orders of a turn share one.
+                # Each write wakes the launcher, so the orders of one iteration share a write.
                 asyncio.get_running_loop().call_soon(self._flush)
             self._unsent.append(to_frame(order))
 
@@ -99,13 +100,13 @@ class LauncherLink:
             self._writer.write(b"".join(frames))
 
     async def close(self, last: msg.Order) -> None:
-        """Send `last`. If that is `Shutdown`, wait until the launcher has ended."""
+        """Send `last` and disconnect. If `last` is `Shutdown`, wait for the launcher to exit."""
         running, self._running = self._running, None
         if running is None:
             return
         self.send(last)
         if isinstance(last, msg.Shutdown) and self._writer is not None:
-            await asyncio.wait([running], timeout=ANSWER_TIMEOUT_S)
+            await asyncio.wait([running], timeout=RESPONSE_TIMEOUT_S)
         running.cancel()
         await asyncio.wait([running])
         self._disconnect()
@@ -126,25 +127,25 @@ class LauncherLink:
             self.pid = 0
             self._disconnect()
             if self._running is None:
-                return  # It has ended because we asked it to.
+                return  # The launcher has exited at our request.
             log.warning("launcher_lost", why=why)
             # If an order kills the launcher, repeating it kills the next one, too.
-            was_short = loop.time() - begin_s < SHORT_LIFE_S
-            reader, messages = await self._connect_again(SHORT_LIFE_S if was_short else 0.0)
+            was_short = loop.time() - begin_s < SHORT_CONNECTION_S
+            reader, messages = await self._reconnect(SHORT_CONNECTION_S if was_short else 0.0)
             log.warning("launcher_reconnected", pid=self.pid)
             self._on_open(True)
 
     async def _listen(self, reader: asyncio.StreamReader, messages: FrameReader[msg.Report]) -> str:
-        """Returns why the connection has ended."""
+        """Forward reports until the connection closes, and return why it closed."""
         try:
             while data := await reader.read(_READ_BYTES):
                 for report in messages.feed(data):
                     self._on_report(report)
         except (OSError, msg.BadMessage) as error:
             return str(error)
-        return "it has ended"
+        return "it has exited"
 
-    async def _connect_again(
+    async def _reconnect(
         self, wait_s: float
     ) -> tuple[asyncio.StreamReader, FrameReader[msg.Report]]:
         while True:
@@ -153,10 +154,10 @@ class LauncherLink:
                 return await self._connect()
             except LauncherUnusable as error:
                 log.error("launcher_unusable", why=str(error))
-                wait_s = min(RETRY_MOST_S, 2 * wait_s + 0.1)
+                wait_s = min(BACKOFF_MAX_S, 2 * wait_s + 0.1)
 
     async def _connect(self) -> tuple[asyncio.StreamReader, FrameReader[msg.Report]]:
-        """Start a launcher if there is none. Raises LauncherUnusable."""
+        """Connect to the launcher, starting one if there is none. Raises LauncherUnusable."""
         why = ""
         for _ in range(ATTEMPTS):
             try:
@@ -164,14 +165,14 @@ class LauncherLink:
             except (OSError, msg.BadMessage, TimeoutError) as error:
                 why = str(error) or type(error).__name__
             try:
-                self._reap_when_ended(await asyncio.to_thread(self._start))
+                self._reap_on_exit(await asyncio.to_thread(self._start))
             except OSError as error:
                 why = str(error)
         log_path = self._folder / LOG_NAME
         raise LauncherUnusable(f"no launcher can be reached: {why}; its log is {log_path}")
 
     async def _dial(self) -> tuple[asyncio.StreamReader, FrameReader[msg.Report]]:
-        # The path of a socket is limited to 107 bytes, that of a folder to 4095.
+        # A socket path is limited to 107 bytes, but a directory path to 4095.
         folder = os.open(self._folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             path = f"/proc/self/fd/{folder}/{SOCKET_NAME}"
@@ -180,7 +181,7 @@ class LauncherLink:
             os.close(folder)
         try:
             writer.write(to_frame(msg.Hello()))
-            async with asyncio.timeout(ANSWER_TIMEOUT_S):
+            async with asyncio.timeout(RESPONSE_TIMEOUT_S):
                 messages = FrameReader(REPORTS)
                 first: list[msg.Report] = []
                 while not first:
@@ -212,39 +213,39 @@ class LauncherLink:
             log.error("launcher_record_damaged", kept=place)
 
     def _start(self) -> int:
-        """Returns once the launcher accepts connections, or has ended because another one does.
+        """Start a launcher, and return the pid of its keeper. Raises OSError.
 
-        Returns:
-            The pid of its keeper.
-
-        Raises OSError.
+        Block until the launcher accepts connections, or has exited because another launcher is
+        running.
         """
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         log_file = os.open(self._folder / LOG_NAME, _LOG_FLAGS, 0o600)
-        nothing = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
+        devnull = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
         ready, ready_out = os.pipe2(os.O_CLOEXEC)
         try:
             if os.fstat(log_file).st_size > LOG_BYTES_MAX:
                 os.ftruncate(log_file, 0)
             command = isolated_module_command("agent.launcher.keeper")
             command += [str(self._folder), str(self._idle_s), self._cgroups_root]
-            keeper = spawn_session(command[0], command, {}, files=(nothing, ready_out, log_file))
+            keeper = spawn_session(command[0], command, {}, files=(devnull, ready_out, log_file))
         finally:
-            for file in (log_file, nothing, ready_out):
+            for file in (log_file, devnull, ready_out):
                 os.close(file)
-        with open(ready, "rb") as answer:
-            if answer.read(1):
+        with open(ready, "rb") as ready_pipe:
+            if ready_pipe.read(1):
                 self.starts += 1
                 log.info("launcher_started", keeper=keeper)
         return keeper
 
-    def _reap_when_ended(self, keeper: int) -> None:
-        """It ends with its launcher, or with the last task that a killed launcher has left."""
+    def _reap_on_exit(self, keeper: int) -> None:
+        """Reap the keeper when it exits: with its launcher, or with a killed launcher's last
+        task.
+        """
         self._keepers[keeper] = pidfd_open(keeper)
         asyncio.get_running_loop().add_reader(self._keepers[keeper], self._reap, keeper)
 
     def _reap(self, keeper: int) -> None:
-        """Reap the keeper if it has ended; otherwise only stop watching it."""
+        """Reap the keeper if it has exited; otherwise only stop watching it."""
         handle = self._keepers.pop(keeper)
         asyncio.get_running_loop().remove_reader(handle)
         os.close(handle)

@@ -7,7 +7,7 @@ from agent.launcher.messages import StartTask
 from trimast.model.ids import LaunchId
 
 
-class Line:
+class PrefetchQueue:
     def __init__(self) -> None:
         self._unsent: set[LaunchId] = set()
         self._successors: dict[LaunchId, StartTask] = {}

@@ -11,17 +11,18 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-PIECE_BYTES: Final = 32 * 1024
+CHUNK_BYTES: Final = 32 * 1024
 END_OF_INPUT: Final = b"\x04"
-"""Ctrl-D: a terminal ends the input there."""
+"""Ctrl-D, which signals EOF on a terminal."""
 
 
 @dataclass(slots=True)
 class Pipes:
-    """
+    """The agent's ends of a command's standard streams.
+
     Attributes:
-        stderr: empty if there is a terminal, which has only one output.
-        terminal: a file descriptor; -1 if there is none, or it is closed.
+        stderr: Empty if there is a terminal, which has only one output.
+        terminal: The terminal's file descriptor; -1 if there is none, or it is closed.
     """
 
     stdin: asyncio.StreamWriter
@@ -38,11 +39,11 @@ class Pipes:
             self.terminal = -1
 
     async def read(self) -> bytes:
-        """What a terminal shows; b"" at the end."""
-        return await read_some(self.stdout, PIECE_BYTES)
+        """Return the next output, or b"" at EOF."""
+        return await read_some(self.stdout, CHUNK_BYTES)
 
     async def write(self, data: bytes) -> None:
-        """Raises OSError."""
+        """Write to the command's stdin. Raises OSError."""
         self.stdin.write(data)
         await self.stdin.drain()
 
@@ -58,13 +59,16 @@ class Pipes:
 
 
 async def open_pipes(theirs: list[int]) -> Pipes:
-    """Appends the command's ends to `theirs`. The caller must close them. Raises OSError."""
+    """Open pipes, and append the command's ends to `theirs`, which the caller must close.
+
+    Raises OSError.
+    """
     ours: list[int] = []
     try:
-        for place in range(3):
+        for fd_number in range(3):
             reading, writing = os.pipe2(os.O_CLOEXEC)
-            ours.append(reading if place else writing)
-            theirs.append(writing if place else reading)
+            ours.append(reading if fd_number else writing)
+            theirs.append(writing if fd_number else reading)
     except OSError:
         for file in ours:
             os.close(file)
@@ -76,12 +80,11 @@ async def open_pipes(theirs: list[int]) -> Pipes:
 
 
 async def open_terminal(theirs: list[int], size: tuple[int, int] | None) -> Pipes:
-    """
-    Args:
-        theirs: as with `open_pipes`.
-        size: rows and columns.
+    """Open a pseudo-terminal. Raises OSError.
 
-    Raises OSError.
+    Args:
+        theirs: As for `open_pipes`.
+        size: Rows and columns.
     """
     terminal, end = pty.openpty()
     for file in (terminal, end):
@@ -98,7 +101,7 @@ async def open_terminal(theirs: list[int], size: tuple[int, int] | None) -> Pipe
 
 
 async def read_some(source: asyncio.StreamReader, bytes_max: int) -> bytes:
-    """Returns b"" at the end. A terminal reports its end as an error."""
+    """Return the next data, or b"" at EOF, which a terminal reports as an error."""
     try:
         return await source.read(bytes_max)
     except OSError:
@@ -106,15 +109,15 @@ async def read_some(source: asyncio.StreamReader, bytes_max: int) -> bytes:
 
 
 def set_size(terminal: int, rows: int, columns: int) -> None:
-    most = 2**16 - 1
-    size = struct.pack("HHHH", min(rows, most), min(columns, most), 0, 0)
+    limit = 2**16 - 1
+    size = struct.pack("HHHH", min(rows, limit), min(columns, limit), 0, 0)
     with suppress(OSError):
         fcntl.ioctl(terminal, termios.TIOCSWINSZ, size)
 
 
 async def _reader(file: int) -> tuple[asyncio.StreamReader, asyncio.BaseTransport]:
     reader = asyncio.StreamReader()
-    protocol = _as(asyncio.StreamReaderProtocol(reader))
+    protocol = _protocol_factory(asyncio.StreamReaderProtocol(reader))
     pipe = os.fdopen(file, "rb", 0)
     transport, _ = await asyncio.get_running_loop().connect_read_pipe(protocol, pipe)
     return reader, transport
@@ -124,11 +127,11 @@ async def _writer(file: int) -> tuple[asyncio.StreamWriter, asyncio.BaseTranspor
     loop = asyncio.get_running_loop()
     protocol = asyncio.StreamReaderProtocol(asyncio.StreamReader())
     pipe = os.fdopen(file, "wb", 0)
-    transport, _ = await loop.connect_write_pipe(_as(protocol), pipe)
+    transport, _ = await loop.connect_write_pipe(_protocol_factory(protocol), pipe)
     return asyncio.StreamWriter(transport, protocol, None, loop), transport
 
 
-def _as(
+def _protocol_factory(
     protocol: asyncio.StreamReaderProtocol,
 ) -> Callable[[], asyncio.StreamReaderProtocol]:
     return lambda: protocol

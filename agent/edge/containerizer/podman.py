@@ -16,8 +16,8 @@ from agent.edge.containerizer.podman_command import LABEL_LAUNCH, LABEL_OWNER
 from agent.edge.containerizer.podman_rules import PodmanRules
 from agent.isolation.image_pull import ImagePull
 
-ANSWER_TIMEOUT_S: Final = 60.0
-_PASSED_ON: Final = (
+COMMAND_TIMEOUT_S: Final = 60.0
+_INHERITED_VARIABLES: Final = (
     "HTTP_PROXY",
     "HTTPS_PROXY",
     "NO_PROXY",
@@ -34,17 +34,18 @@ _PASSED_ON: Final = (
 
 
 class PodmanFailed(Exception):
-    """The text names the command and contains podman's message."""
+    """A podman command failed. The message names the command and includes podman's error."""
 
 
 @dataclass(frozen=True, slots=True)
 class ContainerState:
-    """
+    """The state of a container, as podman reports it.
+
     Attributes:
-        has_run: it was started at some time.
-        exit_code: None while it runs.
-        is_oom: the kernel has killed one of its processes for exceeding the memory limit.
-        address: of its own; "" if it has none.
+        has_run: The container has been started at some point.
+        exit_code: None while the container is running.
+        is_oom: The kernel has killed one of its processes for exceeding the memory limit.
+        address: The container's own IP address; "" if it has none.
     """
 
     has_run: bool
@@ -60,7 +61,7 @@ class Podman:
         self._runtime: str | None = None
 
     def program(self) -> str:
-        """The path of podman. Raises PodmanFailed."""
+        """Return the path of podman. Raises PodmanFailed."""
         if not self._rules.program:
             raise PodmanFailed("tasks with images are switched off on this agent: see --podman")
         path = shutil.which(self._rules.program, path=environment()["PATH"])
@@ -72,18 +73,18 @@ class Podman:
         return path
 
     async def check(self) -> None:
-        """Test podman until it has worked once. Raises PodmanFailed."""
+        """Check that podman works, unless an earlier check has passed. Raises PodmanFailed."""
         self.program()
         await self._oci_runtime()
 
     async def _oci_runtime(self) -> str:
-        """The path of the program that podman runs containers with. Raises PodmanFailed."""
+        """Return the path of podman's OCI runtime. Raises PodmanFailed."""
         if self._runtime is None:
             self._runtime = (await self._call("info", "--format={{.Host.OCIRuntime.Path}}")).strip()
         return self._runtime
 
     async def version(self) -> str:
-        """Raises PodmanFailed."""
+        """Return podman's version. Raises PodmanFailed."""
         return (await self._call("version", "--format={{.Client.Version}}")).strip()
 
     async def provide(self, image: str, *, always: bool) -> None:
@@ -96,7 +97,7 @@ class Podman:
         # Tasks with the same image wait for one pull.
         async with self._pulls.setdefault(image, asyncio.Lock()):
             if pull is ImagePull.NEVER or not (always or pull is ImagePull.ALWAYS):
-                if await self._has(image):
+                if await self._has_image(image):
                     return
                 if pull is ImagePull.NEVER:
                     raise PodmanFailed(
@@ -105,14 +106,14 @@ class Podman:
                     )
             await self._call("pull", "--quiet", image, timeout_s=self._rules.pull_timeout_ms / 1000)
 
-    async def _has(self, image: str) -> bool:
+    async def _has_image(self, image: str) -> bool:
         code, _, errors = await self._run("image", "exists", image)
         if code not in {0, 1}:
             raise PodmanFailed(f"podman image exists {image}: {_last_line(errors)}")
         return code == 0
 
     async def inspect(self, name: str) -> ContainerState | None:
-        """None if there is no such container. Raises PodmanFailed."""
+        """Return the state of a container, or None if it does not exist. Raises PodmanFailed."""
         code, output, errors = await self._run("container", "inspect", name)
         if code != 0:
             exists, _, _ = await self._run("container", "exists", name)
@@ -121,14 +122,14 @@ class Podman:
             raise PodmanFailed(f"podman container inspect: {_last_line(errors)}")
         try:
             [container] = json.loads(output)
-            return _state_of(container["State"], container["NetworkSettings"])
+            return _parse_state(container["State"], container["NetworkSettings"])
         except (ValueError, TypeError, KeyError) as error:
             raise PodmanFailed(
                 f"podman container inspect returned {output[:80]!r}: {error}"
             ) from None
 
     async def remove(self, name: str) -> None:
-        """Kill all its processes and remove it, if it exists. Raises PodmanFailed."""
+        """Kill and remove a container, if it exists. Raises PodmanFailed."""
         await self._call("rm", "--force", "--time=0", "--ignore", "--volumes", name)
 
     async def delete_in_runtime(self, container_id: str) -> None:
@@ -138,20 +139,22 @@ class Podman:
         """
         runtime = await self._oci_runtime()
         command = [runtime, "delete", "--force", container_id]
-        code, _, errors = await _run(command, f"{runtime} delete", ANSWER_TIMEOUT_S)
+        code, _, errors = await _run(command, f"{runtime} delete", COMMAND_TIMEOUT_S)
         if code != 0:
             raise PodmanFailed(f"{runtime} delete: {_last_line(errors) or f'exit {code}'}")
 
     async def signal(self, name: str, signal_name: str) -> None:
-        """Raises PodmanFailed."""
+        """Send a signal to a container. Raises PodmanFailed."""
         await self._call("kill", f"--signal={signal_name}", name)
 
     async def pause(self, name: str, *, paused: bool) -> None:
-        """Raises PodmanFailed."""
+        """Pause or resume a container. Raises PodmanFailed."""
         await self._call("pause" if paused else "unpause", name)
 
     async def containers_of(self, owner: str) -> dict[str, str]:
-        """The name of each container with the launch that it belongs to. Raises PodmanFailed."""
+        """Return the launch label of each of the owner's containers, by name. Raises
+        PodmanFailed.
+        """
         output = await self._call(
             "ps", "--all", f"--filter=label={LABEL_OWNER}={owner}", "--format=json"
         )
@@ -161,26 +164,24 @@ class Podman:
         except (ValueError, TypeError, KeyError, IndexError, AttributeError) as error:
             raise PodmanFailed(f"podman ps returned {output[:80]!r}: {error}") from None
 
-    async def _call(self, *words: str, timeout_s: float = ANSWER_TIMEOUT_S) -> str:
-        code, output, errors = await self._run(*words, timeout_s=timeout_s)
+    async def _call(self, *args: str, timeout_s: float = COMMAND_TIMEOUT_S) -> str:
+        code, output, errors = await self._run(*args, timeout_s=timeout_s)
         if code != 0:
-            raise PodmanFailed(f"podman {_named(words)}: {_last_line(errors) or f'exit {code}'}")
+            raise PodmanFailed(
+                f"podman {_command_name(args)}: {_last_line(errors) or f'exit {code}'}"
+            )
         return output
 
-    async def _run(self, *words: str, timeout_s: float = ANSWER_TIMEOUT_S) -> tuple[int, str, str]:
-        command = [self.program(), *self._rules.args, *words]
-        return await _run(command, f"podman {_named(words)}", timeout_s)
+    async def _run(self, *args: str, timeout_s: float = COMMAND_TIMEOUT_S) -> tuple[int, str, str]:
+        command = [self.program(), *self._rules.args, *args]
+        return await _run(command, f"podman {_command_name(args)}", timeout_s)
 
 
 async def _run(command: list[str], name: str, timeout_s: float) -> tuple[int, str, str]:
-    """
+    """Run a command, and return its exit code, stdout and stderr. Raises PodmanFailed.
+
     Args:
-        name: of the command, for errors.
-
-    Returns:
-        The exit code, stdout and stderr.
-
-    Raises PodmanFailed.
+        name: The name of the command in error messages.
     """
     try:
         process = await asyncio.create_subprocess_exec(
@@ -212,24 +213,24 @@ async def _run(command: list[str], name: str, timeout_s: float) -> tuple[int, st
 
 
 def environment() -> dict[str, str]:
-    """The environment of podman itself, without the variables of tasks."""
-    own = {name: os.environ[name] for name in _PASSED_ON if name in os.environ}
+    """Return the environment of podman itself, without the variables of tasks."""
+    own = {name: os.environ[name] for name in _INHERITED_VARIABLES if name in os.environ}
     path = os.environ.get("PATH", PATH)
     # Podman would write its warning into the stderr of each task.
     quiet = {"PODMAN_IGNORE_CGROUPSV1_WARNING": "1"}
     return {"PATH": path, "HOME": os.environ.get("HOME") or "/root", **quiet, **own}
 
 
-def _state_of(state: Any, network: Any) -> ContainerState:
-    is_over = state["Status"] in {"exited", "stopped"}
+def _parse_state(state: Any, network: Any) -> ContainerState:
+    has_exited = state["Status"] in {"exited", "stopped"}
     has_run = not str(state["StartedAt"]).startswith("0001-")
     is_oom = bool(state.get("OOMKilled", False))
-    exit_code = int(state["ExitCode"]) if is_over else None
+    exit_code = int(state["ExitCode"]) if has_exited else None
     return ContainerState(has_run, exit_code, is_oom, network.get("IPAddress") or "")
 
 
-def _named(words: tuple[str, ...]) -> str:
-    return " ".join(word for word in words if not word.startswith("-"))
+def _command_name(args: tuple[str, ...]) -> str:
+    return " ".join(word for word in args if not word.startswith("-"))
 
 
 def _last_line(text: str) -> str:

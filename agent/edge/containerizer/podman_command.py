@@ -10,7 +10,7 @@ from typing import Final
 from agent.codecs.json_codec import encode
 from agent.edge.containerizer.client_uids import IMAGE_UIDS
 from agent.edge.containerizer.command_line import CannotStart, User, user_of
-from agent.edge.containerizer.gpu_devices import gpu_devices, gpus_inside
+from agent.edge.containerizer.gpu_devices import gpu_devices, visible_gpu_variables
 from agent.edge.containerizer.podman_rules import PodmanRules
 from agent.effects import StartProcess
 from agent.launcher.cgroups.contract import PERIOD_US, Bounds
@@ -23,24 +23,24 @@ SANDBOX: Final = "/mnt/mesos/sandbox"
 """The path of the sandbox inside a container, as in Mesos."""
 LABEL_OWNER: Final = "trimast.work_dir"
 LABEL_LAUNCH: Final = "trimast.launch"
-USUAL_MAX: Final = 32_768
+PODMAN_RLIMIT_MAX: Final = 32_768
 LINE_BYTES_MAX: Final = 60_000
 """podman rejects environment files with lines of 64 KiB."""
 _OWN_LIMITS: Final = (("NOFILE", resource.RLIMIT_NOFILE), ("NPROC", resource.RLIMIT_NPROC))
 
 
 @dataclass(frozen=True, slots=True)
-class ContainerPlace:
+class ContainerLayout:
     """The names, files and cgroup of a container.
 
     Attributes:
-        owner: a digest of the agent's work directory.
-        id_file: podman writes the id of the container there when it creates it.
-        monitor_file: podman writes the pid of the container's monitor there.
-        pid_file: podman writes the pid of the container there once it runs.
-        env_file: podman reads the environment from it, so that it is on no command line.
-        group: path of its cgroup below each mount, like "/trimast/…"; "" to let podman choose.
-        is_split: its cgroup is below the one that podman is started in.
+        owner: A digest of the agent's work directory.
+        id_file: Where podman writes the container's id when it creates the container.
+        monitor_file: Where podman writes the pid of the container's monitor.
+        pid_file: Where podman writes the container's pid once it runs.
+        env_file: Where podman reads the environment, which keeps it off the command line.
+        group: The cgroup's path below each mount, like "/trimast/…"; "" to let podman choose.
+        is_split: The container's cgroup is below the one that podman is started in.
     """
 
     name: str
@@ -56,7 +56,7 @@ class ContainerPlace:
 
 def run_arguments(
     order: StartProcess,
-    place: ContainerPlace,
+    layout: ContainerLayout,
     *,
     sandbox: Path,
     shared: Path | None,
@@ -64,10 +64,10 @@ def run_arguments(
     rules: PodmanRules,
     new_privileges: bool,
 ) -> list[str]:
-    """The arguments after the program's name.
+    """Return the arguments of `podman run`, without the program's name.
 
     Args:
-        shared: the directory of the task's group, mounted at the same path in the container.
+        shared: The task group's directory, mounted at the same path in the container.
 
     Raises CannotStart, OSError.
     """
@@ -76,15 +76,15 @@ def run_arguments(
     assert container.image is not None
     image = container.image
     return [
-        *_global(place, rules),
+        *_global_options(layout, rules),
         "run",
-        f"--name={place.name}",
-        f"--label={LABEL_OWNER}={place.owner}",
-        f"--label={LABEL_LAUNCH}={encode(place.launch).decode()}",
+        f"--name={layout.name}",
+        f"--label={LABEL_OWNER}={layout.owner}",
+        f"--label={LABEL_LAUNCH}={encode(layout.launch).decode()}",
         f"--label=trimast.agent={order.agent_id}",
-        f"--cidfile={place.id_file}",
-        f"--conmon-pidfile={place.monitor_file}",
-        f"--pidfile={place.pid_file}",
+        f"--cidfile={layout.id_file}",
+        f"--conmon-pidfile={layout.monitor_file}",
+        f"--pidfile={layout.pid_file}",
         "--pull=never",  # `Podman.provide` has pulled it.
         "--log-driver=none",
         "--http-proxy=false",
@@ -93,7 +93,7 @@ def run_arguments(
             f"--publish={each.host_port}:{each.container_port}/{each.protocol}"
             for each in container.port_mappings
         ),
-        *_cgroup(place),
+        *_cgroup(layout),
         *_limits(bounds),
         *_restrictions(container, new_privileges=new_privileges),
         *_capabilities(container, user_of(order)),
@@ -102,11 +102,11 @@ def run_arguments(
         *(f"--device={_allowed_device(device, rules)}" for device in image.devices),
         *(f"--device={device}" for device in gpu_devices(order.gpus)),
         *(_allowed_parameter(*each, rules) for each in image.parameters),
-        f"--env-file={place.env_file}",
+        f"--env-file={layout.env_file}",
         *(
             f"--env={name}={value}"
             for name, value in _environment(order)
-            if not _is_line(name, value)
+            if not _fits_env_file(name, value)
         ),
         f"--workdir={SANDBOX}",
         *(["--tty", "--interactive"] if container.terminal is not None else []),
@@ -115,16 +115,16 @@ def run_arguments(
     ]
 
 
-def _global(place: ContainerPlace, rules: PodmanRules) -> list[str]:
+def _global_options(layout: ContainerLayout, rules: PodmanRules) -> list[str]:
     # With the systemd cgroup manager, podman cannot use the cgroups of the agent.
-    manager = ["--cgroup-manager=cgroupfs"] if place.group or place.is_split else []
+    manager = ["--cgroup-manager=cgroupfs"] if layout.group or layout.is_split else []
     return [*rules.args, *manager]
 
 
-def _cgroup(place: ContainerPlace) -> list[str]:
-    if place.is_split:
+def _cgroup(layout: ContainerLayout) -> list[str]:
+    if layout.is_split:
         return ["--cgroups=split"]
-    return [f"--cgroup-parent={place.group}"] if place.group else []
+    return [f"--cgroup-parent={layout.group}"] if layout.group else []
 
 
 def _limits(bounds: Bounds) -> Iterator[str]:
@@ -149,12 +149,12 @@ def _restrictions(container: ContainerInfo, *, new_privileges: bool) -> Iterator
     # By default podman sets limits that the machine may not allow.
     for name, number in _OWN_LIMITS:
         if name not in named:
-            soft, hard = (_at_most(bound) for bound in resource.getrlimit(number))
+            soft, hard = (_cap_rlimit(bound) for bound in resource.getrlimit(number))
             yield f"--ulimit={name.lower()}={soft}:{hard}"
 
 
 def _capabilities(container: ContainerInfo, user: User | None) -> Iterator[str]:
-    """Only for root, because podman would give them to other users as well."""
+    """Yield the capability options. Only root gets any: podman would grant them to any user."""
     if container.capabilities is None:
         return
     yield "--cap-drop=all"
@@ -162,9 +162,9 @@ def _capabilities(container: ContainerInfo, user: User | None) -> Iterator[str]:
         yield from (f"--cap-add={name}" for name in container.capabilities)
 
 
-def _at_most(bound: int) -> int:
-    """podman limits itself to this, and cannot give a container more."""
-    return USUAL_MAX if bound == resource.RLIM_INFINITY else min(bound, USUAL_MAX)
+def _cap_rlimit(bound: int) -> int:
+    """Cap an rlimit at podman's own limit, since it cannot give a container more."""
+    return PODMAN_RLIMIT_MAX if bound == resource.RLIM_INFINITY else min(bound, PODMAN_RLIMIT_MAX)
 
 
 def _ulimit(rlimit: Rlimit) -> str:
@@ -175,7 +175,7 @@ def _ulimit(rlimit: Rlimit) -> str:
 
 
 def _user(order: StartProcess, rules: PodmanRules) -> list[str]:
-    """The image chooses the user, unless the task or the agent's settings name one."""
+    """Return the user options. The image chooses, unless the task or the agent names a user."""
     user: User | None = user_of(order)
     if user is not None and user.uid in rules.image_uids:
         return [f"--{kind}map=0:{user.uid}:{IMAGE_UIDS}" for kind in ("uid", "gid")]
@@ -187,7 +187,7 @@ def _user(order: StartProcess, rules: PodmanRules) -> list[str]:
 
 
 def _persistent_volumes(order: StartProcess, sandbox: Path) -> Iterator[Path]:
-    """Mounted at their own paths, so that the links in the sandbox work in the container."""
+    """Yield the persistent volumes, which are mounted at their host paths so that symlinks work."""
     for _, volume in volumes_in(order.task.resources):
         yield Path(os.readlink(sandbox / volume.container_path))
 
@@ -219,7 +219,7 @@ def _mount(source: str, target: str, *, read_only: bool = False) -> str:
 def _source_of(volume: Volume, sandbox: Path, rules: PodmanRules) -> str:
     if not volume.host_path.startswith("/"):
         place = sandbox / volume.host_path
-        # podman would follow a link, and earlier tasks can have made some in a persistent volume.
+        # podman follows symlinks, which earlier tasks may have created in a persistent volume.
         if os.path.realpath(place) != os.path.normpath(sandbox.resolve() / volume.host_path):
             raise CannotStart(f"its volume {volume.host_path} leads out of the sandbox by a link")
         place.mkdir(parents=True, exist_ok=True)
@@ -240,7 +240,7 @@ def _source_of(volume: Volume, sandbox: Path, rules: PodmanRules) -> str:
 
 
 def _adopt_owner(place: Path, sandbox: Path) -> None:
-    """Give the owner of the sandbox all new directories down to `place`."""
+    """Change the owner of all new directories down to `place` to the sandbox's owner."""
     owner = sandbox.stat()
     while place != sandbox:
         os.chown(place, owner.st_uid, owner.st_gid, follow_symlinks=False)
@@ -270,16 +270,17 @@ def _allowed_parameter(key: str, value: str, rules: PodmanRules) -> str:
 
 
 def env_file_of(order: StartProcess) -> str:
-    """The text of the environment file."""
+    """Return the contents of the environment file."""
     return "".join(
-        f"{name}={value}\n" for name, value in _environment(order) if _is_line(name, value)
+        f"{name}={value}\n" for name, value in _environment(order) if _fits_env_file(name, value)
     )
 
 
-def _is_line(name: str, value: str) -> bool:
-    """Whether the environment file can hold it. The file has no quotes, and # starts a comment.
+def _fits_env_file(name: str, value: str) -> bool:
+    """Return whether the environment file, which has no quoting, can hold a variable.
 
-    All others, like values with several lines, go on the command line.
+    In the file, # starts a comment. Other variables, such as multi-line values, go on the command
+    line.
     """
     is_name = name[:1] not in {"", "#"} and not name[0].isspace()
     one_line = "\n" not in name + value and not value.endswith("\r")
@@ -287,7 +288,7 @@ def _is_line(name: str, value: str) -> bool:
 
 
 def _environment(order: StartProcess) -> Iterable[tuple[str, str]]:
-    """In addition to that of the image. Variables of the task take precedence."""
+    """Return the variables to add to the image's. The task's variables take precedence."""
     variables = {
         "MESOS_SANDBOX": SANDBOX,
         "MESOS_DIRECTORY": SANDBOX,
@@ -299,13 +300,13 @@ def _environment(order: StartProcess) -> Iterable[tuple[str, str]]:
         "TRIMAST_TASK_ID": order.key.task_id,
         "TRIMAST_FENCE": str(order.fence),
         **dict(order.task.command.environment),
-        **gpus_inside(order.gpus),
+        **visible_gpu_variables(order.gpus),
     }
     return variables.items()
 
 
 def _program(command: CommandInfo, image: ImageInfo) -> list[str]:
-    """The entry point, the image, and the arguments; see `ImageInfo.is_docker`."""
+    """Return the entry point, the image and the arguments; see `ImageInfo.is_docker`."""
     if command.shell:
         return ["--entrypoint=/bin/sh", image.name, "-c", command.value]
     if image.is_docker or not command.value:

@@ -1,7 +1,7 @@
 """Manages the containers of tasks, from pulling the image to removing the container.
 
-The launcher runs `podman run` as the task's process. Its start and end are not those of the task:
-the task runs once its container does, and has ended once its container is removed.
+The launcher runs `podman run` as the task's process, but the two have different lifetimes: the task
+is running once its container is, and has terminated once its container is removed.
 """
 
 import asyncio
@@ -14,19 +14,19 @@ from typing import Any, Final
 import structlog
 from msgspec.structs import replace
 
-from agent.edge.containerizer.bugs import reason_of_bug
+from agent.edge.containerizer.bugs import report_internal_error
 from agent.edge.containerizer.containerizer import ContainerEvent
 from agent.edge.containerizer.podman import ContainerState, Podman, PodmanFailed
-from agent.edge.containerizer.podman_leftovers import end_leftovers
+from agent.edge.containerizer.podman_leftovers import clean_up_leftovers
 from agent.edge.containerizer.podman_outcome import outcome
 from agent.edge.containerizer.podman_records import (
     ContainerRecord,
     ContainerRecords,
-    last_error_in,
     owner_of,
+    read_last_error,
     remove_empty_cgroups,
 )
-from agent.edge.containerizer.preparing import WantedContainer
+from agent.edge.containerizer.preparing import ContainerSpec
 from agent.events import ProcessExited, ProcessPaused, ProcessStarted
 from trimast.edge.fatal import start_critical_task
 from trimast.model.ids import LaunchId
@@ -34,20 +34,21 @@ from trimast.model.ids import LaunchId
 log = structlog.get_logger()
 
 RECORDS: Final = "containers"
-BEGIN_POLL_S: Final = 0.05
-RETRY_MOST_S: Final = 30.0
+START_POLL_S: Final = 0.05
+BACKOFF_MAX_S: Final = 30.0
 TRIES_MAX: Final = 6
-"""Attempts to remove a container whose processes have all ended with their cgroup."""
+"""The number of attempts to remove a container whose processes were killed with their cgroup."""
 CANCELLED: Final = "it was killed while its image was being pulled"
 
 
 @dataclass(slots=True)
 class _Container:
-    """
+    """The state of a task's container.
+
     Attributes:
-        is_known: the agent has started its task, or has found it after a restart.
-        is_reported: the core knows that the task runs.
-        unreported: the start of `podman run`, until the container runs.
+        is_known: The agent has started the task, or has recovered it after a restart.
+        is_reported: The core knows that the task is running.
+        unreported: The start event of `podman run`, held back until the container runs.
     """
 
     record: ContainerRecord
@@ -56,14 +57,15 @@ class _Container:
     is_paused: bool = False
     unreported: ProcessStarted | None = None
     events: "asyncio.Queue[ContainerEvent]" = field(default_factory=asyncio.Queue)
-    follower: "asyncio.Task[None] | None" = None
+    event_handler: "asyncio.Task[None] | None" = None
 
 
 class Containers:
-    """
+    """The containers of this agent's tasks.
+
     Args:
-        folder: of the launcher.
-        end_launch: tells the launcher to kill the `podman run` of a task.
+        folder: The launcher's directory.
+        end_launch: Tells the launcher to kill the `podman run` of a task.
     """
 
     def __init__(
@@ -85,38 +87,38 @@ class Containers:
         self._retry_first_s = retry_first_s
         self._containers: dict[LaunchId, _Container] = {}
         self._pulls: dict[LaunchId, asyncio.Task[str]] = {}
-        self._owned: set[asyncio.Task[None]] = set()
+        self._background_tasks: set[asyncio.Task[None]] = set()
 
     def open(self) -> None:
-        """Raises OSError."""
+        """Load the records from before a restart. Raises OSError."""
         for record in self._records.all():
             self._containers[record.launch] = _Container(record)
 
     def has(self, run: LaunchId) -> bool:
-        """Whether the task runs in a container."""
+        """Return whether the task runs in a container."""
         return run in self._containers
 
     def keep(self, run: LaunchId) -> None:
-        """The agent still knows this task after a restart."""
+        """Mark a task as still known to the agent after a restart."""
         if run in self._containers:
             self._containers[run].is_known = True
 
     def provide(
-        self, run: LaunchId, wanted: WantedContainer, on_provided: Callable[[str], None]
+        self, run: LaunchId, wanted: ContainerSpec, on_provided: Callable[[str], None]
     ) -> None:
-        """Pull the image and record the container. Then `podman run` may start.
+        """Pull the image and record the container, after which `podman run` may start.
 
         Args:
-            on_provided: called with the reason if that fails, else with "".
+            on_provided: Called with an error message, or with "" on success.
         """
         pull = asyncio.get_running_loop().create_task(
             self._pull(run, wanted.image, always=wanted.always_pull)
         )
         self._pulls[run] = pull
-        self._own(self._wait_for(run, pull, wanted, on_provided))
+        self._spawn(self._wait_for(run, pull, wanted, on_provided))
 
     def cancel(self, run: LaunchId) -> bool:
-        """Stop a task that has not started yet. False if there is none."""
+        """Stop a task that has not started yet. Return False if there is no such task."""
         pull = self._pulls.get(run)
         if pull is not None:
             return pull.cancel()
@@ -129,37 +131,39 @@ class Containers:
     def on_podman_event(
         self, run: LaunchId, event: ContainerEvent, unreported: ProcessStarted | None = None
     ) -> None:
-        """An event of `podman run`. What it means for the task is submitted later.
+        """Queue an event of `podman run`. The task's resulting events are submitted later.
 
         Args:
-            unreported: the start of `podman run`, if `event` is its end and the first event.
+            unreported: The start of `podman run`, if its exit in `event` is the first event seen.
         """
         container = self._containers[run]
         if unreported is not None and not container.is_reported:
             container.unreported = unreported
         container.events.put_nowait(event)
-        if container.follower is None:
-            container.follower = self._own(self._follow(run, container))
+        if container.event_handler is None:
+            container.event_handler = self._spawn(self._handle_events(run, container))
 
     def terminate(self, run: LaunchId) -> None:
-        """Usually `podman run` forwards the launcher's SIGTERM. This covers the other cases."""
+        """Resume and signal the container where `podman run` cannot forward the launcher's
+        SIGTERM.
+        """
         container = self._containers.get(run)
         if container is None:
             return
-        if container.is_paused and self.pauses(run):
+        if container.is_paused and self.is_paused_by_podman(run):
             self.pause(run, paused=False)
         if container.record.is_split:
-            self._own(self._signal(run, self._podman.signal(container.record.name, "TERM")))
+            self._spawn(self._signal(run, self._podman.signal(container.record.name, "TERM")))
 
-    def pauses(self, run: LaunchId) -> bool:
-        """Whether podman must pause it, because it is in no cgroup of the launcher."""
+    def is_paused_by_podman(self, run: LaunchId) -> bool:
+        """Return whether podman must pause the task, because it is in no cgroup of the launcher."""
         container = self._containers.get(run)
         return (
             container is not None and not container.record.group and not container.record.is_split
         )
 
     def pause(self, run: LaunchId, *, paused: bool) -> None:
-        self._own(self._pause(run, paused))
+        self._spawn(self._pause(run, paused))
 
     def end_unknown(self) -> None:
         """Remove the containers of tasks that the agent does not know."""
@@ -170,7 +174,7 @@ class Containers:
         ]
         for run, _ in unknown:
             del self._containers[run]
-        self._own(self._remove_unknown([container for _, container in unknown]))
+        self._spawn(self._remove_unknown([container for _, container in unknown]))
 
     def forget(self, run: LaunchId) -> None:
         container = self._containers.pop(run, None)
@@ -178,55 +182,57 @@ class Containers:
             self._records.drop(container.record.name)
 
     async def close(self, *, end: bool) -> None:
-        """
+        """Cancel all pending work.
+
         Args:
-            end: remove all containers.
+            end: Also remove all containers.
         """
-        for task in (*self._pulls.values(), *self._owned):
+        for task in (*self._pulls.values(), *self._background_tasks):
             task.cancel()
-        if self._owned:
-            await asyncio.wait(self._owned)
+        if self._background_tasks:
+            await asyncio.wait(self._background_tasks)
         if end:
-            records = self._records.all()  # Also those of unknown tasks.
+            records = self._records.all()  # This includes unknown tasks.
             await asyncio.gather(*map(self._drop, records))
-            # The launcher has ended, but could not remove the parent while containers were in it.
+            # The launcher has exited, but could not remove the parent cgroup while it had
+            # containers.
             for parent in {os.path.dirname(record.group) for record in records if record.group}:
                 await asyncio.to_thread(remove_empty_cgroups, parent, with_parents=True)
 
     # Starting.
 
     async def _pull(self, run: LaunchId, image: str, *, always: bool) -> str:
-        """Returns why it failed; "" if it did not."""
+        """Pull an image, and return an error message, or "" on success."""
         try:
             await self._podman.check()
             await self._podman.provide(image, always=always)
         except PodmanFailed as error:
             return str(error)
         except Exception as error:
-            return reason_of_bug(*run, error)
+            return report_internal_error(*run, error)
         return ""
 
     async def _wait_for(
         self,
         run: LaunchId,
         pull: "asyncio.Task[str]",
-        wanted: WantedContainer,
+        wanted: ContainerSpec,
         on_provided: Callable[[str], None],
     ) -> None:
         await asyncio.wait([pull])
         del self._pulls[run]
-        why_not = CANCELLED if pull.cancelled() else pull.result()
-        if not why_not:
+        failure = CANCELLED if pull.cancelled() else pull.result()
+        if not failure:
             try:
                 self._records.add(wanted.record, wanted.env_file)
             except (OSError, ValueError) as error:
-                why_not = f"its container cannot be recorded: {error}"
-        if not why_not:
+                failure = f"its container cannot be recorded: {error}"
+        if not failure:
             self._containers[run] = _Container(wanted.record, is_known=True)
-        on_provided(why_not)
+        on_provided(failure)
 
-    async def _until_started(self, run: LaunchId, container: _Container) -> None:
-        """Returns once the container runs, or can no longer start."""
+    async def _wait_until_started(self, run: LaunchId, container: _Container) -> None:
+        """Wait until the container runs, or can no longer start."""
         loop = asyncio.get_running_loop()
         end_s = loop.time() + self._start_timeout_s
         while not self._records.has_begun(container.record.name) and container.events.empty():
@@ -234,16 +240,16 @@ class Containers:
                 log.error("container_not_started", name=container.record.name)
                 self._end_launch(run)
                 return
-            await asyncio.sleep(BEGIN_POLL_S)
+            await asyncio.sleep(START_POLL_S)
 
-    # Ending.
+    # Termination.
 
-    async def _follow(self, run: LaunchId, container: _Container) -> None:
+    async def _handle_events(self, run: LaunchId, container: _Container) -> None:
         while True:
             event = await container.events.get()
             if isinstance(event, ProcessStarted):
                 container.unreported = event
-                await self._until_started(run, container)
+                await self._wait_until_started(run, container)
                 self._records.drop_env_file(container.record.name)
                 if self._records.has_begun(container.record.name):
                     container.is_reported, container.unreported = True, None
@@ -260,7 +266,7 @@ class Containers:
         name = container.record.name
         state = await self._inspect(name)
         has_begun = self._records.has_begun(name) if state is None else state.has_run
-        last_error = last_error_in(container.record.stderr)
+        last_error = read_last_error(container.record.stderr)
         has_cgroup = bool(container.record.group) or container.record.is_split
         was_killed = not isinstance(event, ProcessExited) or event.exit_code is None
         await self._remove(
@@ -290,10 +296,10 @@ class Containers:
     async def _remove(
         self, record: ContainerRecord, tries_max: int | None = None, *, was_killed: bool = True
     ) -> bool:
-        """Retry until it is removed. False if it still exists after `tries_max` attempts.
+        """Remove a container, with retries. Return False if it exists after `tries_max` attempts.
 
         Args:
-            was_killed: `podman run` did not end by itself, or that is unknown.
+            was_killed: `podman run` did not exit by itself, or that is unknown.
         """
         tries, wait_s = 0, self._retry_first_s
         while True:
@@ -310,17 +316,17 @@ class Containers:
             if tries == tries_max:
                 return False
             await asyncio.sleep(wait_s)
-            wait_s = min(RETRY_MOST_S, 2 * wait_s)
+            wait_s = min(BACKOFF_MAX_S, 2 * wait_s)
         if record.group:
             await asyncio.to_thread(remove_empty_cgroups, record.group)
         return True
 
     async def _end_leftovers(self, name: str) -> None:
         files = self._records.id_file(name), self._records.monitor_file(name)
-        await end_leftovers(self._podman, *files)
+        await clean_up_leftovers(self._podman, *files)
 
     async def _drop(self, record: ContainerRecord) -> None:
-        """If it cannot be removed, its record stays, and the agent tries again after a restart."""
+        """Remove a container and its record. On failure, keep the record for the next restart."""
         if await self._remove(record, TRIES_MAX):
             self._records.drop(record.name)
 
@@ -352,7 +358,7 @@ class Containers:
         except PodmanFailed as error:
             log.warning("container_not_paused", name=container.record.name, why=str(error))
             return
-        # The task may have ended meanwhile.
+        # The task may have terminated in the meantime.
         if run in self._containers and container.is_paused is not paused:
             self.on_podman_event(run, ProcessPaused(*run, paused))
 
@@ -366,8 +372,8 @@ class Containers:
         container = self._containers.get(run)
         return container.record.name if container is not None else ""
 
-    def _own(self, work: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
         task = start_critical_task(work)
-        self._owned.add(task)
-        task.add_done_callback(self._owned.discard)
+        self._background_tasks.add(task)
+        task.add_done_callback(self._background_tasks.discard)
         return task

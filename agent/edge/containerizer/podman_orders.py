@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from agent.edge.containerizer.command_line import CannotStart
 from agent.edge.containerizer.podman import Podman, PodmanFailed, environment
-from agent.edge.containerizer.podman_command import ContainerPlace, env_file_of, run_arguments
+from agent.edge.containerizer.podman_command import ContainerLayout, env_file_of, run_arguments
 from agent.edge.containerizer.podman_records import (
     ContainerRecord,
     ContainerRecords,
@@ -15,7 +15,7 @@ from agent.edge.containerizer.podman_records import (
     owner_of,
 )
 from agent.edge.containerizer.podman_rules import PodmanRules
-from agent.edge.containerizer.preparing import Prepared, WantedContainer
+from agent.edge.containerizer.preparing import ContainerSpec, Prepared
 from agent.effects import StartProcess
 from agent.launcher.cgroups.contract import CGROUP_1, CGROUP_2, Bounds
 from agent.launcher.messages import UNRESTRICTED, StartTask
@@ -23,13 +23,13 @@ from trimast.model.container import Network
 
 
 class PodmanOrders:
-    """Called in threads.
+    """Rewrites start orders to run podman. Called in worker threads.
 
     Args:
-        records: knows the paths of the files that podman reads and writes.
-        folder: of the launcher.
-        kind: returns how the launcher limits tasks.
-        root: of the launcher's cgroups.
+        records: Provides the paths of the files that podman reads and writes.
+        folder: The launcher's directory.
+        kind: Returns how the launcher limits tasks.
+        root: The root of the launcher's cgroups.
     """
 
     def __init__(
@@ -54,7 +54,7 @@ class PodmanOrders:
     def for_container(
         self, order: StartProcess, start: StartTask, shared: Path | None, bounds: Bounds
     ) -> Prepared:
-        """Raises CannotStart, OSError."""
+        """Return the order to run podman, and the container's spec. Raises CannotStart, OSError."""
         assert order.task.container is not None
         image = order.task.container.image
         assert image is not None
@@ -62,7 +62,7 @@ class PodmanOrders:
         cgroup = f"/{self._root}/{start.cgroup}" if kind == CGROUP_1 else ""
         name = container_name(start.launch, self._owner)
         is_split = kind == CGROUP_2
-        place = ContainerPlace(
+        layout = ContainerLayout(
             name,
             start.launch,
             self._owner,
@@ -79,7 +79,7 @@ class PodmanOrders:
             raise CannotStart(str(error)) from None
         arguments = run_arguments(
             order,
-            place,
+            layout,
             sandbox=Path(start.folder),
             shared=shared,
             bounds=bounds,
@@ -95,17 +95,17 @@ class PodmanOrders:
             start.stderr,
             has_address=image.network is Network.BRIDGE,
         )
-        wanted = WantedContainer(image.name, image.always_pull, record, env_file_of(order))
+        spec = ContainerSpec(image.name, image.always_pull, record, env_file_of(order))
         podman_start = replace(
             start,
             program=program,
             arguments=("podman", *arguments),
-            # The launcher recognises a task's processes by its folder in their environment.
+            # The launcher recognizes a task's processes by the sandbox path in their environment.
             environment={**environment(), "MESOS_SANDBOX": start.folder},
             user=None,
             restrictions=UNRESTRICTED,
-            own_shm=False,  # The container has one.
+            own_shm=False,  # The container has its own.
             # The limits apply to the container. podman itself needs more memory than many tasks.
             bounds=None if start.bounds is None else Bounds(bounds.cpu_shares),
         )
-        return podman_start, wanted
+        return podman_start, spec

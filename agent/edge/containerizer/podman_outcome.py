@@ -1,4 +1,4 @@
-"""Decides how a task has ended, from the end of `podman run` and the state of its container."""
+"""Derives a task's outcome from the exit of `podman run` and the state of its container."""
 
 from typing import Final
 
@@ -18,12 +18,12 @@ def outcome(
     mem_bytes: int | None,
     last_error: str,
 ) -> list[ContainerEvent]:
-    """The events of the task that replace `event`, the end of `podman run`.
+    """Return the task's events that replace `event`, the termination of `podman run`.
 
     Args:
         state: None if podman no longer knows the container.
-        unreported: the start of the task, if the core does not know that it ran.
-        has_begun: the container has run.
+        unreported: The task's start event, if the core does not know that it ran.
+        has_begun: Whether the container has run.
     """
     match event:
         case ev.ProcessExited():
@@ -33,7 +33,9 @@ def outcome(
             memory = _memory(state, mem_bytes)
             exited = ev.ProcessExited(event.key, event.fence, event.exit_code, event.signal, memory)
             return [exited] if unreported is None else [unreported, exited]
-        case ev.ProcessVanished(why=ev.VanishReason.LAUNCHER_DIED) if _is_known(state, has_begun):
+        case ev.ProcessVanished(why=ev.VanishReason.LAUNCHER_DIED) if _has_exit_code(
+            state, has_begun
+        ):
             assert state is not None
             memory = _memory(state, mem_bytes)
             exited = ev.ProcessExited(event.key, event.fence, state.exit_code, None, memory)
@@ -42,8 +44,8 @@ def outcome(
             return [event]
 
 
-def _is_known(state: ContainerState | None, has_begun: bool) -> bool:
-    """The exit status of `podman run` is lost, but podman itself has that of the container."""
+def _has_exit_code(state: ContainerState | None, has_begun: bool) -> bool:
+    """Return whether podman knows the container's exit code, when that of `podman run` is lost."""
     return state is not None and state.has_run and state.exit_code is not None and has_begun
 
 

@@ -1,6 +1,6 @@
-"""Records which tasks have a container, for the agent after a restart.
+"""Records which tasks have a container, so that the agent can recover them after a restart.
 
-Each container has a file, from before `podman run` starts until the end of the task is recorded.
+Each container has a file from before `podman run` starts until the task's termination is recorded.
 """
 
 import contextlib
@@ -23,11 +23,11 @@ class ContainerRecord(Value):
     """The stored description of a task's container.
 
     Attributes:
-        name: of the container.
-        group: path of its cgroup below each mount; "" if podman chooses it.
-        is_split: its cgroup is below the one that podman was started in.
-        mem_bytes: None if unlimited.
-        stderr: path of the task's stderr, where podman writes its errors.
+        name: The name of the container.
+        group: The cgroup's path below each mount; "" if podman chooses it.
+        is_split: The container's cgroup is below the one that podman was started in.
+        mem_bytes: The memory limit; None if unlimited.
+        stderr: The path of the task's stderr, where podman writes its errors.
         has_address: True if the container has its own IP address.
     """
 
@@ -44,24 +44,24 @@ _DECODER: Final = Decoder[ContainerRecord](ContainerRecord)
 
 
 def container_name(launch: LaunchId, owner: str) -> str:
-    """Unique on the machine: agents of two clusters can have launches with the same name."""
+    """Return a name that is unique on the machine, even if two clusters use the same launch id."""
     digest = hashlib.sha256(encode((owner, launch))).hexdigest()
     return f"trimast-{digest[:32]}"
 
 
 def owner_of(folder: Path) -> str:
-    """Identifies the containers of the agent whose launcher has that folder."""
+    """Return the owner label for containers of the agent whose launcher has this directory."""
     return hashlib.sha256(str(folder.resolve()).encode("utf-8", "surrogateescape")).hexdigest()[:32]
 
 
 class ContainerRecords:
-    """Its methods raise OSError."""
+    """The directory of container records. All methods may raise OSError."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder.absolute()
 
     def all(self) -> list[ContainerRecord]:
-        """Deletes unreadable records: their write was interrupted, so no container started."""
+        """Return all records. Delete partially written ones, whose container never started."""
         records: list[ContainerRecord] = []
         for path in sorted(self._folder.glob(f"*{_SUFFIX}")):
             try:
@@ -83,19 +83,20 @@ class ContainerRecords:
         return self._folder / f"{name}.env"
 
     def drop_env_file(self, name: str) -> None:
-        """Called once podman has read it, or has ended."""
+        """Delete the environment file, once podman has read it or has exited."""
         self.env_file(name).unlink(missing_ok=True)
 
     def has_begun(self, name: str) -> bool:
-        """Whether the container has run: podman writes its pid file then."""
+        """Return whether the container has run, which podman's pid file shows."""
         with contextlib.suppress(FileNotFoundError):
             return self.pid_file(name).stat().st_size > 0
         return False
 
     def add(self, record: ContainerRecord, environment: str) -> None:
-        """
+        """Write the record and the environment file of a container.
+
         Args:
-            environment: the text of its environment file, which may contain secrets.
+            environment: The contents of the environment file, which may contain secrets.
         """
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         path = self._folder / f"{record.name}{_SUFFIX}"
@@ -118,8 +119,8 @@ class ContainerRecords:
             path.unlink(missing_ok=True)
 
 
-def last_error_in(path: str) -> str:
-    """The last line of podman's output; "" if there is none."""
+def read_last_error(path: str) -> str:
+    """Return the last line of podman's output, or "" if there is none."""
     try:
         file = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
     except OSError:
@@ -134,10 +135,10 @@ def last_error_in(path: str) -> str:
 
 
 def remove_empty_cgroups(group: str, *, with_parents: bool = False) -> None:
-    """Containers may be in hierarchies of cgroup v1 that the launcher does not use.
+    """Remove a container's empty cgroups, even in v1 hierarchies that the launcher does not use.
 
     Args:
-        with_parents: also those above it. Only if no other container of the agent can start now.
+        with_parents: Remove the parents too. Safe only if no other container can start now.
     """
     remove = os.removedirs if with_parents else os.rmdir
     with open("/proc/self/mountinfo", encoding="utf-8", errors="surrogateescape") as file:

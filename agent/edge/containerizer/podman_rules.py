@@ -10,12 +10,12 @@ from agent.isolation.image_pull import ImagePull
 
 @dataclass(frozen=True, slots=True)
 class PodmanRules:
-    """See `config.py`.
+    """The podman settings; see `config.py`.
 
     Attributes:
-        program: a path, or a name to search for in PATH; "" to use no podman.
-        image_uids: a user of these is the root of its image, and the next ones are the other users.
-        args: additional arguments of every podman command; `run_args` of `podman run` only.
+        program: A path, or a name to search for in PATH; "" to disable podman.
+        image_uids: A uid in this range maps to root in its image, and the next uids to other users.
+        args: Additional arguments for every podman command; `run_args` are for `podman run` only.
     """
 
     program: str = "podman"

@@ -1,4 +1,4 @@
-"""Prepares the start of a task: creates its sandbox, and makes the order for the launcher."""
+"""Prepares the launch of a task: creates its sandbox, and builds the order for the launcher."""
 
 import os
 import threading
@@ -43,12 +43,12 @@ _START_BYTES_MAX: Final = MESSAGE_BYTES_MAX // 8
 _TMP: Final = ("/tmp", "/var/tmp")
 
 
-class WantedContainer(Value):
+class ContainerSpec(Value):
     """What podman needs before the container of a task can start.
 
     Attributes:
-        always_pull: pull the image even if the machine has it.
-        env_file: the text of the file with the container's environment.
+        always_pull: Pull the image even if the machine has it.
+        env_file: The contents of the container's environment file.
     """
 
     image: str
@@ -57,7 +57,7 @@ class WantedContainer(Value):
     env_file: str
 
 
-Prepared = tuple[StartTask, WantedContainer | None]
+Prepared = tuple[StartTask, ContainerSpec | None]
 ForContainer = Callable[[StartProcess, StartTask, Path | None, Bounds], Prepared]
 ForBridge = Callable[[LaunchId, tuple[PortMapping, ...]], Bridge]
 
@@ -66,15 +66,15 @@ def watch_order(run: LaunchId, pid: int, start_ticks: int, boot_id: str, folder:
     return WatchTask(run, pid, start_ticks, boot_id, folder, cgroup_name(run))
 
 
-class Preparing:
-    """Its methods run in threads.
+class LaunchPreparer:
+    """Creates sandboxes and builds start orders. Its methods run in worker threads.
 
     Args:
-        has_cgroups: whether the launcher can give tasks cgroups.
-        for_container: changes an order so that the task runs in a container.
-        for_bridge: says how a task gets an address of its own. Raises CannotStart, OSError.
-        terminals: know where the terminals of tasks are served.
-        can_close_devices: whether the launcher can keep a task from devices.
+        has_cgroups: Returns whether the launcher can give tasks cgroups.
+        for_container: Rewrites an order so that the task runs in a container.
+        for_bridge: Returns a task's bridge network configuration. Raises CannotStart, OSError.
+        terminals: Provides the socket paths of the tasks' terminals.
+        can_close_devices: Returns whether the launcher can deny a task access to devices.
     """
 
     def __init__(
@@ -96,15 +96,18 @@ class Preparing:
         self._isolation = isolation
         self._has_cgroups = has_cgroups
         self._volumes = volumes
-        self._sharing = threading.Lock()
+        self._share_lock = threading.Lock()
         self._warned: set[str] = set()
 
     def prepare(self, order: StartProcess) -> Prepared:
-        """Raises CannotStart, VolumeMissing, OSError, ValueError."""
-        is_of_client = order.user.startswith(CLIENT) and not order.task.command.user
+        """Create the task's sandbox, and return its start order.
+
+        Raises CannotStart, VolumeMissing, OSError, ValueError.
+        """
+        has_allocated_uid = order.user.startswith(CLIENT) and not order.task.command.user
         container = order.task.container
         has_image = container is not None and container.image is not None
-        # Tasks of a group share a folder, so they need the same user.
+        # The tasks of a group share a directory, so they need the same user.
         image_uids = self._isolation.image_uids if has_image and order.group is None else None
         uids = image_uids or self._isolation.client_uids
         if uids is not None:
@@ -121,13 +124,13 @@ class Preparing:
             shared = self._share(order, order.group, sandbox, user)
         self._link_volumes(order, sandbox, user)
         if user is not None:
-            # After all files are written: from now on, the user can replace them by links.
+            # Do this after writing all files: from now on, the user can replace them with symlinks.
             os.chown(sandbox, user.uid, user.gid, follow_symlinks=False)
-        if runs_as_image_user(order) or (is_of_client and image_uids is not None):
+        if runs_as_image_user(order) or (has_allocated_uid and image_uids is not None):
             open_to_container(sandbox)
         program, arguments = program_and_arguments(order.task.command)
-        texts = (program, *arguments, *variables, *variables.values())
-        if len(os.fsencode("".join(texts))) > _START_BYTES_MAX:
+        strings = (program, *arguments, *variables, *variables.values())
+        if len(os.fsencode("".join(strings))) > _START_BYTES_MAX:
             raise CannotStart(
                 f"its command and environment have more than {_START_BYTES_MAX} bytes"
             )
@@ -144,7 +147,7 @@ class Preparing:
             stdout,
             stderr,
             None if user is None else (user.uid, user.gid, user.groups),
-            self._restrictions(order, user, is_of_client=is_of_client),
+            self._restrictions(order, user, has_allocated_uid=has_allocated_uid),
             cgroup_name(launch) if has_cgroup else "",
             bounds if has_cgroup else None,
             None if size is None else self._terminals.order(launch, size),
@@ -152,7 +155,7 @@ class Preparing:
             predecessor=order.predecessor,
         )
         if container is None or container.image is None:
-            if is_of_client and user is not None:
+            if has_allocated_uid and user is not None:
                 start = replace(start, own_tmp=_make_tmp(sandbox, user))
             if container is not None and container.network is Network.BRIDGE:
                 start = replace(start, bridge=self._for_bridge(launch, container.port_mappings))
@@ -164,32 +167,32 @@ class Preparing:
         if self._isolation.share_gpu_devices or order.is_executor:
             return machine.restrict(start, order.gpus, close=False)
         if not order.gpus and order.task.resources.amounts.scalar_milli("gpus"):
-            why_open = "the agent only counts GPUs: name them with --gpus"
-        elif not machine.has_files_of(order.gpus):
-            why_open = "some of its GPUs had no file in /dev when the agent started"
+            reason = "the agent only counts GPUs: name them with --gpus"
+        elif not machine.has_device_files(order.gpus):
+            reason = "some of its GPUs had no file in /dev when the agent started"
         elif machine.devices and not self._can_close_devices():
-            why_open = "the launcher cannot close devices: see devices_stay_open in its log"
+            reason = "the launcher cannot close devices: see devices_stay_open in its log"
         else:
             return machine.restrict(start, order.gpus, close=True)
-        if why_open not in self._warned:
-            self._warned.add(why_open)
-            log.warning("gpus_stay_open", why=why_open)
+        if reason not in self._warned:
+            self._warned.add(reason)
+            log.warning("gpus_stay_open", why=reason)
         return machine.restrict(start, order.gpus, close=False)
 
     def _restrictions(
-        self, order: StartProcess, user: User | None, *, is_of_client: bool
+        self, order: StartProcess, user: User | None, *, has_allocated_uid: bool
     ) -> Restrictions:
         uid = os.geteuid() if user is None else user.uid
         return restrictions_of(
             order.task.container,
             is_root=uid == 0,
-            own_ipc=is_of_client,
+            own_ipc=has_allocated_uid,
             new_privileges=self._isolation.new_privileges,
             capabilities=self._isolation.capabilities,
         )
 
     def _link_volumes(self, order: StartProcess, sandbox: Path, user: User | None) -> None:
-        """Give the task symlinks to its volumes in its sandbox, and the right to write there."""
+        """Symlink the task's volumes into its sandbox, and give it write access."""
         wanted = volumes_in(order.task.resources)
         if not wanted:
             return
@@ -201,12 +204,12 @@ class Preparing:
     def _share(
         self, order: StartProcess, group: ExecutorId, sandbox: Path, user: User | None
     ) -> Path:
-        """The tasks of a group share a directory, which is `group` in their sandboxes."""
+        """Return the task group's shared directory, and link it as `group` in the sandbox."""
         key = ExecutorKey(order.key.framework_id, group).process_key
-        with self._sharing:
+        with self._share_lock:
             shared = self._sandboxes.share(order.agent_id, key, order.fence)
             if user is not None:
-                _admit(shared, user)
+                _grant_access(shared, user)
         if user is None and runs_as_image_user(order):
             shared.chmod(OPEN)
         os.symlink(shared, sandbox / "group")
@@ -214,10 +217,10 @@ class Preparing:
 
 
 def _hostfile(peers: str) -> str:
-    """The hosts of all instances of a job, one a line, as `mpirun` reads them.
+    """Return the hosts of all instances of a job, one per line, as `mpirun` reads them.
 
     Args:
-        peers: see docs/jobs.md. An IPv6 address is in brackets if a port follows.
+        peers: See docs/jobs.md. An IPv6 address is in brackets if a port follows.
     """
     hosts: list[str] = []
     for peer in peers.split(","):
@@ -226,8 +229,8 @@ def _hostfile(peers: str) -> str:
     return "".join(f"{host}\n" for host in hosts)
 
 
-def _admit(shared: Path, user: User) -> None:
-    """If tasks of a group have different users, the shared directory becomes readable to all."""
+def _grant_access(shared: Path, user: User) -> None:
+    """Give a user the shared directory. If the group's users differ, make it world-readable."""
     owner = shared.stat().st_uid
     if owner not in {os.geteuid(), user.uid}:
         shared.chmod(OPEN)
@@ -235,9 +238,9 @@ def _admit(shared: Path, user: User) -> None:
 
 
 def _make_tmp(sandbox: Path, user: User) -> str:
-    """What it writes to /tmp counts as its disk space, and is deleted with its sandbox.
+    """Create the task's private /tmp, which counts toward its disk and is deleted with it.
 
-    Returns "" if the sandbox itself is below /tmp, where the task would no longer see it.
+    Return "" if the sandbox itself is below /tmp, where the mount would hide it from the task.
     """
     if any(sandbox.resolve().is_relative_to(place) for place in _TMP):
         return ""

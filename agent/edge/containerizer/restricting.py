@@ -8,10 +8,10 @@ from agent.edge.containerizer.command_line import CannotStart
 from agent.launcher.messages import Restrictions
 from trimast.model.container import CAPABILITIES, ContainerInfo, Network, Rlimit
 
-NOTHING_ASKED: Final = ContainerInfo()
+DEFAULT_CONTAINER: Final = ContainerInfo()
 
 
-@lru_cache(64)  # Most tasks are like those before them.
+@lru_cache(64)  # Most tasks have the same settings as earlier ones.
 def restrictions_of(
     container: ContainerInfo | None,
     *,
@@ -20,33 +20,38 @@ def restrictions_of(
     own_ipc: bool = False,
     capabilities: tuple[str, ...] | None = None,
 ) -> Restrictions:
-    """
-    Args:
-        is_root: the task runs as root, and so can have capabilities.
-        new_privileges: setuid programs like sudo work in the task.
-        own_ipc: it shares no System V IPC and no message queues, whatever it asks for.
-        capabilities: what the task keeps if it names none; None for all.
+    """Return the restrictions for a task's process. Raises CannotStart.
 
-    Raises CannotStart.
+    Args:
+        is_root: The task runs as root, and can therefore have capabilities.
+        new_privileges: Whether setuid programs like sudo work in the task.
+        own_ipc: Give the task its own IPC namespace, regardless of what it requests.
+        capabilities: The capabilities that the task keeps if it names none; None for all.
     """
-    asked = container or NOTHING_ASKED
-    kept = (capabilities if asked.capabilities is None else asked.capabilities) if is_root else ()
+    requested = container or DEFAULT_CONTAINER
+    kept = (
+        (capabilities if requested.capabilities is None else requested.capabilities)
+        if is_root
+        else ()
+    )
     own = {
-        "pid": asked.own_pids,
-        "ipc": own_ipc or asked.own_ipc,
-        "net": asked.network is Network.NONE,
+        "pid": requested.own_pids,
+        "ipc": own_ipc or requested.own_ipc,
+        "net": requested.network is Network.NONE,
     }
     # Without its bounding set, a setuid program could not gain the capabilities that it needs.
-    may_gain = new_privileges and not is_root and asked.capabilities is None
+    may_gain = new_privileges and not is_root and requested.capabilities is None
     return Restrictions(
-        rlimits=tuple((_number(rlimit), rlimit.soft, rlimit.hard) for rlimit in asked.rlimits),
+        rlimits=tuple(
+            (_rlimit_number(rlimit), rlimit.soft, rlimit.hard) for rlimit in requested.rlimits
+        ),
         capabilities=None if kept is None or may_gain else tuple(map(CAPABILITIES.index, kept)),
         namespaces=tuple(name for name, is_own in own.items() if is_own),
         no_new_privs=not new_privileges,
     )
 
 
-def _number(rlimit: Rlimit) -> int:
+def _rlimit_number(rlimit: Rlimit) -> int:
     if rlimit.name == "LOCKS":
         raise CannotStart("Linux no longer has an rlimit LOCKS")
     number: int = getattr(resource, f"RLIMIT_{rlimit.name}")

@@ -12,23 +12,25 @@ from agent.launcher.messages import Terminal
 from agent.launcher.terminal import input_frame, resize_frame
 from trimast.model.ids import LaunchId
 
-PIECE_BYTES: Final = 32 * 1024
+CHUNK_BYTES: Final = 32 * 1024
 
 
 class AttachedTerminal:
-    """Receives recent output, then what the task writes from now on. An agent that falls behind is
-    disconnected."""
+    """A connection to a task's terminal, which replays recent output and then streams new output.
+
+    The launcher disconnects an agent that falls behind.
+    """
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
         self._writer = writer
 
     async def read(self) -> bytes:
-        """Returns b"" when the task has ended."""
-        return await read_some(self._reader, PIECE_BYTES)
+        """Return the next output, or b"" when the task has terminated."""
+        return await read_some(self._reader, CHUNK_BYTES)
 
     async def write(self, data: bytes) -> None:
-        """Raises OSError."""
+        """Write input to the terminal. Raises OSError."""
         self._writer.write(input_frame(data))
         await self._writer.drain()
 
@@ -43,9 +45,10 @@ class AttachedTerminal:
 
 
 class Terminals:
-    """
+    """The sockets of the tasks' terminals.
+
     Args:
-        folder: of the launcher. The sockets of terminals are in a folder of their own below it.
+        folder: The launcher's directory. The sockets are in a subdirectory.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -53,19 +56,19 @@ class Terminals:
         self._was_used = self._folder.exists()
 
     def order(self, launch: LaunchId, size: tuple[int, int]) -> Terminal:
-        """Called in threads. Raises OSError.
+        """Return the terminal settings for a start order. Called in threads. Raises OSError.
 
         Args:
-            size: rows and columns.
+            size: Rows and columns.
         """
         self._was_used = True
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         return Terminal(str(self._folder.absolute() / cgroup_name(launch)), *size)
 
     async def attach(self, launch: LaunchId) -> AttachedTerminal | None:
-        """None if the task has no terminal."""
+        """Connect to a task's terminal. Return None if the task has none."""
         try:
-            # The path of a socket is limited to 107 bytes, that of a folder to 4095.
+            # A socket path is limited to 107 bytes, but a directory path to 4095.
             folder = os.open(self._folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         except FileNotFoundError:
             return None
@@ -73,12 +76,12 @@ class Terminals:
             path = f"/proc/self/fd/{folder}/{cgroup_name(launch)}"
             return AttachedTerminal(*await asyncio.open_unix_connection(path))
         except OSError:
-            return None  # There is no socket, or the task has just ended.
+            return None  # There is no socket, or the task has just terminated.
         finally:
             os.close(folder)
 
     def forget(self, launch: LaunchId) -> None:
-        """The task has ended."""
+        """Delete the socket of a task that has terminated."""
         if not self._was_used:
             return
         with suppress(OSError):  # Most tasks have no terminal.

@@ -1,7 +1,7 @@
-"""Keeps agents on one machine from giving the same uid to different clients.
+"""Prevents agents on one machine from allocating the same uid to different users.
 
-Each uid that an agent uses is a link in a folder of the machine, to the folder of that agent. A
-link is created wholly or not at all, and only once.
+An agent claims a uid with a symlink from a machine-wide directory to its own directory. Creating a
+symlink is atomic, and fails if it already exists.
 """
 
 import os
@@ -16,9 +16,10 @@ CLAIMS: Final = Path("/var/lib/trimast/task-uids")
 
 
 class UidClaims:
-    """
+    """One agent's claims on uids.
+
     Args:
-        agent: folder of the agent, which exists as long as its sandboxes.
+        agent: The agent's directory, which exists as long as its sandboxes do.
     """
 
     def __init__(self, agent: Path, folder: Path = CLAIMS) -> None:
@@ -26,24 +27,24 @@ class UidClaims:
         self._folder = folder
 
     def claim(self, uid: int) -> bool:
-        """Whether the uid is this agent's from now on. Without a folder of the machine, it is."""
-        place = self._folder / str(uid)
+        """Claim a uid and return whether that succeeded. Succeed if the directory is unusable."""
+        link = self._folder / str(uid)
         try:
             self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            place.symlink_to(self._agent)
+            link.symlink_to(self._agent)
         except FileExistsError:
-            return self._is_own(place)
+            return self._is_own(link)
         except OSError as error:
             log.warning("uids_not_compared", folder=str(self._folder), error=str(error))
         return True
 
-    def _is_own(self, place: Path) -> bool:
-        owner = os.readlink(place)
+    def _is_own(self, link: Path) -> bool:
+        owner = os.readlink(link)
         if owner == self._agent:
             return True
         if Path(owner).exists():
             return False
-        draft = place.with_name(f".{place.name}.{os.getpid()}")  # That agent was deleted.
-        draft.symlink_to(self._agent)
-        draft.replace(place)
-        return os.readlink(place) == self._agent
+        temporary = link.with_name(f".{link.name}.{os.getpid()}")  # That agent was deleted.
+        temporary.symlink_to(self._agent)
+        temporary.replace(link)
+        return os.readlink(link) == self._agent

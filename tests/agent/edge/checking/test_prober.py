@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from agent.edge.checking import prober
 from agent.edge.checking.prober import Prober
-from agent.edge.containerizer.client_uids import ClientUids
+from agent.edge.containerizer.client_uids import UidAllocator
 from agent.edge.containerizer.containerizer import ContainerEvent
 from agent.edge.containerizer.isolation_settings import IsolationSettings
 from agent.edge.containerizer.launcher_containerizer import LauncherContainerizer
@@ -38,7 +38,7 @@ async def tried(
 ) -> ProbeCompleted:
     boxes = Sandboxes(folder / "boxes", kept_max=9, age_max_ms=10**9)
     events: asyncio.Queue[ContainerEvent] = asyncio.Queue()
-    uids = ClientUids(folder, range(900_000, 900_010))
+    uids = UidAllocator(folder, range(900_000, 900_010))
     tasks = LauncherContainerizer(
         folder / "launcher",
         boxes,

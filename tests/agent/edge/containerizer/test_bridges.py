@@ -10,7 +10,7 @@ from urllib.request import urlopen
 import pytest
 
 from agent.config import BRIDGE_SUBNET
-from agent.edge.containerizer.bridge_network import ADDRESSES, why_no_bridge
+from agent.edge.containerizer.bridge_network import ADDRESSES, validate_bridge_support
 from agent.edge.containerizer.bridges import Bridges
 from agent.edge.containerizer.containerizer import ContainerEvent
 from agent.edge.containerizer.podman_records import container_name, owner_of
@@ -22,7 +22,7 @@ from tests.agent.edge.waiting import until
 from tests.agent.one_agent import AGENT, KEY
 from trimast.model.ids import LaunchId
 
-pytestmark = pytest.mark.skipif(bool(why_no_bridge()), reason=why_no_bridge())
+pytestmark = pytest.mark.skipif(bool(validate_bridge_support()), reason=validate_bridge_support())
 
 PORT = PORTS[-1] + 1
 SERVER = f"exec {sys.executable} -m http.server {PORT}"

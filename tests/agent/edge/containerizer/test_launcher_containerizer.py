@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from agent.edge.containerizer.client_uids import ClientUids
+from agent.edge.containerizer.client_uids import UidAllocator
 from agent.edge.containerizer.containerizer import ContainerEvent
 from agent.edge.containerizer.isolation_settings import IsolationSettings
 from agent.edge.containerizer.launcher_containerizer import LauncherContainerizer
@@ -33,7 +33,7 @@ class Node:
     def __init__(self, root: Path) -> None:
         self.boxes = Sandboxes(root / "boxes", kept_max=9, age_max_ms=10**9)
         self.events: asyncio.Queue[ContainerEvent] = asyncio.Queue()
-        uids = ClientUids(root, range(900_000, 900_010))
+        uids = UidAllocator(root, range(900_000, 900_010))
         self.processes = LauncherContainerizer(
             root / "launcher",
             self.boxes,

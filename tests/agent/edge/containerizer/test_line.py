@@ -2,7 +2,7 @@
 
 import pytest
 
-from agent.edge.containerizer.line import Line
+from agent.edge.containerizer.line import PrefetchQueue
 from agent.launcher.messages import StartTask
 from tests.agent.launcher.rig import launch_id
 
@@ -13,7 +13,7 @@ SECOND = StartTask(
 
 
 def test_an_order_follows_that_of_its_predecessor() -> None:
-    line = Line()
+    line = PrefetchQueue()
     line.begin(FIRST.launch)
     line.begin(SECOND.launch)
     assert line.must_wait(SECOND)
@@ -24,7 +24,7 @@ def test_an_order_follows_that_of_its_predecessor() -> None:
 
 @pytest.mark.parametrize("is_waiting", [True, False])
 def test_a_waiting_order_can_be_cancelled(is_waiting: bool) -> None:
-    line = Line()
+    line = PrefetchQueue()
     line.begin(FIRST.launch)
     if is_waiting:
         line.must_wait(SECOND)

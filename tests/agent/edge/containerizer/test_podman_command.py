@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from agent.edge.containerizer.command_line import CannotStart
-from agent.edge.containerizer.podman_command import ContainerPlace, env_file_of, run_arguments
+from agent.edge.containerizer.podman_command import ContainerLayout, env_file_of, run_arguments
 from agent.edge.containerizer.podman_rules import PodmanRules
 from agent.effects import StartProcess
 from agent.isolation.gpus import gpu_variables
@@ -21,7 +21,7 @@ from trimast.model.container import ContainerInfo, ImageInfo, Network, Rlimit, V
 from trimast.model.resources import Resources
 from trimast.model.task import CommandInfo
 
-PLACE = ContainerPlace(
+PLACE = ContainerLayout(
     "trimast-1",
     launch_id("t"),
     "owner",
@@ -39,7 +39,7 @@ def words(
     image: ImageInfo | None = None,
     command: CommandInfo = SHELL,
     *,
-    place: ContainerPlace = PLACE,
+    place: ContainerLayout = PLACE,
     rules: PodmanRules | None = None,
     bounds: Bounds | None = None,
     shared: Path | None = None,

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from agent.edge.containerizer.podman import Podman
-from agent.edge.containerizer.podman_leftovers import end_leftovers
+from agent.edge.containerizer.podman_leftovers import clean_up_leftovers
 from tests.agent.edge.containerizer.container_node import fake_rules
 
 
@@ -28,6 +28,6 @@ def test_only_the_monitor_of_the_container_is_killed(
         assert process.stdout is not None
         process.stdout.read(1)  # Its command line cannot be read while it still starts.
         monitor_file.write_text(str(process.pid))
-        asyncio.run(end_leftovers(podman, id_file, monitor_file))
+        asyncio.run(clean_up_leftovers(podman, id_file, monitor_file))
         process.communicate(b"\n")
     assert (process.returncode == -9) is is_killed

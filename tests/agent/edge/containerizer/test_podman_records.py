@@ -7,7 +7,7 @@ from agent.edge.containerizer.podman_records import (
     ContainerRecord,
     ContainerRecords,
     container_name,
-    last_error_in,
+    read_last_error,
 )
 from tests.agent.launcher.rig import launch_id
 
@@ -46,7 +46,7 @@ def test_an_incomplete_record_is_deleted(tmp_path: Path) -> None:
 def test_the_error_is_the_last_line_of_the_output(tmp_path: Path) -> None:
     said = tmp_path / "stderr"
     said.write_text("time=now level=warning\nError: no such thing\n\n")
-    assert last_error_in(str(said)) == "no such thing"
-    assert last_error_in(str(tmp_path / "none")) == ""
+    assert read_last_error(str(said)) == "no such thing"
+    assert read_last_error(str(tmp_path / "none")) == ""
     (tmp_path / "link").symlink_to(said)
-    assert last_error_in(str(tmp_path / "link")) == "", "it is the task's folder"
+    assert read_last_error(str(tmp_path / "link")) == "", "it is the task's folder"

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 from structlog.testing import capture_logs
 
 from agent.edge.containerizer import preparing
-from agent.edge.containerizer.client_uids import ClientUids
+from agent.edge.containerizer.client_uids import UidAllocator
 from agent.edge.containerizer.gpu_devices import MachineGpus
 from agent.edge.containerizer.isolation_settings import IsolationSettings
-from agent.edge.containerizer.preparing import Prepared, Preparing
+from agent.edge.containerizer.preparing import LaunchPreparer, Prepared
 from agent.edge.containerizer.terminals import Terminals
 from agent.edge.sandbox.sandboxes import Sandboxes
 from agent.effects import StartProcess
@@ -31,7 +31,7 @@ def prepared(
 ) -> StartTask:
     boxes = Sandboxes(folder, kept_max=9, age_max_ms=10**9)
     none = cast("Any", None)
-    orders = Preparing(boxes, settings, lambda: False, none, none, Terminals(folder))
+    orders = LaunchPreparer(boxes, settings, lambda: False, none, none, Terminals(folder))
     task = replace(task_info(KEY), command=CommandInfo("true", **command))
     return orders.prepare(StartProcess(AGENT, KEY, 7, task, user))[0]
 
@@ -49,7 +49,7 @@ def test_other_gpus_are_closed_or_the_log_says_why(tmp_path: Path, but: str) -> 
     gpus = MachineGpus(((195, 0), (195, 1)))
     settings = IsolationSettings(Isolation.CGROUP, gpus=gpus, share_gpu_devices=but == "shared")
     boxes, none = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9), cast("Any", None)
-    orders = Preparing(
+    orders = LaunchPreparer(
         boxes, settings, lambda: True, none, none, none, None, lambda: but != "launcher cannot"
     )
     own = {"counted": (), "no file": ("1", "2")}.get(but, ("1",))
@@ -71,7 +71,7 @@ def test_tasks_of_clients_share_no_tmp_and_no_ipc(
 ) -> None:
     monkeypatch.setattr(preparing, "_TMP", (tmp_path,) if is_below_tmp else ())
     settings = IsolationSettings(
-        Isolation.PROCESS, client_uids=ClientUids(tmp_path, range(900_000, 900_003))
+        Isolation.PROCESS, client_uids=UidAllocator(tmp_path, range(900_000, 900_003))
     )
     start = prepared(tmp_path, settings, f"{CLIENT}ann")
     assert start.restrictions.namespaces == ("ipc",)
@@ -90,8 +90,8 @@ def test_images_have_uids_of_their_own_unless_they_share_a_folder(
 ) -> None:
     settings = IsolationSettings(
         Isolation.PROCESS,
-        client_uids=ClientUids(tmp_path, range(900_000, 900_003)),
-        image_uids=ClientUids(tmp_path, range(910_000, 920_000), size=100, name="images"),
+        client_uids=UidAllocator(tmp_path, range(900_000, 900_003)),
+        image_uids=UidAllocator(tmp_path, range(910_000, 920_000), size=100, name="images"),
     )
     seen: list[StartProcess] = []
 
@@ -99,7 +99,7 @@ def test_images_have_uids_of_their_own_unless_they_share_a_folder(
         seen.append(order)
         return start, None
 
-    orders = Preparing(
+    orders = LaunchPreparer(
         Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9),
         settings,
         lambda: False,

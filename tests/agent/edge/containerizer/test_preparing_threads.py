@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from agent.edge.containerizer.command_line import CannotStart
-from agent.edge.containerizer.preparing_threads import PreparingThreads
+from agent.edge.containerizer.preparing_threads import LaunchPreparerPool
 from agent.effects import StartProcess
 from agent.events import StartFailed
 from tests.agent.one_agent import AGENT, KEY, OTHER, task_info
@@ -29,7 +29,9 @@ def test_a_task_that_cannot_be_prepared_fails_alone(error: Exception, why: str) 
     async def main() -> None:
         outcomes: asyncio.Queue[Any] = asyncio.Queue()
         preparing: Any = Preparing()
-        threads = PreparingThreads(preparing, lambda _order, outcome: outcomes.put_nowait(outcome))
+        threads = LaunchPreparerPool(
+            preparing, lambda _order, outcome: outcomes.put_nowait(outcome)
+        )
         for key in (KEY, OTHER):
             threads.add(StartProcess(AGENT, key, 7, task_info(key), ""))
         async with asyncio.timeout(20):
