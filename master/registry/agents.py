@@ -69,7 +69,10 @@ class TrustAgent(Command):
     def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
         identity = state.access.identities.get((IdentityKind.AGENT, self.agent_id))
         if identity is None:
-            detail = f"there is no agent {self.agent_id} with a certificate: others are believed"
+            detail = (
+                f"there is no agent {self.agent_id} with a certificate; other agents are "
+                "always trusted"
+            )
             return refused(RefusalReason.AGENT_UNKNOWN, detail)
         known, trusted = state.agents.get(self.agent_id), self.trusted
         if known is not None:
@@ -106,7 +109,7 @@ class DrainAgent(Command):
         if agent is None:
             return refused(RefusalReason.AGENT_UNKNOWN, f"there is no agent {self.agent_id}")
         if agent.drain == self.drain:
-            return refused(RefusalReason.NOTHING_TO_DO, f"{self.agent_id} is in that state already")
+            return refused(RefusalReason.NOTHING_TO_DO, f"{self.agent_id} is already in that state")
         state.agents[self.agent_id] = replace(agent, drain=self.drain, changed_at_ms=commit.at_ms)
         return APPLIED
 

@@ -132,9 +132,9 @@ def _validate_launch(state: RegistryState, command: LaunchTask | LaunchGroup) ->
         return refused(RefusalReason.INVALID, detail)
     # Each task takes a whole volume, so two tasks with the same volume exceed the total.
     total = state.total_on(first.agent_id)
-    fault = fault_of_parts(command.takes, total)
-    if fault is not None:
-        return refused(RefusalReason.INVALID, fault)
+    error = fault_of_parts(command.takes, total)
+    if error is not None:
+        return refused(RefusalReason.INVALID, error)
     if not total.covers(state.used_on(first.agent_id) + command.takes):
         detail = f"{first.agent_id} has less than {command.takes} left"
         return refused(RefusalReason.NOT_ENOUGH_RESOURCES, detail)

@@ -22,9 +22,9 @@ class ScheduleMaintenance(Command):
     machines: tuple[MachineRecord, ...]
 
     def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
-        fault = self.validate(state)
-        if fault is not None:
-            return refused(RefusalReason.INVALID, fault)
+        error = self.validate(state)
+        if error is not None:
+            return refused(RefusalReason.INVALID, error)
         down = {each.machine for each in state.machines.values() if each.is_down}
         for machine in list(state.machines):
             del state.machines[machine]
@@ -56,9 +56,9 @@ class SetMachineMode(Command):
     is_down: bool
 
     def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
-        fault = self.validate(state)
-        if fault is not None:
-            return refused(RefusalReason.INVALID, fault)
+        error = self.validate(state)
+        if error is not None:
+            return refused(RefusalReason.INVALID, error)
         for machine in self.machines:
             if self.is_down:
                 state.machines[machine] = replace(state.machines[machine], is_down=True)

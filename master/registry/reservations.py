@@ -114,18 +114,18 @@ def _validate_conversion(state: RegistryState, command: ConvertResources) -> Ref
     agent = state.agents.get(agent_id)
     if agent is None or agent.state is not AgentState.ACTIVE:
         return refused(RefusalReason.AGENT_GONE, "Agent removed")
-    fault = validate_operation(operation) or fault_of_operation_id(
+    error = validate_operation(operation) or fault_of_operation_id(
         state, command.framework_id, operation.operation_id
     )
-    if fault is not None:
-        return refused(RefusalReason.INVALID, fault)
+    if error is not None:
+        return refused(RefusalReason.INVALID, error)
     total = state.total_on(agent_id)
     available = total - state.used_on(agent_id)
     if not available.covers(operation.consumed):
         detail = f"{agent_id} has less than {operation.consumed} unused"
         return refused(RefusalReason.NOT_ENOUGH_RESOURCES, detail)
-    fault = fault_of_volumes(operation, available, total)
-    return None if fault is None else refused(RefusalReason.INVALID, fault)
+    error = fault_of_volumes(operation, available, total)
+    return None if error is None else refused(RefusalReason.INVALID, error)
 
 
 def _set_reserved(state: RegistryState, agent_id: AgentId, reserved: Resources) -> None:

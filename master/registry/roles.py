@@ -53,9 +53,9 @@ class SetRoles(Command):
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         roles = self.applied_to(state.roles, commit.by)
-        fault = fault_of_roles(roles)
-        if fault is not None:
-            return refused(RefusalReason.INVALID, fault)
+        error = fault_of_roles(roles)
+        if error is not None:
+            return refused(RefusalReason.INVALID, error)
         for change in self.changes:
             if roles[change.name].is_default:
                 state.roles.pop(change.name, None)
@@ -118,11 +118,11 @@ def change_from_fields(name: str, given: Mapping[str, Any]) -> SetRoles:
 
 def check_role(name: str) -> None:
     """Raise ValueError if `name` is not a valid role name."""
-    fault = validate_role(name)
-    if fault is None and len(name) > ROLE_CHARS_MAX:
-        fault = f"has more than {ROLE_CHARS_MAX} characters"
-    if fault is not None:
-        raise ValueError(f"the name of the role, {name[:ROLE_CHARS_MAX]!r}, {fault}")
+    error = validate_role(name)
+    if error is None and len(name) > ROLE_CHARS_MAX:
+        error = f"has more than {ROLE_CHARS_MAX} characters"
+    if error is not None:
+        raise ValueError(f"the name of the role, {name[:ROLE_CHARS_MAX]!r}, {error}")
 
 
 def _weight_milli(value: Any) -> int:

@@ -72,7 +72,7 @@ class UndoableDict(dict[KeyT, ValueT]):
             del self[key]
 
     def _refuse(self, *_args: object, **_kwargs: object) -> Any:
-        raise TypeError("this way of changing a dict cannot be taken back")
+        raise TypeError("this dict operation cannot be rolled back")
 
     popitem = update = __ior__ = _refuse
 

@@ -146,8 +146,8 @@ def _of_job(at: _At, command: SubmitJob | ControlJob | FinishUpdate | RunCronJob
     if isinstance(command, RunCronJob):
         return LogEvent(*at, Subject.JOB, command.job, "due", time_text(command.due_ms))
     if isinstance(command, FinishUpdate):
-        state = "update failed" if command.fault else "updated"
-        detail = f"version {command.version}{': ' * bool(command.fault)}{command.fault}"
+        state = "update failed" if command.error else "updated"
+        detail = f"version {command.version}{': ' * bool(command.error)}{command.error}"
         return LogEvent(*at, Subject.JOB, command.job, state, detail[:DETAIL_MAX])
     if isinstance(command, ControlJob):
         why = command.why[:DETAIL_MAX]

@@ -36,7 +36,7 @@ class CreateAuthority(AccessCommand):
         return APPLIED
 
     def __str__(self) -> str:
-        return f"found the authority, with administrator {self.admin}"
+        return f"create the authority, with administrator {self.admin}"
 
 
 class RotateAuthority(AccessCommand):

@@ -24,7 +24,9 @@ class CreateToken(AccessCommand):
         if not access.has_authority:
             return nothing("the cluster has no authority of its own: see trimast init")
         if len(access.tokens) >= TOKENS_MAX:
-            return refused(RefusalReason.OVERLOADED, f"there are {TOKENS_MAX} tokens")
+            return refused(
+                RefusalReason.OVERLOADED, f"the limit of {TOKENS_MAX} tokens has been reached"
+            )
         name = self.token.name
         if name in access.revoked_users and not self.token.is_same_person:
             return _revoked(access, name)
@@ -45,7 +47,7 @@ class DeleteToken(AccessCommand):
         return APPLIED
 
     def __str__(self) -> str:
-        return "end a token"
+        return "delete a token"
 
 
 class EnrollIdentity(AccessCommand):
@@ -85,7 +87,7 @@ class EnrollIdentity(AccessCommand):
             )
         token = access.tokens.get(self.token)
         if token is None:
-            return invalid("this cluster does not know the token, or it has ended long ago")
+            return invalid("the token is unknown to this cluster, or it expired long ago")
         if at_ms >= token.ends_at_ms:
             return invalid("the token has expired, by the clock of the leader")
         if not token.uses:
@@ -164,7 +166,7 @@ class GrantAccess(AccessCommand):
 
     def __str__(self) -> str:
         if self.grant is None:
-            return f"take all permissions of {self.user}"
+            return f"remove all permissions of {self.user}"
         return f"grant {self.user} {self.grant.level}"
 
 
@@ -180,7 +182,7 @@ def _last_admin(user: str) -> Refused:
 
 def _revoked(access: AccessState, user: str) -> Refused:
     return invalid(
-        f"{user} was revoked at {time_text(access.revoked_users[user])}, and whoever has this"
-        " name owns what is left, also output: use another name, or, if the same person returns,"
-        f" trimast token user {user} --same-person"
+        f"{user} was revoked at {time_text(access.revoked_users[user])}, and this name "
+        "still owns the remaining jobs and output: use another name or, if the same "
+        f"person returns, run trimast token user {user} --same-person"
     )

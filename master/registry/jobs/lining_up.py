@@ -48,7 +48,7 @@ class PrefetchInstances(JobCommand):
         if job is None:
             return refused(RefusalReason.JOB_UNKNOWN, self.job)
         if job.held or job.cancelled or job.schedule or not can_prefetch(job.info):
-            return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} starts nothing now")
+            return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} cannot prefetch instances now")
         prefetched: list[TaskRecord] = []
         job, waiting = open_instances(state, job, sorted(self.numbers))
         for line in self.lines:

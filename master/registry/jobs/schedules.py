@@ -29,7 +29,7 @@ all others from the history.
 _LATEST_S: Final = 253_402_300_799
 """The end of the year 9999. Whatever is in the log, `apply` must not raise."""
 ACTIVE_MAX: Final = 100
-EARLIER_RUN: Final = "an earlier run had not ended"
+EARLIER_RUN: Final = "an earlier run had not finished"
 WRONG_CLOCK_MS: Final = 300_000
 """A last run that lies further in the future was started by a leader whose clock was wrong."""
 
@@ -49,7 +49,9 @@ class RunCronJob(JobCommand):
             return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} is not an active cron job")
         schedule = job.schedule
         if is_past(schedule, self.due_ms, commit.at_ms):
-            return refused(RefusalReason.NOTHING_TO_DO, f"this run of {self.job} is over")
+            return refused(
+                RefusalReason.NOTHING_TO_DO, f"this run of {self.job} has already been handled"
+            )
         if job.is_enrolled:
             error = validate_start(job.owner, state.access.grant_of(job.owner), job)
             if error is not None:

@@ -57,7 +57,7 @@ class StartInstances(JobCommand):
         if job is None:
             return refused(RefusalReason.JOB_UNKNOWN, self.job)
         if job.held or job.cancelled or job.schedule or job.version != self.version:
-            return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} starts nothing now")
+            return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} cannot start instances now")
         if job.info.is_gang and not _starts_whole_gang(state, job, self):
             detail = f"{self.job} starts all of its instances together, or none"
             return refused(RefusalReason.NOT_ENOUGH_RESOURCES, detail)

@@ -59,7 +59,8 @@ class SubmitJob(JobCommand):
                     return refused(RefusalReason.INVALID, f"after: there is no job {each.job}")
                 if other.schedule is not None:
                     return refused(
-                        RefusalReason.INVALID, f"after: the schedule {each.job} has no end"
+                        RefusalReason.INVALID,
+                        f"after: {each.job} is a cron job, which never finishes",
                     )
             schedule = None if self.info.cron is None else CronState(commit.at_ms)
             job = JobRecord(
@@ -80,7 +81,7 @@ class SubmitJob(JobCommand):
             state.jobs.put(job, commit.at_ms)
             return APPLIED
         if known.info == self.info:
-            return refused(RefusalReason.NOTHING_TO_DO, f"{name} is submitted already")
+            return refused(RefusalReason.NOTHING_TO_DO, f"{name} has already been submitted")
         return change_job(state, known, self.info, commit.at_ms)
 
     def validate_capacity(
@@ -126,7 +127,7 @@ class ControlJob(JobCommand):
             changed = _without_missed_runs(changed, commit.at_ms)
         if self.order is JobAction.FORGET:
             if job.ended_at_ms is None:
-                detail = f"{self.job} has not ended; cancel it first"
+                detail = f"{self.job} has not finished; cancel it first"
                 return refused(RefusalReason.INVALID, detail)
             state.jobs.forget(self.job)
             return APPLIED

@@ -22,9 +22,9 @@ _FIXED = {"is_service": "service", "is_gang": "gang", "role": "role", "after": "
 
 
 def change_job(state: RegistryState, job: JobRecord, info: JobInfo, at_ms: int) -> Outcome:
-    fault = _validate_change(job, info)
-    if fault is not None:
-        return refused(RefusalReason.JOB_EXISTS, fault)
+    error = _validate_change(job, info)
+    if error is not None:
+        return refused(RefusalReason.JOB_EXISTS, error)
     if job.schedule is not None:
         schedule = job.schedule
         if info.cron != job.info.cron:  # Past times of the new schedule do not count as missed.
@@ -54,25 +54,27 @@ class FinishUpdate(JobCommand):
     """Finishes the rolling update of a service to this version.
 
     Attributes:
-        fault: Why the update failed, or "" if all instances run this version and are healthy.
+        error: Why the update failed, or "" if all instances run this version and are healthy.
             After a failure the job rolls back, unless the rollback itself is what failed.
     """
 
     job: JobName
     version: int
-    fault: str = ""
+    error: str = ""
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         job = state.jobs.records.get(self.job)
         if job is None or not job.is_updating or job.version != self.version:
-            return refused(RefusalReason.NOTHING_TO_DO, f"no update of {self.job} to end")
-        if not self.fault:
+            return refused(
+                RefusalReason.NOTHING_TO_DO, f"{self.job} has no rolling update to finish"
+            )
+        if not self.error:
             job = replace(job, is_updating=False, good=None)
         elif job.good is None:
-            fault = f"{job.update_error or f'version {job.version}'}; {self.fault}, too"
-            job = replace(job, is_updating=False, update_error=f"{fault}: the update has stopped")
+            error = f"{job.update_error or f'version {job.version}'}; {self.error}, too"
+            job = replace(job, is_updating=False, update_error=f"{error}: the update has stopped")
         else:
-            fault = f"version {job.version} has failed: {self.fault}"
+            error = f"version {job.version} has failed: {self.error}"
             good = job.good
             info = job.info.with_tasks_of(good.info)
             job = replace(
@@ -80,7 +82,7 @@ class FinishUpdate(JobCommand):
                 info=info,
                 version=good.number,
                 good=None,
-                update_error=fault,
+                update_error=error,
                 rejected=job.info,
             )
             _reset_backoff(state.jobs, job)
@@ -104,7 +106,7 @@ def _validate_change(job: JobRecord, info: JobInfo) -> str | None:
     if info.cron is not None:
         return None
     if info.is_gang and info.count != job.info.count:
-        return f"there is a job {name} with another `count`, which start together; {hint}"
+        return f"there is a gang job {name} with another `count`; {hint}"
     if info.is_service:
         return None
     if not info.runs_like(job.info):

@@ -73,7 +73,7 @@ def test_a_run_can_last_longer_than_until_the_next(overlap: str, expected: list[
         assert cluster.job(first).cancelled == "nightly@1970-01-01T01:20Z takes its place"
     if overlap == "skip":
         lines = explanation(cluster.leader.state, cluster.job("nightly"))
-        assert "  skipped 1970-01-01T01:20Z: an earlier run had not ended" in lines
+        assert "  skipped 1970-01-01T01:20Z: an earlier run had not finished" in lines
 
 
 def test_18_of_many_missed_runs_only_the_newest_is_started() -> None:

@@ -47,7 +47,7 @@ def revoked_carl() -> Cluster:
 
 def test_nobody_else_gets_the_name_of_a_revoked_client() -> None:
     cluster = revoked_carl()
-    why = "carl was revoked at 1970-01-01T00:00Z, and whoever has this name owns what is left"
+    why = "carl was revoked at 1970-01-01T00:00Z, and this name still owns the remaining jobs"
     assert_invalid(cluster.decide(CreateToken(FOR_CARL)), why)
     assert_invalid(cluster.decide(GrantAccess("carl", Grant(Level.VIEWER))), why)
     assert not cluster.state.access.tokens_of("carl")
