@@ -85,7 +85,7 @@ def test_a_token_is_exchanged_for_identities_until_it_is_used_up() -> None:
 @pytest.mark.parametrize(
     ("enroll", "at_ms", "reason"),
     [
-        (EnrollIdentity(b"unknown", AGENT), 1_000, "does not know the token"),
+        (EnrollIdentity(b"unknown", AGENT), 1_000, "token is unknown"),
         (EnrollIdentity(FOR_AGENTS.digest, AGENT), 5_000, "has expired"),
         (
             EnrollIdentity(FOR_AGENTS.digest, replace(M1, keys=(b"x",))),

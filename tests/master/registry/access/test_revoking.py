@@ -25,7 +25,7 @@ def test_a_client_that_has_never_logged_in_loses_token_and_permissions() -> None
     cluster.decide(CreateToken(FOR_CARL))
     assert isinstance(cluster.decide(REVOKE), Applied)
     assert "carl" not in cluster.state.access.grants
-    assert_invalid(cluster.decide(EnrollIdentity(FOR_CARL.digest, CARL)), "does not know the token")
+    assert_invalid(cluster.decide(EnrollIdentity(FOR_CARL.digest, CARL)), "token is unknown")
     assert_invalid(cluster.decide(REVOKE), "there is no user carl")
 
 
@@ -36,7 +36,7 @@ def test_a_client_cannot_return_with_another_token() -> None:
     assert isinstance(cluster.decide(REVOKE), Applied)
     assert (IdentityKind.USER, "carl") not in cluster.state.access.identities
     again = EnrollIdentity(FOR_CARL.digest, replace(CARL, keys=(b"another key",)))
-    assert_invalid(cluster.decide(again), "does not know the token")
+    assert_invalid(cluster.decide(again), "token is unknown")
 
 
 def revoked_carl() -> Cluster:
