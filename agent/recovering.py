@@ -112,7 +112,7 @@ def _replay(state: AgentState, record: rec.Record, spawned: _Spawned) -> None:
             spawned[record.key, record.fence] = record
         case rec.ExecutorAccepted():
             _replay_executor(state, record)
-        case rec.ExecutorExited():
+        case rec.ExecutorEnded():
             ended = state.executors.get(record.key)
             if ended is not None and ended.fence == record.fence:
                 del state.executors[record.key]

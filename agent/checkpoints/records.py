@@ -90,7 +90,7 @@ class ExecutorAccepted(Value, tag=True):
     metadata: ExecutorMetadata
 
 
-class ExecutorExited(Value, tag=True):
+class ExecutorEnded(Value, tag=True):
     """The executor's process has exited."""
 
     key: ExecutorKey
@@ -115,7 +115,7 @@ Record = (
     | ReportsAcknowledged
     | TasksForgotten
     | ExecutorAccepted
-    | ExecutorExited
+    | ExecutorEnded
     | StatusesAcknowledged
 )
 

@@ -200,7 +200,7 @@ class LedCluster:
     ) -> list[fx.LeaderEffect]:
         return self.feed(ev.OffersAccepted(stream_id, tuple(offers), tasks, refuse_ms))
 
-    def require_running_task(self, task: TaskInfo | None = None) -> int:
+    def running_task(self, task: TaskInfo | None = None) -> int:
         """Launch on the next offer and report RUNNING; returns the fence."""
         task = task or a_task()
         offer = self.next_offer()

@@ -43,7 +43,7 @@ RECORDS: list[rec.Record] = [
     rec.ReportsAcknowledged((uuid(1), uuid(2))),
     rec.TasksForgotten(((KEY, 7), (OTHER, 8))),
     rec.ExecutorAccepted(EXECUTOR, 7, METADATA),
-    rec.ExecutorExited(EXECUTOR, 7),
+    rec.ExecutorEnded(EXECUTOR, 7),
     rec.StatusesAcknowledged(KEY, 7, (uuid(1), uuid(2))),
     rec.TaskAccepted(KEY, 7, 0, TaskMetadata(executor_id=NAME)),
     rec.TaskAccepted(

@@ -4,7 +4,7 @@ import shutil
 from pathlib import Path
 
 from agent.checkpoints.records import (
-    ExecutorExited,
+    ExecutorEnded,
     StatusesAcknowledged,
     StatusReported,
     TaskAccepted,
@@ -88,7 +88,7 @@ def test_records_of_reports_are_read() -> None:
 def test_an_agent_recovers_from_the_recorded_journal() -> None:
     records = records_from_bytes(agent_journal()[1])
     assert records_from_bytes(records_to_bytes(records)) == records
-    live = [record for record in records if not isinstance(record, ExecutorExited)]
+    live = [record for record in records if not isinstance(record, ExecutorEnded)]
     state, _ = recover(live, AgentRules(), INFO)
     assert (state.agent_id, state.epoch_seen) == ("agent-1", 3)
     assert (state.ended[KEY], [*state.tasks]) == (7, [OTHER, (FRAMEWORK, "n")])

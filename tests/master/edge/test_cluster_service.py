@@ -34,7 +34,7 @@ def follower(cluster: LedCluster, backup_sender: object = None) -> ClusterServic
 
 def test_listings_have_the_applied_index() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
 
     async def story() -> None:
         service = follower(cluster)

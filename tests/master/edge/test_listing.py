@@ -142,7 +142,7 @@ def test_concurrent_listings_take_turns(monkeypatch: pytest.MonkeyPatch) -> None
 
 def test_a_listing_is_consistent_while_the_registry_changes() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     [record] = cluster.registry.tasks.values()
     tasks = cluster.registry.tasks
     tasks.clear()

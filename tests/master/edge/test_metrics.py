@@ -130,7 +130,7 @@ def test_calls_and_ended_tasks_are_counted_by_kind() -> None:
     metrics = MasterMetrics(registry, cluster.registry)
     for call in ("ACCEPT", "ACCEPT", "KILL"):
         metrics.called("scheduler", call)
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     running = cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)]
     report = a_report(TaskState.FINISHED, 2, fence=fence)
     metrics.command_decided(UpdateTaskStatus(report), Applied(running))
@@ -165,7 +165,7 @@ def shown(cluster: LedCluster) -> CollectorRegistry:
 
 def test_total_used_and_offered_resources_are_shown() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.next_offer()
     registry = shown(cluster)
     for of, cpus in (("total", 2.0), ("used", 1.0), ("offered", 1.0)):
@@ -178,7 +178,7 @@ def test_only_roles_that_operators_have_set_up_have_metrics() -> None:
     cluster = LedCluster()
     cluster.agent_connects()
     cluster.framework_subscribes(info=replace(FRAMEWORK_INFO, roles=("eng/ml",)))
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.set_role("eng", weight=2.5, limit="mem:1GB")
     value = shown(cluster).get_sample_value
     assert value("trimast_master_role_weight", {"name": "eng"}) == 2.5

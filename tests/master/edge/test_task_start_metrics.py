@@ -23,7 +23,7 @@ SUBMITTED_MS = 1_700_000_000_000
 def test_only_the_first_report_of_a_running_task_counts() -> None:
     registry = CollectorRegistry()
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     task = cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)]
     metrics = TaskStartMetrics(registry, cluster.registry)
     running = report(TaskState.RUNNING, 2, fence=fence)

@@ -44,7 +44,7 @@ def test_an_agent_is_pinged_and_keeps_its_link_as_long_as_it_answers() -> None:
 
 def test_a_silent_agent_is_disconnected_and_then_unreachable() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     effects = cluster.wait(cluster.settings.agent_silence_max_ms + 3_000)
     assert [e.link_id for e in effects if isinstance(e, fx.CloseAgentLink)] == [LINK]
     assert fx.AnnounceAgentFailure(STREAM, AGENT) in effects
@@ -58,7 +58,7 @@ def test_a_silent_agent_is_disconnected_and_then_unreachable() -> None:
 
 def test_lost_agents_are_logged_when_disconnected_and_when_unreachable() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     host = AGENT_INFO.hostname
     ended = fx.LogAgentLoss(AGENT, host, 1, "its connection was closed")
     assert ended in cluster.feed(AgentDisconnected(LINK))
@@ -99,7 +99,7 @@ def test_many_lost_agents_are_marked_a_few_at_a_time() -> None:
 def test_lost_agents_with_many_tasks_are_marked_one_by_one(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(agent_loss, "MARKED_TASKS_MAX", 0)
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.agent_connects(AgentId("other"), link_id=LinkId(2))
     for link_id in (LINK, LinkId(2)):
         cluster.feed(AgentDisconnected(link_id))
@@ -129,7 +129,7 @@ def test_an_agent_that_returns_in_time_is_not_marked() -> None:
 
 def test_an_agent_that_reconnects_in_time_is_never_unreachable() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     cluster.feed(AgentDisconnected(LINK))
     cluster.wait(20_000)
     again = LinkId(2)
@@ -141,7 +141,7 @@ def test_an_agent_that_reconnects_in_time_is_never_unreachable() -> None:
 
 def test_an_agent_that_returns_while_being_marked_becomes_active() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     cluster.feed(AgentDisconnected(LINK))
     cluster.holds_log = True
     cluster.wait(40_000)
@@ -162,7 +162,7 @@ def test_a_new_leader_waits_for_agents_before_it_marks_them() -> None:
 
 def test_reports_of_an_unreachable_agent_are_accepted_when_it_returns() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     cluster.feed(AgentDisconnected(LINK))
     cluster.wait(40_000)
     again = LinkId(2)

@@ -68,7 +68,7 @@ def lose_the_agent(cluster: LedCluster) -> None:
 )
 def test_essential_commands_are_proposed_again_after_an_overload(ask: Ask) -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.holds_log = True
     ask(cluster)
     wanted = [proposal.entry.command for proposal in cluster.held_back]
@@ -80,7 +80,7 @@ def test_essential_commands_are_proposed_again_after_an_overload(ask: Ask) -> No
 
 def test_a_report_is_repeated_if_the_log_refused_its_acknowledgement() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     report = a_report(TaskState.RUNNING, 1, fence=fence)
     cluster.holds_log = True
     cluster.feed(ev.ReportAcknowledged(STREAM, TASK, report.uuid))
@@ -90,7 +90,7 @@ def test_a_report_is_repeated_if_the_log_refused_its_acknowledgement() -> None:
 
 def test_the_agent_keeps_a_report_that_the_log_refused() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     cluster.holds_log = True
     cluster.report(a_report(TaskState.FINISHED, 2, fence=fence))
     assert refuse_all(cluster) == []

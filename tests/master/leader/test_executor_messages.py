@@ -73,7 +73,7 @@ def test_shutting_down_a_built_in_executor_kills_its_tasks(
     executor: ExecutorInfo | None, named: str, is_killed: bool
 ) -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task(replace(a_task(), executor=executor))
+    cluster.running_task(replace(a_task(), executor=executor))
     elsewhere = ExecutorShutdownRequested(STREAM, AgentId("a9"), ExecutorId(named))
     assert cluster.feed(elsewhere) == []
     effects = cluster.feed(dataclasses.replace(elsewhere, agent_id=AGENT))

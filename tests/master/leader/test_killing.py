@@ -25,7 +25,7 @@ from trimast.model.task_lifecycle import TaskState
 
 def test_a_kill_reaches_the_agent_once_it_is_committed() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.holds_log = True
     assert cluster.feed(KillRequested(STREAM, TASK, AGENT, grace_ms=50)) == []
     assert cluster.release_log() == [SendOrder(LINK, KillTask(FRAMEWORK, TASK, 50))]
@@ -49,7 +49,7 @@ def test_a_pending_launch_can_be_killed() -> None:
 
 def test_an_operator_is_answered() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     effects = cluster.feed(CommandRequested(5, RequestKill(FRAMEWORK, TASK, None)))
     answer = effects[0]
     assert isinstance(answer, AnswerOperator)
@@ -63,7 +63,7 @@ def test_an_operator_is_answered() -> None:
 def test_a_client_is_answered_once_its_kill_is_committed() -> None:
     """Otherwise the kill may be lost with the leader, and nobody repeats it."""
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.holds_log = True
     assert cluster.feed(KillRequested(STREAM, TASK, AGENT, None, request=5)) == []
     answer, order = cluster.release_log()

@@ -40,7 +40,7 @@ def test_resources_are_offered_to_one_framework_at_a_time() -> None:
 
 def test_the_framework_with_the_smallest_share_is_offered_first() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.framework_subscribes(OTHER, stream_id=StreamId(2))
     cluster.agent_connects(AgentId("a2"), link_id=LinkId(2))
     offers = {o.agent_id: o.framework_id for o in cluster.offers_within(30)}
@@ -66,7 +66,7 @@ def test_declined_resources_are_offered_to_other_frameworks() -> None:
 
 def test_more_than_was_declined_is_offered_again() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     offer = cluster.next_offer()
     assert offer.resources == ONE_CORE
     cluster.feed(OffersDeclined(STREAM, (offer.offer_id,), refuse_ms=60_000))
@@ -118,7 +118,7 @@ def test_declined_offers_are_repeated_at_most_a_thousand_times_a_second() -> Non
 
 def test_resources_of_ended_tasks_are_offered_at_once() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     cluster.next_offer()
     cluster.leader.state.round_began_ms = cluster.now_ms
     cluster.leader.state.offers_in_round = 100_000

@@ -85,7 +85,7 @@ def test_a_reservation_must_not_exceed_the_limit_of_its_role() -> None:
 
 def test_resources_in_use_cannot_be_reserved() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     too_much = Resources.of({"cpus(db)": 1_500})
     refusal = answer_in(ask(cluster, OperationKind.RESERVE, too_much))
     assert refusal is RefusalReason.NOT_ENOUGH_RESOURCES

@@ -26,7 +26,7 @@ def refusal(cluster: LedCluster, task_id: TaskId = TASK) -> str:
 
 def test_a_pause_is_sent_to_the_agent() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     for paused in (True, False):
         assert cluster.feed(PauseRequested(9, FRAMEWORK, TASK, paused)) == [
             SendOrder(LINK, PauseTask(FRAMEWORK, TASK, paused)),
@@ -37,13 +37,13 @@ def test_a_pause_is_sent_to_the_agent() -> None:
 def test_only_running_tasks_can_be_paused() -> None:
     cluster = a_cluster_with_agent_and_framework()
     assert "no running task none" in refusal(cluster, TaskId("none"))
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.feed(KillRequested(STREAM, TASK, AGENT, None))
     assert "being killed" in refusal(cluster)
 
 
 def test_tasks_of_a_disconnected_agent_cannot_be_paused() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.feed(AgentDisconnected(LINK))
     assert "is not connected" in refusal(cluster)

@@ -33,7 +33,7 @@ def ask(
 
 def test_implicit_reconciliation_returns_all_running_tasks() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     assert ask(cluster) == [(TASK, TaskState.RUNNING)]
     cluster.report(a_report(TaskState.FINISHED, 2, fence=fence))
     assert ask(cluster) == []
@@ -41,7 +41,7 @@ def test_implicit_reconciliation_returns_all_running_tasks() -> None:
 
 def test_reconciliation_includes_the_agent_and_container() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     place = ContainerStatus("7-abc", 42, "10.0.0.1")
     report = a_report(TaskState.RUNNING, 2, fence=fence)
     cluster.report(replace(report, container=place, healthy=True))
@@ -51,7 +51,7 @@ def test_reconciliation_includes_the_agent_and_container() -> None:
 
 def test_reconciliation_includes_unacknowledged_ended_tasks() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     cluster.report(a_report(TaskState.FAILED, 2, fence=fence))
     assert ask(cluster, (TASK, AGENT)) == [(TASK, TaskState.FAILED)]
 
@@ -78,7 +78,7 @@ def test_a_pending_launch_is_not_reported_as_unknown() -> None:
 
 def test_a_new_leader_answers_before_agents_reconnect() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.elect("m2")
     cluster.framework_subscribes()
     assert ask(cluster, (TASK, AGENT)) == [(TASK, TaskState.RUNNING)]
@@ -86,7 +86,7 @@ def test_a_new_leader_answers_before_agents_reconnect() -> None:
 
 def test_a_state_check_returns_only_changes_and_a_confirmation() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     check = StateCheckRequested(STREAM, 7, TaskState.RUNNING, (TASK, LOST))
     *told, confirmed = cluster.feed(check)
     assert [(u.task_id, u.state) for u in updates_in(told)] == [(LOST, TaskState.UNKNOWN)]

@@ -51,6 +51,6 @@ def test_clients_that_wait_get_the_reason() -> None:
 
 def test_calls_without_an_answer_have_no_effect() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     assert cluster.feed(refused(ev.KillRequested(STREAM, TASK, AGENT, None))) == []
     assert cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].kill is None

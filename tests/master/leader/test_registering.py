@@ -84,7 +84,7 @@ def test_an_agent_that_has_seen_a_later_epoch_is_rejected() -> None:
 
 def test_an_agent_needs_at_least_the_resources_of_its_tasks() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.feed(AgentDisconnected(LINK))
     small = replace(AGENT_INFO, resources=ONE_CORE - ONE_CORE)
     [away] = orders_in(cluster.agent_connects(link_id=AGAIN, info=small), AgentRejected)
@@ -94,7 +94,7 @@ def test_an_agent_needs_at_least_the_resources_of_its_tasks() -> None:
 
 def test_an_agent_that_has_grown_is_offered_as_it_is_now() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.feed(AgentDisconnected(LINK))
     grown = replace(AGENT_INFO, resources=AGENT_INFO.resources + ONE_CORE)
     held = [HeldTask(FRAMEWORK, TASK, cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].fence)]
@@ -130,7 +130,7 @@ def test_run_orders_say_whether_the_task_ends_with_the_agent(checkpoint: bool) -
 
 def test_a_task_that_the_agent_lost_is_reported_gone_once() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.feed(AgentDisconnected(LINK))
     cluster.agent_connects(link_id=AGAIN)
     [update] = updates_in(cluster.feed(Inventory(AGAIN, ())))
@@ -149,7 +149,7 @@ def test_surplus_tasks_of_an_agent_are_killed() -> None:
 
 def test_a_task_that_has_ended_is_not_killed_again() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     cluster.report(a_report(TaskState.FINISHED, 2, fence=fence))
     cluster.feed(AgentDisconnected(LINK))
     ended = HeldTask(FRAMEWORK, TASK, fence)
@@ -159,7 +159,7 @@ def test_a_task_that_has_ended_is_not_killed_again() -> None:
 
 def test_a_kill_is_sent_when_a_disconnected_agent_returns() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     cluster.feed(AgentDisconnected(LINK))
     assert cluster.feed(KillRequested(STREAM, TASK, AGENT, grace_ms=7)) == []
     effects = cluster.agent_connects(link_id=AGAIN, holding=[HeldTask(FRAMEWORK, TASK, fence)])
@@ -168,7 +168,7 @@ def test_a_kill_is_sent_when_a_disconnected_agent_returns() -> None:
 
 def test_a_matching_digest_is_enough_for_a_new_leader() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     cluster.elect("m2")
     effects = cluster.agent_connects(holding=[HeldTask(FRAMEWORK, TASK, fence)], epoch_seen=1)
     [welcome] = orders_in(effects, Welcome)
@@ -177,7 +177,7 @@ def test_a_matching_digest_is_enough_for_a_new_leader() -> None:
 
 def test_frameworks_learn_when_unreachable_tasks_return() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     cluster.feed(AgentDisconnected(LINK))
     cluster.wait(cluster.settings.agent_silence_max_ms + 2_000)
     assert cluster.registry.agents[AGENT].state is AgentState.UNREACHABLE

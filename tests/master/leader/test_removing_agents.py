@@ -62,7 +62,7 @@ def test_a_framework_learns_that_its_task_is_gone() -> None:
     cluster = LedCluster()
     cluster.agent_connects()
     cluster.framework_subscribes()
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.feed(AgentDisconnected(LINK))
     cluster.wait(LOST_MS)
     cluster.feed(CommandRequested(1, RemoveAgent(AGENT)))
@@ -75,7 +75,7 @@ def test_a_framework_learns_that_its_task_is_gone() -> None:
 def test_a_framework_learns_why_its_task_is_gone() -> None:
     cluster = a_cluster_with_agent_and_framework()
     executor = ExecutorInfo(ExecutorId("x"), command=CommandInfo("serve"))
-    cluster.require_running_task(replace(a_task(), command=NO_COMMAND, executor=executor))
+    cluster.running_task(replace(a_task(), command=NO_COMMAND, executor=executor))
     cluster.feed(AgentDisconnected(LINK))
     cluster.wait(LOST_MS)
     task = cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)]

@@ -32,14 +32,14 @@ from trimast.model.task_lifecycle import TaskState
 
 def test_a_report_is_proposed_before_anything_else() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     event = StatusReports(LINK, (a_report(TaskState.FINISHED, 2, fence=fence),))
     assert [type(e) for e in cluster.leader.handle(event, cluster.now_ms)] == [Propose]
 
 
 def test_a_committed_report_is_confirmed_and_delivered() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     report = a_report(TaskState.FINISHED, 2, fence=fence)
     assert cluster.report(report) == [
         SendOrder(LINK, ReportsTaken((report.uuid,))),
@@ -49,7 +49,7 @@ def test_a_committed_report_is_confirmed_and_delivered() -> None:
 
 def test_a_repeated_report_is_confirmed_but_not_delivered_again() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     report = a_report(TaskState.FINISHED, 2, fence=fence)
     cluster.report(report)
     assert cluster.report(report) == [SendOrder(LINK, ReportsTaken((report.uuid,)))]
@@ -63,13 +63,13 @@ def test_a_report_about_an_unknown_task_is_confirmed_and_dropped() -> None:
 
 def test_an_out_of_order_report_is_not_confirmed() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     assert cluster.report(a_report(TaskState.FINISHED, 3, fence=fence)) == []
 
 
 def test_a_late_report_of_an_earlier_launch_is_ignored() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     old = a_report(TaskState.FAILED, 2, fence=fence - 1)
     assert cluster.report(old) == [SendOrder(LINK, ReportsTaken((old.uuid,)))]
     assert cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].state is TaskState.RUNNING
@@ -77,7 +77,7 @@ def test_a_late_report_of_an_earlier_launch_is_ignored() -> None:
 
 def test_the_end_of_a_task_frees_its_resources() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     cluster.report(a_report(TaskState.FAILED, 2, fence=fence))
     account = cluster.leader.state.ledger.accounts[AGENT]
     assert account.used.is_empty
@@ -85,7 +85,7 @@ def test_the_end_of_a_task_frees_its_resources() -> None:
 
 def test_reports_after_the_end_are_ignored() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     cluster.report(a_report(TaskState.FINISHED, 2, fence=fence))
     late = a_report(TaskState.RUNNING, 3, fence=fence)
     assert cluster.report(late) == [SendOrder(LINK, ReportsTaken((late.uuid,)))]
@@ -94,7 +94,7 @@ def test_reports_after_the_end_are_ignored() -> None:
 
 def test_a_task_that_was_being_killed_is_never_reported_finished() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     cluster.report(a_report(TaskState.KILLING, 2, fence=fence))
     [update] = updates_in(cluster.report(a_report(TaskState.FINISHED, 3, fence=fence)))
     assert update.state is TaskState.KILLED
@@ -102,7 +102,7 @@ def test_a_task_that_was_being_killed_is_never_reported_finished() -> None:
 
 def test_an_agent_cannot_report_for_another() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     forged = a_report(TaskState.FAILED, 2, fence=fence, agent_id=AgentId("a2"))
     assert [type(e) for e in cluster.report(forged)] == [CloseAgentLink]
     assert cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].state is TaskState.RUNNING
@@ -110,7 +110,7 @@ def test_an_agent_cannot_report_for_another() -> None:
 
 def test_a_report_is_repeated_at_growing_intervals_until_acknowledged() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     running = a_report(TaskState.RUNNING, 1, fence=fence)
     repeat = SendUpdate(STREAM, running, is_repeat=True)
     seconds = [second for second in range(80) if repeat in cluster.wait(1_000)]
@@ -121,7 +121,7 @@ def test_a_report_is_repeated_at_growing_intervals_until_acknowledged() -> None:
 
 def test_an_acknowledged_end_leaves_only_a_tombstone() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     cluster.report(a_report(TaskState.FINISHED, 2, fence=fence))
     for sequence, state in ((1, TaskState.RUNNING), (2, TaskState.FINISHED)):
         uuid = a_report(state, sequence, fence=fence).uuid
@@ -132,7 +132,7 @@ def test_an_acknowledged_end_leaves_only_a_tombstone() -> None:
 
 def test_an_acknowledgement_of_another_report_is_ignored() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     index = cluster.index
     assert cluster.feed(ReportAcknowledged(STREAM, TASK, b"x" * 16)) == []
     assert cluster.index == index
@@ -155,7 +155,7 @@ def test_a_framework_receives_missed_reports_in_order() -> None:
 
 def test_unacknowledged_reports_survive_a_failover() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     cluster.elect("m2")
     assert updates_in(cluster.framework_subscribes()) == [
         a_report(TaskState.RUNNING, 1, fence=fence)
@@ -183,7 +183,7 @@ def test_reports_of_one_launch_are_one_command() -> None:
 
 def test_the_reason_of_a_report_is_kept() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    report = a_report(TaskState.FAILED, 2, fence=cluster.require_running_task())
+    report = a_report(TaskState.FAILED, 2, fence=cluster.running_task())
     [update] = updates_in(cluster.report(replace(report, reason=StatusReason.GC_ERROR)))
     assert update.reason is StatusReason.GC_ERROR
 
@@ -193,7 +193,7 @@ def test_a_custom_executor_may_start_its_task_again(is_custom: bool) -> None:
     cluster = a_cluster_with_agent_and_framework()
     executor = ExecutorInfo(ExecutorId("x"), command=CommandInfo("serve"))
     task = replace(a_task(), command=NO_COMMAND, executor=executor) if is_custom else a_task()
-    fence = cluster.require_running_task(task)
+    fence = cluster.running_task(task)
     updates = updates_in(cluster.report(a_report(TaskState.STARTING, 2, fence=fence)))
     assert bool(updates) == is_custom
     cluster.report(a_report(TaskState.FINISHED, 3, fence=fence))
@@ -207,7 +207,7 @@ def test_a_task_that_a_drain_has_killed_says_so(
     deadline_ms: int | None, reason: StatusReason | None
 ) -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     cluster.feed(CommandRequested(7, DrainAgent(AGENT, Drain(deadline_ms))))
     [update] = updates_in(cluster.report(a_report(TaskState.KILLED, 2, fence=fence)))
     assert update.reason is reason

@@ -89,7 +89,7 @@ def test_another_principal_is_refused() -> None:
 
 def test_a_framework_that_stays_away_too_long_is_removed_and_its_tasks_are_killed() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.feed(FrameworkDisconnected(STREAM))
     assert cluster.registry.frameworks[FRAMEWORK].state is FrameworkState.DISCONNECTED
     assert fx.SendOrder(LINK, KillTask(FRAMEWORK, TASK, None)) not in cluster.wait(9_000)
@@ -165,7 +165,7 @@ def test_a_replaced_stream_cannot_accept_offers() -> None:
 
 def test_teardown_ends_the_tasks_and_the_stream() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     effects = cluster.feed(TeardownRequested(STREAM, request=5))
     assert [each.request for each in effects if isinstance(each, fx.AnswerOperator)] == [5]
     assert fx.SendOrder(LINK, KillTask(FRAMEWORK, TASK, None)) in effects
@@ -182,7 +182,7 @@ def test_heartbeats_are_sent_at_their_interval() -> None:
 
 def test_the_next_leader_continues_to_kill_tasks_of_a_removed_framework() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     cluster.holds_log = True
     cluster.feed(TeardownRequested(STREAM))
     cluster.release_one(cluster.held_back.pop())

@@ -23,7 +23,7 @@ from trimast.model.task_lifecycle import TaskState
 
 def test_a_new_leader_knows_the_resources_of_each_framework() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.elect("m2")
     ledger = cluster.leader.state.ledger
     account = ledger.accounts[AGENT]
@@ -34,7 +34,7 @@ def test_a_new_leader_knows_the_resources_of_each_framework() -> None:
 
 def test_ended_tasks_hold_no_resources() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     cluster.report(a_report(TaskState.FINISHED, 2, fence=fence))
     cluster.elect("m2")
     ledger = cluster.leader.state.ledger
@@ -58,7 +58,7 @@ class NeverLookedThrough(dict[TaskKey, TaskRecord]):
 
 def test_taking_over_does_not_loop_over_tasks(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     registry = cluster.registry
     registry.tasks = NeverLookedThrough(registry.tasks)
     take_over(registry, LeaderSettings(), id_prefix="c", wall_offset_ms=0, now_ms=0)
@@ -66,7 +66,7 @@ def test_taking_over_does_not_loop_over_tasks(monkeypatch: pytest.MonkeyPatch) -
 
 def test_a_registry_from_a_snapshot_has_the_same_sums() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     again = LedCluster().registry
     for task in cluster.registry.tasks.values():
         again.index_task(task)

@@ -157,6 +157,6 @@ def test_a_framework_without_a_role_gets_no_offers_until_it_names_one() -> None:
 def test_agents_with_tasks_of_the_framework_are_told_once() -> None:
     cluster = a_cluster_with_agent_and_framework()
     for name in ("first", "second"):
-        cluster.require_running_task(a_task(TaskId(name)))
+        cluster.running_task(a_task(TaskId(name)))
     effects = cluster.feed(update())
     assert orders_in(effects, FrameworkChanged) == [FrameworkChanged(FRAMEWORK, RENAMED)]

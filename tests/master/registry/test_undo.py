@@ -95,7 +95,7 @@ def test_half_of_the_instances_are_not_started(monkeypatch: pytest.MonkeyPatch) 
 
 def test_all_dicts_of_the_registry_note_their_changes() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     assert not cluster.registry.used_on(AGENT).is_empty
     for part in (cluster.registry, cluster.registry.jobs):
         for each in fields(part):

@@ -43,7 +43,7 @@ def of(cluster: LedCluster, command: Command, outcome: Outcome = APPLIED) -> lis
 
 def test_a_launch_adds_its_tasks_and_a_report_updates_one() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     record = cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)]
     assert of(cluster, LaunchTask(FRAMEWORK, a_task())) == [TaskAdded(record)]
     missing = replace(a_task(), task_id=TaskId("gone already"))
@@ -62,7 +62,7 @@ def test_refused_commands_have_no_events() -> None:
 
 def test_tasks_change_with_the_reachability_of_their_agent() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     updated = of(cluster, AdmitAgent(AGENT, AGENT_INFO))
     [back] = updated
     assert isinstance(back, TaskUpdated)

@@ -18,7 +18,7 @@ def details(cluster: LedCluster) -> FrameworkDetails:
 
 def test_tasks_and_offers_count_as_its_share() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     assert details(cluster).share_milli == 500
     cluster.next_offer()
     shown = details(cluster)

@@ -14,7 +14,7 @@ def test_tasks_and_agents_show_gpus_until_the_task_has_ended() -> None:
     gpus = Resources.of({"cpus": 1_000, "mem": 512_000, "gpus": 2_000})
     cluster.agent_connects(info=replace(AGENT_INFO, resources=gpus))
     cluster.framework_subscribes()
-    fence = cluster.require_running_task(a_task(resources=gpus))
+    fence = cluster.running_task(a_task(resources=gpus))
     assert shown(cluster) == ("", "")
     report = a_report(TaskState.RUNNING, 2, fence=fence)
     cluster.report(replace(report, labels=((GPUS_LABEL, "2,10"),)))

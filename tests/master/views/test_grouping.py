@@ -29,7 +29,7 @@ def grouped(view: RegistryView) -> tuple[Groups, int]:
 
 def test_active_unreachable_and_completed_are_kept_apart() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     groups, _ = grouped(take_view(cluster.leader.state))
     assert [t.info.task_id for t in groups.active[FRAMEWORK]] == [TASK]
     cluster.feed(AgentDisconnected(LINK))
@@ -49,7 +49,7 @@ def test_active_unreachable_and_completed_are_kept_apart() -> None:
 
 def test_many_tasks_are_grouped_with_pauses() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     view = take_view(cluster.leader.state)
     many = replace(view, tasks=view.tasks * (3 * STEP))
     groups, turns = grouped(many)

@@ -28,7 +28,7 @@ def story_of(cluster: LedCluster) -> list[str]:
 
 def test_each_change_of_a_frameworks_task_is_an_event() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     cluster.report(a_report(TaskState.FINISHED, 2, fence=fence))
     assert story_of(cluster) == [
         "leader m1 leading epoch 1",
@@ -84,7 +84,7 @@ def test_a_snapshot_leaves_a_gap() -> None:
 
 def test_long_texts_of_clients_are_cut() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     report = a_report(TaskState.FAILED, 2, fence=fence)
     cluster.report(replace(report, message="x" * 10_000))
     assert events_in(cluster)[-1].detail == "x" * DETAIL_MAX

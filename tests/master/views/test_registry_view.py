@@ -16,7 +16,7 @@ from trimast.model.task_lifecycle import TaskState
 
 def test_a_view_has_connected_clients_and_running_tasks() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     view = take_view(cluster.leader.state)
     assert (set(view.linked), set(view.subscribed)) == ({AGENT}, {FRAMEWORK, JOBS})
     [agent] = view.known_agents
@@ -27,7 +27,7 @@ def test_a_view_has_connected_clients_and_running_tasks() -> None:
 
 def test_later_changes_do_not_affect_a_view() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     view = take_view(cluster.leader.state)
     cluster.feed(AgentDisconnected(LINK))
     cluster.wait(40_000)

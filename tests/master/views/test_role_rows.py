@@ -18,7 +18,7 @@ def a_cluster_with(role: str) -> LedCluster:
     cluster = LedCluster()
     cluster.agent_connects()
     cluster.framework_subscribes(info=replace(FRAMEWORK_INFO, roles=(role,)))
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.next_offer()
     return cluster
 

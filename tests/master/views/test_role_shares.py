@@ -48,7 +48,7 @@ def test_an_executor_counts_once_and_an_ended_task_not_at_all() -> None:
 
 def test_tasks_and_offers_are_found_by_agent() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.next_offer()
     view = take_view(cluster.leader.state)
     with pytest.raises(StopIteration) as stop:

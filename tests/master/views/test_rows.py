@@ -27,7 +27,7 @@ def shown_tasks(
 
 def test_rows_show_a_running_cluster() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     [agent] = agent_rows(cluster.registry)
     assert (agent.id, agent.state, agent.http) == (AGENT, "active", "host-1:5051")
     assert (agent.resources, agent.used, agent.tasks) == ("cpus:2;mem:1024", "cpus:1;mem:512", 1)
@@ -43,7 +43,7 @@ def test_rows_show_a_running_cluster() -> None:
 def test_tasks_are_not_counted_one_by_one() -> None:
     """Iterating over a million tasks would take a leader too long."""
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     cluster.registry.tasks, kept = {}, cluster.registry.tasks
     [agent] = agent_rows(cluster.registry)
     [framework] = framework_rows(cluster.registry, completed=False)
@@ -59,7 +59,7 @@ def test_tasks_are_not_counted_one_by_one() -> None:
 
 def test_tasks_of_an_unreachable_agent_are_shown_unreachable() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.feed(AgentDisconnected(LINK))
     cluster.wait(40_000)
     assert [row.state for row in agent_rows(cluster.registry)] == ["unreachable"]
@@ -94,7 +94,7 @@ def test_an_agent_without_a_connection_is_shown_disconnected_until_it_is_unreach
 
 def test_completed_tasks_and_frameworks_are_shown_on_request() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     ended = a_report(TaskState.FINISHED, 2, fence=fence)
     cluster.report(ended)
     for uuid in (a_report(TaskState.RUNNING, 1, fence=fence).uuid, ended.uuid):
@@ -110,13 +110,13 @@ def test_completed_tasks_and_frameworks_are_shown_on_request() -> None:
 
 def test_tasks_of_other_frameworks_are_skipped_one_by_one() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     assert [*task_rows(cluster.registry, FrameworkId("other"), completed=False)] == [None]
 
 
 def test_rows_are_consistent_with_the_time_of_the_request() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     agents = agent_rows(cluster.registry)
     frameworks = framework_rows(cluster.registry, completed=True)
     tasks = task_rows(cluster.registry, None, completed=True)
@@ -129,7 +129,7 @@ def test_rows_are_consistent_with_the_time_of_the_request() -> None:
 
 def test_records_forgotten_in_the_meantime_are_still_shown() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     agents = agent_rows(cluster.registry)
     frameworks = framework_rows(cluster.registry, completed=False)
     tasks = task_rows(cluster.registry, None, completed=False)

@@ -17,7 +17,7 @@ from trimast.model.task_lifecycle import TaskState
 
 def test_listings_and_frameworks_learn_since_when_a_task_is_unreachable() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     registry = cluster.registry
     task = registry.tasks[TaskKey(FRAMEWORK, TASK)]
     assert statuses_of(task, registry.agents[AGENT]) == task.statuses

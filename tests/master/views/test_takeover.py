@@ -51,7 +51,7 @@ def test_expected_clients_are_counted_once() -> None:
 
 def test_lost_and_doubled_tasks_are_counted() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     takeover = Takeover(cluster.registry, BEGUN)
     gone = replace(a_report(TaskState.GONE, 0, fence=0), source=StatusSource.MASTER)
     takeover.decided(MarkTaskGone(fence, gone), Applied(reports=(gone,)))

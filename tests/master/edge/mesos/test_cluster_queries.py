@@ -45,7 +45,7 @@ def answered(view: RegistryView, kind: "_Call.Type.ValueType") -> master_pb2.Res
 
 def viewed(change: Callable[[LedCluster], object] = lambda _: None) -> RegistryView:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     change(cluster)
     return take_view(cluster.leader.state)
 
@@ -114,7 +114,7 @@ def test_no_listing_contains_commands_environments_or_data() -> None:
     executor = ExecutorInfo(ExecutorId("e1"), command=command, data=secret.encode())
     check = HealthCheck(Check(Probe(ProbeKind.COMMAND, command)))
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     view = take_view(cluster.leader.state)
     [record] = view.tasks
     assert record.latest is not None
@@ -139,7 +139,7 @@ def test_resources_name_the_role_that_uses_them() -> None:
     cluster.agent_connects()
     cluster.framework_subscribes(info=replace(FRAMEWORK_INFO, roles=("eng", "ops")))
     executor = ExecutorInfo(ExecutorId("e"), command=CommandInfo("true"), resources=HALF_A_CORE)
-    cluster.require_running_task(replace(a_task(resources=HALF_A_CORE), executor=executor))
+    cluster.running_task(replace(a_task(resources=HALF_A_CORE), executor=executor))
     cluster.next_offer()
     view = take_view(cluster.leader.state)
     [task] = answered(view, _Call.GET_TASKS).get_tasks.tasks

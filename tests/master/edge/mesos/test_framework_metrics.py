@@ -13,7 +13,7 @@ PREFIX = f"master/frameworks/test/{FRAMEWORK}"
 
 def test_a_framework_and_its_role_have_metrics() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.set_role("*", limit="cpus:2", guarantee="cpus:1")
     counts = FrameworkCounts()
     counts.performed(ConfirmSubscription(STREAM, FRAMEWORK))

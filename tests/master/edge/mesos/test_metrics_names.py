@@ -36,7 +36,7 @@ def shown(cluster: LedCluster, registry: CollectorRegistry) -> dict[str, float]:
 
 def test_cluster_metrics_have_the_names_of_mesos() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.next_offer()
     numbers = shown(cluster, CollectorRegistry())
     expected = {
@@ -59,7 +59,7 @@ def test_cluster_metrics_have_the_names_of_mesos() -> None:
 
 def test_ends_and_messages_are_counted() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    fence = cluster.require_running_task()
+    fence = cluster.running_task()
     registry = CollectorRegistry()
     metrics = MasterMetrics(registry, cluster.registry)
     cluster.report(a_report(TaskState.FAILED, 2, fence=fence))

@@ -29,7 +29,7 @@ def test_an_empty_cluster_has_none() -> None:
 
 def test_roles_quota_and_weights_are_listed() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.set_role("eng", limit="cpus:3", guarantee="cpus:1")
     cluster.set_role("ops", weight=2.5)
     roles, quota, weights = answers(cluster)

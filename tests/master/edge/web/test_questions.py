@@ -38,12 +38,12 @@ def questions_about(
 
 def test_each_launch_of_a_task_is_shown_by_its_fence() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    first = cluster.require_running_task()
+    first = cluster.running_task()
     ended = a_report(TaskState.FINISHED, 2, fence=first)
     cluster.report(ended)
     for uuid in (a_report(TaskState.RUNNING, 1, fence=first).uuid, ended.uuid):
         cluster.feed(ReportAcknowledged(STREAM, TASK, uuid))
-    second = cluster.require_running_task()
+    second = cluster.running_task()
     ring = EventRing()
     for index, state in ((first, "staging"), (first + 1, "finished"), (second, "staging")):
         event = LogEvent(index, 0, Subject.TASK, TASK, state, framework_id=FRAMEWORK)
@@ -62,7 +62,7 @@ def test_each_launch_of_a_task_is_shown_by_its_fence() -> None:
 
 def test_the_command_of_a_task_is_only_for_those_who_may_read_its_output() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     record = cluster.registry.frameworks[FRAMEWORK]
     mine = replace(record, info=replace(record.info, principal="ann"))
     cluster.registry.frameworks[FRAMEWORK] = mine
@@ -96,7 +96,7 @@ def test_the_page_of_an_agent_asks_only_for_this_one() -> None:
 
 def test_roles_have_what_counts_for_their_limit() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.set_role("*", limit="cpus:2", guarantee="mem:100")
     questions = questions_about(cluster.registry, EventRing(), cluster.leader)
     [role] = asyncio.run(questions.answer("roles", {}))["roles"]

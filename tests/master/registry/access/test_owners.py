@@ -111,7 +111,7 @@ def test_a_launch_of_an_earlier_job_does_not_belong_to_the_owner_of_its_name() -
     cluster = Cluster()
     index = cluster.state.jobs.records[JOB].index
     launches = a_cluster_with_agent_and_framework()
-    launches.require_running_task(a_task(TaskId("deploy.0.0")))
+    launches.running_task(a_task(TaskId("deploy.0.0")))
     [task] = launches.registry.tasks.values()
     task = replace(task, framework_id=JOBS, fence=index + 1, job_instance=InstanceId(JOB, 0, 0))
     assert cluster.state.owner_of(task) == "carl"

@@ -48,7 +48,7 @@ def test_an_agent_has_all_required_fields() -> None:
 
 def test_full_resources_are_shown_on_request() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.next_offer()
     view = take_view(cluster.leader.state)
     [agent] = full_agent_documents(view, {AGENT: view.tasks})
@@ -70,7 +70,7 @@ def test_disconnected_agents_are_inactive_and_unreachable_ones_hidden() -> None:
 
 def test_drained_agents_are_deactivated() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     view = take_view(cluster.leader.state)
 
     def shown(drain: Drain) -> dict[str, Any]:

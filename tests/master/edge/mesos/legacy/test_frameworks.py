@@ -25,7 +25,7 @@ def shown(cluster: LedCluster) -> dict[str, Any]:
 
 def test_a_framework_has_its_tasks_and_offers() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.next_offer()
     [framework] = shown(cluster)["frameworks"]
     assert [task["id"] for task in framework["tasks"]] == ["t1"]

@@ -17,7 +17,7 @@ from trimast.model.ids import AgentId, TaskId
 
 def a_view() -> RegistryView:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     return take_view(cluster.leader.state)
 
 
@@ -39,7 +39,7 @@ def test_the_state_has_the_cluster_and_the_master() -> None:
 
 def test_tasks_of_an_unreachable_agent_are_unreachable_in_the_state() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.feed(AgentDisconnected(LINK))
     cluster.wait(40_000)
     state = read(state_page(take_view(cluster.leader.state), {}))

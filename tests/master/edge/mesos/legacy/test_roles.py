@@ -10,7 +10,7 @@ from tests.master.led_cluster import FRAMEWORK, a_cluster_with_agent_and_framewo
 
 def test_a_role_has_its_settings_and_its_resources() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task()
+    cluster.running_task()
     cluster.set_role("*", weight=2, limit="cpus:2", guarantee="mem:0")
     rows = role_rows(cluster.registry, cluster.leader.state)
     page = roles_page(take_view(cluster.leader.state), rows)

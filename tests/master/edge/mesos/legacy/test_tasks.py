@@ -31,7 +31,7 @@ from trimast.model.task import TaskInfo
 
 def a_view(task: TaskInfo | None = None) -> RegistryView:
     cluster = a_cluster_with_agent_and_framework()
-    cluster.require_running_task(task)
+    cluster.running_task(task)
     return take_view(cluster.leader.state)
 
 
