@@ -74,7 +74,10 @@ class DiskSpaceMonitor:
             self._on_change(DiskSpaceChanged(""))
             return
         if free_files is not None:
-            shortage = f"its disk has room for only {free_files} more files; {FREE_INODES_MIN} are reserved"
+            shortage = (
+                f"its disk has room for only {free_files} more files;"
+                f" {FREE_INODES_MIN} are reserved"
+            )
         else:
             reserve_mib = self._reserve_bytes / MIB
             shortage = (

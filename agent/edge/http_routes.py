@@ -19,18 +19,18 @@ from agent.edge.executors.executor_api import ExecutorApi
 from agent.edge.executors.executor_streams import ExecutorStreams
 from agent.edge.http_pages import add_health_routes, add_isolation_route, own_state
 from agent.edge.mesos.file_calls import FileCalls
-from agent.edge.mesos.holdings import Holding
-from agent.edge.mesos.legacy_pages import add_legacy_pages
+from agent.edge.mesos.holdings import ExecutorEntry
+from agent.edge.mesos.legacy_pages import add_legacy_routes
 from agent.edge.mesos.metrics_snapshot import MetricsSnapshot
 from agent.edge.mesos.nested import NestedContainers
 from agent.edge.mesos.nested_calls import NestedCalls
 from agent.edge.mesos.operator_api import OperatorApi
 from agent.edge.mesos.parents import Parents
 from agent.edge.sandbox.files_api import FilesApi
-from agent.edge.sandbox.job_files_page import add_job_files_page
+from agent.edge.sandbox.job_files_page import add_job_files_route
 from agent.edge.sandbox.log_rotation import LogRotation
 from agent.edge.sandbox.path_lookup import PathLookup
-from agent.edge.sandbox.sandbox_page import add_sandbox_page
+from agent.edge.sandbox.sandbox_page import add_sandbox_routes
 from agent.edge.sandbox.sandboxes import Sandboxes
 from agent.edge.task_usage_page import add_task_usage_route
 from agent.edge.terminal_page import TerminalHandler
@@ -87,8 +87,8 @@ def add_routes(
     add_health_routes(app, state)
     paths = PathLookup(sandboxes, work_dir)
     access.guard(app, registry, RequestOwners(sandboxes, paths))
-    add_sandbox_page(app, sandboxes, logs.lock)
-    add_job_files_page(app, sandboxes, logs.lock)
+    add_sandbox_routes(app, sandboxes, logs.lock)
+    add_job_files_route(app, sandboxes, logs.lock)
     renderer = Renderer(registry, "agent")
     add_usage_routes(app, state, renderer, containerizer.usage)
     add_task_usage_route(app, state, sandboxes, containerizer.usage)
@@ -103,7 +103,7 @@ def add_routes(
         sandbox_age_max_s=config.sandbox_age_max_ms / 1000,
         now_s=lambda: monotonic_ms() / 1000,
     )
-    add_legacy_pages(
+    add_legacy_routes(
         app,
         state,
         flags=flags,
@@ -146,7 +146,7 @@ def add_routes(
     )
 
 
-def _directory(state: AgentState, sandboxes: Sandboxes, entry: Holding) -> str:
+def _directory(state: AgentState, sandboxes: Sandboxes, entry: ExecutorEntry) -> str:
     if state.agent_id is None:
         return ""
     return str(sandboxes.path(state.agent_id, entry.key, entry.fence))

@@ -20,9 +20,9 @@ class Reconfigured(Exception):
 
     def __init__(self, changes: str) -> None:
         super().__init__(
-            f"the settings have changed while tasks run: {changes}. The tasks keep running. Start the"
-            " agent with the former settings or with --reconfiguration any, or end the tasks with"
-            " --recover cleanup"
+            f"the settings have changed while tasks run: {changes}. The tasks keep running. Start"
+            " the agent with the former settings or with --reconfiguration any, or end the tasks"
+            " with --recover cleanup"
         )
 
 

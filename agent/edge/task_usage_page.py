@@ -9,7 +9,7 @@ from typing import Any
 from aiohttp import web
 
 from agent.edge.containerizer.usage import TaskUsage
-from agent.edge.mesos.holdings import Holding, holdings
+from agent.edge.mesos.holdings import ExecutorEntry, list_executor_entries
 from agent.edge.sandbox.sandbox_sizes import SandboxSizes
 from agent.edge.sandbox.sandboxes import Sandboxes
 from agent.state import AgentState
@@ -41,15 +41,17 @@ def add_task_usage_route(
     app.router.add_get("/usage/{framework_id}/{task_id}", show)
 
 
-def _find_entry(state: AgentState, key: TaskKey) -> Holding | None:
+def _find_entry(state: AgentState, key: TaskKey) -> ExecutorEntry | None:
     """Return the entry of the executor that runs the task, or of the task itself."""
     task = state.tasks.get(key)
     if task is None or not task.is_live:
         return None
-    return next((held for held in holdings(state) if any(t is task for t in held.tasks)), None)
+    return next(
+        (held for held in list_executor_entries(state) if any(t is task for t in held.tasks)), None
+    )
 
 
-def _usage_document(entry: Holding, used: TaskUsage) -> dict[str, Any]:
+def _usage_document(entry: ExecutorEntry, used: TaskUsage) -> dict[str, Any]:
     """Return the response. `asked` is in thousandths, with memory and disk in MiB."""
     return {
         "at_s": used.at_s,

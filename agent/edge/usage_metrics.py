@@ -17,8 +17,8 @@ UNSCRAPED_ROUNDS_MAX: Final = 6
 class UsageMetrics(Collector):
     """A collector that samples in the background, so that a scrape never waits for the launcher.
 
-    A sample is at most `SAMPLE_INTERVAL_S` old. Without recent scrapes it may be a minute old, because
-    each sample reads several files for each task.
+    A sample is at most `SAMPLE_INTERVAL_S` old. Without recent scrapes it may be a minute old,
+    because each sample reads several files for each task.
 
     Args:
         isolated: Returns whether tasks have cgroups.

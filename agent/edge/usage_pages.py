@@ -6,7 +6,7 @@ from typing import Any
 from aiohttp import web
 
 from agent.edge.containerizer.usage import TaskUsage
-from agent.edge.mesos.holdings import Holding, holdings
+from agent.edge.mesos.holdings import ExecutorEntry, list_executor_entries
 from agent.reports.container_status import status_of_executor, status_of_task
 from agent.state import AgentState
 from trimast.edge.mesos.endpoints import Handler, add_endpoint, listing_response
@@ -48,15 +48,15 @@ def add_usage_routes(
     add_endpoint(app, AGENT, "/containers", make_handler(containers))
 
 
-def _live(state: AgentState, usage: Usage) -> list[tuple[Holding, TaskUsage | None]]:
+def _live(state: AgentState, usage: Usage) -> list[tuple[ExecutorEntry, TaskUsage | None]]:
     return [
         (entry, usage.get(LaunchId(entry.key, entry.fence)))
-        for entry in holdings(state)
+        for entry in list_executor_entries(state)
         if entry.is_live and entry.pid
     ]
 
 
-def _executor_fields(entry: Holding) -> dict[str, Any]:
+def _executor_fields(entry: ExecutorEntry) -> dict[str, Any]:
     """Return the executor's ids. As in Mesos, a task without an executor gets one with its id."""
     return {
         "framework_id": entry.key.framework_id,
@@ -66,7 +66,7 @@ def _executor_fields(entry: Holding) -> dict[str, Any]:
     }
 
 
-def _container(state: AgentState, entry: Holding, used: TaskUsage | None) -> dict[str, Any]:
+def _container(state: AgentState, entry: ExecutorEntry, used: TaskUsage | None) -> dict[str, Any]:
     is_own = entry.executor is None
     container = (
         status_of_task(state, entry.tasks[0])
@@ -88,7 +88,7 @@ def _container(state: AgentState, entry: Holding, used: TaskUsage | None) -> dic
     }
 
 
-def _statistics(entry: Holding, used: TaskUsage) -> dict[str, Any]:
+def _statistics(entry: ExecutorEntry, used: TaskUsage) -> dict[str, Any]:
     requested = entry.resources.amounts
     cpus_milli = requested.scalar_milli("cpus")
     return {

@@ -100,8 +100,8 @@ def _validate_start(state: AgentState, run: RunTask, shortage: str) -> _Rejectio
     Args:
         shortage: A description of the resource that the agent lacks, or "".
     """
-    if run.fault:
-        return TaskState.ERROR, StatusReason.TASK_INVALID, f"refused: {run.fault}"
+    if run.decode_error:
+        return TaskState.ERROR, StatusReason.TASK_INVALID, f"refused: {run.decode_error}"
     if not shortage and state.disk_shortage:
         shortage = f"The agent accepts no new tasks: {state.disk_shortage}"
     if shortage:
@@ -222,7 +222,7 @@ def _refusal(state: AgentState, run: RunTask) -> OrderRefusal | None:
     """Return the reason to ignore this order, or None if it is acceptable."""
     if state.stopping is not None:
         return OrderRefusal.STOPPING
-    if run.task.agent_id != state.agent_id and not run.fault:
+    if run.task.agent_id != state.agent_id and not run.decode_error:
         return OrderRefusal.ANOTHER_AGENTS
     if state.ended.get(run.key, 0) >= run.fence:
         return OrderRefusal.ALREADY_ENDED

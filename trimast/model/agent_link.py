@@ -57,7 +57,7 @@ class RunTask(Value):
         role: The role that the resources were offered to; "" if unknown.
         owner: The user who started the framework or job; "" if unknown.
         predecessor: A task of the same framework that must terminate first; None to start now.
-        fault: The decoding error for which the agent rejects the task, normally "". If it is set,
+        decode_error: The error for which the agent rejects the task, normally "". If it is set,
             `task` contains little more than its id.
     """
 
@@ -70,7 +70,7 @@ class RunTask(Value):
     group_size: int = 0
     role: str = ""
     owner: str = ""
-    fault: str = ""
+    decode_error: str = ""
     predecessor: TaskId | None = None
 
     @property

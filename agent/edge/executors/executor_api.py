@@ -9,11 +9,11 @@ from aiohttp import web
 
 from agent.edge.executors.executor_codec import (
     check_call,
+    event_from_message,
+    event_from_subscribe,
+    event_from_update,
     key_of,
     message_to_proto,
-    reported,
-    said,
-    subscribed,
 )
 from agent.edge.executors.executor_streams import ExecutorStream, ExecutorStreams
 from agent.events import AgentEvent, ExecutorUnsubscribed
@@ -30,19 +30,20 @@ from trimast.model.ids import ExecutorKey
 
 PATHS: Final = ("/api/v1/executor", "/slave(1)/api/v1/executor")
 HEARTBEAT_S: Final = 30 * 60.0
-LOOK_AFTER_S: Final = 1.0
-"""Time after which the end of an idle connection is noticed."""
+CONNECTION_CHECK_S: Final = 1.0
+"""The interval at which an idle stream checks whether its connection has closed."""
 
 _Call = executor_pb2.Call
 
 
 class ExecutorApi:
-    """
+    """The handler of the executor API.
+
     Args:
-        needs_token: refuse executors without a token, unless they connect as the user they run as:
-            processes of that user could read the token in the environment anyway. A wrong token is
-            always refused.
-        user_of: the uid that an executor runs as; None if it is unknown.
+        needs_token: Refuse executors without a token, unless they connect as the Unix user that
+            they run as: that user's processes could read the token from the environment anyway. A
+            wrong token is always refused.
+        user_of: Returns the uid that an executor runs as, or None if it is unknown.
     """
 
     def __init__(
@@ -67,27 +68,31 @@ class ExecutorApi:
 
     async def _handle(self, request: web.Request) -> web.StreamResponse:
         try:
-            return await self._answer(request)
+            return await self._handle_call(request)
         except Refusal as refusal:
             return refusal.as_response()
 
-    async def _answer(self, request: web.Request) -> web.StreamResponse:
-        """The checks and their order are those of Mesos, because clients rely on the answers."""
+    async def _handle_call(self, request: web.Request) -> web.StreamResponse:
+        """Handle a call with the same checks and order as Mesos, because clients rely on them."""
         if not self._state.endpoint:
             raise Refusal(503, "Agent has not finished recovery")
-        call = await _call_of(request)
+        call = await _read_call(request)
         accepted = accepted_type(request) if call.type == _Call.SUBSCRIBE else JSON
         if call.type == _Call.HEARTBEAT:
             return web.Response(status=202)
-        executor = self._executor_of(request, call)
+        executor = self._authenticate(request, call)
         if call.type == _Call.SUBSCRIBE:
             return await self._stream(request, call, accepted)
         if executor.stream_id is None:
             raise Refusal(403, "Executor is not subscribed")
-        self._submit(said(call) if call.type == _Call.MESSAGE else reported(call, wall_ms()))
+        self._submit(
+            event_from_message(call)
+            if call.type == _Call.MESSAGE
+            else event_from_update(call, wall_ms())
+        )
         return web.Response(status=202)
 
-    def _executor_of(self, request: web.Request, call: executor_pb2.Call) -> Executor:
+    def _authenticate(self, request: web.Request, call: executor_pb2.Call) -> Executor:
         key = key_of(call)
         if all(held.framework_id != key.framework_id for held in self._state.executors):
             raise Refusal(400, "Framework cannot be found")
@@ -95,7 +100,7 @@ class ExecutorApi:
         if executor is None:
             raise Refusal(400, "Executor cannot be found")
         given = request.headers.get("Authorization")
-        if given is None and (not self._needs_token or self._is_its_user(request, executor)):
+        if given is None and (not self._needs_token or self._is_executor_user(request, executor)):
             return executor
         expected = f"Bearer {executor.metadata.token}"
         if given is None or not hmac.compare_digest(given.encode(), expected.encode()):
@@ -106,8 +111,8 @@ class ExecutorApi:
             )
         return executor
 
-    def _is_its_user(self, request: web.Request, executor: Executor) -> bool:
-        """Root counts as every user."""
+    def _is_executor_user(self, request: web.Request, executor: Executor) -> bool:
+        """Return whether the caller is root or the Unix user that the executor runs as."""
         if request.transport is None:
             return False
         caller = request.transport.get_extra_info("peername")
@@ -123,10 +128,10 @@ class ExecutorApi:
         response = web.StreamResponse(headers={"Content-Type": content_type})
         await response.prepare(request)
         stream_id, stream = self._streams.open(
-            lambda number: self._submit(subscribed(call, number, wall_ms()))
+            lambda number: self._submit(event_from_subscribe(call, number, wall_ms()))
         )
         try:
-            await self._tell_all(request, response, key_of(call), stream, content_type)
+            await self._send_events(request, response, key_of(call), stream, content_type)
         except ConnectionError:
             pass  # The executor has disconnected.
         finally:
@@ -134,7 +139,7 @@ class ExecutorApi:
             self._submit(ExecutorUnsubscribed(key_of(call), stream_id))
         return response
 
-    async def _tell_all(
+    async def _send_events(
         self,
         request: web.Request,
         response: web.StreamResponse,
@@ -142,12 +147,12 @@ class ExecutorApi:
         stream: ExecutorStream,
         content_type: str,
     ) -> None:
-        """Until the stream is closed, or the executor disconnects."""
+        """Send events until the stream is closed or the executor disconnects."""
         loop = asyncio.get_running_loop()
         heartbeat_due = loop.time() + HEARTBEAT_S
         while request.transport is not None and not request.transport.is_closing():
             try:
-                message = await stream.take(LOOK_AFTER_S)
+                message = await stream.take(CONNECTION_CHECK_S)
             except TimeoutError:
                 if loop.time() < heartbeat_due:
                     continue
@@ -161,7 +166,7 @@ class ExecutorApi:
             await response.write(to_record(encoded(event, content_type)))
 
 
-async def _call_of(request: web.Request) -> executor_pb2.Call:
+async def _read_call(request: web.Request) -> executor_pb2.Call:
     call = await read_call(request, executor_pb2.Call)
     missing = missing_fields(call)
     try:

@@ -38,25 +38,29 @@ from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
 
 STATUS_BYTES_MAX: Final = 64 * 1024
-"""Every status is written to the log of the masters."""
+"""The size limit of a status, since every status is written to the masters' log."""
 LAST_STATUS_BYTES_MAX: Final = 512 * 1024
-"""The last one may carry a result, and without it the task would never end. Masters keep up to 100
-statuses of a task, but only one of these."""
+"""The size limit of a terminal status.
+
+It is higher because a terminal status may carry a result, and the task cannot finish without it.
+Masters keep up to 100 statuses of a task, but only one terminal status.
+"""
 MESSAGE_BYTES_MAX: Final = 1024 * 1024
 
 _Call = executor_pb2.Call
 _Event = executor_pb2.Event
 _ADDRESS_CHARS_MAX: Final = 64
-"""One of IPv6 may end with any text."""
+"""The length limit of an address, since an IPv6 address may end with an arbitrary string."""
 _MS_IN_NS: Final = 1_000_000
 _BODIES: Final = {_Call.SUBSCRIBE: "subscribe", _Call.UPDATE: "update", _Call.MESSAGE: "message"}
-_MASTERS_WORDS: Final = {TaskState.UNREACHABLE, TaskState.UNKNOWN}
+_MASTER_ONLY_STATES: Final = {TaskState.UNREACHABLE, TaskState.UNKNOWN}
 
 
 def check_call(call: executor_pb2.Call) -> None:
-    """
+    """Validate a call.
+
     Raises:
-        BadMessage: with the texts that Mesos clients know, where Mesos has one.
+        BadMessage: The call is invalid. The message is the same as in Mesos, where Mesos has one.
     """
     if not call.HasField("type") or call.type == _Call.UNKNOWN:
         raise BadMessage("Expecting 'type' to be present")
@@ -64,9 +68,9 @@ def check_call(call: executor_pb2.Call) -> None:
         ("framework", call.framework_id.value),
         ("executor", call.executor_id.value),
     ):
-        fault = validate_id(text)
-        if fault is not None:
-            raise BadMessage(f"{what} id: {fault}")
+        error = validate_id(text)
+        if error is not None:
+            raise BadMessage(f"{what} id: {error}")
     body = _BODIES.get(call.type)
     if body is not None and body not in {field.name for field, _ in call.ListFields()}:
         raise BadMessage(f"Expecting '{body}' to be present")
@@ -82,10 +86,13 @@ def key_of(call: executor_pb2.Call) -> ExecutorKey:
     return ExecutorKey(FrameworkId(call.framework_id.value), ExecutorId(call.executor_id.value))
 
 
-def subscribed(call: executor_pb2.Call, stream_id: int, now_ms: int) -> ExecutorSubscribed:
-    """
+def event_from_subscribe(
+    call: executor_pb2.Call, stream_id: int, now_ms: int
+) -> ExecutorSubscribed:
+    """Convert a SUBSCRIBE call to an event.
+
     Args:
-        now_ms: wall clock time, for statuses without a timestamp.
+        now_ms: The wall clock time, for statuses without a timestamp.
     """
     body = call.subscribe
     return ExecutorSubscribed(
@@ -96,33 +103,30 @@ def subscribed(call: executor_pb2.Call, stream_id: int, now_ms: int) -> Executor
     )
 
 
-def reported(call: executor_pb2.Call, now_ms: int) -> ExecutorReported:
+def event_from_update(call: executor_pb2.Call, now_ms: int) -> ExecutorReported:
     return ExecutorReported(key_of(call), _status(call, call.update.status, now_ms))
 
 
-def said(call: executor_pb2.Call) -> ExecutorMessageReceived:
+def event_from_message(call: executor_pb2.Call) -> ExecutorMessageReceived:
     return ExecutorMessageReceived(key_of(call), call.message.data)
 
 
 def message_to_proto(
     message: ExecutorMessage, key: ExecutorKey, state: AgentState
 ) -> executor_pb2.Event:
-    """
-    Args:
-        key: of the executor that gets it.
-    """
+    """Encode a message for the executor with this key."""
     event = executor_pb2.Event()
     match message:
         case Subscribed():
             event.type = _Event.SUBSCRIBED
-            _describe(event.subscribed, message, state)
+            _fill_subscribed(event.subscribed, message, state)
         case Launch():
             event.type = _Event.LAUNCH
-            _put_task(event.launch.task, message.task, key, state)
+            _fill_task(event.launch.task, message.task, key, state)
         case LaunchGroup():
             event.type = _Event.LAUNCH_GROUP
             for task in message.tasks:
-                _put_task(event.launch_group.task_group.tasks.add(), task, key, state)
+                _fill_task(event.launch_group.task_group.tasks.add(), task, key, state)
         case EndTask():
             event.type = _Event.KILL
             event.kill.task_id.value = message.task_id
@@ -142,7 +146,9 @@ def message_to_proto(
     return event
 
 
-def _describe(proto: executor_pb2.Event.Subscribed, message: Subscribed, state: AgentState) -> None:
+def _fill_subscribed(
+    proto: executor_pb2.Event.Subscribed, message: Subscribed, state: AgentState
+) -> None:
     framework_id, info = message.framework_id, message.metadata.info
     proto.executor_info.CopyFrom(executor_info_to_proto(info))
     proto.executor_info.framework_id.value = framework_id
@@ -158,10 +164,10 @@ def _describe(proto: executor_pb2.Event.Subscribed, message: Subscribed, state: 
     fit_resources(proto.executor_info.resources, role=next((task.role for task in tasks), ""))
 
 
-def _put_task(
+def _fill_task(
     proto: mesos_pb2.TaskInfo, task: TaskInfo, key: ExecutorKey, state: AgentState
 ) -> None:
-    """As in Mesos, also executors of old frameworks get resources in the newest format."""
+    """Encode a task. As in Mesos, resources use the newest format even for old frameworks."""
     proto.CopyFrom(task_info_to_proto(task))
     proto.executor.framework_id.value = key.framework_id
     known = state.tasks.get(TaskKey(key.framework_id, task.task_id))
@@ -185,11 +191,11 @@ def _check_status(call: executor_pb2.Call, status: mesos_pb2.TaskStatus) -> None
             f"Received Call from executor {executor_id} with invalid source, expecting "
             "'SOURCE_EXECUTOR'"
         )
-    fault = validate_id(status.task_id.value)
-    if fault is not None:
-        raise BadMessage(f"task id: {fault}")
+    error = validate_id(status.task_id.value)
+    if error is not None:
+        raise BadMessage(f"task id: {error}")
     state = _state(status)
-    if state is TaskState.STAGING or state in _MASTERS_WORDS:
+    if state is TaskState.STAGING or state in _MASTER_ONLY_STATES:
         raise BadMessage(
             f"Received TASK_{state.name} from executor {executor_id} which is not allowed"
         )

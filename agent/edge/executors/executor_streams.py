@@ -11,34 +11,34 @@ from agent.executor_messages import ExecutorMessage
 
 log = structlog.get_logger()
 
-WAITING_MAX: Final = 10_000
-"""With more waiting messages, the stream is closed, and the executor must subscribe again."""
+QUEUED_MAX: Final = 10_000
+"""The queue limit. Beyond it, the stream is closed and the executor must subscribe again."""
 
 
 class ExecutorStream:
     """The message queue of one connection."""
 
     def __init__(self) -> None:
-        self._waiting: asyncio.Queue[ExecutorMessage | None] = asyncio.Queue(WAITING_MAX + 1)
+        self._queue: asyncio.Queue[ExecutorMessage | None] = asyncio.Queue(QUEUED_MAX + 1)
         self.is_over = False
 
     def put(self, message: ExecutorMessage) -> None:
         if self.is_over:
             return
-        if self._waiting.qsize() >= WAITING_MAX:
+        if self._queue.qsize() >= QUEUED_MAX:
             self.close()
         else:
-            self._waiting.put_nowait(message)
+            self._queue.put_nowait(message)
 
     def close(self) -> None:
         """Close the stream after all queued messages."""
         if not self.is_over:
             self.is_over = True
-            self._waiting.put_nowait(None)
+            self._queue.put_nowait(None)
 
     async def take(self, timeout_s: float) -> ExecutorMessage | None:
-        """None at the end of the stream. Raises TimeoutError."""
-        return await asyncio.wait_for(self._waiting.get(), timeout_s)
+        """Return the next message, or None at the end of the stream. Raises TimeoutError."""
+        return await asyncio.wait_for(self._queue.get(), timeout_s)
 
 
 class ExecutorStreams:
@@ -47,9 +47,10 @@ class ExecutorStreams:
         self._opened = 0
 
     def open(self, submit: Callable[[int], None]) -> tuple[int, ExecutorStream]:
-        """
+        """Open a stream, and return it with its id.
+
         Args:
-            submit: called with the stream's number once it can take messages.
+            submit: Called with the stream's id once the stream can accept messages.
         """
         self._opened += 1
         stream_id = self._opened

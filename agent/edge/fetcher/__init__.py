@@ -1,1 +1,1 @@
-"""Fetches the uris of tasks into their sandboxes. Neither tasks nor servers are trusted."""
+"""Fetches the URIs of tasks into their sandboxes. Neither tasks nor servers are trusted."""

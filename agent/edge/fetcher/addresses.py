@@ -33,11 +33,11 @@ _NAT64: Final = ip_network("64:ff9b::/96")
 
 
 class AddressRefused(OSError):
-    """The text names the address and the reason."""
+    """Tasks may not fetch from an address. The message names the address and the reason."""
 
 
 class GuardedResolver(AbstractResolver):
-    """Resolves host names, and refuses those with any refused address."""
+    """A resolver that refuses a host name if any of its addresses is forbidden."""
 
     def __init__(self, *, allow_loopback: bool) -> None:
         self._allow_loopback = allow_loopback
@@ -46,7 +46,7 @@ class GuardedResolver(AbstractResolver):
     async def resolve(
         self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_UNSPEC
     ) -> list[ResolveResult]:
-        """Raises AddressRefused, or OSError if the name does not exist."""
+        """Resolve a host name. Raises AddressRefused, or OSError if the name does not exist."""
         found = await self._resolver.resolve(host, port, family)
         for each in found:
             check_address(each["host"], allow_loopback=self._allow_loopback)
@@ -57,8 +57,7 @@ class GuardedResolver(AbstractResolver):
 
 
 def check_host(host: str, *, allow_loopback: bool) -> None:
-    """Check a host if it is an address; names are resolved and checked later. Raises
-    AddressRefused.
+    """Raise AddressRefused if the host is a forbidden address. Names are checked when resolved.
 
     Unusual forms like 2130706433 or 127.1, which some C libraries accept as addresses, are refused.
     """
@@ -67,28 +66,28 @@ def check_host(host: str, *, allow_loopback: bool) -> None:
 
 
 def check_address(text: str, *, allow_loopback: bool) -> None:
-    """Raises AddressRefused."""
+    """Raise AddressRefused if tasks may not fetch from this address."""
     try:
-        address = _unwrapped(ip_address(text))
+        address = _unwrap(ip_address(text))
     except ValueError:
         raise AddressRefused(f"{text} is not a valid address") from None
-    if not allow_loopback and (address.is_loopback or _is_own(address)):
+    if not allow_loopback and (address.is_loopback or _is_local(address)):
         raise AddressRefused(
             f"{text} is the agent's own machine, which needs --fetcher-allow-loopback"
         )
-    for is_so, what in (
+    for matches, what in (
         (address.is_link_local, "a link-local address"),
         (any(address in network for network in _METADATA), "a metadata service"),
         (address.is_unspecified, "an unspecified address"),
         (address.is_multicast, "a multicast address"),
         (isinstance(address, IPv4Address) and address.packed[0] in {0, 255}, "a reserved address"),
     ):
-        if is_so:
+        if matches:
             raise AddressRefused(f"{text} is {what}, and tasks may not fetch from there")
 
 
-def _is_own(address: IPv4Address | IPv6Address) -> bool:
-    """Whether the address belongs to this machine: the kernel then chooses it as the source, too.
+def _is_local(address: IPv4Address | IPv6Address) -> bool:
+    """Return whether the address is local, in which case the kernel also uses it as the source.
 
     Connecting a UDP socket only looks up the route, and sends nothing.
     """
@@ -102,13 +101,13 @@ def _is_own(address: IPv4Address | IPv6Address) -> bool:
     return source.partition("%")[0] == str(address).partition("%")[0]
 
 
-def _unwrapped(address: IPv4Address | IPv6Address) -> IPv4Address | IPv6Address:
-    """The IPv4 address that is embedded in some IPv6 addresses."""
+def _unwrap(address: IPv4Address | IPv6Address) -> IPv4Address | IPv6Address:
+    """Return the IPv4 address that an IPv6 address embeds, or else the address itself."""
     if isinstance(address, IPv4Address):
         return address
-    within = address.ipv4_mapped or address.sixtofour
-    if within is not None:
-        return within
+    embedded = address.ipv4_mapped or address.sixtofour
+    if embedded is not None:
+        return embedded
     if isinstance(_NAT64, IPv6Network) and address in _NAT64:
         return IPv4Address(address.packed[12:])
     if int(address) >> 32 == 0 and int(address) > 1:

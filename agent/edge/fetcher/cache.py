@@ -15,14 +15,15 @@ from pathlib import Path
 from agent.edge.fetcher.fetch_metrics import FetchMetrics
 
 Fill = Callable[[int], Awaitable[None]]
-"""Downloads to an open file."""
+"""A function that downloads to an open file descriptor."""
 
 
 @dataclass(slots=True)
-class _Filling:
-    """
+class _Download:
+    """A download in progress.
+
     Attributes:
-        waiting: number of readers. When the last one is cancelled, the download is, too.
+        waiting: The number of readers. When the last one is cancelled, so is the download.
     """
 
     partial: Path
@@ -32,61 +33,62 @@ class _Filling:
 
 @dataclass(slots=True)
 class FetchCache:
-    """
+    """An LRU cache of fetched files.
+
     Args:
-        folder: emptied by `open`, because it may contain incomplete files from before a restart.
+        folder: Emptied by `open`, because it may contain incomplete files from before a restart.
     """
 
     folder: Path
     bytes_max: int
     metrics: FetchMetrics
     _bytes_by_name: OrderedDict[str, int] = field(default_factory=OrderedDict)
-    _filling: dict[str, _Filling] = field(default_factory=dict)
-    _fills: int = 0
+    _downloads: dict[str, _Download] = field(default_factory=dict)
+    _download_count: int = 0
 
     def open(self) -> None:
-        """Raises OSError."""
+        """Create an empty cache directory. Raises OSError."""
         shutil.rmtree(self.folder, ignore_errors=True)
         self.folder.mkdir(mode=0o700, parents=True)
 
     async def get(self, key: str, fill: Fill) -> int:
-        """Returns an open file, which the caller must close. Raises what `fill` raises, OSError."""
+        """Return an open file, which the caller must close. Raises OSError and errors of `fill`."""
         name = hashlib.sha256(key.encode()).hexdigest()
         if name in self._bytes_by_name:
             self._bytes_by_name.move_to_end(name)
             self.metrics.cache_hits.inc()
             return os.open(self.folder / name, os.O_RDONLY | os.O_CLOEXEC)
-        filling = self._filling.get(name)
-        if filling is None:
+        download = self._downloads.get(name)
+        if download is None:
             self.metrics.cache_misses.inc()
-            self._fills += 1
-            partial = self.folder / f"{name}.{self._fills}"
+            self._download_count += 1
+            partial = self.folder / f"{name}.{self._download_count}"
             task = asyncio.get_running_loop().create_task(_fill(partial, fill))
-            filling = self._filling[name] = _Filling(partial, task)
+            download = self._downloads[name] = _Download(partial, task)
         else:
             self.metrics.cache_hits.inc()
-        filling.waiting += 1
+        download.waiting += 1
         try:
-            await asyncio.shield(filling.task)
-            # There was no await since the download has ended, so the file still exists.
-            return os.open(filling.partial, os.O_RDONLY | os.O_CLOEXEC)
+            await asyncio.shield(download.task)
+            # There has been no await since the download finished, so the file still exists.
+            return os.open(download.partial, os.O_RDONLY | os.O_CLOEXEC)
         finally:
-            filling.waiting -= 1
-            if not filling.waiting:
-                await self._end(name, filling)
+            download.waiting -= 1
+            if not download.waiting:
+                await self._finish(name, download)
 
-    async def _end(self, name: str, filling: _Filling) -> None:
-        """Called after the last reader: keeps the file, or cancels the download."""
-        if self._filling.get(name) is filling:
-            del self._filling[name]
-        task = filling.task
+    async def _finish(self, name: str, download: _Download) -> None:
+        """Keep the file or cancel the download, after its last reader has left."""
+        if self._downloads.get(name) is download:
+            del self._downloads[name]
+        task = download.task
         if not task.done():
             task.cancel()
             await asyncio.wait([task])
         if task.cancelled() or task.exception() is not None or name in self._bytes_by_name:
-            filling.partial.unlink(missing_ok=True)
+            download.partial.unlink(missing_ok=True)
         else:
-            self._keep(name, filling.partial)
+            self._keep(name, download.partial)
 
     def _keep(self, name: str, partial: Path) -> None:
         size = partial.stat().st_size

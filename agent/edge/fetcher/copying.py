@@ -5,17 +5,17 @@ import os
 from typing import Any, Final
 
 from agent.edge.fetcher.rules import FetchFailed
-from agent.edge.fetcher.stopping import Stop
+from agent.edge.fetcher.stopping import StopFlag
 from agent.launcher.durable_files import write_all
 
-PIECE_BYTES: Final = 1024 * 1024
+CHUNK_BYTES: Final = 1024 * 1024
 
 
 class CheckedWriter:
-    """Used by one thread at a time.
+    """A file writer that enforces a size limit and a checksum. It is not thread-safe.
 
     Args:
-        checksum: the name of a hash function, and the expected hex digits.
+        checksum: The name of a hash function, and the expected hex digest.
     """
 
     def __init__(self, file: int, *, bytes_max: int, checksum: tuple[str, str] | None) -> None:
@@ -26,7 +26,7 @@ class CheckedWriter:
         self._hash: Any = None if checksum is None else hashlib.new(checksum[0])
 
     def write(self, data: bytes) -> None:
-        """Raises FetchFailed, OSError."""
+        """Write data to the file. Raises FetchFailed, OSError."""
         self.written += len(data)
         check_length(self.written, self._bytes_max)
         if self._hash is not None:
@@ -34,7 +34,7 @@ class CheckedWriter:
         write_all(self._file, data)
 
     def check(self) -> None:
-        """Compare the checksum of all data. Raises FetchFailed."""
+        """Raise FetchFailed unless the written data has the expected checksum."""
         if self._checksum is None:
             return
         name, digits = self._checksum
@@ -48,10 +48,10 @@ def check_length(length: int, bytes_max: int) -> None:
         raise FetchFailed(f"it is larger than the limit of {bytes_max} bytes")
 
 
-def copy(source: int, writer: CheckedWriter, stop: Stop) -> None:
+def copy(source: int, writer: CheckedWriter, stop: StopFlag) -> None:
     """Copy the whole file. Raises FetchFailed, OSError, Stopped."""
     offset = 0
-    while data := os.pread(source, PIECE_BYTES, offset):
+    while data := os.pread(source, CHUNK_BYTES, offset):
         stop.check()
         writer.write(data)
         offset += len(data)

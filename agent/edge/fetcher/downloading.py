@@ -10,9 +10,9 @@ from aiohttp import ClientError, ClientResponse, ClientSession, ClientTimeout, T
 from yarl import URL
 
 from agent.edge.fetcher.addresses import AddressRefused, GuardedResolver, check_host
-from agent.edge.fetcher.copying import PIECE_BYTES, CheckedWriter, check_length
+from agent.edge.fetcher.copying import CHUNK_BYTES, CheckedWriter, check_length
 from agent.edge.fetcher.rules import FetchFailed, FetchRules
-from agent.edge.fetcher.stopping import Stop, run_stoppable
+from agent.edge.fetcher.stopping import StopFlag, run_stoppable
 from trimast.model.uri import redact_uri
 
 REDIRECTS_MAX: Final = 10
@@ -28,20 +28,20 @@ class Downloader:
         self._tls: ssl.SSLContext | None = None
 
     async def download(self, source: str, writer: CheckedWriter) -> None:
-        """Raises FetchFailed, OSError."""
+        """Download a URL, following redirects. Raises FetchFailed, OSError."""
         url = None
         try:
             url = URL(source)
             for _ in range(REDIRECTS_MAX + 1):
-                following = await self._get(url, writer)
-                if following is None:
+                redirect = await self._get(url, writer)
+                if redirect is None:
                     return
-                url = following
+                url = redirect
         except TimeoutError:
             host = url.host if url is not None else ""
             raise FetchFailed(f"{host} sent nothing for {self._rules.stall_ms} ms") from None
         except (ClientError, ValueError) as error:
-            raise FetchFailed(_reason(error)) from None
+            raise FetchFailed(_describe_error(error)) from None
         raise FetchFailed(f"it was redirected more than {REDIRECTS_MAX} times")
 
     async def close(self) -> None:
@@ -49,12 +49,12 @@ class Downloader:
             await self._session.close()
 
     async def _get(self, url: URL, writer: CheckedWriter) -> URL | None:
-        """Returns the next url if the server redirects, None after the download."""
+        """Download a URL and return None, or return the target if the server redirects."""
         self._check(url)
-        tls = await self._verifying() if url.scheme == "https" else True
-        async with self._opened().get(url, allow_redirects=False, ssl=tls) as response:
+        tls = await self._get_tls_context() if url.scheme == "https" else True
+        async with self._get_session().get(url, allow_redirects=False, ssl=tls) as response:
             if response.status in _REDIRECTS:
-                return _next(url, response)
+                return _redirect_target(url, response)
             if response.status != 200:
                 raise FetchFailed(f"{url.host} answered {response.status} {response.reason}")
             check_length(response.content_length or 0, self._rules.bytes_max)
@@ -72,29 +72,29 @@ class Downloader:
             raise FetchFailed(str(refused)) from None
 
     async def _receive(self, response: ClientResponse, writer: CheckedWriter) -> None:
-        stop = Stop()
+        stop = StopFlag()
 
         def write(data: bytes) -> Callable[[], None]:
             return lambda: writer.write(data)
 
-        # Collect data to larger pieces, because each write needs a switch to a thread.
-        waiting = bytearray()
+        # Buffer data into larger chunks, because each write needs a switch to a thread.
+        buffer = bytearray()
         async for data in response.content.iter_any():
-            waiting += data
-            check_length(writer.written + len(waiting), self._rules.bytes_max)
-            if len(waiting) >= PIECE_BYTES:
-                await run_stoppable(self._pool, stop, write(bytes(waiting)))
-                waiting.clear()
-        await run_stoppable(self._pool, stop, write(bytes(waiting)))
+            buffer += data
+            check_length(writer.written + len(buffer), self._rules.bytes_max)
+            if len(buffer) >= CHUNK_BYTES:
+                await run_stoppable(self._pool, stop, write(bytes(buffer)))
+                buffer.clear()
+        await run_stoppable(self._pool, stop, write(bytes(buffer)))
         writer.check()
 
-    async def _verifying(self) -> ssl.SSLContext:
-        """With the certificate authorities of this machine. Loading them takes 0.1 s."""
+    async def _get_tls_context(self) -> ssl.SSLContext:
+        """Return a TLS context with this machine's certificate authorities, which load in 0.1 s."""
         if self._tls is None:
             self._tls = await asyncio.to_thread(ssl.create_default_context)
         return self._tls
 
-    def _opened(self) -> ClientSession:
+    def _get_session(self) -> ClientSession:
         if self._session is None:
             rules = self._rules
             stall_s = rules.stall_ms / 1000
@@ -111,18 +111,18 @@ class Downloader:
         return self._session
 
 
-def _next(url: URL, response: ClientResponse) -> URL:
+def _redirect_target(url: URL, response: ClientResponse) -> URL:
     location = response.headers.get("Location")
     if not location:
         raise FetchFailed(f"{url.host} redirects without a Location")
-    following = url.join(URL(location))
-    if url.scheme == "https" and following.scheme == "http":
+    redirect = url.join(URL(location))
+    if url.scheme == "https" and redirect.scheme == "http":
         raise FetchFailed(f"{url.host} redirects from https to http")
-    return following
+    return redirect
 
 
-def _reason(error: BaseException) -> str:
-    """The text of our own refusal if that was the cause, else that of the library."""
+def _describe_error(error: BaseException) -> str:
+    """Describe an error, preferring an `AddressRefused` among its causes."""
     seen: BaseException | None = error
     while seen is not None:
         if isinstance(seen, AddressRefused):

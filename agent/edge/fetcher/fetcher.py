@@ -1,4 +1,4 @@
-"""Fetches the uris of a task into its sandbox before the task starts."""
+"""Fetches the URIs of a task into its sandbox before the task starts."""
 
 import asyncio
 import os
@@ -18,7 +18,7 @@ from agent.edge.fetcher.fetch_metrics import FetchMetrics, FetchResult
 from agent.edge.fetcher.local_files import open_local
 from agent.edge.fetcher.rules import FetchFailed, FetchRules
 from agent.edge.fetcher.sandbox_tree import Owner, SandboxTree
-from agent.edge.fetcher.stopping import Stop, run_stoppable
+from agent.edge.fetcher.stopping import StopFlag, run_stoppable
 from agent.edge.fetcher.unpacking import unpack
 from trimast.edge.content import ContentMissing
 from trimast.model.uri import STORED_FILE_URI, Uri, redact_uri
@@ -30,10 +30,11 @@ _EXECUTABLE: Final = 0o755
 
 
 class Fetcher:
-    """
+    """Fetches URIs, with a cache and a limit on concurrency.
+
     Args:
-        folder: for the cache and temporary files; emptied by `open`.
-        content: reads a file that the masters store, by its SHA-256. Raises ContentMissing.
+        folder: The directory for the cache and temporary files; emptied by `open`.
+        content: Reads a file that the masters store, by its SHA-256. Raises ContentMissing.
     """
 
     def __init__(
@@ -53,19 +54,19 @@ class Fetcher:
         self._slots = asyncio.Semaphore(rules.parallel_max)
 
     def open(self) -> None:
-        """Raises OSError."""
+        """Create the cache and scratch directories. Raises OSError."""
         self._cache.open()
         self._scratch.mkdir(mode=0o700, parents=True, exist_ok=True)
 
     async def close(self) -> None:
-        """Called when no `fetch` is running."""
+        """Release connections and threads. No `fetch` may be running."""
         await self._downloader.close()
         self._pool.shutdown()
 
     async def fetch(self, uris: tuple[Uri, ...], sandbox: Path, owner: Owner | None) -> None:
-        """Fetch the uris one after the other. If it is cancelled, files in the sandbox remain.
+        """Fetch the URIs in sequence. If the call is cancelled, files remain in the sandbox.
 
-        Raises FetchFailed, whose text names the uri and the reason.
+        Raises FetchFailed, whose message names the URI and the reason.
         """
         begin_s = time.monotonic()
         result = FetchResult.GIVEN_UP
@@ -100,25 +101,25 @@ class Fetcher:
             tree.close()
 
     async def _fetch(self, uri: Uri, tree: SandboxTree) -> None:
-        """Raises FetchFailed, OSError."""
+        """Fetch one URI, and unpack it if it is an archive. Raises FetchFailed, OSError."""
         kind = uri.archive_kind
         if not uri.cache:
             target = tree.file(uri.path, _EXECUTABLE if uri.executable else 0o644)
             try:
-                await self._fill(uri, target)
+                await self._download(uri, target)
             finally:
                 os.close(target)
             if kind is not None:
                 await self._unpack(uri, tree.read(uri.path), tree)
             return
         key = f"{uri.source}\n{uri.checksum}"
-        cached = await self._cache.get(key, lambda file: self._fill(uri, file))
+        cached = await self._cache.get(key, lambda file: self._download(uri, file))
         if kind is not None:
             await self._unpack(uri, cached, tree)
         else:
-            await self._place(uri, cached, tree)
+            await self._copy_from_cache(uri, cached, tree)
 
-    async def _fill(self, uri: Uri, target: int) -> None:
+    async def _download(self, uri: Uri, target: int) -> None:
         bytes_max = self._rules.bytes_max
         writer = CheckedWriter(target, bytes_max=bytes_max, checksum=uri.checksum)
         if uri.source == STORED_FILE_URI:
@@ -126,7 +127,7 @@ class Fetcher:
         elif uri.source.partition(":")[0].lower() in {"http", "https"}:
             await self._downloader.download(uri.source, writer)
         else:
-            stop = Stop()
+            stop = StopFlag()
             source = open_local(uri.source, self._rules.file_roots)
             try:
                 await run_stoppable(self._pool, stop, lambda: copy(source, writer, stop))
@@ -137,17 +138,17 @@ class Fetcher:
     async def _receive(self, uri: Uri, writer: CheckedWriter) -> None:
         """Copy a file from the masters."""
         assert uri.checksum is not None
-        stop = Stop()
+        stop = StopFlag()
         try:
-            async for piece in self._content(uri.checksum[1]):
-                await run_stoppable(self._pool, stop, partial(writer.write, piece))
+            async for chunk in self._content(uri.checksum[1]):
+                await run_stoppable(self._pool, stop, partial(writer.write, chunk))
         except ContentMissing as error:
             raise FetchFailed(f"{error}; submit the job again") from None
         writer.check()
 
-    async def _place(self, uri: Uri, source: int, tree: SandboxTree) -> None:
-        """Copy a cached file, because the task may change its own."""
-        stop = Stop()
+    async def _copy_from_cache(self, uri: Uri, source: int, tree: SandboxTree) -> None:
+        """Copy a cached file into the sandbox, because the task may modify its copy."""
+        stop = StopFlag()
 
         def work() -> None:
             target = tree.file(uri.path, _EXECUTABLE if uri.executable else 0o644)
@@ -162,7 +163,7 @@ class Fetcher:
             os.close(source)
 
     async def _unpack(self, uri: Uri, source: int, tree: SandboxTree) -> None:
-        stop = Stop()
+        stop = StopFlag()
         kind = uri.archive_kind
         assert kind is not None
 

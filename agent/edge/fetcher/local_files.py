@@ -1,4 +1,4 @@
-"""Opens files of the agent's machine that tasks may fetch: those below allowed directories."""
+"""Opens local files for tasks to fetch, but only below the allowed directories."""
 
 import os
 import stat
@@ -11,11 +11,13 @@ from agent.edge.sandbox.open_beneath import open_beneath
 
 
 def open_local(source: str, roots: Iterable[Path]) -> int:
-    """
-    Args:
-        source: an absolute path, or a file URL.
+    """Open a local file, and return its descriptor.
 
-    Raises FetchFailed if it is not below one of `roots`, is no regular file, or does not exist.
+    Args:
+        source: An absolute path, or a file URL.
+
+    Raises:
+        FetchFailed: The file is not below one of `roots`, is not a regular file, or does not exist.
     """
     path = Path(source if source.startswith("/") else unquote(urlsplit(source).path))
     if "\0" in str(path):
@@ -36,11 +38,11 @@ def open_local(source: str, roots: Iterable[Path]) -> int:
 
 
 def _open_regular(root: Path, path: Path) -> int:
-    place = os.open(root, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    root_fd = os.open(root, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        file = open_beneath(place, str(path.relative_to(root)), os.O_RDONLY)
+        file = open_beneath(root_fd, str(path.relative_to(root)), os.O_RDONLY)
     finally:
-        os.close(place)
+        os.close(root_fd)
     if not stat.S_ISREG(os.fstat(file).st_mode):
         os.close(file)
         raise FetchFailed("it is not a regular file")

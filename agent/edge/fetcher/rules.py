@@ -10,12 +10,12 @@ MIB: Final = 1024 * 1024
 
 
 class FetchFailed(Exception):
-    """The text goes to the framework of the task. It names the uri and the reason."""
+    """A fetch failed. The message names the URI and the reason, and is sent to the framework."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FetchRules:
-    """See `agent/config.py`."""
+    """The fetcher's settings; see `agent/config.py`."""
 
     bytes_max: int = 4096 * MIB
     unpacked_bytes_max: int = 16384 * MIB

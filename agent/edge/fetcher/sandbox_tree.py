@@ -15,7 +15,7 @@ from agent.edge.sandbox.open_beneath import open_beneath, parts_of
 from trimast.model.uri import RESERVED_NAMES
 
 Owner = tuple[int, int]
-"""uid and gid."""
+"""A uid and a gid."""
 
 DEPTH_MAX: Final = 64
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
@@ -23,9 +23,10 @@ _NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL
 
 
 class SandboxTree:
-    """
+    """An open sandbox in which to create files.
+
     Args:
-        owner: of all new files; None for the agent's own user.
+        owner: The owner of all new files; None for the agent's own user.
     """
 
     def __init__(self, sandbox: Path, owner: Owner | None) -> None:
@@ -40,12 +41,12 @@ class SandboxTree:
 
         Raises FetchFailed, OSError.
         """
-        parent, name = self._parent(path)
+        parent, name = self._open_parent(path)
         try:
-            self._clear(parent, name)
+            self._unlink(parent, name)
             file = open_beneath(parent, name, _NEW, 0o600)
             try:
-                self._own(file)
+                self._chown(file)
                 os.fchmod(file, (mode | stat.S_IRUSR | stat.S_IWUSR) & 0o755)
             except OSError:
                 os.close(file)
@@ -55,25 +56,25 @@ class SandboxTree:
             os.close(parent)
 
     def read(self, path: str) -> int:
-        """Raises OSError."""
+        """Open a file for reading. Raises OSError."""
         return open_beneath(self._root, path, os.O_RDONLY)
 
     def directory(self, path: str, mode: int = 0o755) -> None:
-        """Raises FetchFailed, OSError."""
+        """Create a directory and its parents. Raises FetchFailed, OSError."""
         if not parts_of(path):
             return
-        place = self._enter(path)
+        fd = self._open_or_create_directory(path)
         try:
-            os.fchmod(place, (mode | stat.S_IRWXU) & 0o755)
+            os.fchmod(fd, (mode | stat.S_IRWXU) & 0o755)
         finally:
-            os.close(place)
+            os.close(fd)
 
     def symlink(self, path: str, target: str) -> None:
-        """Raises FetchFailed if the link leads out of the sandbox, OSError."""
-        parent, name = self._parent(path)
+        """Create a symlink. Raises FetchFailed if it leads out of the sandbox, or OSError."""
+        parent, name = self._open_parent(path)
         try:
             _check_target(path, target)
-            self._clear(parent, name)
+            self._unlink(parent, name)
             os.symlink(target, name, dir_fd=parent)
             if self._owner is not None:
                 os.chown(name, *self._owner, dir_fd=parent, follow_symlinks=False)
@@ -82,22 +83,24 @@ class SandboxTree:
 
     def hard_link(self, path: str, target: str) -> None:
         """Link to an existing regular file of the sandbox. Raises FetchFailed, OSError."""
-        before, old = self._parent(target)
+        source_parent, old = self._open_parent(target)
         try:
-            facts = os.stat(old, dir_fd=before, follow_symlinks=False)
-            if not stat.S_ISREG(facts.st_mode) or target == path:
+            info = os.stat(old, dir_fd=source_parent, follow_symlinks=False)
+            if not stat.S_ISREG(info.st_mode) or target == path:
                 raise FetchFailed(f"{path!r} is a hard link to something other than a file")
-            parent, name = self._parent(path)
+            parent, name = self._open_parent(path)
             try:
-                self._clear(parent, name)
-                os.link(old, name, src_dir_fd=before, dst_dir_fd=parent, follow_symlinks=False)
+                self._unlink(parent, name)
+                os.link(
+                    old, name, src_dir_fd=source_parent, dst_dir_fd=parent, follow_symlinks=False
+                )
             finally:
                 os.close(parent)
         finally:
-            os.close(before)
+            os.close(source_parent)
 
-    def _parent(self, path: str) -> tuple[int, str]:
-        """Open the parent directory, creating it if necessary. Returns it with the last name."""
+    def _open_parent(self, path: str) -> tuple[int, str]:
+        """Open or create the parent directory, and return it with the path's last component."""
         if path.startswith("/"):
             raise FetchFailed(f"{path[:200]!r} is an absolute path")
         try:
@@ -108,9 +111,9 @@ class SandboxTree:
             raise FetchFailed(f"{path[:200]!r} is not a valid path for a file")
         if len(parts) == 1 and parts[0] in RESERVED_NAMES:
             raise FetchFailed(f"{path!r} is reserved for the output of the task")
-        return self._enter("/".join(parts[:-1])), parts[-1]
+        return self._open_or_create_directory("/".join(parts[:-1])), parts[-1]
 
-    def _enter(self, path: str) -> int:
+    def _open_or_create_directory(self, path: str) -> int:
         if path.startswith("/") or ".." in path.split("/"):
             raise FetchFailed(f"{path[:200]!r} leads out of the sandbox")
         parts = parts_of(path)
@@ -124,20 +127,20 @@ class SandboxTree:
             if error.errno in {errno.ELOOP, errno.ENOTDIR}:
                 raise FetchFailed(f"{path[:200]!r} leads through a link or a file") from None
             raise
-        above = self._enter("/".join(parts[:-1]))
+        above = self._open_or_create_directory("/".join(parts[:-1]))
         try:
             os.mkdir(parts[-1], 0o755, dir_fd=above)
-            place = open_beneath(above, parts[-1], _DIRECTORY)
-            self._own(place)
-            return place
+            fd = open_beneath(above, parts[-1], _DIRECTORY)
+            self._chown(fd)
+            return fd
         finally:
             os.close(above)
 
-    def _own(self, file: int) -> None:
+    def _chown(self, file: int) -> None:
         if self._owner is not None:
             os.fchown(file, *self._owner)
 
-    def _clear(self, parent: int, name: str) -> None:
+    def _unlink(self, parent: int, name: str) -> None:
         with contextlib.suppress(FileNotFoundError):
             try:
                 os.unlink(name, dir_fd=parent)
@@ -146,10 +149,10 @@ class SandboxTree:
 
 
 def _check_target(path: str, target: str) -> None:
-    """Raises FetchFailed if the target can be outside of the sandbox.
+    """Raise FetchFailed if a symlink's target can be outside the sandbox.
 
-    `..` is allowed only at the start, and only up to the sandbox. After a name, it could follow a
-    link.
+    `..` is allowed only at the start, and only up to the sandbox. After a name, it could follow
+    another symlink.
     """
     depth = len(parts_of(path)) - 1
     parts = [part for part in target.split("/") if part not in {"", "."}]

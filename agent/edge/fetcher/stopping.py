@@ -13,8 +13,8 @@ class Stopped(Exception):
     """The caller was cancelled."""
 
 
-class Stop:
-    """A flag that long work checks regularly."""
+class StopFlag:
+    """A cancellation flag that long-running work checks regularly."""
 
     def __init__(self) -> None:
         self._event = threading.Event()
@@ -23,13 +23,13 @@ class Stop:
         self._event.set()
 
     def check(self) -> None:
-        """Raises Stopped."""
+        """Raise Stopped if a stop was requested."""
         if self._event.is_set():
             raise Stopped
 
 
-async def run_stoppable(pool: Executor, stop: Stop, work: Callable[[], T]) -> T:
-    """If the caller is cancelled, this waits until `work` has stopped.
+async def run_stoppable(pool: Executor, stop: StopFlag, work: Callable[[], T]) -> T:
+    """Run `work` in a thread. If the caller is cancelled, wait until `work` has stopped.
 
     Otherwise the caller could close a file that `work` still writes to, and the descriptor could
     then belong to another file.

@@ -14,22 +14,22 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import IO, Any, Final
 
-from agent.edge.fetcher.copying import PIECE_BYTES
+from agent.edge.fetcher.copying import CHUNK_BYTES
 from agent.edge.fetcher.decompressing import decompress
 from agent.edge.fetcher.rules import MIB, FetchFailed, FetchRules
 from agent.edge.fetcher.sandbox_tree import SandboxTree
-from agent.edge.fetcher.stopping import Stop, Stopped
+from agent.edge.fetcher.stopping import StopFlag, Stopped
 from agent.launcher.durable_files import write_all
 from trimast.model.uri import ArchiveKind
 
 HEADER_BYTES_MAX: Final = 8 * MIB
-"""Largest header, or directory of a zip file, that is read into memory."""
+"""The largest header, or central directory of a zip file, that is read into memory."""
 LINK_BYTES_MAX: Final = 4096
 _SPECIAL_BITS: Final = stat.S_ISUID | stat.S_ISGID
 
 
 class _Budget:
-    def __init__(self, rules: FetchRules, stop: Stop) -> None:
+    def __init__(self, rules: FetchRules, stop: StopFlag) -> None:
         self._rules = rules
         self._stop = stop
         self._bytes = 0
@@ -38,16 +38,16 @@ class _Budget:
     def entry(self) -> None:
         self._stop.check()
         self._entries += 1
-        most = self._rules.entries_max
-        if self._entries > most:
-            raise FetchFailed(f"it exceeds the limit of {most} entries")
+        limit = self._rules.entries_max
+        if self._entries > limit:
+            raise FetchFailed(f"it exceeds the limit of {limit} entries")
 
     def spend(self, count: int) -> None:
         self._stop.check()
         self._bytes += count
-        most = self._rules.unpacked_bytes_max
-        if self._bytes > most:
-            raise FetchFailed(f"its unpacked size exceeds the limit of {most} bytes")
+        limit = self._rules.unpacked_bytes_max
+        if self._bytes > limit:
+            raise FetchFailed(f"its unpacked size exceeds the limit of {limit} bytes")
 
 
 def unpack(
@@ -58,13 +58,14 @@ def unpack(
     *,
     rules: FetchRules,
     scratch: Path,
-    stop: Stop,
+    stop: StopFlag,
 ) -> None:
-    """
+    """Unpack an archive into a sandbox.
+
     Args:
-        source: the archive, open for reading; it stays open.
-        name: of the archive, from which the name of the file in a .gz follows.
-        scratch: a directory for temporary files.
+        source: The archive, open for reading. It stays open.
+        name: The archive's name, from which the name of the file in a .gz is derived.
+        scratch: A directory for temporary files.
 
     Raises FetchFailed, OSError, Stopped.
     """
@@ -81,8 +82,8 @@ def unpack(
                     _unpack_tar(file, tree, budget)
                 case _:
                     with tempfile.TemporaryFile(dir=scratch) as tar:
-                        most = rules.unpacked_bytes_max
-                        decompress(file, kind, tar.fileno(), bytes_max=most, stop=stop)
+                        limit = rules.unpacked_bytes_max
+                        decompress(file, kind, tar.fileno(), bytes_max=limit, stop=stop)
                         tar.seek(0)
                         _unpack_tar(tar, tree, budget)
     except (FetchFailed, Stopped):
@@ -98,14 +99,14 @@ def unpack(
 
 
 class _BoundedReads:
-    """Limits how much an archive reader loads into memory because a header says so."""
+    """A file wrapper that limits how much a malicious header can make a reader load into memory."""
 
     def __init__(self, file: IO[bytes]) -> None:
         self._file = file
 
     def read(self, size: int = -1) -> bytes:
-        most = HEADER_BYTES_MAX + 1
-        data = self._file.read(min(size, most) if size >= 0 else most)
+        limit = HEADER_BYTES_MAX + 1
+        data = self._file.read(min(size, limit) if size >= 0 else limit)
         if size > HEADER_BYTES_MAX or len(data) > HEADER_BYTES_MAX:
             raise FetchFailed(f"one of its headers is larger than {HEADER_BYTES_MAX} bytes")
         return data
@@ -120,12 +121,12 @@ class _BoundedReads:
 
 
 def _unpack_gz(
-    file: IO[bytes], path: str, tree: SandboxTree, rules: FetchRules, stop: Stop
+    file: IO[bytes], path: str, tree: SandboxTree, rules: FetchRules, stop: StopFlag
 ) -> None:
     target = tree.file(path)
     try:
-        most = rules.unpacked_bytes_max
-        decompress(file, ArchiveKind.GZ, target, bytes_max=most, stop=stop)
+        limit = rules.unpacked_bytes_max
+        decompress(file, ArchiveKind.GZ, target, bytes_max=limit, stop=stop)
     finally:
         os.close(target)
 
@@ -184,9 +185,9 @@ def _write(tree: SandboxTree, path: str, mode: int, data: IO[bytes], budget: _Bu
     target = tree.file(path, mode)
     with contextlib.closing(data):
         try:
-            while piece := data.read(PIECE_BYTES):
-                budget.spend(len(piece))
-                write_all(target, piece)
+            while chunk := data.read(CHUNK_BYTES):
+                budget.spend(len(chunk))
+                write_all(target, chunk)
         finally:
             os.close(target)
 

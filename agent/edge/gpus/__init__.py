@@ -1,1 +1,1 @@
-"""Asks the drivers of GPUs about their devices."""
+"""Queries GPU drivers about their devices."""

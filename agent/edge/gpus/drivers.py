@@ -1,4 +1,4 @@
-"""Reads what the drivers of NVIDIA and AMD say about their GPUs."""
+"""Reads the state of GPUs from the NVIDIA and AMD drivers."""
 
 import asyncio
 import re
@@ -13,44 +13,42 @@ from trimast.edge.gpus import amd_gpus
 
 _QUERY: Final = "--query-gpu=index,pci.bus_id,ecc.errors.uncorrected.volatile.total"
 _ADDRESS: Final = r"(?:([0-9a-f]+):(\w\w:\w\w\.\w)|\[?N/A\]?|\[Not Supported\])"
-"""A GPU that is part of the processor, as in a Jetson, has none."""
+"""The pattern of a PCI address. An integrated GPU, as in a Jetson, has none."""
 _ROW: Final = re.compile(rf"^(\d+), *{_ADDRESS}, *(.*)$", re.I | re.M | re.A)
 _NO_COUNTER: Final = ("0", "N/A", "[N/A]", "[Not Supported]", "[Insufficient Permissions]")
-"""No errors, or a GPU that does not count them, or does not tell us."""
+"""The values for no errors, or for an error counter that is unsupported or unreadable."""
 
 
 class DriverFailed(Exception):
-    """No GPU can be asked; the text says why."""
+    """The driver cannot be queried. The message gives the reason."""
 
 
 @dataclass(frozen=True, slots=True)
 class Device:
-    """
+    """A GPU as its driver reports it.
+
     Attributes:
-        address: on the PCI bus, like 0000:3b:00.0; "" if it has none.
-        fault: for people; "" if it works.
+        address: The PCI address, like 0000:3b:00.0; "" if it has none.
+        error: A human-readable error; "" if the GPU works.
     """
 
     address: str
     fault: str = ""
 
 
-async def devices_seen(root: Path) -> Mapping[str, Device] | None:
-    """By their numbers. None if there is no driver to ask.
+async def query_devices(root: Path) -> Mapping[str, Device] | None:
+    """Return the GPUs by index, or None if there is no driver. Raises DriverFailed.
 
     Args:
-        root: of the file system with /dev and /sys.
-
-    Raises:
-        DriverFailed.
+        root: The root of the file system that contains /dev and /sys.
     """
     if (root / "dev/kfd").exists() and not any((root / "dev").glob("nvidia[0-9]*")):
         return await asyncio.to_thread(_amd_devices, root)  # A driver that resets a GPU blocks.
     return await _nvidia_devices() if shutil.which("nvidia-smi") else None
 
 
-def place_of(address: str, root: Path) -> tuple[str, ...]:
-    """The NUMA node of a device, and the bridges on the way to it. Empty if unknown."""
+def read_topology(address: str, root: Path) -> tuple[str, ...]:
+    """Return a device's NUMA node and the PCI bridges that lead to it, or () if unknown."""
     if not address:
         return ()
     try:
@@ -60,12 +58,12 @@ def place_of(address: str, root: Path) -> tuple[str, ...]:
     try:
         node = (device / "numa_node").read_text(encoding="ascii").strip()
     except OSError:
-        node = "-1"  # As the kernel says it on machines with a single one.
+        node = "-1"  # The kernel's value on machines with a single node.
     return node, *device.parent.parts[len(root.resolve().parts) + 2 :]  # Below sys/devices.
 
 
 async def _nvidia_devices() -> dict[str, Device]:
-    """If a GPU is lost, nvidia-smi ends with an error, but may still list the others."""
+    """Query nvidia-smi. If a GPU is lost, it exits with an error but may still list the others."""
     try:
         process = await asyncio.create_subprocess_exec(
             *("nvidia-smi", _QUERY, "--format=csv,noheader"),
@@ -82,7 +80,7 @@ async def _nvidia_devices() -> dict[str, Device]:
             process.kill()
         raise
     found = {
-        number: Device(_address(domain, rest), _nvidia_fault(errors.strip()))
+        number: Device(_address(domain, rest), _describe_nvidia_errors(errors.strip()))
         for number, domain, rest, errors in _ROW.findall(text)
     }
     if not found:
@@ -95,10 +93,10 @@ def _address(domain: str, rest: str) -> str:
     return f"{int(domain, 16):04x}:{rest.lower()}" if domain else ""
 
 
-def _nvidia_fault(errors: str) -> str:
+def _describe_nvidia_errors(errors: str) -> str:
     if errors in _NO_COUNTER:
         return ""
-    # Without their number, so that further errors are no news.
+    # Omit the count, so that further errors do not change the message.
     return "its memory has uncorrected errors" if errors.isdigit() else f"nvidia-smi says {errors}"
 
 
@@ -112,7 +110,10 @@ def _amd_devices(root: Path) -> dict[str, Device]:
 
 
 def _has_errors(counters: Path) -> bool:
-    """The file has a line like `ue: 0`. Parts of the GPU that count nothing cannot be read."""
+    """Return whether a counter file, with a line like `ue: 0`, shows uncorrected errors.
+
+    The files of components without counters are unreadable.
+    """
     try:
         return re.search(rb"^ue: *[1-9]", counters.read_bytes(), re.M) is not None
     except OSError:

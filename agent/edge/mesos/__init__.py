@@ -1,1 +1,1 @@
-"""HTTP endpoints of an agent for Mesos clients: the v1 operator API, and those before it."""
+"""The agent's HTTP endpoints for Mesos clients: the v1 operator API and the legacy endpoints."""

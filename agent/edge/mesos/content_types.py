@@ -18,11 +18,12 @@ _ANY: Final = {"*/*", "application/*", ""}
 
 
 @dataclass(frozen=True, slots=True)
-class Answering:
-    """
+class ResponseFormat:
+    """The negotiated content types of a response.
+
     Attributes:
-        content_type: of the response.
-        record_type: of the records in a RecordIO response; otherwise the same as `content_type`.
+        content_type: The type of the response.
+        record_type: The type of the records in a RecordIO response; otherwise `content_type`.
     """
 
     content_type: str
@@ -30,33 +31,33 @@ class Answering:
 
     @property
     def stream_headers(self) -> dict[str, str]:
-        """As in Mesos, streams use RecordIO even if the client accepts only JSON or protobuf."""
+        """The headers of a stream, which uses RecordIO regardless of `Accept`, as in Mesos."""
         headers = {"Content-Type": self.content_type}
         if self.content_type == RECORDIO:
             headers[MESSAGE_TYPE] = self.record_type
         return headers
 
 
-def answering(request: web.Request, *, is_stream: bool) -> Answering:
-    """Raises Refusal: the client accepts none of the possible types."""
-    kinds = _kinds(request.headers.get("Accept", "*/*"))
-    if kinds & {JSON, *_ANY}:
+def negotiate_format(request: web.Request, *, is_stream: bool) -> ResponseFormat:
+    """Choose the response's content types. Raises Refusal if the client accepts none."""
+    accepted = _parse_accept(request.headers.get("Accept", "*/*"))
+    if accepted & {JSON, *_ANY}:
         chosen = JSON
-    elif PROTOBUF in kinds:
+    elif PROTOBUF in accepted:
         chosen = PROTOBUF
-    elif RECORDIO in kinds and is_stream:
-        return Answering(RECORDIO, _record_type(request))
+    elif RECORDIO in accepted and is_stream:
+        return ResponseFormat(RECORDIO, _record_type(request))
     else:
         raise Refusal(
             406, f"Expecting 'Accept' to allow {JSON} or {PROTOBUF} or, of a stream, {RECORDIO}"
         )
     if MESSAGE_ACCEPT in request.headers:
         raise Refusal(406, f"Expecting '{MESSAGE_ACCEPT}' with 'Accept: {RECORDIO}' only")
-    return Answering(chosen, chosen)
+    return ResponseFormat(chosen, chosen)
 
 
 def record_type_of_request(request: web.Request) -> str:
-    """Content type of the records in a streaming request. Raises Refusal."""
+    """Return the content type of the records in a streaming request. Raises Refusal."""
     given = request.headers.get(MESSAGE_TYPE)
     if given is None:
         raise Refusal(400, f"Expecting '{MESSAGE_TYPE}' to be set for a streaming request")
@@ -66,7 +67,7 @@ def record_type_of_request(request: web.Request) -> str:
 
 
 def call_from_record(data: bytes, record_type: str) -> agent_pb2.Call:
-    """Raises BadMessage."""
+    """Decode one record of a streaming request. Raises BadMessage."""
     if record_type == JSON:
         return message_from_json(data, agent_pb2.Call)
     try:
@@ -76,13 +77,13 @@ def call_from_record(data: bytes, record_type: str) -> agent_pb2.Call:
 
 
 def _record_type(request: web.Request) -> str:
-    kinds = _kinds(request.headers.get(MESSAGE_ACCEPT, JSON))
-    if kinds & {JSON, *_ANY}:
+    accepted = _parse_accept(request.headers.get(MESSAGE_ACCEPT, JSON))
+    if accepted & {JSON, *_ANY}:
         return JSON
-    if PROTOBUF in kinds:
+    if PROTOBUF in accepted:
         return PROTOBUF
     raise Refusal(406, f"Expecting '{MESSAGE_ACCEPT}' to allow {JSON} or {PROTOBUF}")
 
 
-def _kinds(header: str) -> set[str]:
+def _parse_accept(header: str) -> set[str]:
     return {part.split(";")[0].strip().lower() for part in header.split(",")}

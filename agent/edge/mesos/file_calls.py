@@ -8,7 +8,7 @@ import threading
 from typing import Final
 
 from agent.edge.sandbox.path_lookup import PathLookup, SandboxPath
-from agent.edge.sandbox.sandbox_files import FileFacts, list_directory, open_file
+from agent.edge.sandbox.sandbox_files import FileInfo, list_directory, open_file
 from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.agent import agent_pb2
 from trimast.edge.mesos.calls import Refusal
@@ -17,48 +17,49 @@ READ_BYTES_MAX: Final = 1024 * 1024
 _OFFSET_MAX: Final = 2**63 - 1 - READ_BYTES_MAX
 _NOT_FOUND: Final = {errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG}
 _FORBIDDEN: Final = {errno.EACCES, errno.EPERM, errno.ELOOP, errno.EXDEV}
-_WRONG: Final = {errno.EISDIR, errno.EINVAL, errno.ENXIO}
+_BAD_REQUEST: Final = {errno.EISDIR, errno.EINVAL, errno.ENXIO}
 _MODES: Final = {"d": stat.S_IFDIR, "l": stat.S_IFLNK, "-": stat.S_IFREG, "p": stat.S_IFIFO}
 
 
 class FileCalls:
-    """
+    """The handlers of the file calls.
+
     Args:
-        rotation: held while a log file is truncated at its start.
+        rotation: The lock that is held while a log file is rotated.
     """
 
-    def __init__(self, places: PathLookup, rotation: threading.Lock) -> None:
-        self._places = places
+    def __init__(self, paths: PathLookup, rotation: threading.Lock) -> None:
+        self._paths = paths
         self._rotation = rotation
 
     async def list(
         self, call: agent_pb2.Call.ListFiles, message: agent_pb2.Response.ListFiles
     ) -> None:
-        """Raises Refusal."""
-        place = self._place(call.path)
+        """Handle LIST_FILES. Raises Refusal."""
+        resolved = self._resolve(call.path)
         try:
-            files, _ = await asyncio.to_thread(list_directory, place, call.path)
+            files, _ = await asyncio.to_thread(list_directory, resolved, call.path)
         except OSError as error:
             raise _refusal(error) from None
         message.SetInParent()
-        for facts in files:
-            _fill(facts, message.file_infos.add())
+        for info in files:
+            _fill(info, message.file_infos.add())
 
     async def read(
         self, call: agent_pb2.Call.ReadFile, message: agent_pb2.Response.ReadFile
     ) -> None:
-        """Raises Refusal."""
-        place = self._place(call.path)
+        """Handle READ_FILE. Raises Refusal."""
+        resolved = self._resolve(call.path)
         length = min(call.length, READ_BYTES_MAX) if call.HasField("length") else READ_BYTES_MAX
         try:
             message.size, message.data = await asyncio.to_thread(
-                self._piece, place, call.offset, length
+                self._read_range, resolved, call.offset, length
             )
         except OSError as error:
             raise _refusal(error) from None
 
-    def _piece(self, place: SandboxPath, offset: int, length: int) -> tuple[int, bytes]:
-        file, size = open_file(place)
+    def _read_range(self, resolved: SandboxPath, offset: int, length: int) -> tuple[int, bytes]:
+        file, size = open_file(resolved)
         try:
             if offset > min(size, _OFFSET_MAX):
                 return size, b""
@@ -67,24 +68,24 @@ class FileCalls:
         finally:
             os.close(file)
 
-    def _place(self, path: str) -> SandboxPath:
-        place = self._places.find(path)
-        if place is None:
+    def _resolve(self, path: str) -> SandboxPath:
+        resolved = self._paths.find(path)
+        if resolved is None:
             raise Refusal(404, "The path is not in the sandbox of a task")
-        return place
+        return resolved
 
 
-def _fill(facts: FileFacts, message: mesos_pb2.FileInfo) -> None:
-    message.path, message.nlink, message.size = facts.path, facts.nlink, facts.size
-    message.mtime.nanoseconds = facts.mtime * 10**9
-    message.mode = _mode(facts.mode)
-    message.uid, message.gid = facts.uid, facts.gid
+def _fill(info: FileInfo, message: mesos_pb2.FileInfo) -> None:
+    message.path, message.nlink, message.size = info.path, info.nlink, info.size
+    message.mtime.nanoseconds = info.mtime * 10**9
+    message.mode = _mode(info.mode)
+    message.uid, message.gid = info.uid, info.gid
 
 
 def _mode(text: str) -> int:
-    """Parses the text of `stat.filemode`, except setuid, setgid and sticky bits."""
+    """Parse the output of `stat.filemode`, ignoring the setuid, setgid and sticky bits."""
     bits = sum(
-        1 << (8 - place) for place, mark in enumerate(text[1:10]) if mark not in {"-", "S", "T"}
+        1 << (8 - index) for index, mark in enumerate(text[1:10]) if mark not in {"-", "S", "T"}
     )
     return _MODES.get(text[0], 0) | bits
 
@@ -95,4 +96,4 @@ def _refusal(error: OSError) -> Refusal:
         return Refusal(404, why)
     if error.errno in _FORBIDDEN:
         return Refusal(403, why)
-    return Refusal(400 if error.errno in _WRONG else 500, why)
+    return Refusal(400 if error.errno in _BAD_REQUEST else 500, why)

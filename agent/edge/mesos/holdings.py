@@ -18,14 +18,15 @@ from trimast.model.resources_text import resources_from_text
 NOT_STARTED = {Phase.ACCEPTED, Phase.STARTING}
 
 
-class Holding(NamedTuple):
-    """An executor with its tasks. Which tasks there are is fixed when it is created; their
-    properties are read when they are shown.
+class ExecutorEntry(NamedTuple):
+    """An executor with its tasks, as listed for Mesos clients.
+
+    The set of tasks is fixed when the entry is created; their properties are read when rendered.
 
     Attributes:
-        tasks: including those that have ended.
-        is_live: when this was created, so that a listing shows each executor only once.
-        executor: None for a task without a custom one.
+        tasks: The executor's tasks, including terminated ones.
+        is_live: The liveness when the entry was created, so that a listing has each executor once.
+        executor: None for a task without a custom executor.
     """
 
     key: TaskKey
@@ -47,7 +48,7 @@ class Holding(NamedTuple):
 
     @property
     def role(self) -> str:
-        """Whose share of the cluster it uses; "" if unknown."""
+        """The role that its resources are allocated to; "" if unknown."""
         return next((task.role for task in self.tasks if task.role), "")
 
     @property
@@ -59,7 +60,7 @@ class Holding(NamedTuple):
 
     @property
     def pid(self) -> int:
-        """0 if it is not running."""
+        """The pid of the process; 0 if it is not running."""
         if self.executor is not None:
             return self.executor.pid
         [task] = self.tasks
@@ -67,7 +68,7 @@ class Holding(NamedTuple):
 
     @property
     def holds_resources(self) -> bool:
-        """False also for a task that waits behind another one."""
+        """Whether it uses resources, which a prefetched task does not."""
         return self.is_live and (self.executor is not None or self.tasks[0].holds_resources)
 
     @property
@@ -78,15 +79,17 @@ class Holding(NamedTuple):
         return total_of([own, *(resources_of(t) for t in self.tasks if t.is_live)])
 
 
-def holdings(state: AgentState) -> list[Holding]:
-    """A consistent list: tasks may change while a long listing is written."""
+def list_executor_entries(state: AgentState) -> list[ExecutorEntry]:
+    """Return a snapshot of all executors, since tasks may change while a long listing is
+    written.
+    """
     tasks_of: dict[ExecutorKey, list[Task]] = {}
     for task in state.tasks.values():
         owner = _executor_of(task)
         if owner is not None:
             tasks_of.setdefault(owner, []).append(task)
-    of_frameworks = [
-        Holding(
+    custom_executors = [
+        ExecutorEntry(
             each.key.process_key,
             each.fence,
             (*tasks_of.get(each.key, ()), *state.completed.tasks_of(each)),
@@ -94,46 +97,50 @@ def holdings(state: AgentState) -> list[Holding]:
         )
         for each in state.executors.values()
     ]
-    of_their_own = [
-        Holding(task.key, task.fence, (task,), task.is_live)
+    implicit_executors = [
+        ExecutorEntry(task.key, task.fence, (task,), task.is_live)
         for task in state.tasks.values()
         if task.metadata.executor_id is None
     ]
-    return of_frameworks + of_their_own
+    return custom_executors + implicit_executors
 
 
-def completed_holdings(state: AgentState) -> dict[FrameworkId, list[Holding]]:
-    """Ended executors, also those that were named after their only task; newest last."""
+def list_completed_entries(state: AgentState) -> dict[FrameworkId, list[ExecutorEntry]]:
+    """Return the terminated executors by framework, newest last, including implicit ones."""
     return {
         framework_id: [
-            Holding(each.key, each.fence, tuple(each.tasks), is_live=False, executor=each.executor)
+            ExecutorEntry(
+                each.key, each.fence, tuple(each.tasks), is_live=False, executor=each.executor
+            )
             for each in executors
         ]
         for framework_id, executors in state.completed.frameworks.items()
     }
 
 
-def by_framework(state: AgentState, held: list[Holding]) -> dict[FrameworkId, list[Holding]]:
-    """Includes frameworks that only have unacknowledged reports left.
+def group_by_framework(
+    state: AgentState, held: list[ExecutorEntry]
+) -> dict[FrameworkId, list[ExecutorEntry]]:
+    """Group entries by framework, including frameworks with only unacknowledged reports left.
 
     Args:
-        held: all holdings.
+        held: All entries.
     """
-    found: dict[FrameworkId, list[Holding]] = {name: [] for name in framework_ids(state)}
-    for holding in held:
-        found[holding.key.framework_id].append(holding)
+    found: dict[FrameworkId, list[ExecutorEntry]] = {name: [] for name in framework_ids(state)}
+    for entry in held:
+        found[entry.key.framework_id].append(entry)
     return found
 
 
 def framework_of(
-    state: AgentState, framework_id: FrameworkId, held: list[Holding]
+    state: AgentState, framework_id: FrameworkId, held: list[ExecutorEntry]
 ) -> FrameworkInfo:
-    """Of a framework without executors, only the user is known after a restart of the agent."""
+    """Return a framework's info. After a restart, only its user is known if it has no executor."""
     of_executor = next(
         (h.executor.metadata.framework for h in held if h.executor is not None), None
     )
     known = state.frameworks.get(framework_id) or of_executor
-    users = (task.user for holding in held for task in holding.tasks if task.user)
+    users = (task.user for entry in held for task in entry.tasks if task.user)
     return known or FrameworkInfo("", next(users, ""))
 
 
@@ -143,13 +150,13 @@ def framework_ids(state: AgentState) -> list[FrameworkId]:
 
 
 def resources_of(task: Task) -> Resources:
-    """After a restart of the agent, without reservations and volumes: the journal has neither."""
+    """Return a task's resources. After a restart, they lack reservations and volumes."""
     return resources_in(task.metadata.resources) if task.info is None else task.info.resources
 
 
 @lru_cache(maxsize=1024)
 def resources_in(text: str) -> Resources:
-    """Cached, since many tasks request the same resources."""
+    """Parse a resource string, with a cache because many tasks request the same resources."""
     return resources_from_text(text) if text else NOTHING
 
 

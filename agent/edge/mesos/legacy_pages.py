@@ -8,11 +8,11 @@ from aiohttp import web
 
 from agent.container_names import container_id
 from agent.edge.mesos.holdings import (
-    Holding,
-    by_framework,
-    completed_holdings,
+    ExecutorEntry,
     framework_of,
-    holdings,
+    group_by_framework,
+    list_completed_entries,
+    list_executor_entries,
     resources_of,
 )
 from agent.held.task import Phase, Task
@@ -38,25 +38,26 @@ from trimast.model.resources import NOTHING, total_of
 _QUEUED: Final = {Phase.ACCEPTED}
 
 
-def add_legacy_pages(
+def add_legacy_routes(
     app: web.Application,
     state: AgentState,
     *,
     flags: Mapping[str, str],
     metrics: Callable[[], Mapping[str, float]],
     renderer: Renderer,
-    directory: Callable[[Holding], str],
+    directory: Callable[[ExecutorEntry], str],
     start_s: float,
     master_host: Callable[[], str],
     own_state: Callable[[], dict[str, Any]],
 ) -> None:
-    """
+    """Add `/state` and the other legacy endpoints.
+
     Args:
-        flags: the settings, by name.
-        directory: returns the sandbox of a holding.
-        start_s: Unix time.
-        master_host: returns the host of the leader; "" without one.
-        own_state: returns fields of `/state` that Mesos does not have, see `json_pieces`.
+        flags: The settings, by name.
+        directory: Returns the sandbox of an executor.
+        start_s: The agent's start, in Unix time.
+        master_host: Returns the leader's host, or "" if there is no leader.
+        own_state: Returns the fields of `/state` that Mesos does not have; see `json_pieces`.
     """
 
     def document() -> Pieces:
@@ -72,16 +73,16 @@ def add_legacy_pages(
 
 
 def _document(
-    state: AgentState, flags: Mapping[str, str], directory: Callable[[Holding], str]
+    state: AgentState, flags: Mapping[str, str], directory: Callable[[ExecutorEntry], str]
 ) -> dict[str, Any]:
-    all_held = holdings(state)
+    all_held = list_executor_entries(state)
     total = state.info.resources
     # Masters keep the reservations. An agent knows those that its tasks use.
-    in_use = [holding.resources for holding in all_held if holding.holds_resources]
+    in_use = [entry.resources for entry in all_held if entry.holds_resources]
     reserved = total_of(map(reserved_part, in_use))
     unreserved = total - plain(reserved) if total.covers(plain(reserved)) else NOTHING
     used = total_of(in_use)
-    held, completed = by_framework(state, all_held), completed_holdings(state)
+    held, completed = group_by_framework(state, all_held), list_completed_entries(state)
     for framework_id, live in held.items():
         live += completed.pop(framework_id, [])
     return {
@@ -108,8 +109,8 @@ def _document(
 def _framework(
     state: AgentState,
     framework_id: FrameworkId,
-    held: list[Holding],
-    directory: Callable[[Holding], str],
+    held: list[ExecutorEntry],
+    directory: Callable[[ExecutorEntry], str],
 ) -> dict[str, Any]:
     info = framework_of(state, framework_id, held)
     show = partial(_executor, state, directory=directory)
@@ -120,8 +121,8 @@ def _framework(
         "failover_timeout": info.failover_timeout_ms / 1000,
         "checkpoint": info.checkpoint,
         "hostname": info.hostname,
-        "executors": map(show, [holding for holding in held if holding.is_live]),
-        "completed_executors": map(show, [holding for holding in held if not holding.is_live]),
+        "executors": map(show, [entry for entry in held if entry.is_live]),
+        "completed_executors": map(show, [entry for entry in held if not entry.is_live]),
     }
     if info.principal:
         document["principal"] = info.principal
@@ -133,27 +134,27 @@ def _framework(
 
 
 def _executor(
-    state: AgentState, holding: Holding, directory: Callable[[Holding], str]
+    state: AgentState, entry: ExecutorEntry, directory: Callable[[ExecutorEntry], str]
 ) -> dict[str, Any]:
-    live = [task for task in holding.tasks if task.is_live]
-    ended = [task for task in holding.tasks if not task.is_live]
+    live = [task for task in entry.tasks if task.is_live]
+    ended = [task for task in entry.tasks if not task.is_live]
     show = partial(_task, state)
     document = {
-        "id": holding.key.task_id,
-        "name": holding.name,
-        "source": holding.source,
-        "container": container_id(holding.key, holding.fence),
-        "directory": directory(holding),
-        "resources": flat_resources(holding.resources),
-        "role": holding.role,
+        "id": entry.key.task_id,
+        "name": entry.name,
+        "source": entry.source,
+        "container": container_id(entry.key, entry.fence),
+        "directory": directory(entry),
+        "resources": flat_resources(entry.resources),
+        "role": entry.role,
         "tasks": map(show, [task for task in live if task.phase not in _QUEUED]),
         "queued_tasks": map(show, [task for task in live if task.phase in _QUEUED]),
         "completed_tasks": map(show, ended),
     }
-    if holding.labels:
-        document["labels"] = labels_document(holding.labels)
-    if holding.executor is not None:
-        document["type"] = holding.executor.metadata.info.kind.name
+    if entry.labels:
+        document["labels"] = labels_document(entry.labels)
+    if entry.executor is not None:
+        document["type"] = entry.executor.metadata.info.kind.name
     return document
 
 

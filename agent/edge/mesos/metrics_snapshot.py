@@ -36,15 +36,16 @@ _NOT_MEASURED: Final = (
     "slave/tasks_gone",
     "slave/valid_framework_messages",
 )
-"""Documented by Mesos, but not counted here. Always 0."""
+"""Metrics that Mesos documents but Trimast does not measure. They are always 0."""
 
 
 class MetricsSnapshot:
-    """
+    """The source of `/metrics/snapshot`.
+
     Args:
-        registry: counters of `/metrics`.
-        sandbox_age_max_s: how long sandboxes of ended tasks are kept.
-        now_s: monotonic clock.
+        registry: The counters of `/metrics`.
+        sandbox_age_max_s: How long the sandboxes of terminated tasks are kept.
+        now_s: A monotonic clock.
     """
 
     def __init__(

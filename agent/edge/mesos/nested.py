@@ -1,6 +1,7 @@
 """Runs nested containers: commands in the cgroup and namespaces of a task.
 
-They end with the task, the agent or the launcher. Sessions also end when their client disconnects.
+They terminate with the task, the agent or the launcher. A session also terminates when its client
+disconnects.
 """
 
 import asyncio
@@ -19,36 +20,37 @@ log = structlog.get_logger()
 
 RUNNING_MAX: Final = 64
 ENDED_MAX: Final = 256
-"""Number of ended containers whose exit status is kept."""
-PIECE_BYTES: Final = 32 * 1024
-PIECES_WAITING_MAX: Final = 16
+"""The number of terminated containers whose exit status is kept."""
+CHUNK_BYTES: Final = 32 * 1024
+QUEUED_CHUNKS_MAX: Final = 16
 LAST_OUTPUT_S: Final = 5.0
-"""Time to read remaining output after a command has ended."""
+"""How long to read remaining output after a command has exited."""
 
 Name = tuple[str, str]
-"""Id of the parent container, and of this one."""
-Piece = tuple[str, bytes]
-""""stdout" or "stderr", and the output."""
+"""The id of the parent container, and that of the nested container."""
+OutputChunk = tuple[str, bytes]
+"""The name of a stream ("stdout" or "stderr"), and a chunk of its output."""
 
 
-class TooMany(Exception):
+class TooManyContainers(Exception):
     """The limit of running nested containers is reached."""
 
 
 @dataclass(eq=False, slots=True)
-class Nested:
-    """
+class NestedContainer:
+    """A nested container.
+
     Attributes:
-        ended: exit status as returned by wait(2).
-        listeners: queues that receive all later output; None marks the end.
+        ended: The exit status, as returned by wait(2).
+        listeners: The queues that receive all later output; None marks the end.
     """
 
     name: Name
     process: ExecProcess
     has_terminal: bool
     ended: asyncio.Future[int]
-    listeners: set[asyncio.Queue[Piece | None]] = field(default_factory=set)
-    is_attended: bool = False
+    listeners: set[asyncio.Queue[OutputChunk | None]] = field(default_factory=set)
+    is_reading: bool = False
 
     @property
     def pipes(self) -> Pipes:
@@ -56,63 +58,66 @@ class Nested:
         return self.process.pipes
 
     def listen(self) -> "Listening":
-        return Listening(self)
+        return OutputListener(self)
 
 
-class Listening:
-    """Receives output of a container from now on. A slow listener blocks the container until
-    `close`."""
+class OutputListener:
+    """A subscription to a container's future output.
 
-    def __init__(self, nested: Nested) -> None:
+    A slow listener blocks the container until `close` is called.
+    """
+
+    def __init__(self, nested: NestedContainer) -> None:
         self._nested = nested
-        self._waiting: asyncio.Queue[Piece | None] = asyncio.Queue(PIECES_WAITING_MAX)
+        self._queue: asyncio.Queue[OutputChunk | None] = asyncio.Queue(QUEUED_CHUNKS_MAX)
         if nested.ended.done():
-            self._waiting.put_nowait(None)
+            self._queue.put_nowait(None)
         else:
-            nested.listeners.add(self._waiting)
+            nested.listeners.add(self._queue)
 
-    async def next(self) -> Piece | None:
-        """None at the end."""
-        return await self._waiting.get()
+    async def next(self) -> OutputChunk | None:
+        """Return the next chunk, or None at the end of the output."""
+        return await self._queue.get()
 
     def close(self) -> None:
-        self._nested.listeners.discard(self._waiting)
+        self._nested.listeners.discard(self._queue)
         with suppress(asyncio.QueueEmpty):
             while True:  # Unblocks writers that wait for space.
-                self._waiting.get_nowait()
+                self._queue.get_nowait()
 
 
 class NestedContainers:
-    """
+    """The nested containers of this agent.
+
     Args:
-        count: called with "ran" or "not_run" for each launch.
+        count: Called with "ran" or "not_run" for each launch.
     """
 
     def __init__(self, exec_processes: ExecProcesses, count: Callable[[str], None]) -> None:
         self._exec_processes = exec_processes
         self._count = count
         self._starting: set[Name] = set()
-        self._held: dict[Name, Nested] = {}
+        self._held: dict[Name, NestedContainer] = {}
 
-    def find(self, name: Name) -> Nested | None:
+    def find(self, name: Name) -> NestedContainer | None:
         return self._held.get(name)
 
-    def within(self, parent: str) -> list[Nested]:
-        """Running containers of this parent."""
+    def within(self, parent: str) -> list[NestedContainer]:
+        """Return the running containers of this parent."""
         return [n for n in self._held.values() if n.name[0] == parent and not n.ended.done()]
 
     def is_taken(self, name: Name) -> bool:
         return name in self._held or name in self._starting
 
-    async def launch(self, name: Name, order: ExecOrder) -> Nested:
-        """Start a container. Its output is not read before `attend`.
+    async def launch(self, name: Name, order: ExecOrder) -> NestedContainer:
+        """Start a container. Its output is not read until `start_reading` is called.
 
-        Raises TooMany, ExecFailed.
+        Raises TooManyContainers, ExecFailed.
         """
         assert not self.is_taken(name)
         running = sum(not nested.ended.done() for nested in self._held.values())
         if running + len(self._starting) >= RUNNING_MAX:
-            raise TooMany(f"{RUNNING_MAX} nested containers are running already")
+            raise TooManyContainers(f"{RUNNING_MAX} nested containers are running already")
         self._starting.add(name)
         outcome = "not_run"
         try:
@@ -122,27 +127,27 @@ class NestedContainers:
             self._starting.discard(name)
             self._count(outcome)
         ended = asyncio.get_running_loop().create_future()
-        nested = Nested(name, process, order.has_terminal, ended)
+        nested = NestedContainer(name, process, order.has_terminal, ended)
         self._held[name] = nested
         log.info("nested_container_launched", parent=name[0], name=name[1], pid=process.pid)
         return nested
 
-    def attend(self, nested: Nested) -> None:
+    def start_reading(self, nested: NestedContainer) -> None:
         """Start reading the output. It is discarded without listeners."""
-        if not nested.is_attended:
-            nested.is_attended = True
-            start_critical_task(self._attend(nested))
+        if not nested.is_reading:
+            nested.is_reading = True
+            start_critical_task(self._read_until_exit(nested))
 
-    def kill(self, nested: Nested, number: int) -> None:
+    def kill(self, nested: NestedContainer, number: int) -> None:
         if not nested.ended.done():
             self._exec_processes.signal(nested.process, number)
 
-    def remove(self, nested: Nested) -> None:
-        """Forget a container that has ended."""
+    def remove(self, nested: NestedContainer) -> None:
+        """Forget a container that has terminated."""
         assert nested.ended.done()
         self._held.pop(nested.name, None)
 
-    async def _attend(self, nested: Nested) -> None:
+    async def _read_until_exit(self, nested: NestedContainer) -> None:
         pipes, process = nested.pipes, nested.process
         pumps = [
             start_critical_task(_pump(nested, source, name))
@@ -155,8 +160,8 @@ class NestedContainers:
         await asyncio.wait(pumps)
         code = process.ended.result()
         nested.ended.set_result(-code if code < 0 else code << 8)
-        for waiting in list(nested.listeners):
-            await waiting.put(None)
+        for queue in list(nested.listeners):
+            await queue.put(None)
         self._forget_oldest()
 
     def _forget_oldest(self) -> None:
@@ -165,8 +170,8 @@ class NestedContainers:
             self.remove(nested)
 
 
-async def _pump(nested: Nested, source: asyncio.StreamReader, name: str) -> None:
-    while data := await read_some(source, PIECE_BYTES):
-        for waiting in list(nested.listeners):
-            if waiting in nested.listeners:  # It may have closed while another one was blocking.
-                await waiting.put((name, data))
+async def _pump(nested: NestedContainer, source: asyncio.StreamReader, name: str) -> None:
+    while data := await read_some(source, CHUNK_BYTES):
+        for queue in list(nested.listeners):
+            if queue in nested.listeners:  # It may have closed while another one was blocking.
+                await queue.put((name, data))

@@ -11,14 +11,20 @@ from aiohttp import web
 
 from agent.edge.containerizer.executing import ExecFailed, ExecOrder
 from agent.edge.containerizer.terminals import AttachedTerminal, Terminals
-from agent.edge.mesos.content_types import answering, record_type_of_request
-from agent.edge.mesos.nested import Name, Nested, NestedContainers, Piece, TooMany
+from agent.edge.mesos.content_types import negotiate_format, record_type_of_request
+from agent.edge.mesos.nested import (
+    Name,
+    NestedContainer,
+    NestedContainers,
+    OutputChunk,
+    TooManyContainers,
+)
 from agent.edge.mesos.nested_streams import (
     CONNECTION_CHECK_S,
     Output,
-    calls_of,
+    forward_input,
+    read_calls,
     stream_output,
-    take_input,
 )
 from agent.edge.mesos.parents import Parents
 from protos.mesos.v1 import mesos_pb2
@@ -32,21 +38,22 @@ from trimast.model.access import Verb
 from trimast.model.ids import validate_id
 
 NO_SWITCHBOARD: Final = "I/O switchboard server was disabled for this container"
-"""Clients recognise by this text that a task has no terminal."""
+"""The message by which clients recognize that a task has no terminal."""
 NOT_ALLOWED: Final = "This agent does not run commands in tasks; see its --allow-exec"
 ID_CHARS_MAX: Final = 242
 FIRST_RECORD_TIMEOUT_S: Final = 10.0
 _Call = agent_pb2.Call
 _Input = agent_pb2.Call.AttachContainerInput
-_KNOWN_OF_CONTAINER: Final = {"type", "tty_info"}
+_SUPPORTED_CONTAINER_FIELDS: Final = {"type", "tty_info"}
 
 _Handler = Callable[[web.Request, agent_pb2.Call], Awaitable[web.StreamResponse]]
 
 
 class NestedCalls:
-    """
+    """The handlers of the calls about nested containers.
+
     Args:
-        is_allowed: otherwise all calls are refused.
+        is_allowed: False to refuse all calls.
     """
 
     def __init__(
@@ -75,7 +82,7 @@ class NestedCalls:
         }
 
     def check(self, request: web.Request, call: agent_pb2.Call) -> None:
-        """Raises Refusal."""
+        """Raise Refusal unless the caller may make this call."""
         named = _body_of(call).container_id
         container = named.parent.value or named.value or "(not named yet)"
         action = f"{name_of(call)} for container {container}"
@@ -90,9 +97,9 @@ class NestedCalls:
     async def attach_input(self, request: web.Request) -> web.StreamResponse:
         """Serve the only call whose request is a stream. Raises Refusal."""
         record_type = record_type_of_request(request)
-        answering(request, is_stream=False)
+        negotiate_format(request, is_stream=False)
         self.check(request, agent_pb2.Call(type=_Call.ATTACH_CONTAINER_INPUT))
-        calls = calls_of(request, record_type)
+        calls = read_calls(request, record_type)
         try:
             async with asyncio.timeout(FIRST_RECORD_TIMEOUT_S):
                 first = await anext(calls, None)
@@ -110,9 +117,9 @@ class NestedCalls:
             nested = self._find(container_id)
             if nested.ended.done():
                 raise Refusal(500, "The container has ended")
-            await take_input(nested.pipes, nested.process.ended, calls)
+            await forward_input(nested.pipes, nested.process.ended, calls)
         else:
-            await self._type_into_task(container_id, calls)
+            await self._send_to_terminal(container_id, calls)
         response = web.Response(status=200)
         if not request.content.at_eof():
             response.force_close()  # Discards the rest of the request.
@@ -125,30 +132,30 @@ class NestedCalls:
         name = _name_of(body.container_id)
         if self._nested.is_taken(name):
             return web.Response(status=202)
-        self._nested.attend(await self._begin(name, body))
+        self._nested.start_reading(await self._start_container(name, body))
         return web.Response(status=200)
 
     async def _launch_session(
         self, request: web.Request, call: agent_pb2.Call
     ) -> web.StreamResponse:
         body = call.launch_nested_container_session
-        answer = answering(request, is_stream=True)
+        response_format = negotiate_format(request, is_stream=True)
         name = _name_of(body.container_id)
         if self._nested.is_taken(name):
             raise Refusal(400, f"Container '{name[1]}' has been launched already")
-        nested = await self._begin(name, body)
+        nested = await self._start_container(name, body)
         try:
-            response, serving = await stream_output(request, nested.listen(), answer)
-            self._nested.attend(nested)
+            response, serving = await stream_output(request, nested.listen(), response_format)
+            self._nested.start_reading(nested)
             await serving
             return response
         finally:
-            # The client has disconnected, which ends its session.
-            self._nested.attend(nested)
+            # The client has disconnected, which terminates its session.
+            self._nested.start_reading(nested)
             self._nested.kill(nested, signal.SIGKILL)
 
-    async def _begin(self, name: Name, body: Any) -> Nested:
-        """Raises Refusal."""
+    async def _start_container(self, name: Name, body: Any) -> NestedContainer:
+        """Launch the nested container that a call describes. Raises Refusal."""
         parent = self._parents.find(name[0])
         if not body.HasField("command"):
             raise Refusal(400, "Expecting 'command' to be present")
@@ -160,7 +167,7 @@ class NestedCalls:
         note_run(f"run {shlex.join(order.arguments)} in container {name[0]}")
         try:
             return await self._nested.launch(name, order)
-        except TooMany as error:
+        except TooManyContainers as error:
             raise Refusal(503, str(error)) from None
         except ExecFailed as failure:
             raise Refusal(500, f"{order.program} cannot be run: {failure}") from None
@@ -170,7 +177,7 @@ class NestedCalls:
     async def _attach_output(
         self, request: web.Request, call: agent_pb2.Call
     ) -> web.StreamResponse:
-        answer = answering(request, is_stream=True)
+        response_format = negotiate_format(request, is_stream=True)
         container_id = call.attach_container_output.container_id
         note_read(f"the output of container {container_id.parent.value or container_id.value}")
         output: Output
@@ -178,25 +185,25 @@ class NestedCalls:
             output = self._find(container_id).listen()
         else:
             output = TerminalOutput(await self._terminal(container_id))
-        response, serving = await stream_output(request, output, answer)
+        response, serving = await stream_output(request, output, response_format)
         await serving
         return response
 
-    async def _type_into_task(
+    async def _send_to_terminal(
         self, container_id: mesos_pb2.ContainerID, calls: AsyncIterator[agent_pb2.Call]
     ) -> None:
-        """Raises Refusal."""
+        """Forward input to a task's terminal. Raises Refusal."""
         note_run(f"type into the terminal of container {container_id.value}")
         terminal = await self._terminal(container_id)
-        ended = asyncio.create_task(_until_end(terminal))
+        ended = asyncio.create_task(_drain(terminal))
         try:
-            await take_input(terminal, ended, calls)
+            await forward_input(terminal, ended, calls)
         finally:
             ended.cancel()
             terminal.close()
 
     async def _terminal(self, container_id: mesos_pb2.ContainerID) -> AttachedTerminal:
-        """Raises Refusal."""
+        """Attach to a task's terminal. Raises Refusal."""
         parent = self._parents.find(container_id.value)
         terminal = await self._terminals.attach(parent.launch)
         if terminal is None:
@@ -204,7 +211,7 @@ class NestedCalls:
         return terminal
 
     async def _wait(self, request: web.Request, call: agent_pb2.Call) -> web.StreamResponse:
-        answer = answering(request, is_stream=False)
+        response_format = negotiate_format(request, is_stream=False)
         nested = self._find(_body_of(call).container_id)
         while not nested.ended.done():
             if request.transport is None or request.transport.is_closing():
@@ -218,8 +225,8 @@ class NestedCalls:
             message.type = agent_pb2.Response.WAIT_NESTED_CONTAINER
             message.wait_nested_container.exit_status = nested.ended.result()
         return web.Response(
-            body=encoded(message, answer.content_type),
-            headers={"Content-Type": answer.content_type},
+            body=encoded(message, response_format.content_type),
+            headers={"Content-Type": response_format.content_type},
         )
 
     async def _kill(self, request: web.Request, call: agent_pb2.Call) -> web.StreamResponse:
@@ -239,7 +246,7 @@ class NestedCalls:
         self._nested.remove(nested)
         return web.Response(status=200)
 
-    def _find(self, container_id: mesos_pb2.ContainerID) -> Nested:
+    def _find(self, container_id: mesos_pb2.ContainerID) -> NestedContainer:
         name = _name_of(container_id)
         nested = self._nested.find(name)
         if nested is None:
@@ -248,12 +255,12 @@ class NestedCalls:
 
 
 class TerminalOutput:
-    """What the terminal of a task shows."""
+    """The output of a task's terminal."""
 
     def __init__(self, terminal: AttachedTerminal) -> None:
         self._terminal = terminal
 
-    async def next(self) -> Piece | None:
+    async def next(self) -> OutputChunk | None:
         data = await self._terminal.read()
         return ("stdout", data) if data else None
 
@@ -261,8 +268,8 @@ class TerminalOutput:
         self._terminal.close()
 
 
-async def _until_end(terminal: AttachedTerminal) -> None:
-    """Discard the output: only clients of ATTACH_CONTAINER_OUTPUT want it."""
+async def _drain(terminal: AttachedTerminal) -> None:
+    """Discard output until EOF; only clients of ATTACH_CONTAINER_OUTPUT want it."""
     while await terminal.read():
         pass
 
@@ -272,23 +279,23 @@ def _body_of(call: agent_pb2.Call) -> Any:
 
 
 def _name_of(container_id: mesos_pb2.ContainerID) -> Name:
-    """Raises Refusal."""
+    """Validate the id of a nested container, and return its name. Raises Refusal."""
     if not container_id.HasField("parent"):
         raise Refusal(400, "Expecting 'container_id.parent' to be present")
     if container_id.parent.HasField("parent"):
         raise Refusal(400, "Nested containers cannot have containers of their own")
-    fault = validate_id(container_id.value)
-    if fault is None and len(container_id.value) > ID_CHARS_MAX:
-        fault = f"it has more than {ID_CHARS_MAX} characters"
-    if fault is not None:
-        raise Refusal(400, f"'container_id.value' is invalid: {fault}")
+    error = validate_id(container_id.value)
+    if error is None and len(container_id.value) > ID_CHARS_MAX:
+        error = f"it has more than {ID_CHARS_MAX} characters"
+    if error is not None:
+        raise Refusal(400, f"'container_id.value' is invalid: {error}")
     return container_id.parent.value, container_id.value
 
 
 def _with_terminal(order: ExecOrder, container: mesos_pb2.ContainerInfo) -> ExecOrder:
-    """Raises Refusal."""
+    """Add a terminal to the order if the container requests one. Raises Refusal."""
     for field, _ in container.ListFields():
-        if field.name not in _KNOWN_OF_CONTAINER:
+        if field.name not in _SUPPORTED_CONTAINER_FIELDS:
             raise Refusal(400, f"Nested container uses {field.name}, which is not supported")
     if not container.HasField("tty_info"):
         return order

@@ -7,8 +7,8 @@ from typing import Any, Final, Protocol
 
 from aiohttp import ClientError, web
 
-from agent.edge.mesos.content_types import Answering, call_from_record
-from agent.edge.mesos.nested import Piece
+from agent.edge.mesos.content_types import ResponseFormat, call_from_record
+from agent.edge.mesos.nested import OutputChunk
 from protos.mesos.v1.agent import agent_pb2
 from trimast.edge.mesos.calls import Refusal, encoded
 from trimast.edge.mesos.recordio import BadRecord, RecordReader, to_record
@@ -16,7 +16,7 @@ from trimast.edge.wire.bad_message import BadMessage
 
 HEARTBEAT_S: Final = 30.0
 CONNECTION_CHECK_S: Final = 0.5
-"""Interval of checks for a closed connection while nothing is sent."""
+"""The interval at which an idle stream checks whether its connection has closed."""
 RECORD_BYTES_MAX: Final = 4 * 1024 * 1024
 
 _IO = agent_pb2.ProcessIO
@@ -25,15 +25,15 @@ _KINDS: Final = {"stdout": _IO.Data.STDOUT, "stderr": _IO.Data.STDERR}
 
 
 class Output(Protocol):
-    async def next(self) -> Piece | None:
-        """None at the end."""
+    async def next(self) -> OutputChunk | None:
+        """Return the next chunk, or None at the end of the output."""
 
     def close(self) -> None: ...
 
 
 class Input(Protocol):
     async def write(self, data: bytes) -> None:
-        """Raises OSError."""
+        """Write input. Raises OSError."""
 
     def resize(self, rows: int, columns: int) -> None: ...
 
@@ -41,24 +41,24 @@ class Input(Protocol):
 
 
 async def stream_output(
-    request: web.Request, output: Output, answer: Answering
+    request: web.Request, output: Output, response_format: ResponseFormat
 ) -> tuple[web.StreamResponse, asyncio.Task[None]]:
-    """Returns the open response, and a task that ends with the output or the connection."""
-    response = web.StreamResponse(headers=answer.stream_headers)
+    """Return the open response, and a task that runs until EOF or a disconnect."""
+    response = web.StreamResponse(headers=response_format.stream_headers)
     try:
         await response.prepare(request)
     except BaseException:
         output.close()
         raise
     return response, asyncio.create_task(
-        _serve_output(request, response, output, answer.record_type)
+        _serve_output(request, response, output, response_format.record_type)
     )
 
 
-async def take_input(
+async def forward_input(
     target: Input, ended: asyncio.Future[Any], calls: AsyncIterator[agent_pb2.Call]
 ) -> None:
-    """Forward input until the request or the container ends. Raises Refusal."""
+    """Forward input until the request ends or the container exits. Raises Refusal."""
     feeding = asyncio.create_task(_feed(target, calls))
     await asyncio.wait({feeding, ended}, return_when=asyncio.FIRST_COMPLETED)
     if feeding.done():
@@ -69,8 +69,8 @@ async def take_input(
         await feeding
 
 
-async def calls_of(request: web.Request, record_type: str) -> AsyncIterator[agent_pb2.Call]:
-    """Raises Refusal: the request has invalid records."""
+async def read_calls(request: web.Request, record_type: str) -> AsyncIterator[agent_pb2.Call]:
+    """Yield the calls of a streaming request. Raises Refusal for an invalid record."""
     reader = RecordReader(bytes_max=RECORD_BYTES_MAX)
     try:
         while data := await request.content.readany():
@@ -125,8 +125,8 @@ async def _serve_output(
 
 
 async def _forward(response: web.StreamResponse, output: Output, record_type: str) -> None:
-    while (piece := await output.next()) is not None:
-        name, data = piece
+    while (chunk := await output.next()) is not None:
+        name, data = chunk
         message = _IO(type=_IO.DATA)
         message.data.type = _KINDS[name]
         message.data.data = data

@@ -9,9 +9,9 @@ from typing import Final
 from aiohttp import web
 
 from agent.edge.containerizer.usage import TaskUsage
-from agent.edge.mesos.content_types import MESSAGE_TYPE, RECORDIO, answering
+from agent.edge.mesos.content_types import MESSAGE_TYPE, RECORDIO, negotiate_format
 from agent.edge.mesos.file_calls import FileCalls
-from agent.edge.mesos.nested import Nested, NestedContainers
+from agent.edge.mesos.nested import NestedContainer, NestedContainers
 from agent.edge.mesos.nested_calls import NestedCalls
 from agent.edge.mesos.queries import (
     fill_agent,
@@ -47,14 +47,15 @@ _LISTINGS: Final = {
     _Call.GET_FRAMEWORKS,
     _Call.GET_CONTAINERS,
 }
-"""Responses with all tasks, which are created in slices."""
+"""The calls whose responses list all tasks, and are therefore rendered in slices."""
 Usage = Mapping[LaunchId, TaskUsage]
 
 
 class OperatorApi:
-    """
+    """The handler of the operator API.
+
     Args:
-        flags: the settings, by name.
+        flags: The settings, by name.
     """
 
     def __init__(
@@ -89,11 +90,11 @@ class OperatorApi:
                 raise Refusal(503, "Agent has not finished recovery")
             if request.method == "POST" and request.headers.get("Content-Type") == RECORDIO:
                 return await self._nested_calls.attach_input(request)
-            return await self._answer(request, await _call_of(request))
+            return await self._handle_call(request, await _read_call(request))
         except Refusal as refusal:
             return refusal.as_response()
 
-    async def _answer(self, request: web.Request, call: agent_pb2.Call) -> web.StreamResponse:
+    async def _handle_call(self, request: web.Request, call: agent_pb2.Call) -> web.StreamResponse:
         handler = self._nested_calls.handlers.get(call.type)
         if handler is not None:
             self._nested_calls.check(request, call)
@@ -102,7 +103,7 @@ class OperatorApi:
             raise Refusal(415, f"Expecting 'Content-Type' of {RECORDIO} for a streaming call")
         if call.type == _Call.SET_LOGGING_LEVEL:
             return set_by_call(call)
-        content_type = answering(request, is_stream=False).content_type
+        content_type = negotiate_format(request, is_stream=False).content_type
         if call.type in _LISTINGS:
             body = await self._listing(call, content_type)
         else:
@@ -112,7 +113,7 @@ class OperatorApi:
         return await body_response(request, body, {"Content-Type": content_type})
 
     async def _listing(self, call: agent_pb2.Call, content_type: str) -> bytes:
-        """Raises Refusal."""
+        """Render the response to a listing call. Raises Refusal."""
         containers = call.type == _Call.GET_CONTAINERS
         usage = await self._usage() if containers else {}
         shows_nested = call.get_containers.show_nested
@@ -120,13 +121,14 @@ class OperatorApi:
         def begin() -> Iterator[bytes]:
             message = empty_response(agent_pb2.Response, name_of(call))
             if containers:
-                message.ClearField("get_containers")  # Without any, Mesos omits it.
+                # Mesos omits the field if there are no containers.
+                message.ClearField("get_containers")
             steps = self._steps(call.type, message, usage, shows_nested)
             return in_slices(message, steps, content_type)
 
         # Requests with newer statistics need a listing of their own.
-        figures = id(usage) if containers else None
-        key = (call.type, content_type, shows_nested, figures)
+        sample_id = id(usage) if containers else None
+        key = (call.type, content_type, shows_nested, sample_id)
         return await self._renderer.render(key, begin)
 
     def _steps(
@@ -147,11 +149,11 @@ class OperatorApi:
             case _Call.GET_FRAMEWORKS:
                 return fill_frameworks(state, message.get_frameworks)
             case _:
-                within = self._nested.within if shows_nested else _none_within
+                within = self._nested.within if shows_nested else _no_nested_containers
                 return fill_containers(state, usage, message.get_containers, within)
 
     async def _fill(self, call: agent_pb2.Call, message: agent_pb2.Response) -> None:
-        """Raises Refusal."""
+        """Fill in the response to a call that is not a listing. Raises Refusal."""
         match call.type:
             case _Call.GET_AGENT:
                 fill_agent(self._state, message.get_agent)
@@ -170,12 +172,12 @@ class OperatorApi:
                 fill_process_response(message, name, flags=self._flags, metrics=self._metrics)
 
 
-def _none_within(_parent: str) -> tuple[Nested, ...]:
+def _no_nested_containers(_parent: str) -> tuple[NestedContainer, ...]:
     return ()
 
 
-async def _call_of(request: web.Request) -> agent_pb2.Call:
-    """Raises Refusal."""
+async def _read_call(request: web.Request) -> agent_pb2.Call:
+    """Read and validate the call in a request. Raises Refusal."""
     call = await read_call(request, agent_pb2.Call)
     if MESSAGE_TYPE in request.headers:
         raise Refusal(415, f"Expecting '{MESSAGE_TYPE}' not to be set for a call that is no stream")

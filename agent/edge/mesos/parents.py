@@ -37,10 +37,11 @@ class Parent:
 
 
 class Parents:
-    """
+    """Looks up the parents of nested containers.
+
     Args:
-        in_container: whether a launch runs in a podman container, where nested commands are not
-            possible.
+        in_container: Returns whether a launch runs in a podman container, where nested commands are
+            not possible.
     """
 
     def __init__(
@@ -54,7 +55,7 @@ class Parents:
         self._in_container = in_container
 
     def find(self, name: str) -> Parent:
-        """Raises Refusal."""
+        """Return the running task or executor with this container id. Raises Refusal."""
         for task in self._state.tasks.values():
             runs = task.phase is Phase.RUNNING and task.metadata.executor_id is None
             if runs and container_id(task.key, task.fence) == name:
@@ -70,8 +71,10 @@ class Parents:
         raise Refusal(404, f"Container '{name}' cannot be found")
 
     def order(self, parent: Parent, command: CommandInfo) -> ExecOrder:
-        """An order with the user, environment and sandbox of the parent, unless the command has its
-        own. Raises Refusal."""
+        """Build the order to run a command in the parent's sandbox. Raises Refusal.
+
+        The command inherits the parent's user and environment, unless it has its own.
+        """
         agent_id = self._state.agent_id
         assert agent_id is not None
         key = parent.key

@@ -1,6 +1,6 @@
-"""Answers queries of the operator API about tasks, executors and containers, in small steps.
+"""Builds the operator API's listings of tasks, executors and containers, in small steps.
 
-Which of them are listed is fixed in the first step. Their properties are read in later steps.
+The set of listed objects is fixed in the first step. Their properties are read in later steps.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -9,14 +9,14 @@ from agent.container_names import container_id
 from agent.edge.containerizer.usage import TaskUsage
 from agent.edge.mesos.holdings import (
     NOT_STARTED,
-    Holding,
-    by_framework,
-    completed_holdings,
+    ExecutorEntry,
     framework_of,
-    holdings,
+    group_by_framework,
+    list_completed_entries,
+    list_executor_entries,
     resources_of,
 )
-from agent.edge.mesos.nested import Nested
+from agent.edge.mesos.nested import NestedContainer
 from agent.held.task import Task
 from agent.reports.container_status import status_of_executor, status_of_task
 from agent.state import AgentState
@@ -57,71 +57,81 @@ def fill_tasks(state: AgentState, message: _Response.GetTasks) -> Steps:
 
 
 def fill_executors(state: AgentState, message: _Response.GetExecutors) -> Steps:
-    yield from _fill_executors([*holdings(state), *_completed(state)], message)
+    yield from _fill_executors([*list_executor_entries(state), *_completed(state)], message)
 
 
 def fill_frameworks(state: AgentState, message: _Response.GetFrameworks) -> Steps:
-    held, completed = by_framework(state, holdings(state)), completed_holdings(state)
+    held, completed = (
+        group_by_framework(state, list_executor_entries(state)),
+        list_completed_entries(state),
+    )
     yield from _fill_frameworks(state, held, completed, message)
 
 
 def fill_state(state: AgentState, message: _Response.GetState) -> Steps:
     for part in (message.get_tasks, message.get_executors, message.get_frameworks):
         part.SetInParent()
-    tasks, held, completed = list(state.tasks.values()), holdings(state), _completed(state)
-    frameworks, ended = by_framework(state, held), completed_holdings(state)
+    tasks, held, completed = (
+        list(state.tasks.values()),
+        list_executor_entries(state),
+        _completed(state),
+    )
+    frameworks, ended = group_by_framework(state, held), list_completed_entries(state)
     yield from _fill_tasks(state, tasks, completed, message.get_tasks)
     yield from _fill_executors([*held, *completed], message.get_executors)
     yield from _fill_frameworks(state, frameworks, ended, message.get_frameworks)
 
 
-def _completed(state: AgentState) -> list[Holding]:
-    return [holding for ended in completed_holdings(state).values() for holding in ended]
+def _completed(state: AgentState) -> list[ExecutorEntry]:
+    return [entry for ended in list_completed_entries(state).values() for entry in ended]
 
 
 def _fill_tasks(
-    state: AgentState, tasks: list[Task], completed: list[Holding], message: _Response.GetTasks
+    state: AgentState,
+    tasks: list[Task],
+    completed: list[ExecutorEntry],
+    message: _Response.GetTasks,
 ) -> Steps:
     of_live = [task for each in state.executors.values() for task in state.completed.tasks_of(each)]
     for task in tasks:
         if not task.is_live:
-            place = message.terminated_tasks
+            field = message.terminated_tasks
         elif task.phase in NOT_STARTED:
             has_executor = task.metadata.executor_id is not None
-            place = message.queued_tasks if has_executor else message.pending_tasks
+            field = message.queued_tasks if has_executor else message.pending_tasks
         else:
-            place = message.launched_tasks
-        _fill_task(state, task, place.add())
+            field = message.launched_tasks
+        _fill_task(state, task, field.add())
         yield
-    for task in (*of_live, *(task for holding in completed for task in holding.tasks)):
+    for task in (*of_live, *(task for entry in completed for task in entry.tasks)):
         _fill_task(state, task, message.completed_tasks.add())
         yield
 
 
-def _fill_executors(held: list[Holding], message: _Response.GetExecutors) -> Steps:
-    for holding in held:
-        place = message.executors if holding.is_live else message.completed_executors
-        info = place.add().executor_info
-        if holding.executor is not None:
-            info.CopyFrom(listed_executor(holding.executor.metadata.info))
+def _fill_executors(held: list[ExecutorEntry], message: _Response.GetExecutors) -> Steps:
+    for entry in held:
+        field = message.executors if entry.is_live else message.completed_executors
+        info = field.add().executor_info
+        if entry.executor is not None:
+            info.CopyFrom(listed_executor(entry.executor.metadata.info))
         else:
-            info.executor_id.value = holding.key.task_id
-            info.name, info.source = holding.name, holding.source
-            info.resources.extend(resources_to_proto(holding.resources))
-            if holding.labels:
-                info.labels.CopyFrom(labels_to_proto(holding.labels))
-            described = holding.tasks[0].info
+            info.executor_id.value = entry.key.task_id
+            info.name, info.source = entry.name, entry.source
+            info.resources.extend(resources_to_proto(entry.resources))
+            if entry.labels:
+                info.labels.CopyFrom(labels_to_proto(entry.labels))
+            described = entry.tasks[0].info
             if described is not None and described.discovery is not None:
                 info.discovery.CopyFrom(discovery_to_proto(described.discovery))
-        fit_resources(info.resources, role=holding.role)
-        info.framework_id.value = holding.key.framework_id
+        fit_resources(info.resources, role=entry.role)
+        info.framework_id.value = entry.key.framework_id
         yield
 
 
 def _fill_frameworks(
     state: AgentState,
-    frameworks: Mapping[FrameworkId, list[Holding]],
-    completed: Mapping[FrameworkId, list[Holding]],
+    frameworks: Mapping[FrameworkId, list[ExecutorEntry]],
+    completed: Mapping[FrameworkId, list[ExecutorEntry]],
     message: _Response.GetFrameworks,
 ) -> Steps:
     for framework_id, held in frameworks.items():
@@ -139,17 +149,18 @@ def fill_containers(
     state: AgentState,
     usage: Usage,
     message: _Response.GetContainers,
-    within: Callable[[str], Iterable[Nested]],
+    within: Callable[[str], Iterable[NestedContainer]],
 ) -> Steps:
-    """
+    """Fill in the response to GET_CONTAINERS.
+
     Args:
-        within: returns the nested containers of a parent.
+        within: Returns the nested containers of a parent.
     """
-    for holding in holdings(state):
-        if not holding.pid:
+    for entry in list_executor_entries(state):
+        if not entry.pid:
             continue
-        _fill_container(state, holding, usage, message.containers.add())
-        parent = container_id(holding.key, holding.fence)
+        _fill_container(state, entry, usage, message.containers.add())
+        parent = container_id(entry.key, entry.fence)
         for nested in within(parent):
             container = message.containers.add()
             container.container_id.value = nested.name[1]
@@ -160,32 +171,32 @@ def fill_containers(
 
 def _fill_container(
     state: AgentState,
-    holding: Holding,
+    entry: ExecutorEntry,
     usage: Usage,
     message: _Response.GetContainers.Container,
 ) -> None:
-    message.framework_id.value = holding.key.framework_id
-    message.executor_id.value = holding.key.task_id
-    message.executor_name = holding.name
-    message.container_id.value = container_id(holding.key, holding.fence)
+    message.framework_id.value = entry.key.framework_id
+    message.executor_id.value = entry.key.task_id
+    message.executor_name = entry.name
+    message.container_id.value = container_id(entry.key, entry.fence)
     status = (
-        status_of_task(state, holding.tasks[0])
-        if holding.executor is None
-        else status_of_executor(state, holding.executor)
+        status_of_task(state, entry.tasks[0])
+        if entry.executor is None
+        else status_of_executor(state, entry.executor)
     )
     container_status_to_proto(status, message.container_status)
-    used = usage.get(LaunchId(holding.key, holding.fence))
+    used = usage.get(LaunchId(entry.key, entry.fence))
     if used is not None:
-        _fill_statistics(used, holding.resources.amounts, message.resource_statistics)
+        _fill_statistics(used, entry.resources.amounts, message.resource_statistics)
 
 
 def _fill_statistics(
-    used: TaskUsage, asked: Resources, message: mesos_pb2.ResourceStatistics
+    used: TaskUsage, requested: Resources, message: mesos_pb2.ResourceStatistics
 ) -> None:
     message.timestamp = used.at_s
     message.processes = used.pids
-    message.cpus_limit = message.cpus_soft_limit = asked.scalar_milli("cpus") / 1000
-    message.mem_soft_limit_bytes = asked.scalar_milli("mem") * 2**20 // 1000
+    message.cpus_limit = message.cpus_soft_limit = requested.scalar_milli("cpus") / 1000
+    message.mem_soft_limit_bytes = requested.scalar_milli("mem") * 2**20 // 1000
     message.cpus_user_time_secs = used.cpu_user_s
     message.cpus_system_time_secs = used.cpu_system_s
     message.cpus_throttled_time_secs = used.throttled_s

@@ -8,43 +8,43 @@ from typing import Final
 from agent.edge.sandbox.open_beneath import open_beneath
 
 ENTRIES_MAX: Final = 2_000_000
-"""Further entries are not counted."""
+"""The limit of directory entries to visit. Further entries are not counted."""
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 _BLOCK_BYTES: Final = 512
 
 
 def bytes_used(sandbox: Path) -> int:
-    """The disk space of its files. Holes in sparse files, and further hard links, do not count.
+    """Return the disk space of a sandbox. Holes and additional hard links do not count.
 
     Raises OSError.
     """
     root = os.open(sandbox, _DIRECTORY)
     try:
-        return _below(root)
+        return _measure_tree(root)
     finally:
         os.close(root)
 
 
-def _below(root: int) -> int:
+def _measure_tree(root: int) -> int:
     blocks, entries = 0, 0
     seen: set[tuple[int, int]] = set()
-    waiting = [""]
-    while waiting and entries < ENTRIES_MAX:
-        path = waiting.pop()
+    pending = [""]
+    while pending and entries < ENTRIES_MAX:
+        path = pending.pop()
         # Directories that were removed meanwhile, or whose path is too long, are not counted.
         with contextlib.suppress(OSError):
             directory = open_beneath(root, path, _DIRECTORY)
             try:
                 for entry in os.scandir(directory):
                     entries += 1
-                    facts = entry.stat(follow_symlinks=False)
-                    if facts.st_nlink > 1 and not entry.is_dir(follow_symlinks=False):
-                        if (facts.st_dev, facts.st_ino) in seen:
+                    info = entry.stat(follow_symlinks=False)
+                    if info.st_nlink > 1 and not entry.is_dir(follow_symlinks=False):
+                        if (info.st_dev, info.st_ino) in seen:
                             continue
-                        seen.add((facts.st_dev, facts.st_ino))
-                    blocks += facts.st_blocks
+                        seen.add((info.st_dev, info.st_ino))
+                    blocks += info.st_blocks
                     if entry.is_dir(follow_symlinks=False):
-                        waiting.append(f"{path}/{entry.name}")
+                        pending.append(f"{path}/{entry.name}")
             finally:
                 os.close(directory)
     return blocks * _BLOCK_BYTES

@@ -1,4 +1,4 @@
-"""Regularly compares the sandboxes of running tasks with the disk that the tasks may use."""
+"""Periodically checks the sandboxes of running tasks against their disk limits."""
 
 import asyncio
 from collections.abc import Callable
@@ -23,24 +23,25 @@ _MIB: Final = 1024 * 1024
 
 @dataclass(frozen=True, slots=True)
 class DiskLimits:
-    """
+    """The disk limits of tasks.
+
     Attributes:
-        has_quota: tasks may use no more than they asked for.
-        usual_bytes: what all other tasks may use, even if they asked for less; 0: without limit.
+        has_quota: Tasks may use no more than they requested.
+        usual_bytes: The limit for all other tasks, even if they requested less; 0 for no limit.
     """
 
     has_quota: bool
     usual_bytes: int
 
     def of(self, task: Task) -> int | None:
-        """None if there is no limit, or if the task is being killed already."""
+        """Return a task's limit in bytes, or None if it has none or is already being killed."""
         if task.phase is not Phase.RUNNING or task.over_disk is not None:
             return None
         milli_mib = resources_from_text(task.metadata.resources).scalar_milli("disk")
-        asked_bytes = milli_mib * _MIB // 1000
-        if asked_bytes and self.has_quota:
-            return asked_bytes
-        return max(asked_bytes, self.usual_bytes) if self.usual_bytes else None
+        requested_bytes = milli_mib * _MIB // 1000
+        if requested_bytes and self.has_quota:
+            return requested_bytes
+        return max(requested_bytes, self.usual_bytes) if self.usual_bytes else None
 
 
 class DiskWatch:
@@ -62,17 +63,17 @@ class DiskWatch:
         self._pool = ThreadPoolExecutor(1, thread_name_prefix="disk")
         self._exceeded = Counter(
             "trimast_agent_disk_quota_exceeded_total",
-            "Tasks killed because their sandbox was larger than it may be.",
+            "Tasks killed because their sandbox exceeded its disk limit.",
             registry=registry,
         )
 
     async def keep_watching(self) -> None:
-        """Runs until it is cancelled."""
+        """Check the sandboxes periodically, until cancelled."""
         while True:
             await asyncio.sleep(self._every_s)
-            await self.look()
+            await self.check()
 
-    async def look(self) -> None:
+    async def check(self) -> None:
         """Measure each sandbox once."""
         loop = asyncio.get_running_loop()
         live = self._sandboxes.live()

@@ -1,7 +1,7 @@
 """Serves `/files/browse`, `/read`, `/download` and `/debug`, in the format of Mesos.
 
-Two parameters are not of Mesos: the `limit` of entries of `/files/browse`, and `fence`, which
-chooses the launch of a task that `latest` in a path stands for.
+Two parameters are extensions: `limit` bounds the entries of `/files/browse`, and `fence` selects
+the launch that `latest` in a path refers to.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ from trimast.edge.mesos.endpoints import add_endpoint, json_response
 from trimast.edge.mesos.facts import AGENT
 
 READ_BYTES_MAX: Final = 16 * 4096
-PIECE_BYTES: Final = 256 * 1024
+CHUNK_BYTES: Final = 256 * 1024
 OFFSET_MAX: Final = 2**63 - 1 - READ_BYTES_MAX
 READER_TIMEOUT_S: Final = 60.0
 LEFT_OFF_HEADER: Final = "Trimast-Entries-Left-Off"
@@ -42,13 +42,14 @@ Handler = Callable[[web.Request, SandboxPath], Awaitable[web.StreamResponse]]
 
 
 class BadQuery(ValueError):
-    """The text names the parameter and its valid values."""
+    """A query parameter is invalid. The message names the parameter and its valid values."""
 
 
 class FilesApi:
-    """
+    """The handlers of the `/files` endpoints.
+
     Args:
-        rotation: the lock of the log rotation, which changes offsets in files.
+        rotation: The lock of the log rotation, which changes offsets in files.
     """
 
     def __init__(self, places: PathLookup, rotation: threading.Lock) -> None:
@@ -73,12 +74,12 @@ class FilesApi:
             if not path:
                 return json_error(400, "Expecting 'path=value' in query")
             try:
-                place = self._places.find(
+                resolved = self._places.find(
                     path, max(0, _number(request, "fence", OFFSET_MAX)) or None
                 )
-                if place is None:
+                if resolved is None:
                     return json_error(404, "no task of this agent has a sandbox with this path")
-                return await handler(request, place)
+                return await handler(request, resolved)
             except BadQuery as error:
                 return json_error(400, str(error))
             except OSError as error:
@@ -89,23 +90,23 @@ class FilesApi:
 
         return checked
 
-    async def _browse(self, request: web.Request, place: SandboxPath) -> web.StreamResponse:
+    async def _browse(self, request: web.Request, resolved: SandboxPath) -> web.StreamResponse:
         path, limit = request.query["path"], _number(request, "limit", ENTRIES_MAX)
-        most = ENTRIES_MAX if limit == -1 else limit
-        files, left_off = await asyncio.to_thread(list_directory, place, path, most)
-        more = {LEFT_OFF_HEADER: str(left_off)} if left_off else {}
-        return await json_response(request, [facts.document() for facts in files], more)
+        limit_max = ENTRIES_MAX if limit == -1 else limit
+        files, omitted = await asyncio.to_thread(list_directory, resolved, path, limit_max)
+        more = {LEFT_OFF_HEADER: str(omitted)} if omitted else {}
+        return await json_response(request, [info.document() for info in files], more)
 
-    async def _read(self, request: web.Request, place: SandboxPath) -> web.StreamResponse:
+    async def _read(self, request: web.Request, resolved: SandboxPath) -> web.StreamResponse:
         offset = _number(request, "offset", OFFSET_MAX)
         length = _number(request, "length", OFFSET_MAX)
-        offset, data = await asyncio.to_thread(self._piece, place, offset, length)
+        offset, data = await asyncio.to_thread(self._read_range, resolved, offset, length)
         document = {"offset": offset, "data": data.decode("utf-8", "replace")}
         return await json_response(request, document)
 
-    def _piece(self, place: SandboxPath, offset: int, length: int) -> tuple[int, bytes]:
-        """Without an offset, the answer contains only the size: clients ask for that first."""
-        file, size = open_file(place)
+    def _read_range(self, resolved: SandboxPath, offset: int, length: int) -> tuple[int, bytes]:
+        """Return an offset and the data there. Without an offset, return only the file's size."""
+        file, size = open_file(resolved)
         try:
             if offset == -1 or offset > size:
                 return size, b""
@@ -115,10 +116,10 @@ class FilesApi:
         finally:
             os.close(file)
 
-    async def _download(self, request: web.Request, place: SandboxPath) -> web.StreamResponse:
-        file, size = await asyncio.to_thread(open_file, place)
+    async def _download(self, request: web.Request, resolved: SandboxPath) -> web.StreamResponse:
+        file, size = await asyncio.to_thread(open_file, resolved)
         try:
-            name = quote(place.below.rpartition("/")[2].encode("utf-8", "replace"))
+            name = quote(resolved.below.rpartition("/")[2].encode("utf-8", "replace"))
             response = web.StreamResponse(
                 headers={
                     "Content-Type": "application/octet-stream",
@@ -136,7 +137,7 @@ class FilesApi:
 async def _send(request: web.Request, response: web.StreamResponse, file: int, size: int) -> None:
     offset = 0
     while offset < size:
-        data = await asyncio.to_thread(os.pread, file, min(PIECE_BYTES, size - offset), offset)
+        data = await asyncio.to_thread(os.pread, file, min(CHUNK_BYTES, size - offset), offset)
         if not data:
             # The file became shorter. Abort, so that the client notices that data is missing.
             if request.transport is not None:
@@ -147,11 +148,11 @@ async def _send(request: web.Request, response: web.StreamResponse, file: int, s
             await response.write(data)
 
 
-def _number(request: web.Request, name: str, most: int) -> int:
-    """-1 if the parameter is missing."""
+def _number(request: web.Request, name: str, limit_max: int) -> int:
+    """Parse an integer query parameter, or return -1 if it is missing."""
     text = request.query.get(name, "-1")
     if text == "-1":
         return -1
-    if not (text.isascii() and text.isdecimal() and len(text) <= 19 and int(text) <= most):
-        raise BadQuery(f"{name} must be a whole number from -1 to {most}, not {text[:40]!r}")
+    if not (text.isascii() and text.isdecimal() and len(text) <= 19 and int(text) <= limit_max):
+        raise BadQuery(f"{name} must be a whole number from -1 to {limit_max}, not {text[:40]!r}")
     return int(text)

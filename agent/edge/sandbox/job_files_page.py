@@ -1,13 +1,13 @@
 """`GET /jobs/<name>/files?pattern=*.npy&since=41`: files of all instances of a job on this agent.
 
-For each file, the answer has a line of JSON, `{"number": 3, "attempt": 0, "fence": 52, "path":
-"a.npy", "bytes": 17, "dropped": 0}`, and then its contents. In a pattern, `*` also stands for `/`.
-`numbers=0,7` selects instances. With `list`, there are no contents, and also a line for each
-instance without such files.
+For each file, the response has a line of JSON, `{"number": 3, "attempt": 0, "fence": 52, "path":
+"a.npy", "bytes": 17, "dropped": 0}`, followed by the file's contents. In a pattern, `*` also
+matches `/`. `numbers=0,7` selects instances. With `list`, the contents are omitted, and each
+instance without matching files also gets a line.
 
 `since` is the log index of the job. An earlier job with the same name has lower fences.
 
-stdout and stderr are sent with their rotated parts. `dropped` is how many bytes of them are gone.
+stdout and stderr include their rotated parts. `dropped` counts the bytes that rotation deleted.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ from aiohttp import web
 
 from agent.edge.sandbox.log_rotation import NAMES
 from agent.edge.sandbox.open_beneath import open_beneath
-from agent.edge.sandbox.owner_file import owner_of, why_not_read
+from agent.edge.sandbox.owner_file import owner_of, validate_read_access
 from agent.edge.sandbox.sandboxes import TMP, Sandboxes
 from agent.edge.sandbox.whole_output import PORTION_BYTES, WholeOutput, is_rotated
 from trimast.edge.access.access_log import note_read, note_refused
@@ -46,10 +46,11 @@ class Run:
 
 @dataclass(frozen=True, slots=True)
 class _File:
-    """
+    """A file to send.
+
     Attributes:
-        dropped: bytes of the output that are gone.
-        contents: must be read before the next file.
+        dropped: The bytes of output that rotation has deleted.
+        contents: The data, which must be consumed before the next file.
     """
 
     path: str
@@ -61,12 +62,13 @@ class _File:
 _Found = Mapping[int, Run]
 
 
-def add_job_files_page(
+def add_job_files_route(
     app: web.Application, sandboxes: Sandboxes, rotation: threading.Lock
 ) -> None:
-    """
+    """Add the endpoint for the files of a job.
+
     Args:
-        rotation: the lock of the log rotation.
+        rotation: The lock of the log rotation.
     """
 
     async def files(request: web.Request) -> web.StreamResponse:
@@ -78,16 +80,16 @@ def add_job_files_page(
             raise web.HTTPBadRequest(text="since: must be a log index")
         numbers = {int(number) for number in chosen.split(",")} if chosen else None
         job = JobName(request.match_info["name"])
-        found, why_not = newest_runs(sandboxes, job, int(since), numbers)
+        found, denial = newest_runs(sandboxes, job, int(since), numbers)
         pattern = request.query.get("pattern", "*")
         what = f"{pattern} in the sandboxes of job {job}"
-        if why_not and not found:
-            note_refused(f"read {what}", why_not)
-            return json_error(403, why_not)
+        if denial and not found:
+            note_refused(f"read {what}", denial)
+            return json_error(403, denial)
         if current_principal().kind is not None:  # Without certificates, no owner is known.
             for owner in sorted({owner_of(run.sandbox) for run in found.values()}):
                 note_read(what, owner)
-        parts = _answer(found, pattern, rotation, is_listing="list" in request.query)
+        parts = _response_parts(found, pattern, rotation, is_listing="list" in request.query)
         response = web.StreamResponse()
         response.content_type = "application/octet-stream"
         await response.prepare(request)
@@ -102,31 +104,32 @@ def add_job_files_page(
 def newest_runs(
     sandboxes: Sandboxes, job: JobName, since: int, numbers: Collection[int] | None = None
 ) -> tuple[dict[int, Run], str]:
-    """The newest run of each instance that has run here, by number, and why others are left out: an
-    earlier or later job with this name may belong to another client.
+    """Return the newest local run of each instance by number, and why any were omitted.
+
+    Runs are omitted if they belong to another user's earlier or later job with the same name.
 
     Args:
-        since: log index of the job.
-        numbers: only these instances; None for all.
+        since: The log index of the job.
+        numbers: The instances to select; None for all.
     """
     newest: dict[int, Run] = {}
-    why_left_out = ""
+    last_denial = ""
     for key, path in sandboxes.all_of(JOBS):
         instance = InstanceId.parse(key.task_id)
         name, number, attempt = instance.job, instance.number, instance.attempt
         run = Run(attempt, int(path.name), path)
         is_wanted = name == job and (numbers is None or number in numbers)
         if is_wanted and run.fence >= max(since, newest.get(number, run).fence):
-            why_not = why_not_read(path)
-            if why_not is None:
+            denial = validate_read_access(path)
+            if denial is None:
                 newest[number] = run
             else:
-                why_left_out = why_not
-    return dict(sorted(newest.items())), why_left_out
+                last_denial = denial
+    return dict(sorted(newest.items())), last_denial
 
 
 def _portion(parts: Iterator[bytes]) -> bytes:
-    """Small files are sent together."""
+    """Return the next batch of data, so that small files are sent together."""
     portion = bytearray()
     for part in parts:
         portion += part
@@ -135,21 +138,21 @@ def _portion(parts: Iterator[bytes]) -> bytes:
     return bytes(portion)
 
 
-def _answer(
+def _response_parts(
     found: _Found, pattern: str, rotation: threading.Lock, *, is_listing: bool
 ) -> Iterator[bytes]:
     for number, run in found.items():
         is_empty = True
         for file in _files(run.sandbox, pattern, rotation):
             is_empty = False
-            yield _head(number, run, file)
+            yield _file_header(number, run, file)
             if not is_listing:
                 yield from file.contents
         if is_empty and is_listing:
-            yield _head(number, run, _File("", 0, 0, iter(())))
+            yield _file_header(number, run, _File("", 0, 0, iter(())))
 
 
-def _head(number: int, run: Run, file: _File) -> bytes:
+def _file_header(number: int, run: Run, file: _File) -> bytes:
     head = {
         "number": number,
         "attempt": run.attempt,
@@ -162,8 +165,9 @@ def _head(number: int, run: Run, file: _File) -> bytes:
 
 
 def _files(sandbox: Path, pattern: str, rotation: threading.Lock) -> Iterator[_File]:
-    """The contents of a sandbox are untrusted, so symlinks are not followed, and only regular files
-    are opened."""
+    """Yield the matching regular files. Symlinks are not followed, since sandboxes are
+    untrusted.
+    """
     try:
         root = os.open(sandbox, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
     except OSError:
@@ -177,13 +181,13 @@ def _files(sandbox: Path, pattern: str, rotation: threading.Lock) -> Iterator[_F
                     continue
                 yield _File(path, output.kept_bytes, output.dropped_bytes, output.contents())
                 continue
-            file = _opened(root, path)
+            file = _try_open(root, path)
             if file is None:
                 continue
             try:
-                facts = os.fstat(file)
-                if stat.S_ISREG(facts.st_mode):
-                    yield _File(path, facts.st_size, 0, _contents(file, path, facts.st_size))
+                info = os.fstat(file)
+                if stat.S_ISREG(info.st_mode):
+                    yield _File(path, info.st_size, 0, _contents(file, path, info.st_size))
             finally:
                 os.close(file)
     finally:
@@ -200,7 +204,7 @@ def _contents(file: int, path: str, end: int) -> Iterator[bytes]:
         yield data
 
 
-def _opened(root: int, path: str) -> int | None:
+def _try_open(root: int, path: str) -> int | None:
     try:
         return open_beneath(root, path, os.O_RDONLY)
     except OSError:
@@ -213,7 +217,7 @@ def _paths(root: int, pattern: str) -> Iterator[str]:
         return
     for folder, folders, names, _ in os.fwalk(".", dir_fd=root):
         if folder == "." and TMP in folders and not pattern.startswith(TMP):
-            folders.remove(TMP)  # Nobody means temporary files by `*`.
+            folders.remove(TMP)  # `*` does not match temporary files.
         for name in sorted(names):
             path = os.path.normpath(os.path.join(folder, name))
             if fnmatchcase(path, pattern) and not is_rotated(path):

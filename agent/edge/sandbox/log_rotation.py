@@ -26,14 +26,14 @@ from agent.launcher.durable_files import write_all
 
 log = structlog.get_logger()
 
-LOOK_EVERY_S: Final = 0.5
-"""Files that do not grow are checked less often: see `scan_schedule.py`."""
+CHECK_INTERVAL_S: Final = 0.5
+"""The check interval. Files that do not grow are checked less often; see `ScanSchedule`."""
 NAMES: Final = ("stdout", "stderr")
 _DROPPED: Final = "user.trimast.dropped"
 _COLLAPSE_RANGE: Final = 0x08
 _COPY_BYTES: Final = 1024 * 1024
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
-_BOTH: Final = os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC | os.O_NOCTTY
+_READ_WRITE: Final = os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC | os.O_NOCTTY
 _NEW: Final = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 _FRAGMENT_BYTES: Final = 4096
 
@@ -43,18 +43,19 @@ _libc.fallocate.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c
 
 class HasSandboxes(Protocol):
     def written_paths(self) -> tuple[list[Path], list[Path]]:
-        """Sandboxes of live tasks, and of those that have ended since the last call."""
+        """Return the sandboxes of live tasks, and of tasks that terminated since the last call."""
 
 
 class LogRotation:
-    """
+    """Rotates the output files of all tasks.
+
     Args:
-        bytes_max: size beyond which a file is rotated.
-        files_max: number of rotated files to keep of each. Fewer are kept if they are much larger
-            than `bytes_max`, because the task writes fast.
+        bytes_max: The size beyond which a file is rotated.
+        files_max: The number of rotated files to keep per stream. Fewer are kept if a fast writer
+            makes them much larger than `bytes_max`.
 
     Attributes:
-        lock: held while offsets and names of files change. Hold it to read at an offset.
+        lock: Held while offsets and names of files change. Hold it to read at an offset.
     """
 
     def __init__(
@@ -83,25 +84,25 @@ class LogRotation:
         )
 
     async def keep_rotating(self) -> None:
-        """Runs until it is cancelled."""
+        """Rotate files periodically, until cancelled."""
         loop = asyncio.get_running_loop()
         while True:
-            live, settled = self._sandboxes.written_paths()
-            paths = [*self._schedule.due(live), *settled]
+            live, released = self._sandboxes.written_paths()
+            paths = [*self._schedule.due(live), *released]
             if paths:
                 await loop.run_in_executor(self._pool, self.rotate_all, paths)
-            await asyncio.sleep(LOOK_EVERY_S)
+            await asyncio.sleep(CHECK_INTERVAL_S)
 
     def close(self) -> None:
         self._pool.shutdown(wait=False, cancel_futures=True)
 
     def rotate_all(self, sandboxes: Iterable[Path]) -> None:
         for sandbox in sandboxes:
-            size = sum(self._look_at(sandbox, name) for name in NAMES)
+            size = sum(self._rotate_if_large(sandbox, name) for name in NAMES)
             self._schedule.checked(sandbox, size)
 
-    def _look_at(self, sandbox: Path, name: str) -> int:
-        """Rotate the file if it is too large. Returns its size before."""
+    def _rotate_if_large(self, sandbox: Path, name: str) -> int:
+        """Rotate the file if it is too large, and return its size before the rotation."""
         try:
             size = os.lstat(f"{sandbox}/{name}").st_size
             if size > self._bytes_max:
@@ -116,47 +117,49 @@ class LogRotation:
 
     def _rotate(self, sandbox: Path, name: str) -> None:
         with contextlib.ExitStack() as stack:
-            box = os.open(sandbox, _DIRECTORY)
-            stack.callback(os.close, box)
-            owner = os.fstat(box).st_uid
-            if not _is_plain(os.stat(name, dir_fd=box, follow_symlinks=False), owner):
+            sandbox_fd = os.open(sandbox, _DIRECTORY)
+            stack.callback(os.close, sandbox_fd)
+            owner = os.fstat(sandbox_fd).st_uid
+            if not _is_safe_to_truncate(
+                os.stat(name, dir_fd=sandbox_fd, follow_symlinks=False), owner
+            ):
                 return  # The task has replaced it, maybe with a link to a file of another user.
-            file = os.open(name, _BOTH, dir_fd=box)
+            file = os.open(name, _READ_WRITE, dir_fd=sandbox_fd)
             stack.callback(os.close, file)
-            facts = os.fstat(file)
-            if not _is_plain(facts, owner):
+            info = os.fstat(file)
+            if not _is_safe_to_truncate(info, owner):
                 return
             block = max(os.fstatvfs(file).f_bsize, _FRAGMENT_BYTES)
-            end = (facts.st_size - 1) // block * block
+            end = (info.st_size - 1) // block * block
             if end <= 0:
                 return
-            copy = self._copy(box, file, name, facts, end) if self._files_max else -1
+            copy = self._copy(sandbox_fd, file, name, info, end) if self._files_max else -1
             if copy != -1:
                 stack.callback(os.close, copy)
             with self.lock:
-                self._take_off(file, end, copy)
+                self._remove_prefix(file, end, copy)
                 if copy != -1:
-                    self._shift(box, name)
+                    self._shift(sandbox_fd, name)
             self._rotations.inc()
 
-    def _copy(self, box: int, file: int, name: str, facts: os.stat_result, end: int) -> int:
-        """Copy the part before `end`, or the end of it if it is larger than all that is kept."""
+    def _copy(self, sandbox_fd: int, file: int, name: str, info: os.stat_result, end: int) -> int:
+        """Copy the data before `end`, or only its tail if it exceeds the total that is kept."""
         with contextlib.suppress(FileNotFoundError):
-            os.unlink(_new(name), dir_fd=box)
-        copy = os.open(_new(name), _NEW, 0o600, dir_fd=box)
+            os.unlink(_temporary_name(name), dir_fd=sandbox_fd)
+        copy = os.open(_temporary_name(name), _NEW, 0o600, dir_fd=sandbox_fd)
         try:
-            os.fchown(copy, facts.st_uid, facts.st_gid)
-            os.fchmod(copy, stat.S_IMODE(facts.st_mode) & 0o644)
+            os.fchown(copy, info.st_uid, info.st_gid)
+            os.fchmod(copy, stat.S_IMODE(info.st_mode) & 0o644)
             begin = max(0, end - self._bytes_max * self._files_max)
             _copy_range(file, copy, begin, end)
-            _note_dropped(copy, dropped_bytes(file) + begin)
+            _record_dropped(copy, dropped_bytes(file) + begin)
         except OSError:
             os.close(copy)
-            os.unlink(_new(name), dir_fd=box)
+            os.unlink(_temporary_name(name), dir_fd=sandbox_fd)
             raise
         return copy
 
-    def _take_off(self, file: int, end: int, copy: int) -> None:
+    def _remove_prefix(self, file: int, end: int, copy: int) -> None:
         if _libc.fallocate(file, _COLLAPSE_RANGE, 0, end) != 0:
             number = ctypes.get_errno()
             if number not in {errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS}:
@@ -166,34 +169,37 @@ class LogRotation:
                 _copy_range(file, copy, end, size)
             os.ftruncate(file, 0)
             end = size
-        _note_dropped(file, dropped_bytes(file) + end)
+        _record_dropped(file, dropped_bytes(file) + end)
 
-    def _shift(self, box: int, name: str) -> None:
+    def _shift(self, sandbox_fd: int, name: str) -> None:
         for number in range(self._files_max - 1, 0, -1):
             with contextlib.suppress(FileNotFoundError):
                 os.rename(
-                    f"{name}.{number}", f"{name}.{number + 1}", src_dir_fd=box, dst_dir_fd=box
+                    f"{name}.{number}",
+                    f"{name}.{number + 1}",
+                    src_dir_fd=sandbox_fd,
+                    dst_dir_fd=sandbox_fd,
                 )
-        os.rename(_new(name), f"{name}.1", src_dir_fd=box, dst_dir_fd=box)
+        os.rename(_temporary_name(name), f"{name}.1", src_dir_fd=sandbox_fd, dst_dir_fd=sandbox_fd)
         # A file is larger than `bytes_max` by what the task wrote before it was rotated.
         left = self._bytes_max * (self._files_max + 1)
         for number in range(1, self._files_max + 1):
             with contextlib.suppress(FileNotFoundError):
                 rotated = f"{name}.{number}"
-                left -= os.stat(rotated, dir_fd=box, follow_symlinks=False).st_size
+                left -= os.stat(rotated, dir_fd=sandbox_fd, follow_symlinks=False).st_size
                 if left < 0:
-                    os.unlink(rotated, dir_fd=box)
+                    os.unlink(rotated, dir_fd=sandbox_fd)
 
 
-def _note_dropped(file: int, count: int) -> None:
+def _record_dropped(file: int, count: int) -> None:
     with contextlib.suppress(OSError):
         os.setxattr(file, _DROPPED, str(count).encode())
 
 
 def dropped_bytes(file: int) -> int:
-    """How many bytes of the output came before the start of this file, because they were rotated.
+    """Return how many bytes of output precede this file because they were rotated out.
 
-    0 if the file system cannot store that.
+    Return 0 if the file system cannot store the count.
     """
     try:
         text = os.getxattr(file, _DROPPED)
@@ -202,13 +208,13 @@ def dropped_bytes(file: int) -> int:
     return int(text) if text.isdigit() and len(text) <= 18 else 0
 
 
-def _new(name: str) -> str:
+def _temporary_name(name: str) -> str:
     return f".{name}.rotating"
 
 
-def _is_plain(facts: os.stat_result, owner: int) -> bool:
-    """A regular file of the sandbox's owner without other hard links may be shortened."""
-    return stat.S_ISREG(facts.st_mode) and facts.st_nlink == 1 and facts.st_uid == owner
+def _is_safe_to_truncate(info: os.stat_result, owner: int) -> bool:
+    """Return whether a file is safe to truncate: regular, owned by `owner`, and with one link."""
+    return stat.S_ISREG(info.st_mode) and info.st_nlink == 1 and info.st_uid == owner
 
 
 def _copy_range(source: int, target: int, begin: int, end: int) -> None:

@@ -13,8 +13,8 @@ _OPENAT2: Final = 437
 _NO_MAGICLINKS: Final = 0x02
 _NO_SYMLINKS: Final = 0x04
 _BENEATH: Final = 0x08
-_WHERE: Final = os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
-_WITHOUT: Final = {errno.ENOSYS, errno.EPERM, errno.E2BIG, errno.EINVAL}
+_PATH_FLAGS: Final = os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+_UNSUPPORTED_ERRNOS: Final = {errno.ENOSYS, errno.EPERM, errno.E2BIG, errno.EINVAL}
 """The errors of kernels and seccomp filters that do not support `openat2`."""
 
 _libc: Final = ctypes.CDLL(None, use_errno=True)
@@ -29,7 +29,7 @@ class _OpenHow(ctypes.Structure):
 
 
 def parts_of(path: str) -> list[str]:
-    """The names in a relative path; empty for the directory itself. Raises OSError."""
+    """Return the components of a relative path; [] for the directory itself. Raises OSError."""
     parts = [part for part in path.split("/") if part not in {"", "."}]
     if ".." in parts:
         raise PermissionError(errno.EACCES, "the path must not contain '..'")
@@ -48,22 +48,22 @@ def open_beneath(root: int, path: str, flags: int, mode: int = 0) -> int:
     try:
         return _openat2(root, "/".join(parts) or ".", flags, mode)
     except OSError as error:
-        if error.errno not in _WITHOUT:
+        if error.errno not in _UNSUPPORTED_ERRNOS:
             raise
     return open_step_by_step(root, parts, flags, mode)
 
 
 def open_step_by_step(root: int, parts: list[str], flags: int, mode: int) -> int:
-    """Like `open_beneath`, without `openat2`."""
-    place = os.open(".", _WHERE, dir_fd=root)
+    """Open a path like `open_beneath`, but without `openat2`."""
+    parent = os.open(".", _PATH_FLAGS, dir_fd=root)
     try:
         for part in parts[:-1]:
-            below = os.open(part, _WHERE, dir_fd=place)
-            os.close(place)
-            place = below
-        return os.open(parts[-1] if parts else ".", flags | os.O_NOFOLLOW, mode, dir_fd=place)
+            child = os.open(part, _PATH_FLAGS, dir_fd=parent)
+            os.close(parent)
+            parent = child
+        return os.open(parts[-1] if parts else ".", flags | os.O_NOFOLLOW, mode, dir_fd=parent)
     finally:
-        os.close(place)
+        os.close(parent)
 
 
 def _openat2(root: int, path: str, flags: int, mode: int) -> int:

@@ -1,8 +1,8 @@
-"""Keeps the owner of a launch in a file beside its sandbox, for as long as that exists.
+"""Stores the owner of a launch in a file next to its sandbox, for as long as the sandbox exists.
 
-Names of tasks, jobs and frameworks are used again, also by other clients. So whose files these are
-depends on the launch, and not on a name. Tasks cannot write to the folder of this file, unless they
-run as the user of the agent.
+The names of tasks, jobs and frameworks can be reused, even by other users, so ownership depends on
+the launch and not on a name. Tasks cannot write to this file's directory, unless they run as the
+agent's Unix user.
 """
 
 import os
@@ -18,17 +18,18 @@ _BYTES_MAX: Final = 4096
 
 
 def write_owner(sandbox: Path, owner: str) -> None:
-    """Raises OSError."""
-    file = os.open(_beside(sandbox), os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-    with open(file, "wb") as writing:
-        writing.write(owner.encode())
+    """Record the owner of a sandbox. Raises OSError."""
+    file = os.open(
+        _owner_path(sandbox), os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600
+    )
+    with open(file, "wb") as output:
+        output.write(owner.encode())
 
 
 def owner_of(sandbox: Path) -> str:
-    """The client that has started the framework or job; "" if unknown, so only operators may read
-    the files."""
+    """Return the user who started the framework or job; "" if unknown (operators only)."""
     try:
-        with open(_beside(sandbox), "rb") as file:
+        with open(_owner_path(sandbox), "rb") as file:
             return file.read(_BYTES_MAX).decode()
     except (OSError, ValueError):
         return ""
@@ -36,16 +37,16 @@ def owner_of(sandbox: Path) -> str:
 
 def remove_owner(sandbox: Path) -> None:
     with suppress(OSError):  # None was known, or the name is too long for any sandbox.
-        os.unlink(_beside(sandbox))
+        os.unlink(_owner_path(sandbox))
 
 
-def why_not_read(sandbox: Path) -> str | None:
-    """Why the client of this request may not read the files; None if it may."""
+def validate_read_access(sandbox: Path) -> str | None:
+    """Return why the current user may not read a sandbox's files, or None if they may."""
     principal = current_principal()
     if principal.validate_permission(Verb.LOGS) is None:
-        return None  # It may read all files.
+        return None  # This user may read all files.
     return principal.validate_permission(Verb.LOGS, owner_of(sandbox))
 
 
-def _beside(sandbox: Path) -> str:
+def _owner_path(sandbox: Path) -> str:
     return f"{sandbox}{SUFFIX}"

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from agent.container_names import fence_of
-from agent.edge.sandbox.owner_file import why_not_read
+from agent.edge.sandbox.owner_file import validate_read_access
 from agent.edge.sandbox.sandboxes import Sandboxes
 from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey
 
@@ -18,10 +18,11 @@ PATH_CHARS_MAX: Final = 8192
 
 @dataclass(frozen=True, slots=True)
 class SandboxPath:
-    """
+    """A path that was resolved to a sandbox.
+
     Attributes:
-        sandbox: on this machine.
-        below: the path in the sandbox; "" for the sandbox itself.
+        sandbox: The sandbox's directory on this machine.
+        below: The path within the sandbox; "" for the sandbox itself.
     """
 
     sandbox: Path
@@ -29,29 +30,31 @@ class SandboxPath:
 
 
 class PathLookup:
-    """
+    """The resolver of the paths in requests.
+
     Args:
-        work_dir: of the agent, as it appears in paths that clients get.
+        work_dir: The agent's work directory, as it appears in the paths that clients receive.
     """
 
     def __init__(self, sandboxes: Sandboxes, work_dir: Path) -> None:
         self._sandboxes = sandboxes
-        self._top = [part for part in str(work_dir).split("/") if part]
+        self._work_dir_parts = [part for part in str(work_dir).split("/") if part]
 
     def find(self, path: str, fence: int | None = None) -> SandboxPath | None:
-        """
+        """Resolve a path, or return None if it is in no known sandbox.
+
         Args:
-            fence: of the launch that `latest` in the path stands for; None: of the newest one.
+            fence: The launch that `latest` in the path refers to; None for the newest one.
             path: `WORK_DIR/slaves/A/frameworks/F/executors/E/runs/C/…`, where C is a fence, a
-                container's id or `latest`, or `/frameworks/F/executors/E/runs/latest/…`, as with
-                Mesos; also without `runs`.
+                container's id or `latest`; or `/frameworks/F/executors/E/runs/latest/…` as in
+                Mesos, where `runs` is optional.
         """
         if len(path) > PATH_CHARS_MAX or "\0" in path:
             return None
         parts = [part for part in path.split("/") if part not in {"", "."}]
-        depth = len(self._top)
-        if parts[:depth] == self._top:
-            return self._of_run(parts[depth:], fence)
+        depth = len(self._work_dir_parts)
+        if parts[:depth] == self._work_dir_parts:
+            return self._resolve_run(parts[depth:], fence)
         match parts:
             case ["frameworks", framework_id, "executors", executor_id, "runs", "latest", *rest]:
                 return self._latest(_key(framework_id, executor_id), fence, rest)
@@ -61,16 +64,16 @@ class PathLookup:
                 return None
 
     def places(self) -> dict[str, str]:
-        """The sandboxes that the client of this request may read, by the paths that lead there."""
+        """Return the sandboxes that the current user may read, keyed by their request paths."""
         found: dict[str, str] = {}
         for key, path in self._sandboxes.all_launches():
-            if why_not_read(path) is None:
+            if validate_read_access(path) is None:
                 found[str(path)] = str(path)
                 name = f"/frameworks/{key.framework_id}/executors/{key.task_id}/runs/latest"
-                found[name] = str(path)  # Launches are in their order, so the newest one stays.
+                found[name] = str(path)  # Launches are in order, so the newest one wins.
         return found
 
-    def _of_run(self, parts: list[str], chosen: int | None) -> SandboxPath | None:
+    def _resolve_run(self, parts: list[str], chosen: int | None) -> SandboxPath | None:
         if len(parts) < 8 or parts[0:7:2] != ["slaves", "frameworks", "executors", "runs"]:
             return None
         agent_id, framework_id, executor_id, run = parts[1:8:2]

@@ -17,8 +17,8 @@ _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 @dataclass(frozen=True, slots=True)
-class FileFacts:
-    """Fields of the files API of Mesos. `uid` and `gid` are names."""
+class FileInfo:
+    """A directory entry of the Mesos files API. `uid` and `gid` are names."""
 
     path: str
     nlink: int
@@ -33,72 +33,72 @@ class FileFacts:
 
 
 def list_directory(
-    place: SandboxPath, shown_as: str, most: int = ENTRIES_MAX
-) -> tuple[list[FileFacts], int]:
-    """The first `most` entries by name, and the number of further ones.
+    resolved: SandboxPath, shown_as: str, limit: int = ENTRIES_MAX
+) -> tuple[list[FileInfo], int]:
+    """Return the first `limit` entries by name, and the number of omitted entries.
 
-    As in Mesos, a file has no entries. With a slash at the end, `shown_as` must be a directory.
+    As in Mesos, a file has no entries. If `shown_as` ends with a slash, it must be a directory.
     Raises OSError.
     """
-    if not shown_as.endswith("/") and _is_file(place):
+    if not shown_as.endswith("/") and _is_file(resolved):
         return [], 0
-    directory = _open(place, _DIRECTORY)
+    directory = _open(resolved, _DIRECTORY)
     try:
         names = sorted(os.listdir(directory))
-        listed = names[:most]
-        found = [_facts(directory, name, f"{shown_as.rstrip('/')}/{name}") for name in listed]
-        return [facts for facts in found if facts is not None], len(names) - len(listed)
+        listed = names[:limit]
+        found = [_stat_entry(directory, name, f"{shown_as.rstrip('/')}/{name}") for name in listed]
+        return [info for info in found if info is not None], len(names) - len(listed)
     finally:
         os.close(directory)
 
 
-def open_file(place: SandboxPath) -> tuple[int, int]:
-    """Open a regular file; returns its descriptor and size. Raises OSError: EISDIR, EINVAL."""
-    file = _open(place, os.O_RDONLY)
+def open_file(resolved: SandboxPath) -> tuple[int, int]:
+    """Open a regular file, and return its descriptor and size. Raises OSError (EISDIR, EINVAL)."""
+    file = _open(resolved, os.O_RDONLY)
     try:
-        facts = os.fstat(file)
-        if stat.S_ISDIR(facts.st_mode):
+        info = os.fstat(file)
+        if stat.S_ISDIR(info.st_mode):
             raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR))
-        if not stat.S_ISREG(facts.st_mode):
+        if not stat.S_ISREG(info.st_mode):
             raise OSError(errno.EINVAL, "Not a regular file")
-        if facts.st_nlink > 1 and facts.st_uid != place.sandbox.lstat().st_uid:
+        if info.st_nlink > 1 and info.st_uid != resolved.sandbox.lstat().st_uid:
             # A hard link that the task has made to a file of another user.
             raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))
     except OSError:
         os.close(file)
         raise
-    return file, facts.st_size
+    return file, info.st_size
 
 
-def _is_file(place: SandboxPath) -> bool:
+def _is_file(resolved: SandboxPath) -> bool:
     try:
-        os.close(open_file(place)[0])
+        os.close(open_file(resolved)[0])
     except OSError:
         return False
     return True
 
 
-def _open(place: SandboxPath, flags: int) -> int:
-    root = os.open(place.sandbox, _DIRECTORY)
+def _open(resolved: SandboxPath, flags: int) -> int:
+    root = os.open(resolved.sandbox, _DIRECTORY)
     try:
-        return open_beneath(root, place.below, flags)
+        return open_beneath(root, resolved.below, flags)
     finally:
         os.close(root)
 
 
-def _facts(directory: int, name: str, shown_as: str) -> FileFacts | None:
+def _stat_entry(directory: int, name: str, shown_as: str) -> FileInfo | None:
     try:
-        facts = os.stat(name, dir_fd=directory, follow_symlinks=False)
+        info = os.stat(name, dir_fd=directory, follow_symlinks=False)
     except FileNotFoundError:
         return None  # It was removed meanwhile.
-    return FileFacts(
+    return FileInfo(
         path=shown_as.encode("utf-8", "replace").decode(),
-        nlink=facts.st_nlink,
-        size=facts.st_size,
-        mtime=int(facts.st_mtime),
-        mode=stat.filemode(facts.st_mode),
-        uid=_user(facts.st_uid),
-        gid=_group(facts.st_gid),
+        nlink=info.st_nlink,
+        size=info.st_size,
+        mtime=int(info.st_mtime),
+        mode=stat.filemode(info.st_mode),
+        uid=_user(info.st_uid),
+        gid=_group(info.st_gid),
     )
 
 

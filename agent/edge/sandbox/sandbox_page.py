@@ -1,8 +1,8 @@
-"""`GET /sandbox/<framework>/<task>/<stdout|stderr>`: serves a part of the output of a task.
+"""`GET /sandbox/<framework>/<task>/<stdout|stderr>`: serves a range of a task's output.
 
-Rotated files are available as `stdout.1` and so on. An id can be used again: `?fence=52` chooses a
-launch, and the default is the newest. `GET /sandbox/<framework>/<task>` lists the fences of all
-launches that have a sandbox here and that the client may read, newest first.
+Rotated files are available as `stdout.1` and so on. A task id can be reused, so `?fence=52` selects
+a launch; the default is the newest. `GET /sandbox/<framework>/<task>` lists the fences of all
+launches that have a sandbox here and that the user may read, newest first.
 """
 
 import asyncio
@@ -15,7 +15,7 @@ from typing import Final
 from aiohttp import web
 
 from agent.edge.sandbox.log_rotation import dropped_bytes
-from agent.edge.sandbox.owner_file import why_not_read
+from agent.edge.sandbox.owner_file import validate_read_access
 from agent.edge.sandbox.sandboxes import Sandboxes
 from trimast.edge.http_server import json_error
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
@@ -28,15 +28,16 @@ DROPPED_HEADER: Final = "Trimast-File-Dropped-Bytes"
 
 
 class BadQuery(ValueError):
-    """The text names the parameter and its valid values."""
+    """A query parameter is invalid. The message names the parameter and its valid values."""
 
 
-def add_sandbox_page(
+def add_sandbox_routes(
     app: web.Application, sandboxes: Sandboxes, rotation: "threading.Lock | None" = None
 ) -> None:
-    """
+    """Add the `/sandbox` endpoints.
+
     Args:
-        rotation: the lock of the log rotation, which changes offsets in files.
+        rotation: The lock of the log rotation, which changes offsets in files.
     """
     lock = rotation or threading.Lock()
 
@@ -69,7 +70,7 @@ def add_sandbox_page(
     async def launches(request: web.Request) -> web.Response:
         key = _key(request)
         found = ((fence, sandboxes.find(key, fence)) for fence in sandboxes.fences_of(key))
-        readable = [fence for fence, path in found if path and why_not_read(path) is None]
+        readable = [fence for fence, path in found if path and validate_read_access(path) is None]
         return web.json_response({"fences": readable})
 
     app.router.add_get("/sandbox/{framework_id}/{task_id}", launches)
@@ -78,20 +79,20 @@ def add_sandbox_page(
 
 
 def _key(request: web.Request) -> TaskKey:
-    """The ids are only looked up, and never become a part of a path."""
+    """Return the requested task's key. It is only looked up, and never becomes part of a path."""
     names = request.match_info
     return TaskKey(FrameworkId(names["framework_id"]), TaskId(names["task_id"]))
 
 
 def _read(path: Path, offset: int, length: int, lock: threading.Lock) -> tuple[bytes, int, int]:
-    """Returns the data, the size of the file, and the bytes that came before its start.
+    """Return the data, the file's size, and the number of bytes that were rotated out before it.
 
-    The contents of a sandbox are untrusted, so this opens only regular files.
+    The contents of a sandbox are untrusted, so only regular files are read.
     """
     file = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
     try:
-        facts = os.fstat(file)
-        if not stat.S_ISREG(facts.st_mode):
+        info = os.fstat(file)
+        if not stat.S_ISREG(info.st_mode):
             raise FileNotFoundError(2, "not a regular file")
         with lock:
             return os.pread(file, length, offset), os.fstat(file).st_size, dropped_bytes(file)
@@ -99,10 +100,10 @@ def _read(path: Path, offset: int, length: int, lock: threading.Lock) -> tuple[b
         os.close(file)
 
 
-def _number(request: web.Request, name: str, default: int, most: int) -> int:
+def _number(request: web.Request, name: str, default: int, maximum: int) -> int:
     text = request.query.get(name)
     if text is None:
         return default
-    if not (text.isascii() and text.isdecimal() and len(text) <= 19 and int(text) <= most):
-        raise BadQuery(f"{name} must be a whole number from 0 to {most}, not {text[:40]!r}")
+    if not (text.isascii() and text.isdecimal() and len(text) <= 19 and int(text) <= maximum):
+        raise BadQuery(f"{name} must be a whole number from 0 to {maximum}, not {text[:40]!r}")
     return int(text)

@@ -1,4 +1,4 @@
-"""Measures sandboxes for people who look at a task, at most a twentieth of the time."""
+"""Measures sandboxes on demand, spending at most 5% of the time on each."""
 
 import asyncio
 import math
@@ -13,8 +13,8 @@ from trimast.edge.clock import monotonic_ms
 log = structlog.get_logger()
 
 LOAD_MAX: Final = 20
-EVERY_MS_MIN: Final = 1_000
-KNOWN_MAX: Final = 100
+INTERVAL_MS_MIN: Final = 1_000
+CACHED_MAX: Final = 100
 
 
 class SandboxSizes:
@@ -23,19 +23,19 @@ class SandboxSizes:
         self._due_ms: dict[Path, float] = {}
 
     async def of(self, sandbox: Path) -> int | None:
-        """Its size in bytes as last measured; None if it cannot be measured.
+        """Return the last measured size of a sandbox in bytes, or None if it cannot be measured.
 
-        A sandbox with a million files takes seconds. Callers get the former size meanwhile.
+        Measuring a million files takes seconds, during which callers get the previous size.
         """
         began_ms = monotonic_ms()
         if began_ms >= self._due_ms.get(sandbox, 0):
-            if len(self._due_ms) >= KNOWN_MAX:
+            if len(self._due_ms) >= CACHED_MAX:
                 self._bytes.clear()
                 self._due_ms.clear()
             self._due_ms[sandbox] = math.inf
             self._bytes[sandbox] = await asyncio.to_thread(_measure, sandbox)
             took_ms = monotonic_ms() - began_ms
-            self._due_ms[sandbox] = monotonic_ms() + max(EVERY_MS_MIN, LOAD_MAX * took_ms)
+            self._due_ms[sandbox] = monotonic_ms() + max(INTERVAL_MS_MIN, LOAD_MAX * took_ms)
         return self._bytes.get(sandbox)
 
 

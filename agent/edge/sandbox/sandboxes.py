@@ -30,29 +30,28 @@ PASSABLE: Final = 0o711
 OPEN: Final = 0o755
 """The mode of a directory that several users share."""
 TMP: Final = ".tmp"
-"""The folder in a sandbox that is /tmp for tasks with a uid of their client."""
+"""The directory in a sandbox that is /tmp for tasks with an allocated uid."""
 _LATEST: Final = "latest"
 
 
-class _Old(Value):
+class _ReleasedSandbox(Value):
     since_ms: int
     key: TaskKey
     path: Path
 
 
 class Sandboxes:
-    """The layout is that of Mesos: `slaves/A/frameworks/F/executors/T/runs/<fence>`.
+    """The sandboxes, in the layout of Mesos: `slaves/A/frameworks/F/executors/T/runs/<fence>`.
 
-    Only directories that it has created, or found at the start, are ever shown or removed.
+    Only directories that this class has created, or found at startup, are ever served or removed.
 
     Args:
-        kept_max, age_max_ms: limits for the sandboxes of ended tasks; the oldest are removed first.
-        headroom: the share of the disk to keep free. The fuller the disk, the lower is the age
-            limit.
-        disk_share_used: returns the used share, 0 to 1, of the disk that a directory is on.
-        owner_of: returns the client that has started a launch, by its fence; "" if unknown.
-        host_of: returns the executor in whose sandbox a task runs, and the fence of its launch;
-            None for tasks with a sandbox of their own.
+        kept_max, age_max_ms: Limits for the sandboxes of terminated tasks; the oldest go first.
+        headroom: The fraction of the disk to keep free. A fuller disk lowers the age limit.
+        disk_share_used: Returns the used fraction, 0 to 1, of the disk that a directory is on.
+        owner_of: Returns the user who started a launch, by its fence; "" if unknown.
+        host_of: Returns the executor in whose sandbox a task runs, and the fence of its launch;
+            None for a task with its own sandbox.
     """
 
     def __init__(
@@ -74,16 +73,16 @@ class Sandboxes:
         self._owner_of = owner_of
         self._host_of = host_of
         self._launches: dict[TaskKey, dict[int, Path]] = {}
-        self._changing = threading.Lock()
-        self._old: deque[_Old] = deque()
-        self._shown: set[Path] = set()
-        self._settled: list[Path] = []
+        self._lock = threading.Lock()
+        self._old: deque[_ReleasedSandbox] = deque()
+        self._visible: set[Path] = set()
+        self._newly_released: list[Path] = []
         self._live: dict[tuple[TaskKey, int], Path] = {}
         self._made: set[Path] | None = set()
         self._pool = ThreadPoolExecutor(1, thread_name_prefix="sandboxes")
 
     def create(self, agent_id: AgentId, key: TaskKey, fence: int) -> Path:
-        """May be called from any thread. Raises OSError, also if it exists already."""
+        """Create a sandbox, from any thread. Raises OSError, including if it already exists."""
         path = self.path(agent_id, key, fence)
         runs = os.path.dirname(path)
         _make_passable(os.path.dirname(runs))
@@ -96,9 +95,9 @@ class Sandboxes:
         owner = self._owner_of(fence)
         if owner:
             write_owner(path, owner)
-        self._note(key, path)
+        self._register(key, path)
         self._live[key, fence] = path
-        self._shown.add(path)
+        self._visible.add(path)
         try:
             os.symlink(path.name, f"{runs}/{_LATEST}")
         except FileExistsError:
@@ -108,32 +107,35 @@ class Sandboxes:
         return path
 
     def share(self, agent_id: AgentId, key: TaskKey, fence: int) -> Path:
-        """Like `create`, but returns an existing directory: several tasks share it."""
+        """Create a sandbox that several tasks share, or return it if it already exists."""
         try:
             return self.create(agent_id, key, fence)
         except FileExistsError:
             return self.path(agent_id, key, fence)
 
     def path(self, agent_id: AgentId, key: TaskKey, fence: int) -> Path:
-        """The path of a sandbox, whether it exists or not."""
+        """Return the path of a sandbox, whether or not it exists."""
         executor = f"{agent_id}/frameworks/{key.framework_id}/executors/{key.task_id}"
         return self._root / f"{executor}/runs/{fence}"
 
     def live(self) -> dict[tuple[TaskKey, int], Path]:
-        """The sandboxes of all tasks that `release` was not called for.
+        """Return the sandboxes of all tasks that have not been released.
 
-        After a restart, those of earlier tasks are missing until `keep_collecting` has found them.
+        After a restart, the sandboxes of earlier tasks are missing until `keep_collecting` finds
+        them.
         """
         return dict(self._live)
 
     def written_paths(self) -> tuple[list[Path], list[Path]]:
-        """The sandboxes of live tasks, and of those that were released since the last call."""
-        settled, self._settled = self._settled, []
-        return list(self._live.values()), settled
+        """Return the sandboxes of live tasks, and those that were released since the last call."""
+        released, self._newly_released = self._newly_released, []
+        return list(self._live.values()), released
 
     def find(self, key: TaskKey, fence: int | None = None) -> Path | None:
-        """The sandbox of the newest launch of this task, or of the one with this fence. Tasks that
-        an executor runs have its sandbox."""
+        """Return the sandbox of the task's launch with this fence, by default the newest.
+
+        A task that an executor runs has the executor's sandbox.
+        """
         found = self._launches.get(key, {})
         path = found.get(max(found, default=0) if fence is None else fence)
         if path is not None:
@@ -142,16 +144,16 @@ class Sandboxes:
         return None if host is None else self._launches.get(host[0], {}).get(host[1])
 
     def fences_of(self, key: TaskKey) -> list[int]:
-        """Those of all launches of this task that have a sandbox here, newest first."""
+        """Return the fences of the task's launches that have a sandbox here, newest first."""
         return sorted(self._launches.get(key, ()), reverse=True)
 
     def all_of(self, framework_id: FrameworkId) -> list[tuple[TaskKey, Path]]:
-        """The sandboxes of all launches of a framework."""
+        """Return the sandboxes of all launches of a framework."""
         keys = [key for key in list(self._launches) if key.framework_id == framework_id]
         return [(key, path) for key in keys for path in list(self._launches.get(key, {}).values())]
 
     def all_launches(self) -> list[tuple[TaskKey, Path]]:
-        """The sandboxes of all launches, those of each task in their order."""
+        """Return the sandboxes of all launches, in launch order for each task."""
         return [
             (key, path)
             for key, runs in list(self._launches.items())
@@ -159,81 +161,81 @@ class Sandboxes:
         ]
 
     def find_run(self, agent_id: AgentId, key: TaskKey, fence: int) -> Path | None:
-        """The sandbox of one launch, if it exists."""
+        """Return the sandbox of one launch, or None if it does not exist."""
         path = self.path(agent_id, key, fence)
-        return path if path in self._shown else None
+        return path if path in self._visible else None
 
     def release(self, agent_id: AgentId, key: TaskKey, fence: int) -> None:
-        """The task has ended, and its sandbox may be removed once it is old."""
+        """Make the sandbox of a terminated task eligible for garbage collection."""
         path = self._live.pop((key, fence), None)
         if path is not None:
-            self._settled.append(path)
-        self._old.append(_Old(wall_ms(), key, path or self.path(agent_id, key, fence)))
+            self._newly_released.append(path)
+        self._old.append(_ReleasedSandbox(wall_ms(), key, path or self.path(agent_id, key, fence)))
 
     async def keep_collecting(self, held: Collection[tuple[TaskKey, int]]) -> None:
-        """Find the sandboxes from before a restart, then remove old ones until it is cancelled.
+        """Find the sandboxes from before a restart, then remove old ones until cancelled.
 
         Args:
-            held: tasks and executors that the agent still knows after a restart.
+            held: The tasks and executors that the agent still knows after a restart.
         """
         loop = asyncio.get_running_loop()
         found = await loop.run_in_executor(self._pool, self._scan, frozenset(held))
         made, self._made = self._made or set(), None
         found = [old for old in found if old.path not in made]  # These were created meanwhile.
-        settled = {old.path for old in self._old}
+        released = {old.path for old in self._old}
         for old in found:
-            self._note(old.key, old.path)
-            self._shown.add(old.path)
-            if old.since_ms < 0 and old.path not in settled:
+            self._register(old.key, old.path)
+            self._visible.add(old.path)
+            if old.since_ms < 0 and old.path not in released:
                 self._live[old.key, int(old.path.name)] = old.path
         self._old.extendleft(reversed([old for old in found if old.since_ms >= 0]))
         while True:
-            excess = self._excess(wall_ms(), self._age_max_now_ms())
-            if excess:
-                log.info("sandboxes_collected", count=len(excess), old=len(self._old))
-                await loop.run_in_executor(self._pool, _remove_all, excess)
+            expired = self._pop_expired(wall_ms(), self._age_max_now_ms())
+            if expired:
+                log.info("sandboxes_collected", count=len(expired), old=len(self._old))
+                await loop.run_in_executor(self._pool, _remove_all, expired)
             await asyncio.sleep(COLLECT_EVERY_S)
 
     def close(self) -> None:
         self._pool.shutdown(wait=False, cancel_futures=True)
 
-    def _note(self, key: TaskKey, path: Path) -> None:
-        with self._changing:
+    def _register(self, key: TaskKey, path: Path) -> None:
+        with self._lock:
             self._launches.setdefault(key, {})[int(path.name)] = path
 
     def _forget(self, key: TaskKey, path: Path) -> None:
-        with self._changing:
+        with self._lock:
             found = self._launches.get(key, {})
             found.pop(int(path.name), None)
             if not found:
                 self._launches.pop(key, None)
 
     def _age_max_now_ms(self) -> float:
-        """As in Mesos: with an empty disk the full limit, with a half full one half of it."""
+        """Return the age limit, which shrinks in proportion to disk usage, as in Mesos."""
         return self._age_max_ms * max(0.0, 1 - self._headroom - self._disk_share_used(self._root))
 
-    def _excess(self, now_ms: int, age_max_ms: float) -> list[Path]:
-        """The sandboxes to remove. Forgotten at once, so that none is shown partly removed."""
-        excess: list[Path] = []
+    def _pop_expired(self, now_ms: int, age_max_ms: float) -> list[Path]:
+        """Return the sandboxes to remove, and forget them so that none is served half removed."""
+        expired: list[Path] = []
         while self._old and (
             len(self._old) > self._kept_max or now_ms - self._old[0].since_ms > age_max_ms
         ):
             old = self._old.popleft()
-            self._shown.discard(old.path)
+            self._visible.discard(old.path)
             self._forget(old.key, old.path)
-            excess.append(old.path)
-        return excess
+            expired.append(old.path)
+        return expired
 
-    def _scan(self, held: frozenset[tuple[TaskKey, int]]) -> list[_Old]:
-        """Oldest first. `since_ms` is -1 for those in `held`, which must not be removed yet."""
-        found: list[_Old] = []
+    def _scan(self, held: frozenset[tuple[TaskKey, int]]) -> list[_ReleasedSandbox]:
+        """Return the sandboxes on disk, oldest first. Those in `held` have a `since_ms` of -1."""
+        found: list[_ReleasedSandbox] = []
         for runs in self._root.glob("*/frameworks/*/executors/*/runs"):
             executor = runs.parent
             key = TaskKey(FrameworkId(executor.parent.parent.name), TaskId(executor.name))
             for run in _runs_in(runs):
                 since_ms = round(run.stat(follow_symlinks=False).st_mtime * 1000)
                 is_held = (key, int(run.name)) in held
-                found.append(_Old(-1 if is_held else since_ms, key, Path(run.path)))
+                found.append(_ReleasedSandbox(-1 if is_held else since_ms, key, Path(run.path)))
         return sorted(found, key=lambda old: (old.since_ms, int(old.path.name)))
 
 
@@ -248,7 +250,10 @@ def open_to_container(sandbox: Path) -> None:
 
 
 def _make_passable(folder: str) -> bool:
-    """False if it exists. `os.makedirs` would make the parent directories readable to all users."""
+    """Create a directory and its parents with mode `PASSABLE`. Return False if it exists.
+
+    `os.makedirs` would make the parents readable to all users.
+    """
     while True:
         try:
             os.mkdir(folder, PASSABLE)
@@ -257,7 +262,7 @@ def _make_passable(folder: str) -> bool:
         except FileNotFoundError:
             parent = os.path.dirname(folder)
             if not _make_passable(parent) and os.path.islink(parent):
-                raise  # It leads nowhere.
+                raise  # The parent is a dangling symlink.
         else:
             return True
 
@@ -270,14 +275,14 @@ def _close_to_containers(runs: Path) -> None:
 
 
 def disk_share_used(root: Path) -> float:
-    """From 0 to 1, without the space that is reserved for root."""
+    """Return the used fraction of a disk, excluding the space that is reserved for root."""
     try:
-        facts = os.statvfs(root)
+        info = os.statvfs(root)
     except OSError as error:
         log.warning("disk_not_measured", path=str(root), error=str(error))
         return 0.0
-    used = facts.f_blocks - facts.f_bfree
-    return used / max(1, used + facts.f_bavail)
+    used = info.f_blocks - info.f_bfree
+    return used / max(1, used + info.f_bavail)
 
 
 def _runs_in(runs: Path) -> Iterator["os.DirEntry[str]"]:

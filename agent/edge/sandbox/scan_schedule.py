@@ -5,17 +5,18 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-ROUNDS_MOST: Final = 8
-"""Every sandbox is checked at least once in so many rounds."""
+ROUNDS_MAX: Final = 8
+"""The maximum number of rounds between two checks of a sandbox."""
 
 
 @dataclass(slots=True)
-class _Rest:
-    """
+class _Backoff:
+    """The exponential backoff of one sandbox.
+
     Attributes:
-        size: at the last check.
-        rounds: between two checks.
-        left: rounds until the next check.
+        size: The size at the last check.
+        rounds: The number of rounds between two checks.
+        left: The number of rounds until the next check.
     """
 
     size: int
@@ -25,31 +26,31 @@ class _Rest:
 
 class ScanSchedule:
     def __init__(self) -> None:
-        self._rests: dict[Path, _Rest] = {}
+        self._backoffs: dict[Path, _Backoff] = {}
 
-    def due(self, places: Iterable[Path]) -> list[Path]:
-        """Those of `places` to check in this round. All others are forgotten."""
-        rests: dict[Path, _Rest] = {}
+    def due(self, paths: Iterable[Path]) -> list[Path]:
+        """Return the paths to check in this round, and forget any that are not in `paths`."""
+        backoffs: dict[Path, _Backoff] = {}
         due: list[Path] = []
-        for place in places:
-            rest = self._rests.get(place)
-            if rest is None:
-                due.append(place)
+        for path in paths:
+            backoff = self._backoffs.get(path)
+            if backoff is None:
+                due.append(path)
                 continue
-            rests[place] = rest
-            if rest.left:
-                rest.left -= 1
+            backoffs[path] = backoff
+            if backoff.left:
+                backoff.left -= 1
             else:
-                due.append(place)
-        self._rests = rests
+                due.append(path)
+        self._backoffs = backoffs
         return due
 
-    def checked(self, place: Path, size: int) -> None:
-        """Called for each that was due."""
-        rest = self._rests.get(place)
-        if rest is None:
-            self._rests[place] = _Rest(size)
+    def checked(self, path: Path, size: int) -> None:
+        """Record the result of checking a path that was due."""
+        backoff = self._backoffs.get(path)
+        if backoff is None:
+            self._backoffs[path] = _Backoff(size)
             return
-        rest.rounds = min(ROUNDS_MOST, 2 * rest.rounds) if rest.size == size else 1
-        rest.left = rest.rounds - 1
-        rest.size = size
+        backoff.rounds = min(ROUNDS_MAX, 2 * backoff.rounds) if backoff.size == size else 1
+        backoff.left = backoff.rounds - 1
+        backoff.size = size

@@ -29,20 +29,20 @@ from trimast.model.volume import HeldVolume, VolumeRecord
 log = structlog.get_logger()
 
 Owner = tuple[int, int]
-"""Uid and gid."""
+"""A uid and a gid."""
 _NEW: Final = ".new"
 _FOLDER: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 class VolumeMissing(Exception):
-    """The text names the volume and its directory."""
+    """A persistent volume does not exist. The message names the volume and its directory."""
 
 
 class Volumes:
-    """Works in one thread, in order. So a link to a volume waits until the volume is created.
+    """The persistent volumes. One thread works in order, so linking a volume awaits its creation.
 
     Args:
-        root: created with the first volume.
+        root: The volumes' directory, which is created with the first volume.
     """
 
     def __init__(self, root: Path, on_event: Callable[[VolumesGone | VolumesLinked], None]) -> None:
@@ -61,29 +61,29 @@ class Volumes:
         # Queued at once, so that a later link finds the volume.
         done = self._pool.submit(self.reconcile_now, records)
 
-        async def tell() -> None:
-            gone = await asyncio.wrap_future(done)
-            if gone:
-                self._on_event(VolumesGone(gone))
+        async def report() -> None:
+            destroyed = await asyncio.wrap_future(done)
+            if destroyed:
+                self._on_event(VolumesGone(destroyed))
 
-        self._telling = start_critical_task(tell())
+        self._reporting = start_critical_task(report())
 
     def reconcile_now(self, records: tuple[VolumeRecord, ...]) -> tuple[HeldVolume, ...]:
-        """Runs in the thread. Returns the volumes that were destroyed, as ordered."""
-        gone: list[HeldVolume] = []
+        """Reconcile in the worker thread, and return the volumes that were destroyed."""
+        destroyed: list[HeldVolume] = []
         for record in records:
             try:
                 self._reconcile_one(record)
             except (OSError, ValueError) as error:
                 # Masters repeat the order when the agent reconnects.
-                log.error("volume_not_reconciled", **_names(record.volume), error=str(error))
+                log.error("volume_not_reconciled", **_log_fields(record.volume), error=str(error))
                 continue
             if record.is_doomed:
-                gone.append(record.volume)
-        return tuple(gone)
+                destroyed.append(record.volume)
+        return tuple(destroyed)
 
     def link(self, sandbox: Path, wanted: list[tuple[str, VolumeName]], owner: Owner) -> None:
-        """Blocks until the links exist. Raises VolumeMissing, OSError."""
+        """Link volumes into a sandbox, and block until done. Raises VolumeMissing, OSError."""
         if wanted:
             self._pool.submit(self._link_all, sandbox, wanted, owner).result()
 
@@ -91,11 +91,11 @@ class Volumes:
         """Link volumes into the sandbox of an executor, whose owner may then write to them."""
         done = self._pool.submit(self._try_to_link, sandbox, list(order.volumes))
 
-        async def tell() -> None:
-            why_not = await asyncio.wrap_future(done)
-            self._on_event(VolumesLinked(order.key, order.fence, why_not))
+        async def report() -> None:
+            failure = await asyncio.wrap_future(done)
+            self._on_event(VolumesLinked(order.key, order.fence, failure))
 
-        task = start_critical_task(tell())
+        task = start_critical_task(report())
         self._linking.add(task)
         task.add_done_callback(self._linking.discard)
 
@@ -103,10 +103,10 @@ class Volumes:
         self._pool.shutdown()
         self._removing.shutdown(wait=False, cancel_futures=True)
 
-    # In the thread.
+    # The methods below run in the worker thread.
 
     def _try_to_link(self, sandbox: Path, wanted: list[tuple[str, VolumeName]]) -> str:
-        """Returns why it failed; "" if it did not."""
+        """Link volumes, and return an error message, or "" on success."""
         try:
             owner = sandbox.stat()
             self._link_all(sandbox, wanted, (owner.st_uid, owner.st_gid))
@@ -116,53 +116,53 @@ class Volumes:
 
     def _link_all(self, sandbox: Path, wanted: list[tuple[str, VolumeName]], owner: Owner) -> None:
         for role, volume in wanted:
-            place = self._place("roles", role, volume.persistence_id)
-            note = self._place("made", role, volume.persistence_id)
-            if not (place.is_dir() and note.is_file()):
+            volume_path = self._path("roles", role, volume.persistence_id)
+            marker = self._path("made", role, volume.persistence_id)
+            if not (volume_path.is_dir() and marker.is_file()):
                 raise VolumeMissing(
                     f"persistent volume {volume.persistence_id!r} of role {role!r} does not exist:"
-                    f" {place} was removed, or could not be created"
+                    f" {volume_path} was removed, or could not be created"
                 )
-            _put_link(sandbox, volume.container_path, place, owner)
-            os.chown(place, *owner, follow_symlinks=False)
+            _create_link(sandbox, volume.container_path, volume_path, owner)
+            os.chown(volume_path, *owner, follow_symlinks=False)
 
     def _reconcile_one(self, record: VolumeRecord) -> None:
         volume = record.volume
-        place = self._place("roles", volume.role, volume.persistence_id)
-        note = self._place("made", volume.role, volume.persistence_id)
-        match plan(record, _fence_in(note), _has_files(place)):
+        volume_path = self._path("roles", volume.role, volume.persistence_id)
+        marker = self._path("made", volume.role, volume.persistence_id)
+        match plan(record, _read_fence(marker), _has_files(volume_path)):
             case Step.KEEP | Step.FORGET:
                 return
             case Step.MISS:
-                log.error("volume_missing", **_names(volume), path=str(place))
+                log.error("volume_missing", **_log_fields(volume), path=str(volume_path))
             case Step.REMOVE:
-                self._move(place, "trash", volume)
-                _remove(note)
-                log.info("volume_destroyed", **_names(volume), path=str(place))
+                self._move(volume_path, "trash", volume)
+                _remove(marker)
+                log.info("volume_destroyed", **_log_fields(volume), path=str(volume_path))
                 self._removing.submit(self._empty_trash)
             case Step.MAKE_ANEW:
-                aside = self._move(place, "aside", volume)
-                log.warning("files_moved_aside", **_names(volume), path=str(aside))
-                self._make(volume, place, note)
+                aside = self._move(volume_path, "aside", volume)
+                log.warning("files_moved_aside", **_log_fields(volume), path=str(aside))
+                self._make(volume, volume_path, marker)
             case Step.MAKE:
-                self._make(volume, place, note)
+                self._make(volume, volume_path, marker)
 
-    def _make(self, volume: HeldVolume, place: Path, note: Path) -> None:
-        self._make_folders(place.parent)
-        place.mkdir(PRIVATE, exist_ok=True)
-        sync_folder(place)
-        sync_folder(place.parent)
-        self._make_folders(note.parent)
+    def _make(self, volume: HeldVolume, volume_path: Path, marker: Path) -> None:
+        self._make_folders(volume_path.parent)
+        volume_path.mkdir(PRIVATE, exist_ok=True)
+        sync_folder(volume_path)
+        sync_folder(volume_path.parent)
+        self._make_folders(marker.parent)
         new = self._root / _NEW
         with open(new, "w", encoding="ascii") as file:
             file.write(str(volume.fence))
             file.flush()
             os.fsync(file.fileno())
-        os.rename(new, note)
-        sync_folder(note.parent)
-        log.info("volume_made", **_names(volume), path=str(place))
+        os.rename(new, marker)
+        sync_folder(marker.parent)
+        log.info("volume_made", **_log_fields(volume), path=str(volume_path))
 
-    def _move(self, place: Path, where: str, volume: HeldVolume) -> Path:
+    def _move(self, volume_path: Path, where: str, volume: HeldVolume) -> Path:
         """Move a directory away atomically, if it exists. Durable when this returns."""
         folder = self._root / where
         self._make_folders(folder)
@@ -170,8 +170,8 @@ class Volumes:
         while os.path.lexists(target := folder / f"{volume.fence}-{count}"):
             count += 1
         with contextlib.suppress(FileNotFoundError):
-            os.rename(place, target)
-            sync_folder(place.parent)
+            os.rename(volume_path, target)
+            sync_folder(volume_path.parent)
             sync_folder(folder)
         return target
 
@@ -189,11 +189,11 @@ class Volumes:
                 except OSError as error:
                     log.warning("trash_not_removed", path=entry.path, error=str(error))
 
-    def _place(self, where: str, role: str, persistence_id: str) -> Path:
+    def _path(self, where: str, role: str, persistence_id: str) -> Path:
         return self._root / where / role.replace("/", " ") / persistence_id
 
 
-def _put_link(sandbox: Path, path: str, place: Path, owner: Owner) -> None:
+def _create_link(sandbox: Path, path: str, volume_path: Path, owner: Owner) -> None:
     """Create a symlink in a sandbox, without following links that an executor has made."""
     folder = os.open(sandbox, _FOLDER)
     try:
@@ -205,14 +205,14 @@ def _put_link(sandbox: Path, path: str, place: Path, owner: Owner) -> None:
             folder = inner
             if is_new:
                 os.fchown(folder, *owner)
-        if not _leads_to(folder, name, place):
-            os.symlink(place, name, dir_fd=folder)
+        if not _links_to(folder, name, volume_path):
+            os.symlink(volume_path, name, dir_fd=folder)
     finally:
         os.close(folder)
 
 
 def _make_folder(folder: int, name: str) -> bool:
-    """False if the name exists already."""
+    """Create a directory. Return False if the name already exists."""
     try:
         os.mkdir(name, dir_fd=folder)
     except FileExistsError:
@@ -220,35 +220,35 @@ def _make_folder(folder: int, name: str) -> bool:
     return True
 
 
-def _leads_to(folder: int, name: str, place: Path) -> bool:
-    """Whether the link exists already, from an earlier task of the same executor."""
+def _links_to(folder: int, name: str, volume_path: Path) -> bool:
+    """Return whether the link already exists, from an earlier task of the same executor."""
     try:
-        return os.readlink(name, dir_fd=folder) == str(place)
+        return os.readlink(name, dir_fd=folder) == str(volume_path)
     except OSError:
         return False
 
 
-def _fence_in(note: Path) -> int | None:
+def _read_fence(marker: Path) -> int | None:
     try:
-        return int(note.read_text(encoding="ascii"))
+        return int(marker.read_text(encoding="ascii"))
     except FileNotFoundError:
         return None
     except ValueError as error:
-        raise OSError(f"{note} does not contain a number: {error}") from error
+        raise OSError(f"{marker} does not contain a number: {error}") from error
 
 
-def _has_files(place: Path) -> bool | None:
+def _has_files(volume_path: Path) -> bool | None:
     try:
-        with os.scandir(place) as entries:
+        with os.scandir(volume_path) as entries:
             return any(True for _ in entries)
     except FileNotFoundError:
         return None
 
 
-def _remove(note: Path) -> None:
-    note.unlink(missing_ok=True)
-    sync_folder(note.parent)
+def _remove(marker: Path) -> None:
+    marker.unlink(missing_ok=True)
+    sync_folder(marker.parent)
 
 
-def _names(volume: HeldVolume) -> dict[str, str | int]:
+def _log_fields(volume: HeldVolume) -> dict[str, str | int]:
     return {"role": volume.role, "persistence_id": volume.persistence_id, "fence": volume.fence}

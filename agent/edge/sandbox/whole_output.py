@@ -1,4 +1,4 @@
-"""Reads the stdout or stderr of a task as one file, although it was rotated."""
+"""Reads the stdout or stderr of a task as one stream, across its rotated files."""
 
 import os
 import stat
@@ -25,18 +25,19 @@ class _Part:
 
 
 class WholeOutput:
-    """
+    """The retained output of one stream.
+
     Args:
-        sandbox: the open directory.
-        name: stdout or stderr.
-        rotation: the lock of the log rotation.
+        sandbox: The descriptor of the sandbox directory.
+        name: "stdout" or "stderr".
+        rotation: The lock of the log rotation.
 
     Attributes:
-        kept_bytes: what the files have now.
-        dropped_bytes: what the task has written before or between that.
+        kept_bytes: The total size of the current files.
+        dropped_bytes: The output that rotation has deleted before or between these files.
 
     Raises:
-        OSError: there is no such file.
+        OSError: The file does not exist.
     """
 
     def __init__(self, sandbox: int, name: str, rotation: threading.Lock) -> None:
@@ -49,7 +50,7 @@ class WholeOutput:
         self.dropped_bytes = self._ranges[-1][1] - self.kept_bytes
 
     def contents(self) -> Iterator[bytes]:
-        """`kept_bytes` in portions. Raises OSError if a part is deleted meanwhile."""
+        """Yield `kept_bytes` of output in chunks. Raises OSError if a part is deleted meanwhile."""
         for begin, end in self._ranges:
             while begin < end:
                 data = self._read(begin, min(PORTION_BYTES, end - begin))
@@ -57,7 +58,7 @@ class WholeOutput:
                 yield data
 
     def _read(self, begin: int, length: int) -> bytes:
-        """Looks for the part again each time, since a rotation moves it to another file."""
+        """Read a range, locating its part each time because a rotation moves it to another file."""
         with ExitStack() as files:
             for part in self._parts(files):
                 is_there = part.begin <= begin < part.end
@@ -66,12 +67,12 @@ class WholeOutput:
         raise OSError(f"{self._name} became shorter while it was read")
 
     def _parts(self, files: ExitStack) -> list[_Part]:
-        """Oldest first. They stay open, and are not rotated, until `files` is closed."""
+        """Return the parts, oldest first. They stay open and unrotated until `files` is closed."""
         files.enter_context(self._rotation)
-        opened = [self._opened(self._name, files)]
+        opened = [self._open(self._name, files)]
         for number in count(1):
             try:
-                opened.append(self._opened(f"{self._name}.{number}", files))
+                opened.append(self._open(f"{self._name}.{number}", files))
             except OSError:
                 break
         parts: list[_Part] = []
@@ -81,7 +82,7 @@ class WholeOutput:
             parts.append(_Part(file, begin, begin + os.fstat(file).st_size))
         return parts
 
-    def _opened(self, name: str, files: ExitStack) -> int:
+    def _open(self, name: str, files: ExitStack) -> int:
         file = open_beneath(self._sandbox, name, os.O_RDONLY)
         files.callback(os.close, file)
         if not stat.S_ISREG(os.fstat(file).st_mode):
@@ -90,6 +91,6 @@ class WholeOutput:
 
 
 def is_rotated(path: str) -> bool:
-    """Whether this is an older part of stdout or stderr, such as `stdout.1`."""
+    """Return whether this is an older part of stdout or stderr, such as `stdout.1`."""
     name, _, number = path.partition(".")
     return name in NAMES and number.isdecimal()

@@ -1,7 +1,7 @@
 from prometheus_client import CollectorRegistry
 
 from agent.edge.agent_metrics import AgentMetrics, milli_in_use
-from agent.edge.mesos.holdings import holdings
+from agent.edge.mesos.holdings import list_executor_entries
 from agent.log_notes import OrderRefusal
 from tests.agent.one_agent import agent_with_running_task, new_agent
 from tests.agent.tasks.test_launching import line_up
@@ -41,4 +41,4 @@ def test_a_task_that_waits_behind_another_one_uses_nothing() -> None:
     alone = milli_in_use(agent.state)
     line_up(agent)
     assert milli_in_use(agent.state) == alone
-    assert [each.holds_resources for each in holdings(agent.state)] == [True, False]
+    assert [each.holds_resources for each in list_executor_entries(agent.state)] == [True, False]

@@ -156,7 +156,7 @@ def test_a_message_without_an_epoch_closes_the_link() -> None:
         await agent.until_welcome(1)
         master.send(agent_link_pb2.MasterMessage())
         closed = await agent.until_closed(1)
-        assert closed.why.startswith("invalid message of the master: ")
+        assert closed.why.startswith("invalid message from the master: ")
 
     tell(story)
 

@@ -35,7 +35,7 @@ def with_odd_resource(run: agent_link_pb2.RunTask) -> agent_link_pb2.RunTask:
 
 def test_a_readable_task_has_no_fault() -> None:
     run = run_task_from_proto(run_task("t", "true", 7))
-    assert (run.key, run.fence, run.fault, run.task.command.value) == (KEY, 7, "", "true")
+    assert (run.key, run.fence, run.decode_error, run.task.command.value) == (KEY, 7, "", "true")
 
 
 @pytest.mark.parametrize(
@@ -54,7 +54,7 @@ def test_an_unreadable_task_has_its_key_and_a_fault(
 ) -> None:
     run = run_task_from_proto(message)
     assert (run.key, run.fence) == (KEY, 7)
-    assert fault in run.fault
+    assert fault in run.decode_error
 
 
 def test_an_unreadable_task_still_belongs_to_its_group() -> None:

@@ -168,7 +168,7 @@ def test_a_task_meant_for_another_agent_is_refused() -> None:
 
 def unreadable(key: TaskKey = KEY, fence: int = 7) -> RunTask:
     outline = TaskInfo(key.task_id, key.task_id, AgentId(""), NOTHING, NO_COMMAND)
-    return RunTask(key.framework_id, outline, fence, "", fault="it has no command")
+    return RunTask(key.framework_id, outline, fence, "", decode_error="it has no command")
 
 
 def test_a_task_that_cannot_be_read_is_refused_and_the_others_start() -> None:

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from agent.edge.sandbox.job_files_page import add_job_files_page
+from agent.edge.sandbox.job_files_page import add_job_files_route
 from agent.edge.sandbox.sandboxes import Sandboxes
 from protos.trimast.v1.jobs_pb2 import JobRow
 from tests.agent.edge.sandbox.test_job_files_page import sandbox
@@ -49,7 +49,7 @@ def an_agent(
         for path, text in contents.items():
             (place / path).write_text(text)
     app = web.Application(middlewares=[identify])
-    add_job_files_page(app, boxes, threading.Lock())
+    add_job_files_route(app, boxes, threading.Lock())
     loop = asyncio.new_event_loop()
     thread = threading.Thread(target=loop.run_forever)
     thread.start()

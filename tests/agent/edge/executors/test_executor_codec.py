@@ -2,7 +2,7 @@
 
 import pytest
 
-from agent.edge.executors.executor_codec import check_call, reported
+from agent.edge.executors.executor_codec import check_call, event_from_update
 from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.executor import executor_pb2
 from tests.agent.executors.one_executor import EXECUTOR, agent_with_executor
@@ -26,7 +26,7 @@ def an_update() -> executor_pb2.Call:
 def report_of(call: executor_pb2.Call) -> StatusUpdate:
     check_call(call)
     agent = agent_with_executor()
-    agent.handle(reported(call, 0), 0)
+    agent.handle(event_from_update(call, 0), 0)
     [sent] = of_type(on_disk(agent), StatusReports)
     assert isinstance(sent, StatusReports)
     [update] = sent.reports

@@ -4,11 +4,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from agent.edge.fetcher.stopping import Stop, Stopped, run_stoppable
+from agent.edge.fetcher.stopping import StopFlag, Stopped, run_stoppable
 
 
 def test_the_work_has_stopped_when_the_cancelled_caller_ends() -> None:
-    stop, begun, ended = Stop(), threading.Event(), threading.Event()
+    stop, begun, ended = StopFlag(), threading.Event(), threading.Event()
 
     def work() -> None:
         begun.set()

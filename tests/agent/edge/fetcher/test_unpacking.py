@@ -10,7 +10,7 @@ import pytest
 
 from agent.edge.fetcher.rules import FetchFailed, FetchRules
 from agent.edge.fetcher.sandbox_tree import SandboxTree
-from agent.edge.fetcher.stopping import Stop, Stopped
+from agent.edge.fetcher.stopping import StopFlag, Stopped
 from agent.edge.fetcher.unpacking import unpack
 from tests.agent.edge.fetcher.hostile import TARS, ZIPS, a_file, hard, sym, tar, zipped
 from trimast.model.uri import ArchiveKind
@@ -19,7 +19,7 @@ RULES = FetchRules(unpacked_bytes_max=200_000, entries_max=50)
 
 
 def unpack_into(
-    root: Path, data: bytes, kind: ArchiveKind, name: str = "a", stop: Stop | None = None
+    root: Path, data: bytes, kind: ArchiveKind, name: str = "a", stop: StopFlag | None = None
 ) -> Path:
     box = root / "box"
     box.mkdir()
@@ -28,7 +28,7 @@ def unpack_into(
     source = os.open(root / "archive", os.O_RDONLY)
     tree = SandboxTree(box, None)
     try:
-        unpack(source, kind, name, tree, rules=RULES, scratch=root, stop=stop or Stop())
+        unpack(source, kind, name, tree, rules=RULES, scratch=root, stop=stop or StopFlag())
     finally:
         tree.close()
         os.close(source)
@@ -121,7 +121,7 @@ def test_a_decompression_bomb_or_an_incomplete_file_is_refused(
 
 
 def test_unpacking_stops_when_it_is_cancelled(tmp_path: Path) -> None:
-    stop = Stop()
+    stop = StopFlag()
     stop.ask()
     with pytest.raises(Stopped):
         unpack_into(tmp_path, HONEST, ArchiveKind.TAR, stop=stop)

@@ -4,9 +4,9 @@ import pytest
 from aiohttp.test_utils import make_mocked_request
 
 from agent.edge.mesos.content_types import (
-    Answering,
-    answering,
+    ResponseFormat,
     call_from_record,
+    negotiate_format,
     record_type_of_request,
 )
 from protos.mesos.v1.agent import agent_pb2
@@ -18,11 +18,11 @@ PROTOBUF = "application/x-protobuf"
 RECORDIO = "application/recordio"
 
 
-def answered(*, is_stream: bool, **headers: str) -> Answering | int:
+def answered(*, is_stream: bool, **headers: str) -> ResponseFormat | int:
     """Returns the content type, or the status of the refusal."""
     named = {name.replace("_", "-"): value for name, value in headers.items()}
     try:
-        return answering(make_mocked_request("POST", "/", named), is_stream=is_stream)
+        return negotiate_format(make_mocked_request("POST", "/", named), is_stream=is_stream)
     except Refusal as refusal:
         return refusal.status
 
@@ -39,21 +39,21 @@ def answered(*, is_stream: bool, **headers: str) -> Answering | int:
     ],
 )
 def test_json_is_preferred_over_protobuf(accept: str, kind: str, is_stream: bool) -> None:
-    assert answered(is_stream=is_stream, Accept=accept) == Answering(kind, kind)
+    assert answered(is_stream=is_stream, Accept=accept) == ResponseFormat(kind, kind)
 
 
 def test_json_is_the_default() -> None:
-    assert answered(is_stream=True) == Answering(JSON, JSON)
-    assert answered(is_stream=True, Accept=RECORDIO) == Answering(RECORDIO, JSON)
+    assert answered(is_stream=True) == ResponseFormat(JSON, JSON)
+    assert answered(is_stream=True, Accept=RECORDIO) == ResponseFormat(RECORDIO, JSON)
 
 
 def test_records_have_a_type_of_their_own() -> None:
     answer = answered(is_stream=True, Accept=RECORDIO, Message_Accept=PROTOBUF)
-    assert answer == Answering(RECORDIO, PROTOBUF)
-    assert isinstance(answer, Answering)
+    assert answer == ResponseFormat(RECORDIO, PROTOBUF)
+    assert isinstance(answer, ResponseFormat)
     expected = {"Content-Type": RECORDIO, "Message-Content-Type": PROTOBUF}
     assert answer.stream_headers == expected
-    assert Answering(JSON, JSON).stream_headers == {"Content-Type": JSON}
+    assert ResponseFormat(JSON, JSON).stream_headers == {"Content-Type": JSON}
 
 
 @pytest.mark.parametrize(

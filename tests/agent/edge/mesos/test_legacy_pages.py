@@ -13,7 +13,7 @@ from prometheus_client import CollectorRegistry
 
 from agent.container_names import container_id
 from agent.dispatch import Agent
-from agent.edge.mesos.legacy_pages import add_legacy_pages
+from agent.edge.mesos.legacy_pages import add_legacy_routes
 from agent.edge.mesos.metrics_snapshot import MetricsSnapshot
 from agent.events import ProcessExited
 from agent.held.task import Phase
@@ -47,7 +47,7 @@ def get(
         return {"epoch": 3, "version": "mine"}
 
     def add(app: web.Application) -> None:
-        add_legacy_pages(
+        add_legacy_routes(
             app,
             state,
             flags={"work_dir": "/w", "long": "x" * 2000},

@@ -9,7 +9,7 @@ import pytest
 
 from agent.edge.containerizer.executing import ExecFailed, ExecOrder, ExecProcesses
 from agent.edge.mesos import nested as subject
-from agent.edge.mesos.nested import Nested, NestedContainers, TooMany
+from agent.edge.mesos.nested import NestedContainer, NestedContainers, TooManyContainers
 from agent.launcher.messages import ExecReport, LaunchPhase, SignalExec, StartExec
 from tests.agent.edge.waiting import until
 from tests.agent.launcher.rig import launch_id
@@ -41,17 +41,17 @@ class Launcher:
             report = ExecReport(number, LaunchPhase.RUNNING, 42)
         self.exec_processes.on_report(report)
 
-    def write(self, nested: Nested, data: bytes) -> None:
+    def write(self, nested: NestedContainer, data: bytes) -> None:
         os.write(self.outputs[nested.process.number], data)
 
-    def end(self, nested: Nested, code: int) -> None:
+    def end(self, nested: NestedContainer, code: int) -> None:
         number = nested.process.number
         os.close(self.outputs.pop(number))
         self.exec_processes.on_report(ExecReport(number, LaunchPhase.ENDED, code=code))
 
-    async def launch(self, name: str) -> Nested:
+    async def launch(self, name: str) -> NestedContainer:
         nested = await self.containers.launch(("parent", name), ORDER)
-        self.containers.attend(nested)
+        self.containers.start_reading(nested)
         return nested
 
 
@@ -88,7 +88,7 @@ def test_a_slow_listener_blocks_the_container_until_it_closes() -> None:
         nested = await launcher.launch("c")
         slow, quick = nested.listen(), nested.listen()
         async with asyncio.timeout(10):
-            for _ in range(subject.PIECES_WAITING_MAX):
+            for _ in range(subject.QUEUED_CHUNKS_MAX):
                 launcher.write(nested, b"x")
                 assert await quick.next() == ("stdout", b"x")
             launcher.write(nested, b"y")
@@ -134,7 +134,7 @@ def test_running_containers_are_limited(monkeypatch: pytest.MonkeyPatch) -> None
 
     async def story(launcher: Launcher) -> None:
         first = await launcher.launch("c")
-        with pytest.raises(TooMany, match="1 nested containers are running already"):
+        with pytest.raises(TooManyContainers, match="1 nested containers are running already"):
             await launcher.launch("d")
         launcher.end(first, 0)
         await first.ended

@@ -16,9 +16,9 @@ from aiohttp.test_utils import make_mocked_request
 from agent.edge.containerizer.executing import ExecProcess
 from agent.edge.containerizer.pipes import open_pipes
 from agent.edge.mesos import nested_streams as subject
-from agent.edge.mesos.content_types import Answering
-from agent.edge.mesos.nested import Nested
-from agent.edge.mesos.nested_streams import calls_of, stream_output, take_input
+from agent.edge.mesos.content_types import ResponseFormat
+from agent.edge.mesos.nested import NestedContainer
+from agent.edge.mesos.nested_streams import forward_input, read_calls, stream_output
 from protos.mesos.v1.agent import agent_pb2
 from tests.agent.edge.pages import showing
 from tests.agent.edge.waiting import until
@@ -27,14 +27,14 @@ from trimast.edge.mesos.recordio import RecordReader, to_record
 
 Call = agent_pb2.Call
 IO = agent_pb2.ProcessIO
-RECORDS = Answering("application/recordio", JSON)
+RECORDS = ResponseFormat("application/recordio", JSON)
 REQUEST = make_mocked_request("POST", "/")
 
 
 class Container:
     """Runs no process; `stdin` returns the input."""
 
-    def __init__(self, nested: Nested, theirs: list[int]) -> None:
+    def __init__(self, nested: NestedContainer, theirs: list[int]) -> None:
         self.nested = nested
         self.stdin = theirs[0]
 
@@ -56,7 +56,9 @@ async def a_container() -> AsyncIterator[Container]:
     loop = asyncio.get_running_loop()
     process = ExecProcess(1, loop.create_future(), loop.create_future(), 42, pipes)
     try:
-        yield Container(Nested(("parent", "c"), process, False, loop.create_future()), theirs)
+        yield Container(
+            NestedContainer(("parent", "c"), process, False, loop.create_future()), theirs
+        )
     finally:
         pipes.close()
         for file in theirs:
@@ -98,7 +100,7 @@ def test_input_is_forwarded_until_an_empty_record() -> None:
     async def story(container: Container) -> None:
         # The container has no terminal to resize.
         calls = one_by_one(typed(b"one "), resized(), typed(b"two"), typed(b""))
-        await take_input(container.nested.pipes, container.nested.process.ended, calls)
+        await forward_input(container.nested.pipes, container.nested.process.ended, calls)
         assert container.read() == b"one two"
         assert await asyncio.to_thread(container.read) == b""
 
@@ -118,7 +120,7 @@ def test_input_ends_with_the_container() -> None:
             finally:
                 is_closed = True
 
-        await take_input(container.nested.pipes, container.nested.process.ended, endless())
+        await forward_input(container.nested.pipes, container.nested.process.ended, endless())
         assert (container.read(), is_closed) == (b"one", True)
 
     tell(story)
@@ -142,7 +144,7 @@ def for_stdout() -> Call:
 def test_invalid_input_is_refused_after_valid_records(wrong: Call, text: str) -> None:
     async def story(container: Container) -> None:
         with pytest.raises(Refusal, match=text) as refusal:
-            await take_input(
+            await forward_input(
                 container.nested.pipes,
                 container.nested.process.ended,
                 one_by_one(typed(b"one"), wrong),
@@ -164,7 +166,7 @@ def calls_in(data: bytes, record_type: str) -> list[Call]:
         stream.feed_data(data[:3])
         loop.call_soon(stream.feed_data, data[3:])
         loop.call_soon(stream.feed_eof)
-        return [call async for call in calls_of(request, record_type)]
+        return [call async for call in read_calls(request, record_type)]
 
     return asyncio.run(main())
 

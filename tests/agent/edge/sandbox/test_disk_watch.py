@@ -25,10 +25,10 @@ def test_a_task_that_exceeds_its_disk_is_reported(tmp_path: Path) -> None:
     limits = DiskLimits(has_quota=True, usual_bytes=0)
     watch = DiskWatch(state, boxes, told.append, limits=limits, every_ms=1000, registry=registry)
     (box / "file").write_bytes(bytes(MIB // 2))
-    asyncio.run(watch.look())
+    asyncio.run(watch.check())
     assert told == []
     (box / "file").write_bytes(bytes(2 * MIB))
-    asyncio.run(watch.look())
+    asyncio.run(watch.check())
     [exceeded] = told
     assert (exceeded.key, exceeded.fence, exceeded.over.limit_bytes) == (KEY, 7, MIB)
     assert exceeded.over.used_bytes >= 2 * MIB

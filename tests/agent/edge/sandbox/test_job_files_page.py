@@ -9,7 +9,7 @@ from pathlib import Path
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
-from agent.edge.sandbox.job_files_page import add_job_files_page, newest_runs
+from agent.edge.sandbox.job_files_page import add_job_files_route, newest_runs
 from agent.edge.sandbox.sandboxes import Sandboxes
 from trimast.edge.access.access_log import AccessLog
 from trimast.edge.access.principal import Principal, acting_for, unrestricted
@@ -30,7 +30,7 @@ def sandbox(
 def answer(boxes: Sandboxes, path: str) -> tuple[int, bytes]:
     async def ask() -> tuple[int, bytes]:
         app = web.Application()
-        add_job_files_page(app, boxes, threading.Lock())
+        add_job_files_route(app, boxes, threading.Lock())
         async with TestClient(TestServer(app)) as client, client.get(path) as response:
             return response.status, await response.read()
 

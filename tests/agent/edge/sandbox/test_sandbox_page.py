@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.edge.sandbox.sandbox_page import READ_BYTES_MAX, SIZE_HEADER, add_sandbox_page
+from agent.edge.sandbox.sandbox_page import READ_BYTES_MAX, SIZE_HEADER, add_sandbox_routes
 from agent.edge.sandbox.sandboxes import Sandboxes
 from tests.agent.edge.pages import showing
 from tests.agent.one_agent import AGENT, KEY
@@ -26,7 +26,7 @@ def boxes(tmp_path: Path) -> Sandboxes:
 
 def get(boxes: Sandboxes, path: str) -> tuple[int, bytes, str | None]:
     async def main() -> tuple[int, bytes, str | None]:
-        async with showing(lambda app: add_sandbox_page(app, boxes)) as get, get(path) as answer:
+        async with showing(lambda app: add_sandbox_routes(app, boxes)) as get, get(path) as answer:
             return answer.status, await answer.read(), answer.headers.get(SIZE_HEADER)
 
     return asyncio.run(main())

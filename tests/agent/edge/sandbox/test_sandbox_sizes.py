@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from agent.edge.sandbox import sandbox_sizes
-from agent.edge.sandbox.sandbox_sizes import EVERY_MS_MIN, SandboxSizes
+from agent.edge.sandbox.sandbox_sizes import INTERVAL_MS_MIN, SandboxSizes
 
 
 def test_a_sandbox_is_measured_again_when_it_is_due(
@@ -21,7 +21,7 @@ def test_a_sandbox_is_measured_again_when_it_is_due(
         assert first is not None
         (tmp_path / "file").write_bytes(bytes(100_000))
         assert await sizes.of(tmp_path) == first
-        now_ms[0] += EVERY_MS_MIN
+        now_ms[0] += INTERVAL_MS_MIN
         assert (await sizes.of(tmp_path) or 0) >= first + 100_000
         assert await sizes.of(tmp_path / "missing") is None
 

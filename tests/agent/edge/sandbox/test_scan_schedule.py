@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from agent.edge.sandbox.scan_schedule import ROUNDS_MOST, ScanSchedule
+from agent.edge.sandbox.scan_schedule import ROUNDS_MAX, ScanSchedule
 
 QUIET, LOUD = Path("/quiet"), Path("/loud")
 
@@ -25,7 +25,7 @@ def test_a_growing_sandbox_is_checked_in_every_round() -> None:
 def test_an_unchanged_sandbox_is_checked_less_and_less_often() -> None:
     seen = looks(ScanSchedule(), 40)[QUIET]
     assert seen == [0, 1, 3, 7, 15, 23, 31, 39]
-    assert seen[-1] - seen[-2] == ROUNDS_MOST
+    assert seen[-1] - seen[-2] == ROUNDS_MAX
 
 
 def test_a_sandbox_that_grows_again_is_checked_in_every_round() -> None:
