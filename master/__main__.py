@@ -31,7 +31,7 @@ A cluster has three or five masters, which elect a leader. A single master works
 
 To change the masters of a running cluster: trimast master add, remove, replace, list, transfer."""
 
-_DAMAGE = (
+_CORRUPTION_ERRORS = (
     CheckedFileDamaged,
     ConfigurationUnreadable,
     SnapshotDamaged,
@@ -57,16 +57,16 @@ def start(config: MasterConfig) -> None:
         TlsFilesRefused,
         OSError,
     ) as error:
-        _refuse(str(error))
-    except _DAMAGE as error:
-        _refuse(
+        _exit_with_error(str(error))
+    except _CORRUPTION_ERRORS as error:
+        _exit_with_error(
             f"{config.data_dir}: {error}. Keep this directory. If other masters are running, start "
             "this one with an empty directory: it catches up by itself. If not: trimast recover or "
             "trimast restore"
         )
 
 
-def _refuse(text: str) -> NoReturn:
+def _exit_with_error(text: str) -> NoReturn:
     sys.stderr.write(f"trimast master: {text}\n")
     sys.exit(1)
 

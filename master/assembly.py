@@ -82,14 +82,14 @@ from trimast.model.ids import MasterId
 log = structlog.get_logger()
 
 STOP_GRACE_S: Final = 0.5
-HAND_OVER_MAX_S: Final = 1.0
-"""A stopping leader first hands leadership to another master, if that works within this time."""
+TRANSFER_TIMEOUT_S: Final = 1.0
+"""How long a leader that is shutting down waits for its leadership transfer."""
 
-PEER_SILENCE_MAX_MS: Final = 2_000
-"""The web page shows masters as connected that have answered the leader within this time."""
+PEER_CONTACT_MAX_MS: Final = 2_000
+"""The web UI shows a master as connected if it has responded to the leader within this time."""
 LOOP_WATCH_S: Final = 0.1
-OBJECTS_A_TASK: Final = 16
-"""Estimated objects per task that Python's garbage collector tracks."""
+OBJECTS_PER_TASK: Final = 16
+"""The estimated number of objects per task that Python's garbage collector tracks."""
 
 
 async def run_master(config: MasterConfig) -> None:
@@ -97,8 +97,7 @@ async def run_master(config: MasterConfig) -> None:
 
     Raises:
         CannotListen, CredentialsRefused, OSError, DataDirectoryRefused, TlsFilesRefused,
-            UnknownUser, WalDamaged, TermFileDamaged: the master cannot start; the text gives the
-            reason.
+            UnknownUser, WalDamaged, TermFileDamaged: The master cannot start.
     """
     make_failed_asserts_fatal(asyncio.get_running_loop())
     check_data_format(config.data_dir)  # The audit log is opened before the replicated log.
@@ -132,10 +131,10 @@ async def run_master(config: MasterConfig) -> None:
         raft,
         registry_log,
         leadership,
-        on_fatal=_die,
+        on_fatal=_abort_on_log_failure,
         observer=metrics,
     )
-    # Not before the start, which restores the snapshot of this master itself.
+    # Set this after the start, so that restoring the master's own snapshot does not trigger it.
     registry_log.replaced = lambda index: access.note_snapshot(index, wall_ms())
     access.revoked = replicated_log.close_revoked_sessions
     directory = Directory(
@@ -171,10 +170,10 @@ async def run_master(config: MasterConfig) -> None:
         links, streams, operator_requests, watch, metrics, failovers, leadership.submit
     )
     leadership.begin(replicated_log, performer)
-    # Long garbage collections run only on followers: a pause of the leader delays the cluster.
+    # Long garbage collections run only on followers, since a paused leader delays the cluster.
     enable_incremental_gc(
         soon=asyncio.get_running_loop().call_soon_threadsafe,
-        in_use=lambda: OBJECTS_A_TASK * len(registry_log.state.tasks),
+        in_use=lambda: OBJECTS_PER_TASK * len(registry_log.state.tasks),
         may_take_long=lambda: leadership.leader is None,
     )
     _add_collector(prometheus, registry_log, leadership, replicated_log)
@@ -242,7 +241,7 @@ async def run_master(config: MasterConfig) -> None:
         connected=lambda: [
             peer.replica_id
             for peer in replicated_log.peers()
-            if peer.connected and (peer.contact_ago_ms or 0) < PEER_SILENCE_MAX_MS
+            if peer.connected and (peer.contact_ago_ms or 0) < PEER_CONTACT_MAX_MS
         ],
         local_dir=config.local_dir,
         identity=access.identity,
@@ -276,7 +275,7 @@ async def run_master(config: MasterConfig) -> None:
         grpc_port = await access.start_grpc(server)
         await http.start()
         if config.dns_port is not None:
-            from master.edge.services.dns.server import dns_server  # Slow to load.
+            from master.edge.services.dns.server import dns_server  # The import is slow.
 
             dns = dns_server(addresses, config.dns_server, prometheus)
             await dns.start(config.host, config.dns_port)
@@ -289,7 +288,7 @@ async def run_master(config: MasterConfig) -> None:
         if config.ready_file is not None:
             write_ready_file(config.ready_file, id=own_id, http=http.address, grpc=grpc_address)
         systemd.ready()
-        keeping = [
+        background_tasks = [
             start_critical_task(hand_over_when_cut_off(leader_check)),
             start_critical_task(access.keep(leadership.submit)),
             start_critical_task(
@@ -297,19 +296,22 @@ async def run_master(config: MasterConfig) -> None:
             ),
         ]
         if config.identity is not None:
-            keeping.append(start_critical_task(keep_last_members(config.identity, directory)))
+            background_tasks.append(
+                start_critical_task(keep_last_members(config.identity, directory))
+            )
         if config.zookeeper_port is not None:
-            keeping.append(start_critical_task(publishing.keep()))
+            background_tasks.append(start_critical_task(publishing.keep()))
         await stopped.wait()
-        for task in keeping:
+        for task in background_tasks:
             task.cancel()
         systemd.stopping()
-        outcome = await hand_over_before_stop(replicated_log, within_s=HAND_OVER_MAX_S)
+        outcome = await hand_over_before_stop(replicated_log, within_s=TRANSFER_TIMEOUT_S)
         log.info("master_stopping", id=own_id, hand_over=outcome)
     finally:
         loop_watch.stop()
         systemd.stop()
-        # The log first: without leadership all streams end, and clients look for the next leader.
+        # Stop the log first. Losing leadership closes all streams, so clients look for the next
+        # leader.
         await replicated_log.stop()
         await server.stop(STOP_GRACE_S)
         await http.stop()
@@ -345,5 +347,5 @@ def _leader_of(leadership: Leadership) -> LeaderState | None:
     return leadership.leader.state if leadership.leader is not None else None
 
 
-def _die(fatal: Fatal) -> None:
+def _abort_on_log_failure(fatal: Fatal) -> None:
     abort_process("log_failed", cause=fatal.cause, error=str(fatal))

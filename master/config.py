@@ -16,132 +16,165 @@ class MasterConfig:
     id: str = "m1"
     """Unique name of this master within the cluster. Never change it."""
     data_dir: Path
-    """Directory of the replicated log. Each master needs its own; a master that loses it loses its
-    vote."""
+    """Directory of the replicated log. Each master needs its own, and loses its vote without it."""
     cluster: str = "trimast"
     """Name of the cluster. A data directory that belongs to another cluster is refused."""
     host: str = "127.0.0.1"
-    """Address to listen on. Beyond loopback, an identity is needed."""
+    """Address to listen on. Any address but loopback requires an identity."""
     open: bool = False
-    """Serve clients without a certificate beyond loopback, too. Every client that reaches the gRPC
-    port then controls the cluster and can run programs on all agents. Only for trusted networks."""
+    """Serve clients without a certificate on addresses other than loopback.
+
+    Any client that reaches the gRPC port then controls the cluster and can run programs on all
+    agents. Use only on trusted networks.
+    """
     http_port: int = 5050
-    """HTTP port for operators, Prometheus and Mesos clients; 0 picks a free port. Browsers
-    open no page from some ports, such as 5060, 5061 and 6000; a master there logs a warning."""
+    """HTTP port for operators, Prometheus and Mesos clients; 0 picks a free port.
+
+    Browsers block some ports, such as 5060, 5061 and 6000, and the master then logs a warning.
+    """
     grpc_port: int = 5052
     """gRPC port for agents, frameworks and the command line; 0 picks a free port."""
     zookeeper_port: int | None = None
     """Port for Mesos clients that look for the leader in ZooKeeper, with an address like
-    zk://10.0.0.1:2181,10.0.0.2:2181/mesos; 0 picks a free port. Default: they are not served."""
+    zk://10.0.0.1:2181,10.0.0.2:2181/mesos; 0 picks a free port. Disabled by default.
+    """
     dns_port: int | None = None
-    """DNS port, over UDP and TCP, for the addresses of services, such as web.trimast; 0 picks a
-    free port. Everybody who reaches it can read them. Default: there is none."""
+    """DNS port, over UDP and TCP, that resolves services such as web.trimast; 0 picks a free port.
+
+    It does not authenticate clients. Disabled by default.
+    """
     dns_forward: str = ""
-    """DNS server that answers queries for all other names, like 10.0.0.2 or 10.0.0.2:5353. Empty:
-    they are refused."""
+    """Upstream DNS server for all other names, such as 10.0.0.2 or 10.0.0.2:5353. Without one,
+    such queries are refused.
+    """
     raft_port: int = 5053
     """Port of the Raft link, for the other masters only."""
     identity: Path | None = None
-    """Folder with the certificate of this master, as `trimast init` and `trimast join` create it.
-    With it, all ports use TLS, and serve only clients that the cluster knows."""
+    """Directory with this master's certificate, as `trimast init` and `trimast join` create it.
+
+    With an identity, all ports use TLS and serve only known clients.
+    """
     join: Path | None = None
-    """File of this master from `trimast tls provision`, with which it fills the folder `identity`
-    at its first start. For containers; otherwise use `trimast join`."""
+    """This master's file from `trimast tls provision`, which fills the identity directory at the
+    first start. Meant for containers; otherwise use `trimast join`.
+    """
     raft_insecure: bool = False
     """Allow plaintext between masters beyond loopback. Every client that reaches the Raft port can
     then impersonate a master and control the cluster."""
     credentials: Path | None = None
-    """File with the HTTP clients that may connect, one `principal secret` a line; other users must
-    not be able to read it. Clients use HTTP Basic authentication. Without this file every HTTP
-    client is served. The gRPC port has no credentials yet."""
+    """File with one `principal secret` per line for HTTP Basic authentication.
+
+    Other users must not be able to read it. Without this file, every HTTP client is served. It does
+    not apply to gRPC.
+    """
     host_names: tuple[str, ...] = ()
     """Additional host names that HTTP clients may use for this master, like m1.example.org. The
     names of this machine and of all masters are known. Requests for other hosts are refused."""
     jsonp_origins: tuple[str, ...] = ()
-    """Web origins, like http://10.0.0.1:5050, whose pages may read responses through JSONP
-    (?jsonp=), as the web interface of Mesos does. Empty: none."""
+    """Web origins, such as http://10.0.0.1:5050, whose pages may read responses through JSONP
+    (?jsonp=), as the Mesos web UI does.
+    """
     peers: tuple[str, ...] = ()
-    """All masters of a new cluster, including this one: id=raft/grpc/http with host:port each, as
-    in m1=10.0.0.1:5053/10.0.0.1:5052/10.0.0.1:5050,m2=... . The cluster starts when all of them are
-    running. A master that joins later lists itself and the existing masters. After that, the log
-    keeps the list. Empty: a single master."""
+    """All masters of a new cluster, including this one, as id=raft/grpc/http with host:port
+    each: m1=10.0.0.1:5053/10.0.0.1:5052/10.0.0.1:5050,m2=... The cluster starts when all of them
+    are running. A master that joins later lists itself and the existing masters. From then on,
+    the log keeps the list. Without peers, this is a single master.
+    """
     election_timeout_min_ms: int = 450
     """How long followers wait for a heartbeat before they start an election. At least 300."""
     election_timeout_max_ms: int = 800
-    """Upper limit of that wait. Each master picks a random time, so that elections rarely tie."""
+    """Maximum election timeout. Masters stagger their timeouts up to this, to avoid split votes."""
     snapshot_after_bytes: int = 64 * 1024 * 1024
     """Size of the log that triggers a snapshot and compaction. At least 65536."""
     disk_reserve_bytes: int = 64 * 1024 * 1024
     """Refuse new log entries while less disk space than this is free; 0 disables the check."""
     offer_timeout_ms: int = 30_000
-    """How long a framework may hold an offer without an answer. At least 1000."""
+    """How long a framework may hold an offer before it is rescinded. At least 1000."""
     agent_ping_ms: int = 2_000
     """Interval between heartbeats to an agent. At least 50."""
     agent_silence_max_ms: int = 30_000
-    """Silence after which an agent becomes unreachable. At least twice agent_ping_ms."""
+    """Time without a message after which an agent is unreachable. At least twice agent_ping_ms."""
     agent_return_ms: int = 60_000
-    """How long a new leader waits for agents to reconnect before they become unreachable."""
+    """How long a new leader waits for agents to reconnect before it marks them unreachable."""
     framework_return_ms: int = 60_000
-    """How long a new leader waits for frameworks with a shorter failover timeout than this."""
+    """Minimum time that a new leader waits for frameworks to reconnect, whatever their failover
+    timeout.
+    """
     job_order: str = "share"
-    """Next job among those of the same priority: share (uses least), age (oldest) or need
-    (smallest instances)."""
+    """Order of jobs with equal priority: share (lowest usage first), age (oldest first) or need
+    (smallest instances first).
+    """
     place_jobs: bool = True
-    """Start instances of jobs. If not, they wait; running ones continue."""
+    """Schedule instances of jobs. If disabled, new instances wait and running ones continue."""
     preempt: bool = False
-    """Stop instances of jobs for one that has waited for a minute: those of its role whose priority
-    is lower by at least 10, and those of other roles while its own uses less than it is guaranteed.
-    They are started again later."""
+    """Preempt instances for a job that has waited for a minute.
+
+    The victims are jobs of its role whose priority is lower by at least 10, and jobs of other roles
+    while its own role is below its guarantee. Preempted instances are restarted later.
+    """
     share_half_life_ms: int = 604_800_000
-    """Whoever has used the cluster lately comes after those who have not. After this time, past use
-    counts half as much (7 days); 0: only present use counts."""
+    """Half-life of past usage in fair sharing (7 days by default).
+
+    With 0, only current usage counts.
+    """
     jobs_max: int = 100_000
-    """Limit of open jobs. Operators can use all of them, other clients together nine tenths."""
+    """Maximum number of unfinished jobs. The last 10% are reserved for operators."""
     job_bytes_max: int = 1024 * 1024 * 1024
-    """Limit of the memory that descriptions of jobs take on each master, by the same rule."""
+    """Maximum memory for job descriptions on each master. The last 10% are reserved for
+    operators.
+    """
     client_jobs_max: int = 10_000
-    """Limit of open jobs of one client that is no operator."""
+    """Maximum number of unfinished jobs per user, except for operators."""
     client_job_bytes_max: int = 256 * 1024 * 1024
-    """Limit of the memory that descriptions of its jobs take on each master."""
+    """Maximum memory for one user's job descriptions on each master, except for operators."""
     client_frameworks_max: int = 100
-    """Limit of frameworks of such a client, also of those that are disconnected and may return."""
+    """Maximum number of frameworks per user, including disconnected ones, except for operators."""
     client_task_bytes_max: int = 1024 * 1024 * 1024
-    """Limit of the memory that tasks of its frameworks take on each master, until their end is
-    acknowledged. A small task takes 1000 bytes."""
+    """Maximum memory on each master for the tasks of one user's frameworks, until their terminal
+    status is acknowledged. A small task takes 1000 bytes.
+    """
     client_reserved_percent_max: int = 50
-    """Limit of each resource that frameworks of such a client can reserve, in percent of what all
-    agents have. 100 means no limit."""
+    """Maximum percentage of each resource in the cluster that one user's frameworks may reserve,
+    except for operators. 100 means no limit.
+    """
     client_calls_max: int = 300
-    """Limit of calls and streams that such a client has open at each master."""
+    """Maximum number of open calls and streams per user at each master, except for operators."""
     heartbeat_ms: int = 2_000
     """Interval between heartbeats to a framework. At least 50."""
     agents_max: int = 10_000
-    """Limit of connected agents. Each needs an open file."""
+    """Maximum number of connected agents. Each needs a file descriptor."""
     frameworks_max: int = 2_000
-    """Limit of subscribed frameworks, separately for gRPC and for HTTP."""
+    """Maximum number of subscribed frameworks, separately for gRPC and for HTTP."""
     operator_calls_max: int = 1_000
-    """Limit of concurrent calls from the command line."""
+    """Maximum number of concurrent calls from the command line."""
     allow_users: tuple[str, ...] = ()
-    """Other local users who may connect over loopback, by name or uid. Root and the user who runs
-    the master always may."""
+    """Other local users who may connect over loopback, by name or uid.
+
+    Root and the user who runs the master are always allowed.
+    """
     local_dir: Path | None = None
-    """Folder of the local cluster that this master belongs to. `trimast up` sets it. The web page
-    can then kill the leader, to show a failover. Only on loopback."""
+    """Directory of the local cluster that this master belongs to; set by `trimast up`.
+
+    It lets the web UI kill the leader to demonstrate a failover. Allowed only on loopback.
+    """
     ready_file: Path | None = None
     """File to write once the master is listening: JSON with its id, pid, http and grpc address."""
     log_level: str = "info"
     """debug, info, warning or error."""
     log_json: bool = False
-    """Write the log as JSON, one object a line."""
+    """Write the log as one JSON object per line."""
 
     def __post_init__(self) -> None:
-        """Raises ValueError: names the setting and its valid values."""
+        """Raise a ValueError that names an invalid setting and its valid values."""
         check_may_listen("host", self.host, is_open=self.open or self.identity is not None)
         for name in ("http_port", "grpc_port", "raft_port", "zookeeper_port", "dns_port"):
             if not 0 <= (getattr(self, name) or 0) < 65_536:
                 raise ValueError(f"{name} must be between 0 and 65535, not {getattr(self, name)}")
         if self.identity is not None and self.raft_insecure:
-            raise ValueError("identity is for the Raft port, too: leave out raft_insecure")
+            raise ValueError(
+                "identity and raft_insecure cannot be combined: an identity also secures the "
+                "Raft port"
+            )
         if self.identity is not None and self.open:
             raise ValueError("identity and open cannot be combined: remove one of them")
         if self.local_dir is not None and not is_loopback(self.host):
@@ -151,7 +184,7 @@ class MasterConfig:
         if self.job_order not in {order.value for order in JobOrdering}:
             raise ValueError(f"job_order must be one of {', '.join(JobOrdering)}")
         check_origins("jsonp_origins", self.jsonp_origins)
-        for name, least in (
+        for name, minimum in (
             ("election_timeout_min_ms", 300),
             ("election_timeout_max_ms", self.election_timeout_min_ms + 1),
             ("snapshot_after_bytes", 65_536),
@@ -174,15 +207,15 @@ class MasterConfig:
             ("frameworks_max", 1),
             ("operator_calls_max", 1),
         ):
-            if getattr(self, name) < least:
-                raise ValueError(f"{name} must be at least {least}, not {getattr(self, name)}")
+            if getattr(self, name) < minimum:
+                raise ValueError(f"{name} must be at least {minimum}, not {getattr(self, name)}")
         _ = self.dns_server  # Raises if it is invalid.
         if self.peers and self.id not in {peer.partition("=")[0] for peer in self.peers}:
             raise ValueError(f"peers must list all masters, but {self.id} is missing")
 
     @property
     def dns_server(self) -> tuple[str, int] | None:
-        """Address and port of `dns_forward`. Raises ValueError."""
+        """The address and port of `dns_forward`. Raises ValueError if it is invalid."""
         return parse_ip_and_port("dns_forward", self.dns_forward, 53) if self.dns_forward else None
 
     @property

@@ -7,8 +7,8 @@ from typing import Any
 
 import click
 
-from master.disaster.edge.backing_up import back_up_directory, checked_backup
-from master.disaster.edge.data_directories import look_at
+from master.disaster.edge.backing_up import back_up_directory, verify_backup
+from master.disaster.edge.data_directories import inspect_directory
 from master.disaster.edge.describing import (
     backup_fields,
     backup_lines,
@@ -37,10 +37,10 @@ def inspect(path: Path, as_json: bool, is_backup: bool) -> None:
     master. Exit code 1 if no master would start from it, or if the backup is damaged.
     """
     if is_backup or path.is_file():
-        fields = backup_fields(str(path), checked_backup(path))
+        fields = backup_fields(str(path), verify_backup(path))
         _print(fields, backup_lines(fields), as_json=as_json)
         return
-    fields = directory_fields(look_at(path))
+    fields = directory_fields(inspect_directory(path))
     _print(fields, directory_lines(fields), as_json=as_json)
     if not fields["sound"]:
         sys.exit(1)
@@ -52,8 +52,8 @@ def inspect(path: Path, as_json: bool, is_backup: bool) -> None:
 @click.option("--force", is_flag=True)
 def backup(data_dir: Path, out: Path, force: bool) -> None:
     """Make a backup from the data directory of a stopped master."""
-    back_up_directory(look_at(data_dir), out, overwrite=force)
-    fields = backup_fields(str(out), checked_backup(out))
+    back_up_directory(inspect_directory(data_dir), out, overwrite=force)
+    fields = backup_fields(str(out), verify_backup(out))
     click.echo("\n".join(backup_lines(fields)), err=True)
 
 

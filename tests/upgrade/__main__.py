@@ -23,7 +23,7 @@ from tempfile import TemporaryDirectory
 from typing import Any, Final
 from urllib.request import urlopen
 
-from master.disaster.edge.data_directories import look_at
+from master.disaster.edge.data_directories import inspect_directory
 from master.disaster.edge.registry_reading import registry_after
 from tests.integration.joined_cluster import until
 from tests.upgrade.builds import ROOT, Build, earlier_build, this_build
@@ -125,7 +125,7 @@ class Update:
     def rules_version(self) -> int:
         """The version that applies according to the log of a master."""
         for _ in range(READ_TRIES):
-            findings = look_at(self.folder / "m1").findings
+            findings = inspect_directory(self.folder / "m1").findings
             assert findings.log is not None
             # The master may remove a snapshot while it is read.
             with suppress(FileNotFoundError):

@@ -7,9 +7,9 @@ from typing import Final
 
 import click
 
-from master.disaster.edge.data_directories import Found
-from master.disaster.edge.failing import Failed, WrongUse
-from master.disaster.edge.registry_reading import captured, counts_of, registry_after
+from master.disaster.edge.data_directories import InspectedDirectory
+from master.disaster.edge.failing import Failed, InvalidUsage
+from master.disaster.edge.registry_reading import capture_registry, count_records, registry_after
 from master.registry.state import RegistryState
 from replication.engine.rescue.backup_file import (
     BackupFile,
@@ -24,25 +24,23 @@ from replication.engine.rescue.inspecting import READ_ERRORS, Findings
 _MIB: Final = 1024 * 1024
 
 
-def checked_backup(path: Path) -> BackupInfo:
-    """
-    Raises:
-        Failed: it is damaged, or not a backup.
-    """
+def verify_backup(path: Path) -> BackupInfo:
+    """Verify a backup and return its description. Raises `Failed` if it is not intact."""
     try:
         return BackupFile(path).check()
     except BackupRefused as error:
         raise Failed(str(error)) from error
 
 
-def back_up_directory(found: Found, out: Path, *, overwrite: bool) -> None:
+def back_up_directory(found: InspectedDirectory, out: Path, *, overwrite: bool) -> None:
     """Write a backup of all entries that this disk knows to be committed.
 
     Raises:
-        Failed, WrongUse
+        Failed: The directory is damaged, or the backup cannot be written.
+        InvalidUsage: The directory is in use, or the file already exists.
     """
     if found.in_use:
-        raise WrongUse(
+        raise InvalidUsage(
             f"{found.path} is in use by a running master; make the backup there: "
             "trimast backup --any --master HOST:PORT --out FILE"
         )
@@ -51,10 +49,10 @@ def back_up_directory(found: Found, out: Path, *, overwrite: bool) -> None:
         raise Failed(f"{found.path} is damaged, or holds no log; see: trimast inspect {found.path}")
     header, state = _header_and_state(findings, found.path)
     try:
-        parts = backup_parts(header, captured(state).chunks())
-        write_backup(out, parts, overwrite=overwrite, on_progress=_show)
+        parts = backup_parts(header, capture_registry(state).chunks())
+        write_backup(out, parts, overwrite=overwrite, on_progress=_show_progress)
     except BackupRefused as error:
-        raise WrongUse(str(error)) from error
+        raise InvalidUsage(str(error)) from error
     except OSError as error:
         raise Failed(f"{error.filename or out}: {error.strerror}") from error
     if sys.stderr.isatty():
@@ -76,11 +74,11 @@ def _header_and_state(findings: Findings, path: Path) -> tuple[BackupHeader, Reg
         findings.term_at(index) or 0,
         round(time.time() * 1000),
         findings.identity.replica_id,
-        counts_of(state).as_fields(),
+        count_records(state).as_fields(),
     )
     return header, state
 
 
-def _show(size_bytes: int) -> None:
+def _show_progress(size_bytes: int) -> None:
     if sys.stderr.isatty():
         click.echo(f"\r{size_bytes / _MIB:.1f} MiB", err=True, nl=False)

@@ -16,10 +16,12 @@ _PAUSE_S: Final = 0.2
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
-    """
+class InspectedDirectory:
+    """An inspected data directory.
+
     Attributes:
-        in_use: a process uses it, and may have written more since. None: unknown.
+        in_use: Whether a process uses the directory and may have written more since, or None if
+            that is unknown.
     """
 
     path: Path
@@ -27,10 +29,11 @@ class Found:
     findings: Findings
 
 
-def look_at(path: Path) -> Found:
-    """
+def inspect_directory(path: Path) -> InspectedDirectory:
+    """Inspect a data directory, and retry while a running master changes it.
+
     Raises:
-        Failed: there is no such directory, it cannot be read, or it has another format.
+        Failed: The directory does not exist, cannot be read, or has another format.
     """
     try:
         is_directory = path.is_dir()
@@ -54,4 +57,4 @@ def look_at(path: Path) -> Found:
         # The master may have written or removed a file while it was read.
         time.sleep(_PAUSE_S)
         findings = inspect(OsDirectory(path))
-    return Found(path, in_use, findings)
+    return InspectedDirectory(path, in_use, findings)

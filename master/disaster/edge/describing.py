@@ -3,8 +3,8 @@
 from datetime import UTC, datetime
 from typing import Any, Final
 
-from master.disaster.edge.data_directories import Found
-from master.disaster.edge.registry_reading import counts_of, registry_after
+from master.disaster.edge.data_directories import InspectedDirectory
+from master.disaster.edge.registry_reading import count_records, registry_after
 from master.registry.counting import format_counts
 from replication.engine.disk.configuration_codec import as_fields
 from replication.engine.disk.wal_scan import Damage
@@ -14,7 +14,7 @@ from replication.engine.rescue.inspecting import READ_ERRORS, Findings
 _UNREADABLE: Final = "Permission denied"
 
 
-def directory_fields(found: Found) -> dict[str, Any]:
+def directory_fields(found: InspectedDirectory) -> dict[str, Any]:
     findings = found.findings
     identity, ballot, log = findings.identity, findings.ballot, findings.log
     registry, unreadable = _registry(findings)
@@ -28,7 +28,7 @@ def directory_fields(found: Found) -> dict[str, Any]:
             "cluster_id": identity.cluster_id,
             "replica_id": identity.replica_id,
             "disk_id": identity.disk_id,
-            "life": identity.starts,
+            "starts": identity.starts,
         },
         "configuration": as_fields(findings.configuration)
         if findings.configuration.number
@@ -81,11 +81,11 @@ def directory_lines(fields: dict[str, Any]) -> list[str]:
     else:
         lines.append(
             f"  identity     {identity['replica_id']} of cluster {identity['cluster_id']}, "
-            f"disk {identity['disk_id'] or 'without an id'}, started {identity['life']} times"
+            f"disk {identity['disk_id'] or 'without an id'}, started {identity['starts']} times"
         )
     lines += _configuration_lines(fields["configuration"], is_member=fields["is_member"])
     if ballot is not None:
-        vote = f"voted for {ballot['voted_for']}" if ballot["voted_for"] else "no vote given"
+        vote = f"voted for {ballot['voted_for']}" if ballot["voted_for"] else "no vote"
         lines.append(f"  term         {ballot['term']}, {vote}")
     if log is not None:
         lines.append(
@@ -117,7 +117,7 @@ def directory_lines(fields: dict[str, Any]) -> list[str]:
         weight = "damage" if damage["fatal"] else "harmless"
         lines.append(f"  {weight:<12} {damage['file']}{where}: {damage['what']}")
     if any(_UNREADABLE in damage["what"] for damage in fields["damages"]):
-        lines.append("this user may not read all of it: run the command as the user of the master")
+        lines.append("some files are not readable: run the command as the master's Unix user")
     elif not fields["sound"]:
         lines.append("no master can start from it: replace this master, or restore a backup")
     return lines
@@ -140,7 +140,7 @@ def backup_fields(path: str, info: BackupInfo) -> dict[str, Any]:
 
 
 def backup_lines(fields: dict[str, Any]) -> list[str]:
-    made = time_text(fields["made_at_ms"])
+    made = format_time(fields["made_at_ms"])
     return [
         f"backup {fields['backup']}: intact, {fields['size_bytes']} bytes",
         f"  cluster      {fields['cluster_id']}",
@@ -152,7 +152,7 @@ def backup_lines(fields: dict[str, Any]) -> list[str]:
     ]
 
 
-def time_text(wall_ms: int) -> str:
+def format_time(wall_ms: int) -> str:
     try:
         return datetime.fromtimestamp(wall_ms / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
     except (ValueError, OverflowError, OSError):
@@ -178,7 +178,7 @@ def _registry(findings: Findings) -> tuple[dict[str, Any] | None, list[Damage]]:
         return None, []
     index = findings.log.commit_index
     try:
-        counts = counts_of(registry_after(findings, index))
+        counts = count_records(registry_after(findings, index))
     except READ_ERRORS as error:
         return None, [Damage("the registry", None, str(error) or repr(error))]
     return {"after_entry": index, **counts.as_fields()}, []

@@ -1,4 +1,4 @@
-"""Errors of the commands: one line of text, and an exit code."""
+"""The errors of the recovery commands: one line of text, and an exit code."""
 
 from typing import Any
 
@@ -6,7 +6,7 @@ import click
 
 
 class Failed(click.ClickException):
-    """The text has the reason and the remedy."""
+    """A command failed. The message has the reason and the remedy."""
 
     exit_code = 1
 
@@ -14,5 +14,5 @@ class Failed(click.ClickException):
         click.echo(f"trimast: {self.format_message()}", file=file, err=True)
 
 
-class WrongUse(Failed):
+class InvalidUsage(Failed):
     exit_code = 2

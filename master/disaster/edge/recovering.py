@@ -11,9 +11,9 @@ from typing import Any, Final
 
 import click
 
-from master.disaster.edge.data_directories import Found, look_at
-from master.disaster.edge.failing import Failed, WrongUse
-from master.disaster.edge.registry_reading import captured_for_restore, counts_of, registry_after
+from master.disaster.edge.data_directories import InspectedDirectory, inspect_directory
+from master.disaster.edge.failing import Failed, InvalidUsage
+from master.disaster.edge.registry_reading import capture_for_restore, count_records, registry_after
 from master.edge.registry_codec import command_from_bytes
 from master.registry.counting import format_counts
 from replication.engine.disk.checked_file import CheckedFileDamaged, read_checked, write_checked
@@ -60,9 +60,9 @@ def plan_command(directories: tuple[Path, ...], out: Path, force: bool, as_json:
     best; and what the registry would hold. Changes nothing except the plan file.
     """
     if out.exists() and not force:
-        raise WrongUse(f"{out} exists already; name another file with --out, or use --force")
-    founds = [look_at(path) for path in directories]
-    fields = plan(founds)
+        raise InvalidUsage(f"{out} already exists; name another file with --out, or use --force")
+    inspected = [inspect_directory(path) for path in directories]
+    fields = plan(inspected)
     try:
         write_checked(OsDirectory(out.absolute().parent), out.name, fields)
     except OSError as error:
@@ -99,15 +99,15 @@ def apply_command(data_dir: Path, plan_file: Path, yes: bool) -> None:
     Keeps a copy of the small files in `before-recovery-…` beside the log. If it is interrupted, run
     it again.
     """
-    look_at(data_dir)  # A directory of another format is refused, whatever the plan says.
+    inspect_directory(data_dir)  # A directory of another format is refused, whatever the plan says.
     fields = _read_plan(plan_file)
     target = _target(fields)
     click.echo("\n".join(_plan_lines(fields)))
-    found = look_at(data_dir)
+    found = inspect_directory(data_dir)
     if found.in_use:
-        raise WrongUse(f"{data_dir} is in use by another process; stop that master first")
+        raise InvalidUsage(f"{data_dir} is in use by another process; stop that master first")
     if _is_done(found.findings, target):
-        click.echo(f"{data_dir}: the plan is applied already; start that master", err=True)
+        click.echo(f"{data_dir}: the plan is already applied; start that master", err=True)
         return
     _check_as_planned(found, fields, target)
     if not yes:
@@ -119,12 +119,12 @@ def apply_command(data_dir: Path, plan_file: Path, yes: bool) -> None:
         )
     try:
         with locked(data_dir):
-            # Checked again, because only now no other process can change it.
-            found = look_at(data_dir)
+            # Check again, now that the lock keeps other processes from changing the directory.
+            found = inspect_directory(data_dir)
             _check_as_planned(found, fields, target)
-            _carry_out(found, fields, target)
+            _apply_plan(found, fields, target)
     except DataDirectoryRefused as error:
-        raise WrongUse(str(error)) from error
+        raise InvalidUsage(str(error)) from error
     except OSError as error:
         raise Failed(
             f"{error.filename or data_dir}: {error.strerror}; free disk space, then run the same "
@@ -137,59 +137,60 @@ def apply_command(data_dir: Path, plan_file: Path, yes: bool) -> None:
     )
 
 
-def plan(founds: Sequence[Found]) -> dict[str, Any]:
-    """
-    Raises:
-        Failed: there is nothing to recover, or it is impossible.
-    """
-    survivors, unusable = _survivors(founds)
+def plan(inspected: Sequence[InspectedDirectory]) -> dict[str, Any]:
+    """Return the recovery plan. Raises `Failed` if recovery is unnecessary or impossible."""
+    survivors, unusable = _survivors(inspected)
     try:
-        judgement = assess_survivors(survivors)
+        assessment = assess_survivors(survivors)
     except RecoveryRefused as error:
         notes = "".join(f"\n  {each}" for each in unusable)
         raise Failed(f"{error}{notes}") from error
-    best = next(each for each in founds if str(each.path) == judgement.best.place)
+    best = next(each for each in inspected if str(each.path) == assessment.best.place)
     base = base_beyond(
-        judgement.best.last_index, max(judgement.best.ballot_term, judgement.best.last_term)
+        assessment.best.last_index, max(assessment.best.ballot_term, assessment.best.last_term)
     )
     return {
         "format": _FORMAT,
         "made_at_ms": round(time.time() * 1000),
-        "cluster_id": judgement.best.cluster_id,
+        "cluster_id": assessment.best.cluster_id,
         "survivors": [_survivor_fields(each) for each in survivors],
-        "set_aside": [*judgement.set_aside, *unusable],
-        "chosen": _survivor_fields(judgement.best),
-        "certain_index": judgement.certain_index,
-        "possible": judgement.possible,
-        "missing": list(judgement.missing),
-        "may_be_lost": judgement.may_be_lost,
-        "why": judgement.why,
-        **_registry_fields(best.findings, judgement),
-        "configuration": as_fields(_alone(judgement, base.index, base.term)),
+        "set_aside": [*assessment.set_aside, *unusable],
+        "chosen": _survivor_fields(assessment.best),
+        "certain_index": assessment.certain_index,
+        "possible": assessment.possible,
+        "missing": list(assessment.missing),
+        "may_be_lost": assessment.may_be_lost,
+        "why": assessment.why,
+        **_registry_fields(best.findings, assessment),
+        "configuration": as_fields(_single_member_configuration(assessment, base.index, base.term)),
     }
 
 
-def _alone(judgement: Assessment, base_index: int, base_term: int) -> Configuration:
-    best = judgement.best
+def _single_member_configuration(
+    assessment: Assessment, base_index: int, base_term: int
+) -> Configuration:
+    best = assessment.best
     before = best.configuration
     number = before.number + NUMBERS_SKIPPED
     own = before.members.get(best.replica_id)
     if own is None:
         raise Failed(
-            f"{best.place} is the best survivor, but {best.replica_id} is no member, so its "
-            "address is unknown. Make a backup of it, and restore that"
+            f"{best.place} is the best survivor, but {best.replica_id} is not a member, "
+            "so its address is unknown. Make a backup of it, and restore that"
         )
     others = {name: each for name, each in before.members.items() if name != best.replica_id}
     member = Member(best.disk_id, own.address, own.note)
     return Configuration(number, {best.replica_id: member}, others, base_index, base_term)
 
 
-def _survivors(founds: Sequence[Found]) -> tuple[list[Survivor], list[str]]:
+def _survivors(inspected: Sequence[InspectedDirectory]) -> tuple[list[Survivor], list[str]]:
     survivors: list[Survivor] = []
     unusable: list[str] = []
-    for found in founds:
+    for found in inspected:
         if found.in_use:
-            raise WrongUse(f"{found.path} is in use by a running master; stop all of them first")
+            raise InvalidUsage(
+                f"{found.path} is in use by a running master; stop all of them first"
+            )
         findings = found.findings
         identity, log, ballot = findings.identity, findings.log, findings.ballot
         if not findings.is_sound or identity is None or ballot is None:
@@ -217,26 +218,28 @@ def _survivors(founds: Sequence[Found]) -> tuple[list[Survivor], list[str]]:
     return survivors, unusable
 
 
-def _registry_fields(findings: Findings, judgement: Assessment) -> dict[str, Any]:
-    certain = min(judgement.certain_index, judgement.best.last_index)
+def _registry_fields(findings: Findings, assessment: Assessment) -> dict[str, Any]:
+    certain = min(assessment.certain_index, assessment.best.last_index)
     try:
-        with_certain = counts_of(registry_after(findings, certain)).as_fields()
-        with_possible = counts_of(registry_after(findings, judgement.best.last_index)).as_fields()
-        possible = judgement.possible
+        with_certain = count_records(registry_after(findings, certain)).as_fields()
+        with_possible = count_records(
+            registry_after(findings, assessment.best.last_index)
+        ).as_fields()
+        possible = assessment.possible
         entries = [] if possible is None else findings.commands_between(*possible)
     except READ_ERRORS as error:
         raise Failed(
-            f"{judgement.best.place}: the registry in it cannot be read: {error}"
+            f"{assessment.best.place}: the registry in it cannot be read: {error}"
         ) from error
     return {
         "registry_certain": with_certain,
         "registry_planned": with_possible,
-        "uncertain": _described(entries),
+        "uncertain": _describe_commands(entries),
     }
 
 
-def _described(entries: list[tuple[int, bytes]]) -> list[str]:
-    """Says what each command does that may or may not be committed."""
+def _describe_commands(entries: list[tuple[int, bytes]]) -> list[str]:
+    """Describe each command that may or may not be committed."""
     described: list[str] = []
     for index, data in entries:
         with suppress(BadMessage):  # Every master refuses an invalid command: it changes nothing.
@@ -286,11 +289,13 @@ def _read_plan(path: Path) -> dict[str, Any]:
     try:
         fields = read_checked(OsDirectory(path.absolute().parent), path.name)
     except OSError as error:
-        raise WrongUse(f"{path} cannot be read: {error.strerror}; make a plan first") from error
+        raise InvalidUsage(f"{path} cannot be read: {error.strerror}; make a plan first") from error
     except CheckedFileDamaged as error:
-        raise Failed(f"{path} is no plan, or has been changed; make one again") from error
+        raise Failed(
+            f"{path} is not a recovery plan, or has been changed; make a new one"
+        ) from error
     if fields.get("format") != _FORMAT:
-        raise Failed(f"{path} is no plan of format {_FORMAT}; make one again")
+        raise Failed(f"{path} is not a recovery plan of format {_FORMAT}; make a new one")
     return fields
 
 
@@ -310,7 +315,7 @@ def _is_done(findings: Findings, target: _Target) -> bool:
     )
 
 
-def _check_as_planned(found: Found, fields: dict[str, Any], target: _Target) -> None:
+def _check_as_planned(found: InspectedDirectory, fields: dict[str, Any], target: _Target) -> None:
     findings = found.findings
     chosen = fields["chosen"]
     identity, log = findings.identity, findings.log
@@ -320,19 +325,19 @@ def _check_as_planned(found: Found, fields: dict[str, Any], target: _Target) -> 
         "cluster_id": identity.cluster_id,
         "replica_id": identity.replica_id,
         "disk_id": identity.disk_id,
-        "life": identity.starts,
+        "starts": identity.starts,
         "last_index": log.last_index,
         "last_term": log.last_term,
     }
     planned = {"cluster_id": fields["cluster_id"]} | {name: chosen[name] for name in _CHECKED}
     differing = [name for name, value in now.items() if value != planned[name]]
-    is_begun = findings.configuration == target.configuration
-    if not is_begun and findings.configuration.number != chosen["configuration"]:
+    is_started = findings.configuration == target.configuration
+    if not is_started and findings.configuration.number != chosen["configuration"]:
         differing.append("configuration")
     if differing:
         differences = (
             "; ".join(
-                f"{name} is {now.get(name)}, planned was {planned.get(name)}"
+                f"{name} is {now.get(name)}, but the plan has {planned.get(name)}"
                 for name in differing
                 if name in now
             )
@@ -341,19 +346,19 @@ def _check_as_planned(found: Found, fields: dict[str, Any], target: _Target) -> 
         raise Failed(f"{found.path} is not as planned: {differences}. Make a new plan")
 
 
-_CHECKED: Final = ("replica_id", "disk_id", "life", "last_index", "last_term")
+_CHECKED: Final = ("replica_id", "disk_id", "starts", "last_index", "last_term")
 
 
-def _carry_out(found: Found, fields: dict[str, Any], target: _Target) -> None:
+def _apply_plan(found: InspectedDirectory, fields: dict[str, Any], target: _Target) -> None:
     try:
         state = registry_after(found.findings, fields["chosen"]["last_index"])
     except READ_ERRORS as error:
         raise Failed(f"{found.path}: the registry in it cannot be read: {error}") from error
-    _keep_copies(found.path, target.configuration.number)
-    write_base_snapshot(OsDirectory(found.path), target.configuration, captured_for_restore(state))
+    _copy_small_files(found.path, target.configuration.number)
+    write_base_snapshot(OsDirectory(found.path), target.configuration, capture_for_restore(state))
 
 
-def _keep_copies(path: Path, number: int) -> None:
+def _copy_small_files(path: Path, number: int) -> None:
     """Copy all small files, once, before the first attempt changes them."""
     folder = path / f"before-recovery-{number}"
     if folder.exists():
@@ -375,7 +380,7 @@ def _survivor_fields(survivor: Survivor) -> dict[str, Any]:
         "place": survivor.place,
         "replica_id": survivor.replica_id,
         "disk_id": survivor.disk_id,
-        "life": survivor.starts,
+        "starts": survivor.starts,
         "configuration": survivor.configuration.number,
         "is_member": survivor.is_member,
         "first_index": survivor.first_index,

@@ -11,20 +11,14 @@ from replication.engine.rescue.inspecting import Findings
 
 
 def registry_after(findings: Findings, index: int) -> RegistryState:
-    """
-    Raises:
-        one of inspecting.FAULTS: it is damaged.
-    """
+    """Return the registry after entry `index`. Raises one of `READ_ERRORS` if it is damaged."""
     registry = RegistryLog()
     findings.replay_to(index, registry)
     return registry.state
 
 
-def registry_in_chunks(index: int, chunks: Iterable[bytes]) -> RegistryState:
-    """
-    Raises:
-        SnapshotUnreadable: a newer release wrote it.
-    """
+def load_registry(index: int, chunks: Iterable[bytes]) -> RegistryState:
+    """Load the registry from a snapshot's chunks. Raises `SnapshotUnreadable`."""
     registry = RegistryLog()
     restoration = registry.restore(index)
     for chunk in chunks:
@@ -33,14 +27,14 @@ def registry_in_chunks(index: int, chunks: Iterable[bytes]) -> RegistryState:
     return registry.state
 
 
-def counts_of(state: RegistryState) -> RegistryCounts:
+def count_records(state: RegistryState) -> RegistryCounts:
     return count(capture(state))
 
 
-def captured(state: RegistryState) -> CapturedRegistry:
+def capture_registry(state: RegistryState) -> CapturedRegistry:
     return CapturedRegistry(capture(state))
 
 
-def captured_for_restore(state: RegistryState) -> CapturedRegistry:
+def capture_for_restore(state: RegistryState) -> CapturedRegistry:
     snapshot: RegistrySnapshot = begin_restored_cluster(capture(state))
     return CapturedRegistry(snapshot)

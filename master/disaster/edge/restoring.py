@@ -7,13 +7,9 @@ from typing import Final
 
 import click
 
-from master.disaster.edge.backing_up import checked_backup
-from master.disaster.edge.failing import Failed, WrongUse
-from master.disaster.edge.registry_reading import (
-    captured_for_restore,
-    counts_of,
-    registry_in_chunks,
-)
+from master.disaster.edge.backing_up import verify_backup
+from master.disaster.edge.failing import Failed, InvalidUsage
+from master.disaster.edge.registry_reading import capture_for_restore, count_records, load_registry
 from master.edge.directory import MasterAddress
 from master.edge.peers_text import host_and_port, peers_from_text
 from master.registry.counting import format_counts
@@ -51,12 +47,14 @@ _ID_DIGITS: Final = 32
     metavar="ID=RAFT/GRPC/HTTP,...",
     help="All masters of the restored cluster, this one included, as for `trimast master`.",
 )
-@click.option("--cluster", metavar="NAME", help="Name of the cluster. Default: that of the backup.")
+@click.option(
+    "--cluster", metavar="NAME", help="Name of the cluster. Defaults to the name in the backup."
+)
 @click.option(
     "--restore-id",
     default="",
     metavar="TEXT",
-    help="The same on all hosts. Use another one if you restore the same backup again.",
+    help="Must be equal on all hosts. Use a new value if you restore the same backup again.",
 )
 def restore_command(
     file: Path, data_dir: Path, own_id: str, peers: str, cluster: str | None, restore_id: str
@@ -68,20 +66,20 @@ def restore_command(
     """
     masters = _masters(peers, own_id)
     _check_empty(data_dir)
-    info = checked_backup(file)
+    info = verify_backup(file)
     cluster_id = cluster or info.header.cluster_id
     if not ID_PATTERN.fullmatch(cluster_id):
-        raise WrongUse(f"--cluster {cluster_id!r} should be letters, digits and ._-")
+        raise InvalidUsage(f"--cluster {cluster_id!r} may contain only letters, digits and ._-")
     state = _registry(file, info)
     configuration = restored_configuration(info, masters, restore_id)
     identity = Identity(cluster_id, own_id, configuration.members[own_id].disk_id, 0)
-    capture = captured_for_restore(state)
+    capture = capture_for_restore(state)
     try:
         data_dir.mkdir(parents=True, exist_ok=True)
         with locked(data_dir):
             make_directory(OsDirectory(data_dir), identity, configuration, capture)
     except DataDirectoryRefused as error:
-        raise WrongUse(f"{data_dir}: {error}") from error
+        raise InvalidUsage(f"{data_dir}: {error}") from error
     except OSError as error:
         raise Failed(
             f"{error.filename or data_dir}: {error.strerror}; empty {data_dir} before you try again"
@@ -91,7 +89,7 @@ def restore_command(
         f"({', '.join(configuration.members)}), "
         f"fingerprint {hashlib.sha256(encode(configuration)).hexdigest()[:12]}\n"
         f"  after entry {info.header.index} of the lost cluster, which is entry "
-        f"{configuration.base_index} of this one: {format_counts(counts_of(state).as_fields())}\n"
+        f"{configuration.base_index} of this one: {format_counts(count_records(state).as_fields())}\n"
         "The fingerprint must be the same on every master. Start the masters when all directories "
         "are made, and restore each only once."
     )
@@ -100,11 +98,10 @@ def restore_command(
 def restored_configuration(
     info: BackupInfo, masters: dict[MasterId, MasterAddress], restore_id: str
 ) -> Configuration:
-    """The first configuration. Depends on the arguments alone, so that all masters make the
-    same."""
+    """Return the first configuration, which all masters derive from the same arguments."""
     base = base_beyond(info.header.index, info.header.term)
     return Configuration(
-        # Beyond any number of the lost cluster: replicas adopt the configuration with the highest.
+        # Exceed every number of the lost cluster, since replicas adopt the highest configuration.
         info.header.configuration.number + NUMBERS_SKIPPED,
         {
             str(name): Member(
@@ -129,14 +126,14 @@ def _masters(peers: str, own_id: str) -> dict[MasterId, MasterAddress]:
     try:
         masters = peers_from_text(filter(None, (peer.strip() for peer in peers.split(","))))
     except ValueError as error:
-        raise WrongUse(f"--peers: {error}") from error
+        raise InvalidUsage(f"--peers: {error}") from error
     if own_id not in masters:
-        raise WrongUse(f"--peers must name all masters, but {own_id} is missing")
+        raise InvalidUsage(f"--peers must name all masters, but {own_id} is missing")
     bad = [name for name in masters if not ID_PATTERN.fullmatch(name)]
     if bad:
-        raise WrongUse(f"--peers: {bad[0]!r} should be letters, digits and ._-")
+        raise InvalidUsage(f"--peers: {bad[0]!r} may contain only letters, digits and ._-")
     if len(masters) > MEMBERS_MAX:
-        raise WrongUse(f"--peers names {len(masters)} masters; {MEMBERS_MAX} at most")
+        raise InvalidUsage(f"--peers names {len(masters)} masters; {MEMBERS_MAX} at most")
     return masters
 
 
@@ -148,7 +145,7 @@ def _check_empty(data_dir: Path) -> None:
     except OSError as error:
         raise Failed(f"{data_dir} cannot be read: {error.strerror}") from error
     if names:
-        raise WrongUse(
+        raise InvalidUsage(
             f"{data_dir} is not empty ({sorted(names)[0]!r} is in it); name an empty directory, or "
             "move the files away"
         )
@@ -156,6 +153,6 @@ def _check_empty(data_dir: Path) -> None:
 
 def _registry(file: Path, info: BackupInfo) -> RegistryState:
     try:
-        return registry_in_chunks(info.header.index, BackupFile(file).chunks())
+        return load_registry(info.header.index, BackupFile(file).chunks())
     except (*READ_ERRORS, BackupRefused) as error:
         raise Failed(f"{file}: the registry in it cannot be read: {error}") from error
