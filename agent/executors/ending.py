@@ -4,7 +4,7 @@ from signal import strsignal
 from typing import Final
 
 from agent import events as ev
-from agent.checkpoints.records import ExecutorExited
+from agent.checkpoints.records import ExecutorEnded
 from agent.effects import (
     AgentEffect,
     CloseExecutorStream,
@@ -142,7 +142,7 @@ def _forget(state: AgentState, executor: Executor) -> list[AgentEffect]:
         *effects,
         # Write the tasks' terminal reports first, because a restart could not reconstruct them.
         *(write_everything(state) if state.held_reports else ()),
-        write(state, [ExecutorExited(key, fence)], [ExecutorEndWritten(key.process_key, fence)]),
+        write(state, [ExecutorEnded(key, fence)], [ExecutorEndWritten(key.process_key, fence)]),
     ]
 
 

@@ -33,7 +33,7 @@ class Device:
     """
 
     address: str
-    fault: str = ""
+    error: str = ""
 
 
 async def query_devices(root: Path) -> Mapping[str, Device] | None:

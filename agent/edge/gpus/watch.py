@@ -94,7 +94,7 @@ class GpuWatch:
         if devices is None and not self._addresses:
             return {}  # Nothing is known about them.
         return {
-            gpu: fault for gpu in self._gpus if (fault := self._device_error(gpu, devices or {}))
+            gpu: fault for gpu in self._gpus if (reason := self._device_error(gpu, devices or {}))
         }
 
     def _device_error(self, gpu: str, devices: Mapping[str, Device]) -> str:
@@ -108,4 +108,4 @@ class GpuWatch:
             # A GPU with a lower index is gone, so a new task could get the device of a running
             # task.
             return "its number now belongs to another device"
-        return device.fault
+        return device.error

@@ -57,7 +57,7 @@ class NestedContainer:
         assert self.process.pipes is not None
         return self.process.pipes
 
-    def listen(self) -> "Listening":
+    def listen(self) -> "OutputListener":
         return OutputListener(self)
 
 

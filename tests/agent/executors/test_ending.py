@@ -3,7 +3,7 @@
 import pytest
 
 from agent import events as ev
-from agent.checkpoints.records import ExecutorExited
+from agent.checkpoints.records import ExecutorEnded
 from agent.dispatch import Agent
 from agent.effects import KillProcess, ReleaseSandbox, TerminateProcess
 from agent.events import ExecutorUnsubscribed
@@ -83,7 +83,7 @@ def test_the_tasks_end_with_their_executor(
 def test_the_framework_is_informed_and_the_sandbox_released_once_the_end_is_on_disk() -> None:
     agent = agent_with_executor()
     effects = agent.handle(EXIT, 0)
-    assert ExecutorExited(EXECUTOR, FENCE) in records_in(effects)
+    assert ExecutorEnded(EXECUTOR, FENCE) in records_in(effects)
     assert agent_link.ExecutorExited(LINK, *EXECUTOR, 3 << 8) in effects
     assert ReleaseSandbox(EXECUTOR.process_key, FENCE) not in effects
     assert ReleaseSandbox(EXECUTOR.process_key, FENCE) in on_disk(agent)

@@ -22,7 +22,9 @@ from tests.agent.edge.waiting import until
 from tests.agent.one_agent import AGENT, KEY
 from trimast.model.ids import LaunchId
 
-pytestmark = pytest.mark.skipif(bool(validate_bridge_support()), reason=validate_bridge_support())
+pytestmark = pytest.mark.skipif(
+    bool(validate_bridge_support()), reason=validate_bridge_support() or ""
+)
 
 PORT = PORTS[-1] + 1
 SERVER = f"exec {sys.executable} -m http.server {PORT}"

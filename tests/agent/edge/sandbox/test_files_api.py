@@ -45,7 +45,7 @@ class Answer:
 def get(box: Path, what: str, **query: str | int) -> Answer:
     work_dir = box.parents[7]
     boxes = Sandboxes(work_dir / "slaves", kept_max=9, age_max_ms=10**9)
-    boxes._note(KEY, box)
+    boxes._register(KEY, box)
     api = FilesApi(PathLookup(boxes, work_dir), threading.Lock())
     text = "&".join(f"{name}={quote(str(value), safe='')}" for name, value in query.items())
 
