@@ -94,7 +94,7 @@ class GpuWatch:
         if devices is None and not self._addresses:
             return {}  # Nothing is known about them.
         return {
-            gpu: fault for gpu in self._gpus if (reason := self._device_error(gpu, devices or {}))
+            gpu: reason for gpu in self._gpus if (reason := self._device_error(gpu, devices or {}))
         }
 
     def _device_error(self, gpu: str, devices: Mapping[str, Device]) -> str:
