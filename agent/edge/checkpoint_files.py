@@ -147,7 +147,7 @@ class CheckpointFiles:
                 # A failed write can be retried once the partial data is truncated; a failed fsync
                 # cannot.
                 os.ftruncate(self._file, size_bytes)
-                log.error("journal_waits_for_space", path=str(self._path), error=str(error))
+                log.error("journal_disk_full", path=str(self._path), error=str(error))
                 return None
             os.fdatasync(self._file)
             self._space.extend(size_bytes + len(data))

@@ -59,7 +59,7 @@ class FailureHistory:
         except FileNotFoundError:
             return
         except (OSError, DecodeError) as error:
-            log.error("failure_notes_unreadable", path=str(path), error=str(error))
+            log.error("failure_history_unreadable", path=str(path), error=str(error))
 
     def add(self, tasks: list[LaunchId]) -> bool:
         """Record a failure durably.
@@ -82,7 +82,7 @@ class FailureHistory:
         try:
             write_private(self._path, content)
         except OSError as error:
-            log.error("failure_not_noted", path=str(self._path), error=str(error))
+            log.error("failure_history_not_written", path=str(self._path), error=str(error))
             return False
         recent = [time_ms for time_ms in self._times_ms if now_ms - PERIOD_MS < time_ms <= now_ms]
         return len(recent) <= FAILURES_MAX
@@ -90,9 +90,9 @@ class FailureHistory:
 
 def restart_process(event: object, error: Exception) -> NoReturn:
     """Replace this process by a new agent with the same arguments and the same pid."""
-    log.critical("core_failed", what=type(event).__name__, then="starts_again", exc_info=error)
+    log.critical("core_failed", what=type(event).__name__, then="restart", exc_info=error)
     sys.stderr.flush()
     try:
         os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
     except OSError as failure:
-        abort_process("agent_not_started_again", error=str(failure))
+        abort_process("agent_restart_failed", error=str(failure))

@@ -70,7 +70,7 @@ class DiskSpaceMonitor:
 
     def _notify(self, free_bytes: int, free_files: int | None) -> None:
         if not self._is_short:
-            log.info("disk_has_space_again", path=str(self._path), free_bytes=free_bytes)
+            log.info("disk_space_recovered", path=str(self._path), free_bytes=free_bytes)
             self._on_change(DiskSpaceChanged(""))
             return
         if free_files is not None:
@@ -85,7 +85,7 @@ class DiskSpaceMonitor:
                 f" {reserve_mib:.1f} MiB are reserved)"
             )
         log.error(
-            "disk_short_of_space",
+            "disk_space_low",
             path=str(self._path),
             why=shortage,
             remedy="free some space there, or lower --disk-reserve-bytes",

@@ -80,7 +80,7 @@ def _decode_order(message: pb.MasterMessage) -> ev.Order:
         case "access":
             return _decode_access_rules(message.access)
         case None:
-            raise BadMessage("the order is empty, or only later versions know it")
+            raise BadMessage("the order is empty, or requires a newer version of the agent")
         case _:
             return _sanitize(SINGLE_ORDERS[name].read(getattr(message, name)))
 

@@ -209,7 +209,7 @@ class MasterLink:
             return f"invalid message from the master: {error}"
         except grpc.aio.AioRpcError as error:
             return f"{error.code().name}: {error.details()}"
-        return "the master has closed it"
+        return "the master closed the link"
 
 
 def _record_next_heartbeat(message: agent_link_pb2.MasterMessage, heartbeats: Heartbeats) -> None:

@@ -171,7 +171,7 @@ class Performer:
                     log.warning("claims_not_trusted", claims=effect.distrusted, remedy=remedy)
                 self._on_admitted()
             case fx.ExitAgent():
-                log.info("agent_ends", why=effect.why, exit_code=effect.exit_code)
+                log.info("agent_exiting", why=effect.why, exit_code=effect.exit_code)
                 self._on_end(effect.exit_code)
             case _:
                 assert_never(effect)

@@ -63,7 +63,7 @@ def test_a_task_has_all_its_files_or_fails(cluster: ClusterFile) -> None:
                 StatusReason.CONTAINER_LAUNCH_FAILED,
             )
             assert f"http://{server.address}/missing" in bad.message
-            assert "answered 404" in bad.message
+            assert "returned HTTP 404" in bad.message
 
             await launches.run("killed", "true", server.uri("/slow"))
             await server.is_waiting.wait()

@@ -48,7 +48,7 @@ def log_of(machine: Path) -> str:
 def test_another_master_leads_until_there_is_space_again(cluster: JoinedCluster) -> None:
     full = cluster.leader()
     fill_up(full)
-    assert until(lambda: "disk_short_of_space" in log_of(full))
+    assert until(lambda: "disk_space_low" in log_of(full))
     assert until(lambda: cluster.leader() != full)
     assert cluster.run("run", "--", "echo", "meanwhile") == "meanwhile\n"
     free_space(full)

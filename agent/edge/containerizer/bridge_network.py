@@ -86,7 +86,7 @@ class BridgeNetwork:
                 if _iptables(table, "-C", rule_spec):
                     why = _iptables(table, "-I", rule_spec)
                     if why:
-                        raise OSError(f"network bridge: iptables has failed: {why}")
+                        raise OSError(f"network bridge: iptables failed: {why}")
 
 
 def plugin_folder(folders: Iterable[str] = FOLDERS) -> str:

@@ -69,7 +69,7 @@ class UidAllocator:
                 # Persist the uid before using it, so that no other user gets it after a crash.
                 write_private(self._path, encode({**known, client: uid}))
                 known[client] = uid
-                log.info("client_uid_given", client=client, uid=uid)
+                log.info("uid_allocated", client=client, uid=uid)
             return str(known[client])
 
     def _find_free_uid(self, known: dict[str, int]) -> int:
@@ -88,11 +88,11 @@ class UidAllocator:
             except FileNotFoundError:
                 read = {}
             except DecodeError as error:
-                raise ValueError(f"{self._path} does not have the uids of clients") from error
+                raise ValueError(f"{self._path} is not a valid mapping of users to uids") from error
             self._known = read
             for client, uid in read.items():
                 if not self._claim(uid):
-                    log.error("client_uid_of_another_agent", client=client, uid=uid)
+                    log.error("uid_claimed_by_another_agent", client=client, uid=uid)
         return self._known
 
     def _claim(self, uid: int) -> bool:

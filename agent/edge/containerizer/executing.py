@@ -137,7 +137,7 @@ class ExecProcesses:
         """Fail all commands, which have terminated with the launcher."""
         for process in list(self._running.values()):
             if not process.ended.done():
-                _fail(process, ExecFailed("the launcher of the task has ended"))
+                _fail(process, ExecFailed("the task's launcher has exited"))
 
 
 def _fail(process: ExecProcess, failure: ExecFailed) -> None:

@@ -13,7 +13,7 @@ from agent.effects import StartProcess
 from trimast.edge.fatal import start_critical_task
 from trimast.model.ids import LaunchId
 
-CANCELLED = "it was killed while its uris were being fetched"
+CANCELLED = "it was killed while its URIs were being fetched"
 
 
 class LaunchFetcher:
@@ -63,7 +63,7 @@ class LaunchFetcher:
     async def _fetch(self, order: StartProcess) -> str:
         """Fetch the task's URIs, and return an error message, or "" on success."""
         if self._fetcher is None:
-            return "this agent cannot fetch uris"
+            return "this agent cannot fetch URIs"
         sandbox = self._sandboxes.path(order.agent_id, order.key, order.fence)
         try:
             user = user_of_sandbox(sandbox, order)

@@ -34,7 +34,7 @@ def _memory_exceeded(report: TaskReport) -> ev.MemoryExceeded | None:
 
 
 def revoked_event(run: LaunchId) -> ev.StartFailed:
-    return ev.StartFailed(*run, "Returned to the masters before it was started", is_revoked=True)
+    return ev.StartFailed(*run, "Revoked before it was started", is_revoked=True)
 
 
 def start_failed(run: LaunchId, why: str) -> ev.StartFailed:

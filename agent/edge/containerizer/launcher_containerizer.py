@@ -130,7 +130,7 @@ class LauncherContainerizer:
     def no_isolation_reason(self) -> str:
         """The reason why resource limits are not enforced, or "" if they are."""
         if self._isolation.mode is Isolation.PROCESS:
-            return "it is switched off: --isolation process"
+            return "it is disabled by --isolation process"
         return self.link.isolation_why if self.link.isolation == PROCESS else ""
 
     def isolation(self) -> dict[str, str]:
@@ -385,5 +385,5 @@ class LauncherContainerizer:
             self.link.send(msg.ForgetTasks(done))
         for run in tasks.live:
             if run not in self._held:
-                log.warning("unknown_task_ended", **run.key._asdict(), fence=run.fence)
+                log.warning("unknown_task_killed", **run.key._asdict(), fence=run.fence)
                 self.link.send(msg.SignalTask(run, signal.SIGKILL, ""))

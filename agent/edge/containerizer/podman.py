@@ -63,7 +63,7 @@ class Podman:
     def program(self) -> str:
         """Return the path of podman. Raises PodmanFailed."""
         if not self._rules.program:
-            raise PodmanFailed("tasks with images are switched off on this agent: see --podman")
+            raise PodmanFailed("tasks with images are disabled on this agent: see --podman")
         path = shutil.which(self._rules.program, path=environment()["PATH"])
         if path is None:
             raise PodmanFailed(
@@ -198,7 +198,7 @@ async def _run(command: list[str], name: str, timeout_s: float) -> tuple[int, st
         async with asyncio.timeout(timeout_s):
             output, errors = await process.communicate()
     except TimeoutError:
-        raise PodmanFailed(f"{name} has not answered in {timeout_s:g} s") from None
+        raise PodmanFailed(f"{name} timed out after {timeout_s:g} s") from None
     finally:
         if process.returncode is None:
             with contextlib.suppress(ProcessLookupError):

@@ -35,7 +35,7 @@ class UidClaims:
         except FileExistsError:
             return self._is_own(link)
         except OSError as error:
-            log.warning("uids_not_compared", folder=str(self._folder), error=str(error))
+            log.warning("uid_claim_failed", folder=str(self._folder), error=str(error))
         return True
 
     def _is_own(self, link: Path) -> bool:

@@ -56,7 +56,7 @@ def _read_xz_chunks(source: IO[bytes]) -> Iterator[bytes]:
         elif decompressor.needs_input:
             data = source.read(CHUNK_BYTES)
             if not data:
-                raise EOFError("it ends too early")
+                raise EOFError("unexpected end of file")
         else:
             data = b""
         yield decompressor.decompress(data, CHUNK_BYTES)

@@ -56,7 +56,7 @@ class Downloader:
             if response.status in _REDIRECTS:
                 return _redirect_target(url, response)
             if response.status != 200:
-                raise FetchFailed(f"{url.host} answered {response.status} {response.reason}")
+                raise FetchFailed(f"{url.host} returned HTTP {response.status} {response.reason}")
             check_length(response.content_length or 0, self._rules.bytes_max)
             await self._receive(response, writer)
         return None

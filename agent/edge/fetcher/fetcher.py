@@ -93,7 +93,7 @@ class Fetcher:
         except FetchFailed as error:
             raise FetchFailed(f"cannot fetch {redact_uri(uri.value)}: {error}") from None
         except TimeoutError:
-            why = f"fetching all uris took longer than {self._rules.timeout_ms} ms"
+            why = f"fetching all URIs took longer than {self._rules.timeout_ms} ms"
             raise FetchFailed(f"cannot fetch {redact_uri(uri.value)}: {why}") from None
         except OSError as error:
             raise FetchFailed(f"cannot fetch {redact_uri(uri.value)}: {error.strerror}") from None

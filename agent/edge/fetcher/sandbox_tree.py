@@ -145,7 +145,7 @@ class SandboxTree:
             try:
                 os.unlink(name, dir_fd=parent)
             except IsADirectoryError:
-                raise FetchFailed(f"{name!r} is a directory already") from None
+                raise FetchFailed(f"{name!r} already exists as a directory") from None
 
 
 def _check_target(path: str, target: str) -> None:

@@ -148,7 +148,9 @@ def _unpack_tar(file: IO[bytes], tree: SandboxTree, budget: _Budget) -> None:
             elif member.islnk():
                 tree.hard_link(member.name, member.linkname)
             else:
-                raise FetchFailed(f"{member.name[:200]!r} is a device, a pipe or the like")
+                raise FetchFailed(
+                    f"{member.name[:200]!r} is a device, a pipe or another special file"
+                )
 
 
 def _members(archive: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
@@ -171,14 +173,18 @@ def _unpack_zip(file: IO[bytes], tree: SandboxTree, budget: _Budget) -> None:
                 tree.directory(entry.filename)
             elif kind == stat.S_IFLNK:
                 if entry.file_size > LINK_BYTES_MAX:
-                    raise FetchFailed(f"{entry.filename[:200]!r} is a link of too many bytes")
+                    raise FetchFailed(
+                        f"{entry.filename[:200]!r} is a symlink whose target is too long"
+                    )
                 tree.symlink(entry.filename, os.fsdecode(archive.read(entry)))
             elif kind in {0, stat.S_IFREG}:
                 _refuse_special(entry.filename, mode)
                 with archive.open(entry) as data:
                     _write(tree, entry.filename, mode & 0o777 or 0o644, data, budget)
             else:
-                raise FetchFailed(f"{entry.filename[:200]!r} is a device, a pipe or the like")
+                raise FetchFailed(
+                    f"{entry.filename[:200]!r} is a device, a pipe or another special file"
+                )
 
 
 def _write(tree: SandboxTree, path: str, mode: int, data: IO[bytes], budget: _Budget) -> None:

@@ -71,12 +71,12 @@ class GpuWatch:
         if query.done():
             self._query, errors = None, query.result()
         else:
-            errors = dict.fromkeys(self._gpus, "its driver does not answer")
+            errors = dict.fromkeys(self._gpus, "its driver is unresponsive")
         for gpu in self._gpus:
             if gpu in errors and errors[gpu] != self._errors.get(gpu):
                 log.error("gpu_broken", gpu=gpu, why=errors[gpu])
             elif gpu in self._errors and gpu not in errors:
-                log.info("gpu_works_again", gpu=gpu)
+                log.info("gpu_recovered", gpu=gpu)
         self._errors = errors
         broken = tuple(BrokenGpu(gpu, why) for gpu, why in errors.items())
         self._on_checked(GpusChecked(broken, tuple(self._topology.items())))

@@ -116,7 +116,7 @@ class NestedCalls:
         if container_id.HasField("parent"):
             nested = self._find(container_id)
             if nested.ended.done():
-                raise Refusal(500, "The container has ended")
+                raise Refusal(500, "The container has terminated")
             await forward_input(nested.pipes, nested.process.ended, calls)
         else:
             await self._send_to_terminal(container_id, calls)
@@ -242,7 +242,7 @@ class NestedCalls:
     async def _remove(self, request: web.Request, call: agent_pb2.Call) -> web.StreamResponse:
         nested = self._find(_body_of(call).container_id)
         if not nested.ended.done():
-            raise Refusal(500, "The container has not ended yet")
+            raise Refusal(500, "The container has not terminated yet")
         self._nested.remove(nested)
         return web.Response(status=200)
 

@@ -80,10 +80,10 @@ class Parents:
         key = parent.key
         task = TaskInfo(key.task_id, key.task_id, agent_id, NOTHING, command)
         as_task = StartProcess(agent_id, key, parent.fence, task, "")
-        why_not = self._state.rules.task_users.validate_user(command.user)
-        if why_not:
-            note_refused(f"run a command in task {key.task_id} of {key.framework_id}", why_not)
-            raise Refusal(403, why_not)
+        denial = self._state.rules.task_users.validate_user(command.user)
+        if denial:
+            note_refused(f"run a command in task {key.task_id} of {key.framework_id}", denial)
+            raise Refusal(403, denial)
         try:
             user = user_of(as_task)
         except CannotStart as error:

@@ -51,7 +51,7 @@ def add_sandbox_routes(
         names = request.match_info
         sandbox = sandboxes.find(_key(request), fence)
         if sandbox is None:
-            return json_error(404, "this agent has no sandbox of such a task")
+            return json_error(404, "this agent has no sandbox for this task")
         try:
             path = sandbox / names["file"]
             data, file_bytes, dropped = await asyncio.to_thread(_read, path, offset, length, lock)

@@ -160,7 +160,7 @@ class Volumes:
             os.fsync(file.fileno())
         os.rename(new, marker)
         sync_folder(marker.parent)
-        log.info("volume_made", **_log_fields(volume), path=str(volume_path))
+        log.info("volume_created", **_log_fields(volume), path=str(volume_path))
 
     def _move(self, volume_path: Path, where: str, volume: HeldVolume) -> Path:
         """Move a directory away atomically, if it exists. Durable when this returns."""

@@ -55,7 +55,7 @@ class DiskSpaceMonitor:
         self._is_short = is_short
         if is_short:
             log.error(
-                "disk_short_of_space",
+                "disk_space_low",
                 path=str(self._path),
                 free_bytes=free_bytes,
                 needed_bytes=2 * self._reserve_bytes,
@@ -63,7 +63,7 @@ class DiskSpaceMonitor:
                 "nothing to its log, and another one leads",
             )
         else:
-            log.info("disk_has_space_again", path=str(self._path), free_bytes=free_bytes)
+            log.info("disk_space_recovered", path=str(self._path), free_bytes=free_bytes)
         self._on_change(is_short)
 
     def _poll(self) -> None:

@@ -85,7 +85,7 @@ def test_a_message_without_an_epoch_is_of_no_master() -> None:
 @pytest.mark.parametrize(
     ("bad", "fault"),
     [
-        (message(), "None: the order is empty, or only later versions know it"),
+        (message(), "None: the order is empty, or requires a newer version of the agent"),
         (message(welcome=welcome(agent_id="")), "welcome: agent id: an id must not be empty"),
         (message(welcome=welcome(agent_id="..")), "welcome: agent id: '..' cannot be an id"),
     ],

@@ -135,7 +135,7 @@ def test_each_link_has_a_new_number() -> None:
     async def story(master: FakeMaster, agent: Agent) -> None:
         await agent.until_welcome(1)
         master.end_link()
-        assert await agent.until_closed(1) == LinkClosed(LinkId(1), "the master has closed it")
+        assert await agent.until_closed(1) == LinkClosed(LinkId(1), "the master closed the link")
         agent.link.open(epoch_min=0)
         await agent.until_welcome(2)
 

@@ -63,5 +63,5 @@ def test_images_get_many_uids_each(tmp_path: Path) -> None:
 
 def test_a_damaged_file_starts_no_task_as_somebody_else(tmp_path: Path) -> None:
     (tmp_path / NAME).write_text('["ann"]')
-    with pytest.raises(ValueError, match="does not have the uids of clients"):
+    with pytest.raises(ValueError, match="is not a valid mapping of users to uids"):
         UidAllocator(tmp_path, UIDS).user("client:ann")

@@ -94,7 +94,7 @@ def test_a_task_fails_if_a_uri_cannot_be_fetched(tmp_path: Path) -> None:
         failed = await node.event()
         assert isinstance(failed, StartFailed)
         uri = f"http://{node.server.address}/missing"
-        assert f"cannot fetch '{uri}': 127.0.0.1 answered 404" in failed.why
+        assert f"cannot fetch '{uri}': 127.0.0.1 returned HTTP 404" in failed.why
 
     tell(tmp_path, story)
 
@@ -123,7 +123,7 @@ def test_a_task_killed_while_fetching_never_starts(tmp_path: Path) -> None:
         node.processes.cancel_start(KEY, 7)
         failed = await node.event()
         assert isinstance(failed, StartFailed)
-        assert "killed while its uris were being fetched" in failed.why
+        assert "killed while its URIs were being fetched" in failed.why
 
     tell(tmp_path, story)
 

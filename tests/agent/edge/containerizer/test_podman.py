@@ -64,7 +64,7 @@ def test_a_missing_container_has_no_state_and_can_be_removed(rules: PodmanRules)
 @pytest.mark.parametrize(
     ("program", "fault"),
     [
-        ("", "tasks with images are switched off"),
+        ("", "tasks with images are disabled"),
         ("no-such-podman", "no-such-podman is not installed"),
         ("/etc/passwd", "is not installed on this machine"),
     ],
@@ -79,5 +79,5 @@ def test_a_hanging_podman_times_out(rules: PodmanRules, tmp_path: Path) -> None:
     slow.write_text("#!/bin/sh\nexec sleep 60\n")
     slow.chmod(0o755)
     hasty = replace(rules, program=str(slow), pull=ImagePull.ALWAYS, pull_timeout_ms=50)
-    with pytest.raises(PodmanFailed, match=r"podman pull x has not answered in 0.05 s"):
+    with pytest.raises(PodmanFailed, match=r"podman pull x timed out after 0.05 s"):
         ask(hasty, lambda podman: podman.provide("x", always=True))

@@ -111,7 +111,7 @@ ZIPS: dict[str, tuple[Callable[[], bytes], str]] = {
     "climbs": (lambda: zipped(("../evil", 0o100644, b"x")), "leads out"),
     "absolute": (lambda: zipped(("/tmp/evil", 0o100644, b"x")), "absolute"),
     "link out": (lambda: zipped(("l", 0o120777, b"../..")), "leads out"),
-    "long link": (lambda: zipped(("l", 0o120777, b"x" * 5000)), "link of too many bytes"),
+    "long link": (lambda: zipped(("l", 0o120777, b"x" * 5000)), "symlink whose target is too long"),
     "through a link": (
         lambda: zipped(("l", 0o120777, b"d"), ("l/x", 0o100644, b"x")),
         "leads through a link",

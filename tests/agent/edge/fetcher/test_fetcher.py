@@ -78,7 +78,7 @@ def test_the_error_says_why_a_uri_cannot_be_fetched(tmp_path: Path) -> None:
             "/loop": "/loop",
         }
         for uri, reason in (
-            (server.uri("/missing"), "answered 404 Not Found"),
+            (server.uri("/missing"), "returned HTTP 404 Not Found"),
             (server.uri("/big"), "larger than the limit of 3000000 bytes"),
             (server.uri("/chunked"), "larger than the limit of 3000000 bytes"),
             (server.uri("/meta"), "169.254.169.254 is a link-local address"),

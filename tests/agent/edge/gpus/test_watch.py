@@ -36,7 +36,7 @@ def test_a_gpu_is_broken_as_long_as_it_is_missing(
         assert watched.broken() == watched.broken() == {"1": GONE}
         smi.lists(row(0), row(1))
         assert watched.broken() == {}
-    assert [each["event"] for each in logs] == ["gpu_broken", "gpu_works_again"]
+    assert [each["event"] for each in logs] == ["gpu_broken", "gpu_recovered"]
 
 
 def test_gpus_that_are_counted_anew_take_no_tasks(
@@ -60,7 +60,7 @@ def test_a_driver_that_hangs_is_asked_only_once(
         with monkeypatch.context() as impatient:
             impatient.setattr("agent.edge.gpus.watch.ANSWER_MAX_S", 0)
             for _ in range(2):
-                assert await watched.check() == {"0": "its driver does not answer"}
+                assert await watched.check() == {"0": "its driver is unresponsive"}
         await asyncio.to_thread(answer.write_text, row(0))
         assert await watched.check() == {}
 

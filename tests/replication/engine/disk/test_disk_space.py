@@ -44,7 +44,7 @@ def test_a_nearly_full_disk_is_logged_with_its_path_and_a_remedy() -> None:
         space.judge(99)
     [line] = logs
     assert (line["event"], line["path"], line["needed_bytes"]) == (
-        "disk_short_of_space",
+        "disk_space_low",
         "/data",
         200,
     )
