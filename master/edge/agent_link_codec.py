@@ -47,7 +47,7 @@ _RUN: Final = MessageMap(
         TaskInfo: Converter(task_info_to_proto, task_info_from_proto),
         FrameworkInfo: Converter(framework_info_to_proto, framework_info_from_proto),
     },
-    besides=("fault",),
+    besides=("decode_error",),
 )
 _FIELD_OF: Final = {codec.value_type: name for name, codec in SINGLE_ORDERS.items()}
 _JOINED: Final = (RunTask, KillTask, PauseTask, ReportsTaken)
