@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from pathlib import Path
 
-from master.jobs.queue import JobOrdering
+from master.jobs.queue import QueuePolicy
 from master.leader.settings import LeaderSettings
 from trimast.model.addresses import check_origins, is_loopback, parse_ip_and_port
 from trimast.model.listening_rule import check_may_listen
@@ -181,8 +181,8 @@ class MasterConfig:
             raise ValueError(f"local_dir is only for masters on loopback, not on {self.host}")
         if self.log_level not in LOG_LEVELS:
             raise ValueError(f"log_level must be one of {', '.join(LOG_LEVELS)}")
-        if self.job_order not in {order.value for order in JobOrdering}:
-            raise ValueError(f"job_order must be one of {', '.join(JobOrdering)}")
+        if self.job_order not in {order.value for order in QueuePolicy}:
+            raise ValueError(f"job_order must be one of {', '.join(QueuePolicy)}")
         check_origins("jsonp_origins", self.jsonp_origins)
         for name, minimum in (
             ("election_timeout_min_ms", 300),
@@ -227,7 +227,7 @@ class MasterConfig:
             agent_return_ms=self.agent_return_ms,
             framework_return_ms=self.framework_return_ms,
             heartbeat_ms=self.heartbeat_ms,
-            job_order=JobOrdering(self.job_order),
+            job_order=QueuePolicy(self.job_order),
             place_jobs=self.place_jobs,
             preempt=self.preempt,
             share_half_life_ms=self.share_half_life_ms,

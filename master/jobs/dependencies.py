@@ -1,4 +1,4 @@
-"""Checks whether the jobs that another one has to wait for have ended."""
+"""Checks whether the dependencies of a job have finished."""
 
 from collections.abc import Iterator
 
@@ -8,14 +8,14 @@ from trimast.model.ids import JobName
 
 
 class NeverStarts(Exception):
-    """The job waits for one that cannot succeed any more."""
+    """A dependency of the job can no longer succeed."""
 
 
-def waits_for(jobs: JobsState, job: JobRecord) -> Iterator[JobName]:
-    """Names of jobs that have not ended yet.
+def pending_dependencies(jobs: JobsState, job: JobRecord) -> Iterator[JobName]:
+    """Yield the names of the dependencies that have not finished.
 
     Raises:
-        NeverStarts: the text says why.
+        NeverStarts: A dependency has failed, was cancelled or was removed.
     """
     for dependency in job.info.after:
         name = dependency.job
@@ -23,12 +23,12 @@ def waits_for(jobs: JobsState, job: JobRecord) -> Iterator[JobName]:
         if other is None or other.index > job.index:
             # A later job may have the same name.
             if not dependency.may_fail and name not in job.met:
-                raise NeverStarts(f"it waits for {name}, which was removed")
+                raise NeverStarts(f"its dependency {name} was removed")
             continue
         if other.ended_at_ms is None:
             yield name
         elif not dependency.may_fail and (state := jobs.state_of(other)) is not JobState.DONE:
-            raise NeverStarts(f"it waits for {name}, which has {_ENDS[state]}")
+            raise NeverStarts(f"its dependency {name} has {_OUTCOMES[state]}")
 
 
-_ENDS = {JobState.FAILED: "failed", JobState.CANCELLED: "been cancelled"}
+_OUTCOMES = {JobState.FAILED: "failed", JobState.CANCELLED: "been cancelled"}

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from itertools import islice
 
-from master.jobs.fitting import Misfit, Room, misfit, number_fitting
+from master.jobs.fitting import Room, UnschedulableReason, count_fitting, unschedulable_reason
 from master.registry.jobs.records import JobRecord
 from trimast.model.durations import duration_text
 from trimast.model.ids import AgentId, JobName
@@ -20,33 +20,32 @@ HolderOf = Callable[[AgentId, str], str]
 
 @dataclass(frozen=True, slots=True)
 class Queue:
-    """The queue as a job sees it.
+    """The state of the queue from the point of view of one job.
 
     Attributes:
-        jobs_ahead, instances_ahead: of its role, submitted earlier, with at least its priority.
-        waits_for: jobs that must end before it starts.
-        kept: agents that are kept free for it.
-        next_try_ms: if all of its waiting instances were delayed, when the first of them may start;
-            wall clock.
-        unreachable: how many of its running instances are on unreachable agents.
-        replaced_at_ms: when the first of them is replaced; None: not by itself. Wall clock.
-        update_waits: no instance of its new version could start now.
-        limits: that its role has reached, in words.
-        to_restart: how many instances of a service are still to be restarted.
-        lined_up: how many of its instances wait on agents.
+        jobs_ahead, instances_ahead: Waiting work of the same role that is served first.
+        waits_for: The dependencies that have not finished.
+        reserved: The agents that are reserved for the job.
+        next_try_ms: The wall-clock time of the first retry, if all waiting instances back off.
+        unreachable: The number of running instances on unreachable agents.
+        replaced_at_ms: The wall-clock time at which the first of those is replaced, if ever.
+        update_waits: Whether a rolling update is blocked because no new instance fits.
+        limits: Descriptions of the quota limits that the role has reached.
+        to_restart: The number of service instances that still have to be restarted.
+        prefetched: The number of instances that are prefetched on agents.
     """
 
     jobs_ahead: int
     instances_ahead: int
     waits_for: tuple[JobName, ...] = ()
-    kept: tuple[AgentId, ...] = ()
+    reserved: tuple[AgentId, ...] = ()
     next_try_ms: int | None = None
     update_waits: bool = False
     unreachable: int = 0
     replaced_at_ms: int | None = None
     limits: tuple[str, ...] = ()
     to_restart: int = 0
-    lined_up: int = 0
+    prefetched: int = 0
 
 
 def explain(
@@ -57,78 +56,85 @@ def explain(
     queue: Queue,
     holder_of: HolderOf = lambda _agent_id, _name: "",
 ) -> Iterator[str]:
-    """Lines of text, the most important one first.
+    """Yield the lines of the explanation, the most important one first.
 
     Args:
-        holder_of: names who uses the most of a resource of an agent; "" if all of it is free.
+        holder_of: Describes the largest user of a resource on an agent, or returns "".
     """
     name, info = job.info.name, job.info
     waiting = job.unstarted + retrying
-    ports = f" and {info.ports} ports" if info.ports else ""
-    away = f"{queue.unreachable} are unreachable, " if queue.unreachable else ""
+    ports = f" and {pluralize(info.ports, 'port')}" if info.ports else ""
+    away = f"{queue.unreachable} unreachable, " if queue.unreachable else ""
     yield (
-        f"{name}: {running - queue.unreachable} of {info.count} instances run, {away}"
-        f"{waiting + queue.lined_up} wait; each needs {info.template.resources}{ports}"
+        f"{name}: {running - queue.unreachable} of {pluralize(info.count, 'instance')} "
+        f"running, {away}{waiting + queue.prefetched} waiting; each needs "
+        f"{info.template.resources}{ports}"
     )
     if queue.replaced_at_ms is not None:
-        yield f"  unreachable instances are replaced from {clock_text(queue.replaced_at_ms)} on"
+        yield f"  unreachable instances will be replaced after {clock_text(queue.replaced_at_ms)}"
     elif queue.unreachable:
         yield "  unreachable instances are not replaced: see `lost_after`, and trimast agents"
     yield from _explain_update(job, queue.to_restart)
     if job.ended_at_ms is not None:
-        yield f"  it has ended: {job.done} instances are done, {job.number_failed} have failed"
+        yield (
+            f"  it has finished: {pluralize(job.done, 'instance')} done, {job.number_failed} failed"
+        )
     elif job.cancelled:
         yield f"  it was cancelled: {job.cancelled}"
     elif job.held:
         yield f"  it is held: {job.held}. Release it: trimast job release {name}"
     elif queue.waits_for:
-        yield f"  it waits for other jobs: {', '.join(queue.waits_for)}"
+        yield f"  it is waiting for dependencies: {', '.join(queue.waits_for)}"
     elif queue.update_waits:
         yield "  no old instance is stopped until a new one could start"
         yield from _explain_agents(info, rooms, holder_of)
-    elif not waiting and queue.lined_up:
-        yield "  they wait on agents, each for the end of another instance"
+    elif not waiting and queue.prefetched:
+        yield "  the waiting instances are prefetched on agents and start when others finish"
     elif not waiting:
-        yield "  nothing waits"
+        yield "  no instances are waiting"
     elif running >= info.max_parallel:
-        yield f"  at most {info.max_parallel} instances may run at once"
+        yield f"  `max_parallel` allows only {pluralize(info.max_parallel, 'instance')} at a time"
     elif queue.next_try_ms is not None:
         at = clock_text(queue.next_try_ms)
-        yield f"  {retrying} instances have ended, and start again from {at} on"
+        yield f"  {pluralize(retrying, 'instance')} exited and will restart after {at}"
     else:
         if info.is_gang:
             yield _explain_gang(info, running, rooms)
         elif retrying:
-            yield f"  {retrying} instances wait for a retry"
+            yield f"  {pluralize(retrying, 'instance')} will be retried"
         yield from (f"  {limit}" for limit in queue.limits)
-        if queue.kept:
-            yield f"  {len(queue.kept)} agents are kept free for it: {_listed(queue.kept)}"
+        if queue.reserved:
+            yield (
+                f"  {_agents(len(queue.reserved), _ARE)} reserved for it: {_listed(queue.reserved)}"
+            )
         yield from _explain_agents(info, rooms, holder_of, starts_soon=not queue.limits)
     if queue.jobs_ahead and waiting and job.ended_at_ms is None:
         yield (
-            f"  ahead of it in the queue: {queue.jobs_ahead} jobs with "
-            f"{queue.instances_ahead} waiting instances"
+            f"  ahead of it in the queue: {pluralize(queue.jobs_ahead, 'job')} with "
+            f"{pluralize(queue.instances_ahead, 'waiting instance')}"
         )
 
 
-def why_never(job: JobInfo, rooms: list[Room]) -> list[str]:
-    """Why no agent can ever run an instance. Empty if one could, and while there are no agents."""
-    if not _are_permanent(_faults(job, rooms)):
+def explain_unschedulable(job: JobInfo, rooms: list[Room]) -> list[str]:
+    """Explain why no agent can ever run the job. Return [] if one can or there are none."""
+    if not _are_permanent(_group_by_reason(job, rooms)):
         return []
     return [line.strip() for line in _explain_agents(job, rooms)]
 
 
-def _faults(job: JobInfo, rooms: list[Room]) -> dict[Misfit | None, list[Room]]:
-    """Agents by the reason why they cannot run an instance; None: they can."""
-    faults: dict[Misfit | None, list[Room]] = {}
+def _group_by_reason(
+    job: JobInfo, rooms: list[Room]
+) -> dict[UnschedulableReason | None, list[Room]]:
+    """Group agents by the reason why they cannot run an instance, or under None if they can."""
+    reasons: dict[UnschedulableReason | None, list[Room]] = {}
     for room in rooms:
-        faults.setdefault(misfit(job, room), []).append(room)
-    return faults
+        reasons.setdefault(unschedulable_reason(job, room), []).append(room)
+    return reasons
 
 
-def _are_permanent(faults: Iterable[Misfit | None]) -> bool:
-    found = [*faults]
-    return bool(found) and all(fault is not None and fault.is_permanent for fault in found)
+def _are_permanent(reasons: Iterable[UnschedulableReason | None]) -> bool:
+    found = [*reasons]
+    return bool(found) and all(reason is not None and reason.is_permanent for reason in found)
 
 
 def clock_text(wall_ms: int) -> str:
@@ -139,29 +145,32 @@ def _explain_update(job: JobRecord, to_restart: int) -> Iterator[str]:
     if job.update_error:
         yield f"  {job.update_error}"
     if job.is_updating:
-        yield f"  it changes to version {job.version}: {_pace_text(job.info.update)}"
+        yield f"  rolling update to version {job.version}: {_pace_text(job.info.update)}"
     elif to_restart:
-        yield f"  {to_restart} are still to be restarted: {_pace_text(job.info.update)}"
+        yield f"  {pluralize(to_restart, 'instance')} left to restart: {_pace_text(job.info.update)}"
 
 
 def _pace_text(pace: UpdatePace) -> str:
     return (
-        f"at most {pace.max_parallel} instances at a time, and the next ones when these have been "
+        f"at most {pluralize(pace.max_parallel, 'instance')} at a time, and each must be "
         f"healthy for {duration_text(pace.healthy_ms)}"
     )
 
 
 def _explain_gang(job: JobInfo, running: int, rooms: list[Room]) -> str:
     if running:
-        return f"  all instances start together: {running} are being stopped first"
+        return f"  gang scheduling: {pluralize(running, 'running instance')} must stop first"
     fitting = (
-        number_fitting(
+        count_fitting(
             job, room.free, min(job.count, (job.max_per_agent or job.count) - room.running)
         )
         for room in rooms
-        if misfit(job, room) is None
+        if unschedulable_reason(job, room) is None
     )
-    return f"  all instances start together: there is room for {sum(fitting)} of {job.count}"
+    return f"  gang scheduling: there is room for {sum(fitting)} of "
+
+
+f"{pluralize(job.count, 'instance')}"
 
 
 def _explain_agents(
@@ -174,18 +183,19 @@ def _explain_agents(
     if not rooms:
         yield "  there are no agents; start one: trimast agent --help"
         return
-    faults = _faults(job, rooms)
-    if _are_permanent(faults):
+    reasons = _group_by_reason(job, rooms)
+    if _are_permanent(reasons):
         yield "  no agent can ever run it, unless a larger or matching one is added"
-    able = faults.pop(None, None)
+    able = reasons.pop(None, None)
     if able is not None and not job.is_gang and starts_soon:
-        yield f"  {len(able)} agents have room: instances start in a moment"
-    for fault, found in sorted(faults.items(), key=lambda item: str(item[0])):
-        assert fault is not None
+        yield f"  {_agents(len(able), _HAVE)} room: instances will start shortly"
+    for reason, found in sorted(reasons.items(), key=lambda item: str(item[0])):
+        assert reason is not None
+        verb, text = _TEXTS[reason]
         shown = found[: NAMED_MAX + 1]
-        names = [_detail(job, fault, room, holder_of) for room in shown]
-        yield f"  {len(found)} agents {_TEXTS[fault]}: {_listed(names)}"
-        if fault.is_permanent:
+        names = [_detail(job, reason, room, holder_of) for room in shown]
+        yield f"  {_agents(len(found), verb)} {text}: {_listed(names)}"
+        if reason.is_permanent:
             yield from _explain_distrust(found)
 
 
@@ -193,39 +203,52 @@ def _explain_distrust(rooms: list[Room]) -> Iterator[str]:
     claiming = (room for room in rooms if room.agent.distrusted)
     for room in islice(claiming, NAMED_MAX):
         yield (
-            f"  {room.agent_id} is not trusted with what it claims, {room.agent.distrusted}; an"
-            f" operator can allow it: trimast agent trust {room.agent_id}"
+            f"  {room.agent_id} is not trusted with what it claims "
+            f"({room.agent.distrusted}); an operator can allow it: trimast agent trust "
+            f"{room.agent_id}"
         )
 
 
+_ARE = ("is", "are")
+_HAVE = ("has", "have")
 _TEXTS = {
-    Misfit.UNREACHABLE: "are unreachable",
-    Misfit.DRAINING: "are being drained",
-    Misfit.CONSTRAINT: "do not match `constraints`",
-    Misfit.NO_BRIDGE: (
-        "have no network `bridge`, which needs root and the Debian package"
-        " containernetworking-plugins"
+    UnschedulableReason.UNREACHABLE: '(_ARE, "unreachable")',
+    UnschedulableReason.DRAINING: '(_ARE, "draining")',
+    UnschedulableReason.CONSTRAINT: '(("does", "do"), "not match `constraints`")',
+    UnschedulableReason.NO_BRIDGE: (
+        '_HAVE, "no `bridge` network, which needs root and the Debian package containernetworking-plugins"'
     ),
-    Misfit.TOO_SMALL: "are too small",
-    Misfit.MAX_PER_AGENT: "run as many instances as `max_per_agent` allows",
-    Misfit.FAILING: "fail all of its instances, and get one now and then",
-    Misfit.KEPT_FREE: "are kept free for a job that has waited for longer",
-    Misfit.BUSY: "could run it but have too little free",
+    UnschedulableReason.TOO_SMALL: '(_ARE, "too small")',
+    UnschedulableReason.MAX_PER_AGENT: '(_HAVE, "reached `max_per_agent`")',
+    UnschedulableReason.FAILING: '(("fails", "fail"), "every instance of it, so attempts there are backing off")',
+    UnschedulableReason.RESERVED: '(_ARE, "reserved for a job that has waited longer")',
+    UnschedulableReason.BUSY: '(("lacks", "lack"), "free resources")',
 }
+
+
+def pluralize(number: int, noun: str) -> str:
+    """Return the number with its noun, such as "1 agent" or "2 agents"."""
+    return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
+
+
+def _agents(number: int, verb: tuple[str, str]) -> str:
+    """Return the number of agents, followed by the singular or plural form of the verb."""
+    singular, plural = verb
+    return f"{pluralize(number, 'agent')} {singular if number == 1 else plural}"
 
 
 def _listed(names: Sequence[str]) -> str:
     return ", ".join(names[:NAMED_MAX]) + (", …" if len(names) > NAMED_MAX else "")
 
 
-def _detail(job: JobInfo, fault: Misfit, room: Room, holder_of: HolderOf) -> str:
-    if fault is Misfit.BUSY:
+def _detail(job: JobInfo, reason: UnschedulableReason, room: Room, holder_of: HolderOf) -> str:
+    if reason is UnschedulableReason.BUSY:
         needed = job.template.resources.scalars
         short = (name for name, milli in needed if room.free.scalar_milli(name) < milli)
         holder = holder_of(room.agent_id, next(short, ""))
         why = _missing(job, room.free, "free")
         return f"{room.agent_id} ({why}; {holder})" if holder else f"{room.agent_id} ({why})"
-    if fault is Misfit.TOO_SMALL:
+    if reason is UnschedulableReason.TOO_SMALL:
         owners = {
             f"{each.role} by {each.principal}" if each.principal else each.role
             for each in kinds_in(room.total)
@@ -234,12 +257,12 @@ def _detail(job: JobInfo, fault: Misfit, room: Room, holder_of: HolderOf) -> str
         rest = f"; the rest is reserved for {_listed(sorted(owners))}" if owners else ""
         if room.agent.broken_gpus:
             rest += f"; broken GPUs: {_listed([each.gpu for each in room.agent.broken_gpus])}"
-        return f"{room.agent_id} ({_missing(job, room.total, 'in all')}{rest})"
+        return f"{room.agent_id} ({_missing(job, room.total, 'total')}{rest})"
     return room.agent_id
 
 
 def _missing(job: JobInfo, found: Resources, which: str) -> str:
-    """The resources of which there is too little."""
+    """Describe the resources that are insufficient for one instance."""
     needed = job.template.resources.scalars
     amounts = ((name, found.scalar_milli(name), milli) for name, milli in needed)
     short = [f"{name}:{milli_text(has)}" for name, has, milli in amounts if has < milli]

@@ -1,4 +1,4 @@
-"""Explains when a schedule runs its job, and why it has not."""
+"""Explains when a cron job runs next, and why it skipped a run."""
 
 from collections.abc import Iterator
 
@@ -6,14 +6,15 @@ from master.registry.jobs.records import CronState, JobRecord
 from master.registry.jobs.schedules import EARLIER_RUN, time_text
 
 
-def explain_schedule(job: JobRecord, schedule: CronState, next_run_ms: int | None) -> Iterator[str]:
-    """
+def explain_cron_job(job: JobRecord, schedule: CronState, next_run_ms: int | None) -> Iterator[str]:
+    """Yield the lines that explain the state of a cron job.
+
     Args:
-        next_run_ms: None if there is none; 0 if it is not known yet.
+        next_run_ms: The time of the next run, None if there is none, or 0 if not yet known.
     """
     name, cron = job.info.name, job.info.cron
     assert cron is not None
-    yield f"{name}: is a schedule, and runs its job at {cron.schedule} ({cron.time_zone})"
+    yield f"{name}: cron job with schedule {cron.schedule} ({cron.time_zone})"
     if job.cancelled:
         yield f"  it was cancelled: {job.cancelled}"
     elif job.held:

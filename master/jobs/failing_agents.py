@@ -1,10 +1,10 @@
-"""Finds agents on which all instances of a job fail, so that they do not use up the job.
+"""Backs off from agents on which every instance of a job fails.
 
-An agent with a full disk or a missing library may end instances within milliseconds. So it always
-has room, and would get one instance after the other while healthy agents are busy. After some
-failures in a row it gets single instances only, at growing intervals, until one succeeds.
+An agent with a full disk or a missing library may fail instances within milliseconds. It then
+always has room, and would consume the whole job while healthy agents are busy. After several
+consecutive failures it gets only single instances, with exponential backoff, until one succeeds.
 
-If every agent that could run the job fails like that, the job is at fault, and nothing is delayed.
+If every eligible agent fails in this way, the job itself is broken and nothing is delayed.
 """
 
 from collections.abc import Mapping
@@ -14,17 +14,17 @@ from typing import Final
 from trimast.model.ids import AgentId, JobName
 
 FAILURES_MAX: Final = 5
-"""Failures in a row after which an agent counts as failing."""
+"""The number of consecutive failures after which an agent counts as failing."""
 TRY_FIRST_MS: Final = 1_000
 TRY_LAST_MS: Final = 60_000
 
 
 @dataclass(slots=True)
 class Streak:
-    """Failures of one job in a row on one agent.
+    """The consecutive failures of one job on one agent.
 
     Attributes:
-        next_try_ms: when the agent may run one more instance.
+        next_try_ms: The time at which the agent may run another instance.
     """
 
     failures: int = 0
@@ -37,10 +37,11 @@ class Streak:
 
 @dataclass(slots=True)
 class FailingAgents:
-    """
+    """The failure streaks of all jobs.
+
     Attributes:
-        streaks: of jobs that have failed on an agent and not succeeded there since.
-        faulty_jobs: they fail on every agent.
+        streaks: The failures since the last success, by job and agent.
+        faulty_jobs: The jobs that fail on every agent.
     """
 
     streaks: dict[JobName, dict[AgentId, Streak]] = field(default_factory=dict)
@@ -53,7 +54,7 @@ class FailingAgents:
             self.faulty_jobs.discard(job)
 
     def note_failure(self, job: JobName, agent_id: AgentId, now_ms: int) -> bool:
-        """Returns True if the agent counts as failing from now on."""
+        """Record a failure, and return True if it makes the agent count as failing."""
         streak = self.streaks.setdefault(job, {}).setdefault(agent_id, Streak())
         streak.failures += 1
         self.delay_next_try(streak, now_ms)
@@ -64,7 +65,7 @@ class FailingAgents:
         streak.next_try_ms = now_ms + min(TRY_LAST_MS, TRY_FIRST_MS << doublings)
 
     def of(self, job: JobName) -> Mapping[AgentId, Streak]:
-        """The agents that fail the job; none if the job itself is at fault."""
+        """Return the agents that fail the job, or {} if the job itself is broken."""
         if job in self.faulty_jobs or job not in self.streaks:
             return {}
         return {agent: streak for agent, streak in self.streaks[job].items() if streak.is_long}

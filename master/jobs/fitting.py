@@ -12,42 +12,46 @@ from trimast.model.ports import number_of_ports
 from trimast.model.resources import Resources
 
 
-class Misfit(StrEnum):
-    """Why an agent cannot run an instance."""
+class UnschedulableReason(StrEnum):
+    """The reason why an agent cannot run an instance."""
 
     UNREACHABLE = "unreachable"
     DRAINING = "draining"
     CONSTRAINT = "constraint"
-    """Its attributes do not match `constraints`."""
+    """The agent's attributes do not match `constraints`."""
     NO_BRIDGE = "no_bridge"
-    """It cannot give tasks an address of their own."""
+    """The agent cannot give tasks their own IP address."""
     TOO_SMALL = "too_small"
-    """It could not run the instance even if it were idle."""
+    """The agent could not run the instance even if it were idle."""
     MAX_PER_AGENT = "max_per_agent"
-    """It runs as many instances of the job as may run on one agent."""
+    """The agent already runs `max_per_agent` instances of the job."""
     FAILING = "failing"
-    """All instances of the job fail there."""
-    KEPT_FREE = "kept_free"
-    """For another job, which has waited for long."""
+    """Every instance of the job fails on the agent."""
+    RESERVED = "reserved"
+    """The agent is reserved for another job that has waited a long time."""
     BUSY = "busy"
-    """It has too little free at the moment."""
+    """The agent lacks free resources at the moment."""
 
     @property
     def is_permanent(self) -> bool:
-        return self in {Misfit.CONSTRAINT, Misfit.NO_BRIDGE, Misfit.TOO_SMALL}
+        return self in {
+            UnschedulableReason.CONSTRAINT,
+            UnschedulableReason.NO_BRIDGE,
+            UnschedulableReason.TOO_SMALL,
+        }
 
 
 @dataclass(slots=True)
 class Room:
-    """The free resources of an agent, as a job sees them.
+    """The free resources of an agent from the point of view of one job.
 
     Attributes:
-        running: how many instances of the job in question it runs.
-        is_failing: all instances of that job fail there.
-        is_kept_free: for another job.
-        is_connected: to the leader.
-        can_bridge: tasks without an image can have an address of their own there. True if unknown.
-        ports: that were picked for that job, and are not free any more.
+        running: The number of instances of the job on the agent.
+        is_failing: Whether every instance of the job fails there.
+        is_reserved: Whether the agent is reserved for another job.
+        is_connected: Whether the agent is connected to the leader.
+        can_bridge: Whether tasks without an image can have their own address. True if unknown.
+        ports: The ports that were picked for the job and are no longer free.
     """
 
     agent: AgentRecord
@@ -55,7 +59,7 @@ class Room:
     free: Resources
     running: int = 0
     is_failing: bool = False
-    is_kept_free: bool = False
+    is_reserved: bool = False
     is_connected: bool = True
     can_bridge: bool = True
     ports: list[int] = field(default_factory=list)
@@ -66,7 +70,7 @@ class Room:
 
 
 def most_free(rooms: Iterable[Room]) -> Mapping[str, int]:
-    """The most that is free of each resource on any single agent, in thousandths."""
+    """Return the largest free amount of each resource on any one agent, in thousandths."""
     most: dict[str, int] = {}
     for room in rooms:
         for name, milli in room.free.scalars:
@@ -75,46 +79,46 @@ def most_free(rooms: Iterable[Room]) -> Mapping[str, int]:
 
 
 def fits_in(job: JobInfo, most: Mapping[str, int]) -> bool:
-    """A quick check: False if no agent has enough free."""
+    """Return False if no agent can have enough free resources. This is a quick precheck."""
     return all(most.get(name, 0) >= milli for name, milli in job.template.resources.scalars)
 
 
-def misfit(job: JobInfo, room: Room) -> Misfit | None:
-    """None if the agent can run one more instance."""
+def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | None:
+    """Return the reason why the agent cannot run another instance, or None if it can."""
     agent = room.agent
     if not all(constraint.accepts(agent.info.attributes) for constraint in job.constraints):
-        return Misfit.CONSTRAINT
+        return UnschedulableReason.CONSTRAINT
     if not room.can_bridge and needs_bridge(job):
-        return Misfit.NO_BRIDGE
+        return UnschedulableReason.NO_BRIDGE
     if not is_enough(job, room.total):
-        return Misfit.TOO_SMALL
+        return UnschedulableReason.TOO_SMALL
     if agent.state is not AgentState.ACTIVE or not room.is_connected:
-        return Misfit.UNREACHABLE
+        return UnschedulableReason.UNREACHABLE
     if agent.drain is not None:
-        return Misfit.DRAINING
+        return UnschedulableReason.DRAINING
     if job.max_per_agent is not None and room.running >= job.max_per_agent:
-        return Misfit.MAX_PER_AGENT
+        return UnschedulableReason.MAX_PER_AGENT
     if room.is_failing:
-        return Misfit.FAILING
-    if room.is_kept_free:
-        return Misfit.KEPT_FREE
-    return None if is_enough(job, room.free) else Misfit.BUSY
+        return UnschedulableReason.FAILING
+    if room.is_reserved:
+        return UnschedulableReason.RESERVED
+    return None if is_enough(job, room.free) else UnschedulableReason.BUSY
 
 
 def needs_bridge(job: JobInfo) -> bool:
-    """podman has a bridge of its own for images."""
+    """Return whether the job needs the agent's bridge. Images use podman's own bridge."""
     container = job.template.container
     return container is not None and container.network is Network.BRIDGE
 
 
 def is_enough(job: JobInfo, resources: Resources) -> bool:
-    """Whether these are enough for one instance."""
+    """Return whether the resources suffice for one instance."""
     has_ports = not job.ports or number_of_ports(resources) >= job.ports
     return has_ports and resources.covers(job.template.resources)
 
 
-def number_fitting(job: JobInfo, resources: Resources, most: int) -> int:
-    """For how many instances these are enough, up to `most`."""
+def count_fitting(job: JobInfo, resources: Resources, most: int) -> int:
+    """Return how many instances fit into the resources, up to `most`."""
     if job.ports:
         most = min(most, number_of_ports(resources) // job.ports)
     return resources.times_covered(job.template.resources, most)

@@ -1,4 +1,4 @@
-"""Instances that are being lined up on agents: the log has not decided about them yet."""
+"""Tracks prefetches that are proposed but not yet committed."""
 
 from dataclasses import dataclass, field
 
@@ -7,11 +7,12 @@ from trimast.model.ids import JobName, TaskId
 
 
 @dataclass(slots=True)
-class Lines:
-    """
+class PendingPrefetches:
+    """The instances in proposed `PrefetchInstances` commands.
+
     Attributes:
-        extended: the tasks behind which they are lined up.
-        numbers: of these instances.
+        extended: The tasks behind which instances are being queued.
+        numbers: The numbers of these instances, by job.
     """
 
     extended: set[TaskId] = field(default_factory=set)

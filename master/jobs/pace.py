@@ -1,27 +1,34 @@
-"""Estimates how fast the instances of a job follow each other on a core."""
+"""Estimates how long the instances of a job run, to decide how many to prefetch."""
 
 from dataclasses import dataclass
 from typing import Final
 
 AHEAD_MS: Final = 300
-"""So much work waits on an agent behind each running instance: more than it takes on a busy machine
-to report an end, to commit it, and to send the next instance."""
+"""The amount of work to prefetch behind each running instance.
+
+It exceeds the time that a busy machine needs to report an exit, commit it and send the next
+instance.
+"""
 SHORT_MS: Final = 1_000
-"""Behind instances that run for longer, nothing waits: the pause between them does not matter."""
-LINE_MAX: Final = 16
-FIRST_LINE: Final = 2
-"""So many instances wait before the pace is known, ..."""
+"""Longer instances are not prefetched, because the gap between them does not matter."""
+PREFETCH_DEPTH_MAX: Final = 16
+INITIAL_PREFETCH_DEPTH: Final = 2
+"""The number of instances to prefetch before their duration is known."""
 FIRST_RUNNING_MAX: Final = 16
-"""... behind so few: if they turn out to be long, those that wait must be called back."""
+"""The most running instances for which to prefetch before their duration is known.
+
+If they turn out to be long, the prefetched instances must be revoked.
+"""
 
 
 @dataclass(slots=True)
 class Pace:
-    """
+    """The measured duration of a job's instances.
+
     Attributes:
-        since_ms: when the count began.
-        ended: instances that have ended since then.
-        each_ms: how long a core had to run one of them; None before the first has ended.
+        since_ms: The start of the current measurement.
+        ended: The number of instances that have finished since then.
+        each_ms: The average duration of an instance, or None until the first one finishes.
     """
 
     since_ms: int
@@ -29,25 +36,22 @@ class Pace:
     each_ms: int | None = None
 
     def note_ended(self, number: int, running: int, now_ms: int) -> None:
-        """
-        Args:
-            running: how many run at once.
-        """
+        """Record that `number` instances have finished while `running` ran in parallel."""
         self.ended += number
         if self.each_ms is None or self.ended >= running:
             self.each_ms = (now_ms - self.since_ms) * max(running, 1) // self.ended
             self.since_ms, self.ended = now_ms, 0
 
-    def line_length(self, running: int, left: int) -> int:
-        """How many instances should wait behind each running one.
+    def prefetch_depth(self, running: int, left: int) -> int:
+        """Return how many instances to prefetch behind each running one.
 
         Args:
-            left: how many have not started. The last ones are shared out evenly.
+            left: The number of instances that have not started. The last ones are spread evenly.
         """
         each = left // max(running, 1)
         if self.each_ms is None:
-            is_guess_cheap = running <= FIRST_RUNNING_MAX and each > 2 * FIRST_LINE
-            return FIRST_LINE if is_guess_cheap else 0
+            is_guess_cheap = running <= FIRST_RUNNING_MAX and each > 2 * INITIAL_PREFETCH_DEPTH
+            return INITIAL_PREFETCH_DEPTH if is_guess_cheap else 0
         if self.each_ms > SHORT_MS:
             return 0
-        return min(each, LINE_MAX, 1 + AHEAD_MS // max(self.each_ms, 1))
+        return min(each, PREFETCH_DEPTH_MAX, 1 + AHEAD_MS // max(self.each_ms, 1))

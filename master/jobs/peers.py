@@ -1,4 +1,4 @@
-"""Lists the addresses of the instances of a job that start together."""
+"""Lists the addresses of the instances of a gang."""
 
 from collections.abc import Callable
 
@@ -13,11 +13,13 @@ from trimast.model.ports import ports_in
 def peers_of(
     registry: RegistryState, job: JobRecord, attempt: int, host_of: Callable[[AgentRecord], str]
 ) -> tuple[str, ...]:
-    """`HOST:PORT` of each instance by its number, with its first port; `HOST` without ports. "" for
-    one that has ended already, which other instances can still learn after a failover.
+    """Return `HOST:PORT` with the first port of each instance, in order of their numbers.
+
+    The address is `HOST` if the job has no ports. It is "" for an instance that has already
+    finished, which its peers may see after a failover.
 
     Args:
-        attempt: all that start together have the same.
+        attempt: The attempt number, which all instances of a gang share.
     """
     found: list[str] = []
     for number in range(job.info.count):

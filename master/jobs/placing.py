@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterable
 from heapq import heapify, heappop, heappush
 
-from master.jobs.fitting import Room, misfit, number_fitting
+from master.jobs.fitting import Room, count_fitting, unschedulable_reason
 from master.jobs.policies import Score, score
 from trimast.model.ids import AgentId
 from trimast.model.job import JobInfo
@@ -12,11 +12,12 @@ from trimast.model.ports import PortPicker, as_resources
 
 
 class Placer:
-    """Takes the resources of each instance from its room. Compares the job with each agent once,
-    and not for every instance.
+    """Places instances and subtracts their resources from the rooms.
+
+    The job is compared with each agent once, not once per instance.
 
     Args:
-        rooms: must not be changed by others meanwhile.
+        rooms: The candidate agents. Nothing else may change them while the placer is in use.
     """
 
     def __init__(self, job: JobInfo, rooms: Iterable[Room], ports: PortPicker) -> None:
@@ -26,10 +27,10 @@ class Placer:
         self._possible: set[AgentId] = set()
         """Agents that can run the job, now or later."""
         for room in rooms:
-            fault = misfit(job, room)
-            if fault is None:
+            reason = unschedulable_reason(job, room)
+            if reason is None:
                 self._fitting.append((score(job.strategy, room), room))
-            if fault is None or not fault.is_permanent:
+            if reason is None or not reason.is_permanent:
                 self._possible.add(room.agent_id)
         heapify(self._fitting)
 
@@ -50,9 +51,9 @@ class Placer:
         return placed
 
     def place_again(self, avoid: Collection[AgentId]) -> AgentId | None:
-        """Choose an agent for an instance that has failed or was lost on others.
+        """Choose an agent for an instance that failed or was lost on the agents in `avoid`.
 
-        Those are only used if no other agent ever could run it.
+        Those agents are used only if no other agent could ever run the instance.
         """
         if self._possible.issubset(avoid):
             avoid = ()
@@ -72,7 +73,7 @@ class Placer:
     def _fill(self, room: Room, count: int) -> int:
         if self._job.max_per_agent is not None:
             count = min(count, self._job.max_per_agent - room.running)
-        return number_fitting(self._job, room.free, count)
+        return count_fitting(self._job, room.free, count)
 
     def _take(self, room: Room, count: int) -> None:
         room.free -= self._job.template.resources.times(count)
@@ -81,5 +82,5 @@ class Placer:
             room.free -= as_resources(picked)
             room.ports += picked
         room.running += count
-        if misfit(self._job, room) is None:
+        if unschedulable_reason(self._job, room) is None:
             heappush(self._fitting, (score(self._job.strategy, room), room))

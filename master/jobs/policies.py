@@ -9,7 +9,7 @@ from trimast.model.job_choices import Strategy
 from trimast.model.resources import Resources
 
 Score = tuple[int, int, AgentId]
-"""Ties are decided by the agent's id, so that the result is always the same."""
+"""The agent id breaks ties, so that placement is deterministic."""
 
 _WHOLE: Final = 1 << 20
 
@@ -26,7 +26,7 @@ def score(placement: Strategy, room: Room) -> Score:
 
 
 def missing_share(job: JobInfo, room: Room) -> int:
-    """The largest shortage of a resource for one more instance, as a fraction of the total."""
+    """Return the largest resource shortfall for one instance, as a fraction of the total."""
     free, total = dict(room.free.scalars), dict(room.total.scalars)
     missing = ((milli - free.get(name, 0), total.get(name, 1)) for name, milli in _wanted(job))
     return max((_WHOLE * lacks // whole for lacks, whole in missing), default=0)
@@ -37,6 +37,6 @@ def _wanted(job: JobInfo) -> tuple[tuple[str, int], ...]:
 
 
 def scarcest_free(total: Resources, free: Resources) -> int:
-    """The free fraction of the resource of which least is free, from 0 to `_WHOLE`."""
+    """Return the free fraction of the scarcest resource, from 0 to `_WHOLE`."""
     left = dict(free.scalars)
     return min((left.get(name, 0) * _WHOLE // milli for name, milli in total.scalars), default=0)

@@ -1,14 +1,14 @@
-"""Memory of a leader about jobs: the queue, and the starts that the log has not decided yet."""
+"""The leader's in-memory state for jobs: the queue and the uncommitted starts."""
 
 from collections import deque
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
 
-from master.jobs.dependencies import NeverStarts, waits_for
+from master.jobs.dependencies import NeverStarts, pending_dependencies
 from master.jobs.failing_agents import FailingAgents
-from master.jobs.keeping_free import KeptFree
-from master.jobs.lines import Lines
+from master.jobs.keeping_free import AgentReservation
+from master.jobs.lines import PendingPrefetches
 from master.jobs.pace import Pace
 from master.jobs.queue import JobQueue
 from master.registry.jobs.lifecycle import LONGEST_DELAY_MS
@@ -21,49 +21,53 @@ from trimast.model.ports import PortPicker
 from trimast.model.resources import Resources
 
 WAITING_CHECKED: Final = 1_000
-"""Instances that wait for a retry are checked up to this number, and before new ones are started.
-So a job whose instances all fail does not use up all its instances at once."""
+"""The most pending retries that are examined.
+
+Retries go before new instances, so a job whose instances all fail does not consume all of them at
+once.
+"""
 
 
 @dataclass(slots=True)
 class JobScheduler:
-    """
+    """The scheduling state of all jobs.
+
     Attributes:
-        jobs: the registry's jobs; only `apply` changes them.
-        starting: numbers of instances in proposed `StartInstances`.
-        needed: resources of one instance in each of these proposals. The job may have changed when
-            the log decides.
-        lines: instances in proposed `PrefetchInstances`.
-        paces: how fast the instances of each running job follow each other.
-        stopping: instances that are to be stopped because their job was cancelled or restarted.
-        cancelling: jobs of which all instances are, or were, in `stopping`.
-        replaced_at_ms: when instances on an unreachable agent are checked for replacement.
-        lost_since_ms: when each silent agent was heard last, or this leader began.
-        given_up: those of them that have no task any more that is wanted there.
-        wake_at_ms: earliest time at which an instance of a job may be retried, wall clock.
-        waiting_since_ms: when an instance of each job in the queue was last started, or when the
-            job came into the queue, or was last helped in vain; wall clock.
-        dependent: jobs that wait for others.
-        gangs: the gang-scheduled jobs in the queue.
-        untried: those of them that this round has not compared with the agents, the next one last.
-        updating: services that change to a new version or are restarted, with the time since when
-            each new task is healthy.
-        proven: numbers and versions of their instances that were healthy for long enough, or have
-            done their work.
-        restarting: those of them that are restarted.
-        without_room: those of them that stop no old instance, because no new one could start.
-        unchecked: those of them that this round has not checked, the next one last.
-        moved: instances of services that have left draining agents and may not be up again, with
-            the attempt that ran there.
-        schedules: when to check each schedule for due runs.
-        next_run_ms: of each schedule; wall clock.
-        faults: how an instance of each of them has failed last.
-        skipped: jobs of each role without room in its present round of placing.
-        uncompared: jobs that this round has not compared with open offers, the next one last.
-        kept_free: agents that are kept free for a job.
-        ports: picks ports for instances.
-        peers: addresses of the instances that have started together last, with their fence.
-        reports: ids of the reports in each proposed `UpdateInstanceStatuses`, by correlation id.
+        jobs: The registry's jobs. Only `apply` changes them.
+        starting: The instance numbers in proposed `StartInstances` commands.
+        needed: The resources of one instance in each of these proposals, because the job may
+            change before the commit.
+        prefetches: The instances in proposed `PrefetchInstances` commands.
+        paces: The measured instance duration of each running job.
+        stopping: The instances to stop because their job was cancelled or restarted.
+        cancelling: The jobs whose instances all are, or were, in `stopping`.
+        replaced_at_ms: When to check each unreachable agent for instances to replace.
+        lost_since_ms: The last contact with each unresponsive agent, or this leader's start.
+        given_up: The unresponsive agents that have no wanted tasks left.
+        wake_at_ms: The wall-clock time of each job's earliest retry.
+        waiting_since_ms: The wall-clock time at which each queued job was enqueued, last started
+            an instance, or last attempted a reservation or preemption.
+        dependent: The jobs with unfinished dependencies.
+        gangs: The gang-scheduled jobs in the queue.
+        untried: A stack of the gangs that this round has not tried to place.
+        updating: The services in a rolling update or restart, with the time at which each new
+            task became healthy.
+        proven: The numbers and versions of their instances that were healthy for long enough or
+            finished successfully.
+        restarting: The services in a rolling restart.
+        without_room: The services whose update is blocked because no new instance fits.
+        unchecked: A stack of the updating services that this round has not checked.
+        moved: The service instances that left draining agents and may not be up yet, with the
+            attempt that ran there.
+        schedules: When to check each cron job for due runs.
+        next_run_ms: The wall-clock time of each cron job's next run.
+        last_errors: The latest failure message of each updating service.
+        skipped: The jobs of each role that did not fit in the current placement round.
+        uncompared: A stack of the jobs that this round has not compared with open offers.
+        reservation: The agents that are reserved for a job.
+        ports: The port allocator for instances.
+        peers: The fence and the addresses of the most recently started gang.
+        reports: The report ids in each proposed `UpdateInstanceStatuses`, by correlation id.
     """
 
     jobs: JobsState
@@ -71,7 +75,7 @@ class JobScheduler:
     failing: FailingAgents = field(default_factory=FailingAgents)
     starting: dict[JobName, set[int]] = field(default_factory=dict)
     needed: dict[StartInstances, Resources] = field(default_factory=dict)
-    lines: Lines = field(default_factory=Lines)
+    prefetches: PendingPrefetches = field(default_factory=PendingPrefetches)
     paces: dict[JobName, Pace] = field(default_factory=dict)
     stopping: dict[JobName, deque[int]] = field(default_factory=dict)
     cancelling: set[JobName] = field(default_factory=set)
@@ -91,10 +95,10 @@ class JobScheduler:
     moved: dict[JobName, dict[int, int]] = field(default_factory=dict)
     schedules: dict[JobName, int] = field(default_factory=dict)
     next_run_ms: dict[JobName, int | None] = field(default_factory=dict)
-    faults: dict[JobName, str] = field(default_factory=dict)
+    last_errors: dict[JobName, str] = field(default_factory=dict)
     skipped: dict[str, set[JobName]] = field(default_factory=dict)
     uncompared: list[JobName] = field(default_factory=list)
-    kept_free: KeptFree | None = None
+    reservation: AgentReservation | None = None
     ports: PortPicker = field(default_factory=PortPicker)
     peers: tuple[int, tuple[str, ...]] = (0, ())
     reports: dict[int, tuple[bytes, ...]] = field(default_factory=dict)
@@ -136,9 +140,9 @@ class JobScheduler:
         self._wake_for_retry(job)
 
     def startable(self, job: JobRecord, most: int, wall_ms: int) -> list[int]:
-        """Numbers of instances that can be started now, up to `most`. Retries come first.
+        """Return the numbers of up to `most` instances that can start now, retries first.
 
-        All instances of a job that starts them together, or none.
+        For a gang, return all instances or none.
         """
         if job.held or job.cancelled or job.ended_at_ms is not None:
             return []
@@ -149,18 +153,18 @@ class JobScheduler:
         return self.next_numbers(job, min(most, job.info.max_parallel - running), wall_ms)
 
     def next_numbers(self, job: JobRecord, most: int, wall_ms: int) -> list[int]:
-        """Numbers of the instances whose turn is next, also if no more may run at once."""
+        """Return the numbers of the next instances to run, ignoring `max_parallel`."""
         if most <= 0:
             return []
         name = job.info.name
-        starting = self.starting.get(name, set()) | self.lines.numbers.get(name, set())
+        starting = self.starting.get(name, set()) | self.prefetches.numbers.get(name, set())
         waiting = list(islice(self.jobs.waiting.get(name, ()), WAITING_CHECKED))
         due = (
             number
             for number in waiting
             if number not in starting
             and number < job.info.count
-            and not _must_rest(self.jobs.instances[name][number], wall_ms)
+            and not _is_backing_off(self.jobs.instances[name][number], wall_ms)
         )
         found = list(islice(due, most))
         if len(waiting) < WAITING_CHECKED:
@@ -173,7 +177,7 @@ class JobScheduler:
         waiting = self.jobs.waiting.get(name, {})
         if name in self.starting or self.jobs.number_running(name):
             return []
-        if any(_must_rest(self.jobs.instances[name][each], wall_ms) for each in waiting):
+        if any(_is_backing_off(self.jobs.instances[name][each], wall_ms) for each in waiting):
             return []
         return [*waiting, *job.never_tried]
 
@@ -183,27 +187,27 @@ class JobScheduler:
         self.needed[start] = job.template.resources
 
     def end_start(self, start: StartInstances) -> Resources:
-        """Returns the resources of one instance."""
+        """Forget a decided start, and return the resources of one of its instances."""
         starting = self.starting[start.job]
         starting.difference_update(start.numbers)
         if not starting:
             del self.starting[start.job]
         return self.needed.pop(start)
 
-    def find_agent(self, agent_id: AgentId) -> None:
-        """An agent is not silent any more, or was forgotten."""
+    def clear_lost_agent(self, agent_id: AgentId) -> None:
+        """Stop tracking an agent that responds again or was removed."""
         del self.lost_since_ms[agent_id]
         self.replaced_at_ms.pop(agent_id, None)
         self.given_up.discard(agent_id)
 
     def wait_for_decision(self, reports: tuple[bytes, ...]) -> int:
-        """Returns the correlation id for the proposal."""
+        """Remember the reports of a proposal, and return its correlation id."""
         self._proposals += 1
         self.reports[self._proposals] = reports
         return self._proposals
 
     def begin_restart(self, name: JobName) -> None:
-        """Of a service. Its instances have to prove themselves once more."""
+        """Begin a rolling restart of a service. Its instances must become healthy again."""
         self.restarting.add(name)
         self.updating[name] = {}
         self.proven[name] = set()
@@ -223,7 +227,7 @@ class JobScheduler:
             self.updating.pop(name, None)
             self.proven.pop(name, None)
             self.without_room.discard(name)
-            self.faults.pop(name, None)
+            self.last_errors.pop(name, None)
 
     def _leave_queue(self, name: JobName) -> None:
         self.queue.remove(name)
@@ -231,11 +235,11 @@ class JobScheduler:
         self.gangs.discard(name)
 
     def _must_wait(self, job: JobRecord) -> bool:
-        """Once it has started, it is independent of the other jobs."""
+        """Return whether dependencies block the job. They do not once it has started."""
         if not job.info.after or job.next:
             return False
         try:
-            return any(waits_for(self.jobs, job))
+            return any(pending_dependencies(self.jobs, job))
         except NeverStarts:
             return True  # Until it is cancelled.
 
@@ -249,9 +253,9 @@ class JobScheduler:
             self.wake_at_ms.pop(name, None)
 
 
-def _must_rest(instance: Instance, wall_ms: int) -> bool:
-    """Whether the delay before its next attempt is not over.
+def _is_backing_off(instance: Instance, wall_ms: int) -> bool:
+    """Return whether the instance's retry delay has not elapsed.
 
-    No delay is longer than `LONGEST_DELAY_MS`: a later time is from a leader whose clock was ahead.
+    No delay exceeds `LONGEST_DELAY_MS`; a later time comes from a leader whose clock was ahead.
     """
     return wall_ms < instance.not_before_ms <= wall_ms + LONGEST_DELAY_MS

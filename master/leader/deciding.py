@@ -10,11 +10,11 @@ from master.leader.draining import on_drain_decided
 from master.leader.effects import AnswerOperator, LeaderEffect
 from master.leader.events import CommandDecided, CommandRequested
 from master.leader.jobs.budgets import budget_for
-from master.leader.jobs.lining_up import line_up_behind, on_instances_lined_up
+from master.leader.jobs.lining_up import on_instances_prefetched, prefetch_behind
 from master.leader.jobs.placing import on_instances_started, update_jobs
 from master.leader.jobs.reporting import on_instance_reports_decided
-from master.leader.jobs.schedules import on_schedule_run
-from master.leader.jobs.stopping import on_instances_stopped, on_job_ordered
+from master.leader.jobs.schedules import on_cron_run_decided
+from master.leader.jobs.stopping import on_instances_stopped, on_job_action_decided
 from master.leader.jobs.updating import on_job_submitted
 from master.leader.killing import on_kill_decided
 from master.leader.launching import on_launch_decided
@@ -134,20 +134,20 @@ def on_command_decided(
         case StartInstances() as command:
             effects = on_instances_started(state, command, event, now_ms)
             started = () if isinstance(outcome, Refused) else outcome.tasks
-            return effects + line_up_behind(state, started, now_ms)
+            return effects + prefetch_behind(state, started, now_ms)
         case PrefetchInstances() as command:
-            return on_instances_lined_up(state, command, event, now_ms)
+            return on_instances_prefetched(state, command, event, now_ms)
         case UpdateInstanceStatuses() as command:
             return on_instance_reports_decided(state, command, event, now_ms)
         case StopInstances() as command:
             return _answer_operator(event) + on_instances_stopped(state, command, event, now_ms)
         case ControlJob() as command:
-            return _answer_operator(event) + on_job_ordered(state, command, event, now_ms)
+            return _answer_operator(event) + on_job_action_decided(state, command, event, now_ms)
         case FinishUpdate() as command:
             update_jobs(state, (command.job,), now_ms)
             return []
         case RunCronJob() as command:
-            return on_schedule_run(state, command, now_ms)
+            return on_cron_run_decided(state, command, now_ms)
         case SetRoles() as command:
             followed = [] if isinstance(outcome, Refused) else follow_roles(state, command, now_ms)
             return _answer_operator(event) + followed

@@ -3,11 +3,11 @@
 from functools import cache, partial
 from typing import Final
 
-from master.jobs.fitting import misfit
+from master.jobs.fitting import unschedulable_reason
 from master.leader.chore import Chore
 from master.leader.effects import AnswerOperator, LeaderEffect
 from master.leader.events import CommandDecided
-from master.leader.jobs.lining_up import call_back
+from master.leader.jobs.lining_up import revoke_prefetched
 from master.leader.jobs.rooms import rooms_for
 from master.leader.jobs.updating import is_instance_up
 from master.leader.offering import offer_resources_of, withdraw_offers_of_agent
@@ -40,7 +40,7 @@ def on_drain_decided(
         return [answer]
     state.allocator.remove_agent(command.agent_id)
     state.do_by(Chore.DRAIN_AGENTS, now_ms, now_ms)
-    lined_up = call_back(state, state.registry.tasks_of_agent(command.agent_id))
+    lined_up = revoke_prefetched(state, state.registry.tasks_of_agent(command.agent_id))
     return [answer, *withdraw_offers_of_agent(state, command.agent_id), *lined_up]
 
 
@@ -99,4 +99,6 @@ def _may_move(state: LeaderState, name: JobName, number: int, attempt: int) -> b
 
 def _can_move(state: LeaderState, name: JobName) -> bool:
     job = state.registry.jobs.records[name].info
-    return job.is_service and any(misfit(job, room) is None for room in rooms_for(state, job))
+    return job.is_service and any(
+        unschedulable_reason(job, room) is None for room in rooms_for(state, job)
+    )

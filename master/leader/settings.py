@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from master.jobs.queue import JobOrdering
+from master.jobs.queue import QueuePolicy
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,7 +38,7 @@ class LeaderSettings:
     agent_return_ms: int = 60_000
     framework_return_ms: int = 60_000
     heartbeat_ms: int = 2_000
-    job_order: JobOrdering = JobOrdering.SHARE
+    job_order: QueuePolicy = QueuePolicy.SHARE
     place_jobs: bool = True
     preempt: bool = False
     share_half_life_ms: int = 0

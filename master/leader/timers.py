@@ -10,14 +10,14 @@ from master.leader.chore import Chore
 from master.leader.delivering import deliver_again
 from master.leader.draining import drain_agents
 from master.leader.effects import LeaderEffect, SendHeartbeat, SendOrder
-from master.leader.jobs.lining_up import call_back_overdue
+from master.leader.jobs.lining_up import revoke_overdue_prefetches
 from master.leader.jobs.placing import place_instances, retry_instances
-from master.leader.jobs.schedules import run_schedules
+from master.leader.jobs.schedules import run_cron_jobs
 from master.leader.jobs.stopping import replace_lost_instances, stop_instances
-from master.leader.jobs.taking_offers import take_offers
+from master.leader.jobs.taking_offers import reclaim_offers
 from master.leader.jobs.together import start_gangs
-from master.leader.jobs.updating import replace_old_versions
-from master.leader.jobs.waiting import help_waiting_jobs
+from master.leader.jobs.updating import advance_rolling_updates
+from master.leader.jobs.waiting import unblock_waiting_jobs
 from master.leader.offering import allocate_resources, end_filters, rescind_expired, send_offers
 from master.leader.operation_feedback import repeat_operation_updates
 from master.leader.past_use import count_past_use
@@ -141,15 +141,15 @@ _CHORES: Final[Mapping[Chore, Callable[[LeaderState, int], list[LeaderEffect]]]]
     Chore.RETIRE_TASKS: retire_tasks_of_removed,
     Chore.RETRY_INSTANCES: retry_instances,
     Chore.START_GANGS: start_gangs,
-    Chore.TAKE_OFFERS: take_offers,
-    Chore.REPLACE_OLD_VERSIONS: replace_old_versions,
-    Chore.RUN_SCHEDULES: run_schedules,
-    Chore.HELP_WAITING_JOBS: help_waiting_jobs,
+    Chore.TAKE_OFFERS: reclaim_offers,
+    Chore.REPLACE_OLD_VERSIONS: advance_rolling_updates,
+    Chore.RUN_SCHEDULES: run_cron_jobs,
+    Chore.HELP_WAITING_JOBS: unblock_waiting_jobs,
     Chore.STOP_INSTANCES: stop_instances,
     Chore.REPLACE_LOST_INSTANCES: replace_lost_instances,
     Chore.DRAIN_AGENTS: drain_agents,
     Chore.ADOPT_RULES: adopt_rules,
     Chore.REMOVE_AGENTS: remove_agents,
     Chore.COUNT_PAST_USE: count_past_use,
-    Chore.CALL_BACK_INSTANCES: call_back_overdue,
+    Chore.CALL_BACK_INSTANCES: revoke_overdue_prefetches,
 }

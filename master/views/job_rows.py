@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from master.jobs.dependencies import NeverStarts, waits_for
-from master.jobs.explaining import Queue, explain, why_never
-from master.jobs.explaining_schedules import explain_schedule
+from master.jobs.dependencies import NeverStarts, pending_dependencies
+from master.jobs.explaining import Queue, explain, explain_unschedulable
+from master.jobs.explaining_schedules import explain_cron_job
 from master.leader.jobs.rooms import rooms_for
 from master.leader.jobs.stopping import are_too_many_lost, number_to_restart
 from master.leader.role_settings import limits_against
@@ -203,7 +203,7 @@ def explanation(state: LeaderState, job: JobRecord) -> list[str]:
     jobs, name = state.registry.jobs, job.info.name
     if job.schedule is not None:
         next_run_ms = state.jobs.next_run_ms.get(name, 0)
-        return list(explain_schedule(job, job.schedule, next_run_ms))
+        return list(explain_cron_job(job, job.schedule, next_run_ms))
     rooms = rooms_for(state, job.info)
     retrying = len(jobs.waiting.get(name, ()))
     running, queue = jobs.number_running(name), _queue_before(state, job)
@@ -221,7 +221,7 @@ def warnings_about(state: LeaderState, name: JobName) -> list[str]:
     job = state.registry.jobs.records.get(name)
     if job is None or job.ended_at_ms is not None:
         return []
-    return why_never(job.info, rooms_for(state, job.info))
+    return explain_unschedulable(job.info, rooms_for(state, job.info))
 
 
 def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
@@ -233,7 +233,7 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         and other.info.role == job.info.role
         and (-other.info.priority, other.index) < (-job.info.priority, job.index)
     ]
-    kept = state.jobs.kept_free
+    kept = state.jobs.reservation
     return Queue(
         len(ahead),
         sum(other.unstarted for other in ahead),
@@ -272,7 +272,7 @@ def _waits_for(state: LeaderState, job: JobRecord) -> tuple[JobName, ...]:
     if job.info.name not in state.jobs.dependent:
         return ()
     try:
-        return tuple(waits_for(state.registry.jobs, job))
+        return tuple(pending_dependencies(state.registry.jobs, job))
     except NeverStarts:
         return ()  # It is about to be cancelled, with the reason.
 

@@ -1,4 +1,4 @@
-"""Says how many jobs a client may have, by the settings of this leader."""
+"""Derives each user's job limits from the leader's settings."""
 
 from master.leader.state import LeaderState
 from master.registry.jobs.budget import JobBudget

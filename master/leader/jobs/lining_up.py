@@ -1,8 +1,8 @@
-"""Sends short instances to their agent before there is room for them, behind running ones.
+"""Prefetches short instances: queues them on an agent behind running ones.
 
-The agent starts the next one as soon as the one before it has ended. So no core stands still until
-the masters know of that and have chosen what follows. An instance is lined up only if it
-would be chosen anyway, and only for the next fraction of a second: see `master/jobs/pace.py`.
+The agent starts the next instance as soon as its predecessor exits, so no core idles while the
+masters commit the exit and choose a successor. An instance is prefetched only if it would be chosen
+anyway, and only for the next fraction of a second: see `master/jobs/pace.py`.
 """
 
 from collections.abc import Iterable, Iterator
@@ -25,27 +25,27 @@ from trimast.model.job import JOBS, task_id_of
 from trimast.model.refusal import Refused
 
 WAIT_MAX_MS: Final = 2_000
-CALLED_BACK_MAX: Final = 500
-"""Most tasks that one event loop turn calls back. The others start within a moment."""
+REVOKED_MAX: Final = 500
+"""The most tasks to revoke in one event loop iteration. The others start shortly."""
 
 
-def line_up_behind(
+def prefetch_behind(
     state: LeaderState, tasks: Iterable[TaskRecord], now_ms: int
 ) -> list[LeaderEffect]:
-    """Let further instances of their jobs follow these running tasks."""
+    """Prefetch further instances of the same jobs behind these running tasks."""
     if not state.settings.place_jobs:
         return []
     by_job: dict[JobName, list[TaskRecord]] = {}
     for task in tasks:
         by_job.setdefault(task.instance_id.job, []).append(task)
-    commands = [_next_of(state, name, running, now_ms) for name, running in by_job.items()]
+    commands = [_plan_prefetch(state, name, running, now_ms) for name, running in by_job.items()]
     return [propose(state, command, now_ms) for command in commands if command is not None]
 
 
-def on_instances_lined_up(
+def on_instances_prefetched(
     state: LeaderState, command: PrefetchInstances, event: CommandDecided, now_ms: int
 ) -> list[LeaderEffect]:
-    state.jobs.lines.end(command)
+    state.jobs.prefetches.end(command)
     update_jobs(state, (command.job,), now_ms)
     if isinstance(event.outcome, Refused):
         return []
@@ -53,11 +53,13 @@ def on_instances_lined_up(
     return [run_task(state, link.link_id, task) for task, link in links if link is not None]
 
 
-def call_back(state: LeaderState, tasks: Iterable[TaskRecord]) -> list[LeaderEffect]:
-    """Ask agents to return those of these tasks that have not started. They report that, and their
-    instances wait again."""
+def revoke_prefetched(state: LeaderState, tasks: Iterable[TaskRecord]) -> list[LeaderEffect]:
+    """Ask agents to give back those tasks that have not started.
+
+    The agents confirm with a report, which returns the instances to the queue.
+    """
     effects: list[LeaderEffect] = []
-    for task in islice((task for task in tasks if task.behind is not None), CALLED_BACK_MAX):
+    for task in islice((task for task in tasks if task.behind is not None), REVOKED_MAX):
         link = state.agents.active_link(task.agent_id)
         if link is not None:
             order = KillTask(JOBS, task.info.task_id, grace_ms=None, unless_started=True)
@@ -65,23 +67,25 @@ def call_back(state: LeaderState, tasks: Iterable[TaskRecord]) -> list[LeaderEff
     return effects
 
 
-def call_back_overdue(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """An instance that has got behind one that takes long can start elsewhere."""
+def revoke_overdue_prefetches(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Revoke instances that are stuck behind a slow one, so that they can start elsewhere."""
     state.do_again(Chore.CALL_BACK_INSTANCES, now_ms, is_more=False)
     registry, since_ms = state.registry, state.wall_ms(now_ms) - WAIT_MAX_MS
-    lined_up = (registry.tasks[TaskKey(JOBS, task_id)] for task_id in registry.next_of.values())
-    return call_back(state, takewhile(lambda task: task.launched_at_ms <= since_ms, lined_up))
+    prefetched = (registry.tasks[TaskKey(JOBS, task_id)] for task_id in registry.next_of.values())
+    return revoke_prefetched(
+        state, takewhile(lambda task: task.launched_at_ms <= since_ms, prefetched)
+    )
 
 
-def lined_up_of(state: LeaderState, name: JobName) -> Iterator[TaskRecord]:
-    """The tasks of a job that wait on their agents."""
+def prefetched_tasks(state: LeaderState, name: JobName) -> Iterator[TaskRecord]:
+    """Yield the tasks of a job that are prefetched on agents."""
     jobs = state.registry.jobs
     for number in jobs.prefetched.get(name, ()):
         task_id = task_id_of(name, number, jobs.instances[name][number].attempt)
         yield state.registry.tasks[TaskKey(JOBS, task_id)]
 
 
-def _next_of(
+def _plan_prefetch(
     state: LeaderState, name: JobName, running: list[TaskRecord], now_ms: int
 ) -> PrefetchInstances | None:
     jobs, job = state.registry.jobs, state.registry.jobs.records.get(name)
@@ -89,34 +93,34 @@ def _next_of(
     if job is None or pace is None or not can_prefetch(job.info):
         return None
     left = job.unstarted + jobs.number_idle(name)
-    length = pace.line_length(jobs.number_running(name), left)
+    length = pace.prefetch_depth(jobs.number_running(name), left)
     missing = _missing(state, job, running, length, now_ms)
     numbers = state.jobs.next_numbers(job, sum(missing.values()), state.wall_ms(now_ms))
-    lines: dict[TaskId, list[int]] = {}
+    queues: dict[TaskId, list[int]] = {}
     while numbers:
         for behind in [each for each, count in missing.items() if count][: len(numbers)]:
-            lines.setdefault(behind, []).append(numbers.pop(0))
+            queues.setdefault(behind, []).append(numbers.pop(0))
             missing[behind] -= 1
-    if not lines:
+    if not queues:
         return None
-    placed = tuple(PrefetchQueue(behind, tuple(each)) for behind, each in lines.items())
+    placed = tuple(PrefetchQueue(behind, tuple(each)) for behind, each in queues.items())
     command = PrefetchInstances(name, placed, job.info.role)
-    state.jobs.lines.begin(command)
+    state.jobs.prefetches.begin(command)
     return command
 
 
 def _missing(
     state: LeaderState, job: JobRecord, running: list[TaskRecord], length: int, now_ms: int
 ) -> dict[TaskId, int]:
-    """How many more instances should follow, by the last task of each line."""
+    """Return how many more instances to prefetch, keyed by the last task of each queue."""
     missing: dict[TaskId, int] = {}
     is_next: dict[AgentId, bool] = {}
     for task in running:
         last, number = task.info.task_id, 0
         while last in state.registry.next_of:
             last, number = state.registry.next_of[last], number + 1
-        # Several at a time, to save messages.
-        if number > length // 2 or number == length or last in state.jobs.lines.extended:
+        # Refill several at a time, to save messages.
+        if number > length // 2 or number == length or last in state.jobs.prefetches.extended:
             continue
         agent_id = task.agent_id
         if agent_id not in is_next:
@@ -127,7 +131,7 @@ def _missing(
 
 
 def _is_next(state: LeaderState, job: JobRecord, agent_id: AgentId, now_ms: int) -> bool:
-    """Whether the job gets the resources back when one of its instances ends on this agent."""
+    """Return whether the job would get the resources back if an instance on this agent exited."""
     link = state.agents.active_link(agent_id)
     if link is None or link.is_short_of_space:
         return False

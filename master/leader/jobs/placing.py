@@ -1,7 +1,7 @@
 """Starts instances of jobs on agents with free resources.
 
-The jobs of a role take part in the allocation of resources like a framework. When it is their turn
-for an agent, instances are placed there at once instead of sending an offer.
+The jobs of a role take part in allocation like a framework. When the allocator gives them an agent,
+instances are placed there directly instead of sending an offer.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -14,7 +14,7 @@ from master.jobs.placing import Placer
 from master.leader.chore import Chore
 from master.leader.effects import LeaderEffect
 from master.leader.events import CommandDecided
-from master.leader.jobs.rooms import look_at, room_on
+from master.leader.jobs.rooms import prepare_rooms, room_on
 from master.leader.proposing import propose
 from master.leader.run_orders import run_task
 from master.leader.state import LeaderState
@@ -29,16 +29,19 @@ from trimast.model.refusal import Refused
 from trimast.model.resources import NOTHING, Resources
 
 STARTED_MAX: Final = 50
-"""Most instances in one command."""
+"""The most instances in one command."""
 CHECKS_MAX: Final = 1_000
-"""Approximate number of times that a job is compared with an agent in one event loop turn."""
-CHECKS_A_START: Final = 7
-"""To start an instance takes as long as so many comparisons."""
+"""The approximate limit of job-to-agent comparisons in one event loop iteration."""
+CHECKS_PER_START: Final = 7
+"""The cost of starting one instance, in comparisons."""
 TAKE_OFFERS_AFTER_MS: Final = 100
-"""Interval in which jobs are compared with open offers. The allocation may find room before. With
-thousands of jobs that fit nowhere, this takes a few percent of the time of a leader."""
+"""The interval at which jobs are compared with open offers.
+
+Allocation may find room earlier. With thousands of unschedulable jobs, this takes a few percent of
+the leader's time.
+"""
 HELD_BACK_MS: Final = 1_000
-"""How long jobs wait for agents that they may not use now, because of a limit or a guarantee."""
+"""How long jobs wait before they retry agents that a quota keeps them from using."""
 _FOREVER_MS: Final = 1 << 50
 
 
@@ -47,7 +50,7 @@ def jobs_of(role: str) -> Participant:
 
 
 def update_jobs(state: LeaderState, names: Iterable[JobName], now_ms: int) -> None:
-    """Note that these jobs have changed, and look for agents if they have instances to start."""
+    """Requeue these changed jobs, and request agents if they have instances to start."""
     if not state.settings.place_jobs:
         return
     wall_ms = state.wall_ms(now_ms)
@@ -59,7 +62,7 @@ def update_jobs(state: LeaderState, names: Iterable[JobName], now_ms: int) -> No
             is_new = True
             state.jobs.uncompared.append(name)
     if is_new or any(jobs_of(role) not in state.allocator.order for role in state.jobs.queue.roles):
-        want_agents(state, now_ms)
+        request_agents(state, now_ms)
     if is_new:
         state.do_by(Chore.TAKE_OFFERS, now_ms + TAKE_OFFERS_AFTER_MS, now_ms)
     if is_new and state.jobs.gangs:
@@ -67,19 +70,19 @@ def update_jobs(state: LeaderState, names: Iterable[JobName], now_ms: int) -> No
 
 
 def retry_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Put jobs back into the queue whose instances have waited long enough for their retry."""
+    """Requeue the jobs whose retry delay has elapsed."""
     state.do_again(Chore.RETRY_INSTANCES, now_ms, is_more=False)
     wall_ms = state.wall_ms(now_ms)
     due = [name for name, wake_at_ms in state.jobs.wake_at_ms.items() if wake_at_ms <= wall_ms]
     if due:
         update_jobs(state, due, now_ms)
     if state.jobs.queue and state.jobs.failing.is_try_due(now_ms):
-        want_agents(state, now_ms)
+        request_agents(state, now_ms)
     return []
 
 
-def want_agents(state: LeaderState, now_ms: int) -> None:
-    """Take part in the allocation, also of agents that had no room for earlier instances."""
+def request_agents(state: LeaderState, now_ms: int) -> None:
+    """Add the queued roles to allocation, including agents that had no room earlier."""
     holders = [jobs_of(role) for role in state.jobs.queue.roles]
     for holder in holders:
         state.allocator.filters.clear(holder)
@@ -90,12 +93,12 @@ def want_agents(state: LeaderState, now_ms: int) -> None:
 def place_instances(
     state: LeaderState, role: str, agent_ids: Iterable[AgentId], now_ms: int
 ) -> list[LeaderEffect]:
-    """Start waiting instances of the jobs of a role on these agents.
+    """Start waiting instances of a role's jobs on these agents.
 
-    Jobs that find no room are skipped until the round is complete, which may take several turns.
-    Otherwise some large jobs at the head of the queue would keep all others from being served.
+    Jobs that do not fit are skipped until the round completes, which may take several event loop
+    iterations. Otherwise large jobs at the head of the queue would block all others.
     """
-    # The allocation has counted all that is free there.
+    # The allocator has charged the role for all free resources of these agents.
     state.allocator.order.set_used(jobs_of(role), state.ledger.held_by(jobs_of(role)))
     rooms = [room_on(state, agent_id) for agent_id in agent_ids]
     most = most_free(rooms)
@@ -118,8 +121,8 @@ def place_instances(
             skipped.add(name)
             continue
         effects.append(propose(state, start, now_ms))
-        checks += CHECKS_A_START * len(start.numbers)
-        waiting = state.jobs.queue.of(role)  # Another client may be next.
+        checks += CHECKS_PER_START * len(start.numbers)
+        waiting = state.jobs.queue.of(role)  # Another user may be next.
     is_done = checks < CHECKS_MAX
     if is_done:
         del state.jobs.skipped[role]
@@ -159,21 +162,21 @@ def on_instances_started(
 def _place_some(
     state: LeaderState, job: JobRecord, rooms: list[Room], now_ms: int
 ) -> StartInstances | None:
-    """The next instances of a job that fit somewhere."""
+    """Place as many of the job's next instances as fit, and return the command."""
     numbers = startable(state, job, STARTED_MAX, now_ms)
     if not numbers:
         return None
-    look_at(state, job.info, rooms)
+    prepare_rooms(state, job.info, rooms)
     placed = _choose_agents(state, job.info, numbers, rooms, now_ms)
     return start_on(state, job, placed, rooms, now_ms) if placed else None
 
 
 def startable(state: LeaderState, job: JobRecord, most: int, now_ms: int) -> list[int]:
-    """Numbers of instances that can be started now, as far as the role may use resources."""
+    """Return the numbers of the instances that can start now within the role's quota."""
     allowed = state.allocator.order.allowed(jobs_of(job.info.role))
     most = times_within(job.info.template.resources, allowed, most)
     found = state.jobs.startable(job, most, state.wall_ms(now_ms)) if most > 0 else []
-    return found if len(found) <= most else []  # These start together, or not at all.
+    return found if len(found) <= most else []  # A gang starts completely or not at all.
 
 
 def start_on(
@@ -183,7 +186,7 @@ def start_on(
     rooms: Iterable[Room],
     now_ms: int,
 ) -> StartInstances:
-    """Promise what these instances need until the log has decided about them."""
+    """Build the start command, and promise its resources until the log decides it."""
     name, holder = job.info.name, jobs_of(job.info.role)
     ports = {room.agent_id: tuple(room.ports) for room in rooms if room.ports}
     starts: list[AgentAssignment] = []
@@ -192,7 +195,7 @@ def start_on(
         needed = _times(job.info.template.resources, len(started), on.ports)
         state.ledger.promise(agent_id, holder, needed)
         starts.append(on)
-    # The next start of this turn must not exceed a limit.
+    # The next start in this iteration must not exceed a limit.
     state.allocator.order.set_used(holder, state.ledger.held_by(holder))
     start = StartInstances(name, tuple(starts), job.version, job.info.role)
     state.jobs.begin_start(job.info, start)
@@ -201,7 +204,7 @@ def start_on(
 
 
 def _times(needed: Resources, count: int, ports: Collection[int]) -> Resources:
-    """The resources of this many instances, with these ports."""
+    """Return the resources of `count` instances with these ports."""
     return needed.times(count) + as_resources(ports) if ports else needed.times(count)
 
 
@@ -228,7 +231,7 @@ def _choose_agents(
 def _agent_to_try_again(
     state: LeaderState, job: JobInfo, rooms: list[Room], now_ms: int
 ) -> AgentId | None:
-    """An agent that fails the job, and may run one more instance now."""
+    """Return a failing agent whose backoff has elapsed and that has room, or None."""
     failing = state.jobs.failing
     for agent_id, streak in failing.of(job.name).items():
         room = next((room for room in rooms if room.agent_id == agent_id), None)
@@ -246,7 +249,7 @@ def _agent_to_try_again(
 def _return_rest(
     state: LeaderState, role: str, rooms: list[Room], now_ms: int, *, is_done: bool
 ) -> None:
-    """Let others have what no instance can use."""
+    """Return the resources that no instance can use to the allocator."""
     order, holder = state.allocator.order, jobs_of(role)
     if role not in state.jobs.queue.roles:
         state.allocator.remove([holder])

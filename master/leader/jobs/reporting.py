@@ -6,10 +6,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from master.jobs.fitting import Misfit, misfit
+from master.jobs.fitting import UnschedulableReason, unschedulable_reason
 from master.leader.effects import LeaderEffect, SendOrder
 from master.leader.events import CommandDecided
-from master.leader.jobs.lining_up import line_up_behind
+from master.leader.jobs.lining_up import prefetch_behind
 from master.leader.jobs.placing import update_jobs
 from master.leader.jobs.rooms import rooms_for
 from master.leader.jobs.stopping import kill_tasks, stop_if_cancelled
@@ -24,8 +24,12 @@ from trimast.model.refusal import Refused
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 
-_CANNOT_HELP: Final = {Misfit.FAILING, Misfit.UNREACHABLE, Misfit.DRAINING}
-"""If this is true of all agents, the job is at fault. Some may have left for good."""
+_CANNOT_HELP: Final = {
+    UnschedulableReason.FAILING,
+    UnschedulableReason.UNREACHABLE,
+    UnschedulableReason.DRAINING,
+}
+"""If these reasons cover all agents, the job itself is broken. Some agents may never return."""
 MESSAGE_CHARS_MAX: Final = 1_000
 """Jobs keep the messages of a hundred failures, and a message may contain a command or a URI."""
 
@@ -49,9 +53,9 @@ def on_instances_reported(
     if outdated:
         effects.append(SendOrder(link_id, ReportsTaken(tuple(outdated))))
     if newest:
-        # Ends come first: a prefetched task gets its resources when the task before it ends.
-        ends_first = sorted(newest.values(), key=lambda update: not update.state.is_terminal)
-        report = UpdateInstanceStatuses(tuple(ends_first))
+        # Exits go first, because a prefetched task inherits the resources of its predecessor.
+        exits_first = sorted(newest.values(), key=lambda update: not update.state.is_terminal)
+        report = UpdateInstanceStatuses(tuple(exits_first))
         correlation_id = state.jobs.wait_for_decision(tuple(committed))
         effects.append(propose(state, report, now_ms, correlation_id))
     return effects
@@ -74,7 +78,7 @@ def on_instance_reports_decided(
     update_jobs(state, names, now_ms)
     stop_if_cancelled(state, names, now_ms)
     effects = kill_tasks(state, event.outcome.tasks)
-    effects += line_up_behind(state, event.outcome.began, now_ms)
+    effects += prefetch_behind(state, event.outcome.began, now_ms)
     return effects + _confirm(state, command.updates, reports)
 
 
@@ -102,15 +106,15 @@ def _note_result(
     if update.state is not TaskState.FAILED or job is None:
         return
     if name in state.jobs.updating and update.message:
-        state.jobs.faults[name] = update.message
+        state.jobs.last_errors[name] = update.message
     if state.jobs.failing.note_failure(name, update.agent_id, now_ms):
-        faults = (misfit(job.info, room) for room in rooms_for(state, job.info))
-        if all(fault in _CANNOT_HELP or (fault and fault.is_permanent) for fault in faults):
+        reasons = (unschedulable_reason(job.info, room) for room in rooms_for(state, job.info))
+        if all(reason in _CANNOT_HELP or (reason and reason.is_permanent) for reason in reasons):
             state.jobs.failing.faulty_jobs.add(name)
 
 
 def _note_work_done(state: LeaderState, instance_id: InstanceId, update: StatusUpdate) -> None:
-    """An instance of a new version that ends normally has proved itself, if it was healthy."""
+    """Count a new instance that exits successfully as proven, provided that it was healthy."""
     name, number = instance_id.job, instance_id.number
     instance = state.registry.jobs.instance(name, number)
     healthy = state.jobs.updating.get(name)
@@ -126,7 +130,7 @@ def _note_work_done(state: LeaderState, instance_id: InstanceId, update: StatusU
 def _confirm(
     state: LeaderState, updates: Iterable[StatusUpdate], reports: tuple[bytes, ...]
 ) -> list[LeaderEffect]:
-    """All reports of a command come from one agent."""
+    """Acknowledge the reports of a command, which all come from one agent."""
     agent_id: AgentId = next(iter(updates)).agent_id
     link = state.agents.link_of.get(agent_id)
     return [SendOrder(link.link_id, ReportsTaken(reports))] if link is not None and reports else []

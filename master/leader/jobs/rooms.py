@@ -1,4 +1,4 @@
-"""Agents as the placement of jobs sees them."""
+"""Builds the views of agents that job placement uses."""
 
 from master.jobs.fitting import Room
 from master.leader.state import LeaderState
@@ -19,29 +19,31 @@ def room_on(state: LeaderState, agent_id: AgentId) -> Room:
 
 
 def rooms_for(state: LeaderState, job: JobInfo) -> list[Room]:
-    """All agents, also those that are unreachable or drained."""
+    """Return rooms for all agents, including unreachable and draining ones."""
     known = [agent_id for agent_id in state.ledger.accounts if agent_id in state.registry.agents]
     rooms = [room_on(state, agent_id) for agent_id in known]
-    look_at(state, job, rooms)
+    prepare_rooms(state, job, rooms)
     return rooms
 
 
 def ready_rooms_for(state: LeaderState, job: JobInfo) -> list[Room]:
-    """Agents that take new tasks now: connected, and with space on their disks."""
+    """Return rooms for the agents that are connected and have disk space."""
     links = map(state.agents.active_link, list(state.ledger.accounts))
     ready = [link.agent_id for link in links if link is not None and not link.is_short_of_space]
     rooms = [room_on(state, agent_id) for agent_id in ready if agent_id in state.registry.agents]
-    look_at(state, job, rooms)
+    prepare_rooms(state, job, rooms)
     return rooms
 
 
-def look_at(state: LeaderState, job: JobInfo, rooms: list[Room]) -> None:
-    """Fill in what the rooms say about this job."""
+def prepare_rooms(state: LeaderState, job: JobInfo, rooms: list[Room]) -> None:
+    """Fill in the job-specific fields of the rooms."""
     running = state.registry.jobs.running_on(job.name)
-    failing, kept = state.jobs.failing.of(job.name), state.jobs.kept_free
+    failing, reserved = state.jobs.failing.of(job.name), state.jobs.reservation
     for room in rooms:
         room.running, room.ports = running[room.agent_id], []
         room.is_failing = room.agent_id in failing
-        room.is_kept_free = (
-            kept is not None and kept.job != job.name and room.agent_id in kept.agent_ids
+        room.is_reserved = (
+            reserved is not None
+            and reserved.job != job.name
+            and room.agent_id in reserved.agent_ids
         )

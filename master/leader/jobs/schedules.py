@@ -1,4 +1,4 @@
-"""Starts the runs of schedules that are due. Only the newest one of those that were missed."""
+"""Starts the due runs of cron jobs. Of several missed runs, only the newest is started."""
 
 from typing import Final
 
@@ -14,12 +14,12 @@ from master.registry.jobs.schedules import RunCronJob, is_past
 from trimast.model.cron import last_due_ms, next_due_ms
 
 CHECKED_MAX: Final = 5
-"""Schedules that are checked in one event loop turn."""
+"""The most cron jobs to check in one event loop iteration."""
 CHECKED_EVERY_MS: Final = 60_000
-"""Also if nothing is due before, since clocks are corrected."""
+"""The longest interval between checks, because the wall clock may be adjusted."""
 
 
-def run_schedules(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+def run_cron_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     calendar_ms = now_ms + state.calendar_offset_ms
     due = [name for name, check_ms in state.jobs.schedules.items() if check_ms <= now_ms]
     state.do_again(Chore.RUN_SCHEDULES, now_ms, is_more=len(due) > CHECKED_MAX)
@@ -37,8 +37,8 @@ def run_schedules(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     return effects
 
 
-def on_schedule_run(state: LeaderState, command: RunCronJob, now_ms: int) -> list[LeaderEffect]:
-    """Also if it was refused, since the log may only have been overloaded: it is checked again."""
+def on_cron_run_decided(state: LeaderState, command: RunCronJob, now_ms: int) -> list[LeaderEffect]:
+    """Recheck the cron job, even after a refusal, since the log may have been overloaded."""
     job = state.registry.jobs.records.get(command.job)
     runs = job.schedule.runs if job is not None and job.schedule is not None else ()
     update_jobs(state, (command.job, *runs), now_ms)
@@ -47,7 +47,7 @@ def on_schedule_run(state: LeaderState, command: RunCronJob, now_ms: int) -> lis
 
 
 def _check(job: JobRecord, calendar_ms: int) -> tuple[RunCronJob | None, int | None]:
-    """The run that is due now, and the time of the next one."""
+    """Return the run that is due now, if any, and the time of the next one."""
     cron, schedule = job.info.cron, job.schedule
     if cron is None or schedule is None or job.held or job.cancelled:
         return None, None

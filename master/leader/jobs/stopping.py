@@ -7,7 +7,7 @@ from typing import Final
 from master.leader.chore import Chore
 from master.leader.effects import LeaderEffect, SendOrder
 from master.leader.events import CommandDecided
-from master.leader.jobs.lining_up import call_back, lined_up_of
+from master.leader.jobs.lining_up import prefetched_tasks, revoke_prefetched
 from master.leader.jobs.placing import update_jobs
 from master.leader.proposing import propose
 from master.leader.state import LeaderState
@@ -21,12 +21,12 @@ from trimast.model.job import JOBS, task_id_of
 from trimast.model.refusal import Refused
 
 STOPPED_MAX: Final = 500
-"""Most instances that are stopped in one event loop turn."""
+"""The most instances to stop in one event loop iteration."""
 PINGS_MISSED: Final = 4
-"""An agent that has missed so many counts as silent since its last message."""
+"""An agent that misses this many pings counts as unresponsive since its last message."""
 
 
-def on_job_ordered(
+def on_job_action_decided(
     state: LeaderState, command: ControlJob, event: CommandDecided, now_ms: int
 ) -> list[LeaderEffect]:
     if isinstance(event.outcome, Refused):
@@ -37,28 +37,30 @@ def on_job_ordered(
         stop_later(state, command.job, now_ms)
     update_jobs(state, (command.job,), now_ms)
     if command.order is JobAction.HOLD:
-        return call_back(state, lined_up_of(state, command.job))
+        return revoke_prefetched(state, prefetched_tasks(state, command.job))
     return []
 
 
 def restart_instances(state: LeaderState, name: JobName, now_ms: int) -> None:
-    """Those of a service one after the other, as in an update, so that the others can answer."""
+    """Restart the instances of a job. A service gets a rolling restart, to stay available."""
     job = state.registry.jobs.records.get(name)
-    if job is not None and _restarts_in_turn(job):
+    if job is not None and _uses_rolling_restart(job):
         state.jobs.begin_restart(name)
     else:
         stop_later(state, name, now_ms)
 
 
 def stop_later(state: LeaderState, name: JobName, now_ms: int) -> None:
-    """Stop all instances of a job that was cancelled or restarted, a part in each turn."""
+    """Schedule all instances of a cancelled or restarted job to be stopped in batches."""
     state.jobs.stopping[name] = deque(state.registry.jobs.instances.get(name, ()))
     state.jobs.cancelling.add(name)
     state.do_by(Chore.STOP_INSTANCES, now_ms, now_ms)
 
 
 def stop_if_cancelled(state: LeaderState, names: Iterable[JobName], now_ms: int) -> None:
-    """A job is also cancelled by its own failures. Called after every report about it."""
+    """Stop the jobs that are cancelled. Call this after reports, since failures can cancel a
+    job.
+    """
     for name in names:
         job = state.registry.jobs.records.get(name)
         is_to_stop = job is not None and bool(job.cancelled) and job.ended_at_ms is None
@@ -76,7 +78,7 @@ def stop_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     job = state.registry.jobs.records.get(name)
     while left and len(numbers) < STOPPED_MAX:
         number = left.popleft()
-        if job is not None and _is_to_stop(state, job, number):
+        if job is not None and _should_stop(state, job, number):
             numbers.append(number)
     if not left:
         del state.jobs.stopping[name]
@@ -98,7 +100,7 @@ def on_instances_stopped(
 
 
 def kill_tasks(state: LeaderState, tasks: Iterable[TaskRecord]) -> list[LeaderEffect]:
-    """Those on other agents are killed when their agent reconnects."""
+    """Kill the tasks on connected agents. The others are killed when their agent reconnects."""
     effects: list[LeaderEffect] = []
     for task in tasks:
         link = state.agents.active_link(task.agent_id)
@@ -109,10 +111,10 @@ def kill_tasks(state: LeaderState, tasks: Iterable[TaskRecord]) -> list[LeaderEf
 
 
 def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Start instances elsewhere whose agents have been silent for too long."""
+    """Reschedule instances whose agents have been unresponsive for too long."""
     state.do_again(Chore.REPLACE_LOST_INSTANCES, now_ms, is_more=False)
     lost = state.jobs.lost_since_ms
-    _note_silent(state, now_ms)
+    _track_unresponsive(state, now_ms)
     _note_given_up(state)
     if are_too_many_lost(state):
         return []
@@ -131,30 +133,37 @@ def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect
     ]
 
 
-def _note_silent(state: LeaderState, now_ms: int) -> None:
-    """Replacements do not wait until frameworks are told that an agent is unreachable: a job may
-    have two attempts for a while, and most frameworks could not cope with that."""
+def _track_unresponsive(state: LeaderState, now_ms: int) -> None:
+    """Update the set of unresponsive agents.
+
+    Rescheduling does not wait until an agent is marked unreachable. Unlike most frameworks, a job
+    tolerates two concurrent attempts for a while.
+    """
     lost, links = state.jobs.lost_since_ms, state.agents.link_of
     patience_ms = PINGS_MISSED * state.settings.ping_interval_ms(len(links))
     for agent_id, link in links.items():
         if now_ms - link.last_message_ms >= patience_ms:
             lost.setdefault(agent_id, link.last_message_ms)
         elif agent_id in lost:
-            state.jobs.find_agent(agent_id)
+            state.jobs.clear_lost_agent(agent_id)
     for agent_id in [each for each in lost if each not in state.registry.agents]:
-        state.jobs.find_agent(agent_id)
+        state.jobs.clear_lost_agent(agent_id)
 
 
 def are_too_many_lost(state: LeaderState) -> bool:
-    """If more agents with tasks are silent than others are connected, the cause is the network and
-    not the machines: the tasks are probably running, so nothing is replaced."""
+    """Return whether unresponsive agents with tasks outnumber the connected agents.
+
+    That indicates a network partition. The tasks are probably running, so none is replaced.
+    """
     lost = state.jobs.lost_since_ms
     return len(lost) - len(state.jobs.given_up) > len(state.agents.link_of.keys() - lost.keys())
 
 
 def _note_given_up(state: LeaderState) -> None:
-    """An agent that was stopped without tasks, or whose tasks were replaced, may never return. It
-    says nothing about the network."""
+    """Record unresponsive agents that have no wanted tasks left.
+
+    They may never return, so they are no evidence of a partition.
+    """
     given_up = state.jobs.given_up
     for agent_id in state.jobs.lost_since_ms:
         if agent_id not in given_up and not any(
@@ -166,7 +175,7 @@ def _note_given_up(state: LeaderState) -> None:
 def _overdue(
     state: LeaderState, agent_id: AgentId, lost_for_ms: int, now_ms: int
 ) -> Iterator[tuple[JobName, int]]:
-    """Instances to replace now. Notes when to check the others."""
+    """Yield the instances to replace now, and record when to check the others."""
     next_ms = now_ms + (1 << 40)
     for task in state.registry.tasks_of_agent(agent_id):
         if task.framework_id != JOBS or not is_awaited(state.registry, task):
@@ -184,21 +193,21 @@ def _overdue(
     state.jobs.replaced_at_ms[agent_id] = next_ms
 
 
-def _is_to_stop(state: LeaderState, job: JobRecord, number: int) -> bool:
+def _should_stop(state: LeaderState, job: JobRecord, number: int) -> bool:
     instance = state.registry.jobs.instance(job.info.name, number)
     if instance is None or instance.stopping is not None:
         return False
     if job.cancelled or number >= job.info.count:
         return True
-    return not _restarts_in_turn(job) and is_to_restart(state, job, number, instance)
+    return not _uses_rolling_restart(job) and needs_restart(state, job, number, instance)
 
 
-def _restarts_in_turn(job: JobRecord) -> bool:
+def _uses_rolling_restart(job: JobRecord) -> bool:
     return job.info.is_service and not job.info.is_gang
 
 
-def is_to_restart(state: LeaderState, job: JobRecord, number: int, instance: Instance) -> bool:
-    """Whether it has run since before the last order to restart the job."""
+def needs_restart(state: LeaderState, job: JobRecord, number: int, instance: Instance) -> bool:
+    """Return whether the instance started before the job's latest restart."""
     if not instance.is_running or not job.restart_before:
         return False
     task = state.registry.tasks[TaskKey(JOBS, task_id_of(job.info.name, number, instance.attempt))]
@@ -206,8 +215,8 @@ def is_to_restart(state: LeaderState, job: JobRecord, number: int, instance: Ins
 
 
 def number_to_restart(state: LeaderState, job: JobRecord) -> int:
-    """How many instances of a service still wait for their restart."""
+    """Return how many instances of a service still have to be restarted."""
     if job.info.name not in state.jobs.restarting:
         return 0
     instances = state.registry.jobs.instances.get(job.info.name, {})
-    return sum(is_to_restart(state, job, number, each) for number, each in instances.items())
+    return sum(needs_restart(state, job, number, each) for number, each in instances.items())

@@ -13,7 +13,7 @@ from master.leader.jobs.placing import (
     place_instances,
     startable,
 )
-from master.leader.jobs.rooms import look_at, ready_rooms_for, room_on
+from master.leader.jobs.rooms import prepare_rooms, ready_rooms_for, room_on
 from master.leader.jobs.together import start_gangs
 from master.leader.offering import rescind_unanswered
 from master.leader.silence import unanswered_offers
@@ -23,13 +23,13 @@ from trimast.model.ids import AgentId, JobName
 from trimast.model.offer import Offer
 
 PATIENCE_MS: Final = 2_000
-"""How long jobs wait for a framework that answers nothing."""
+"""How long jobs wait for the offers of an unresponsive framework."""
 OFFERS_MAX: Final = 200
-"""Limit of offers that are compared with the jobs in one turn, the oldest ones."""
+"""The most offers to compare with jobs in one event loop iteration, oldest first."""
 
 
-def take_offers(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Compare some of the waiting jobs with these offers, the newest jobs first."""
+def reclaim_offers(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Rescind unused offers that waiting jobs can use, examining the newest jobs first."""
     jobs = state.jobs
     offers = _unanswered(state, now_ms) if jobs.queue else {}
     if not offers:
@@ -43,9 +43,9 @@ def take_offers(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         _add_offered(room, offers)
     most = most_free(rooms)
     chosen: dict[str, dict[AgentId, None]] = {}
-    together: JobName | None = None
+    gang: JobName | None = None
     checks = 0
-    while checks < CHECKS_MAX and jobs.uncompared and together is None:
+    while checks < CHECKS_MAX and jobs.uncompared and gang is None:
         name = jobs.uncompared.pop()
         job = state.registry.jobs.records.get(name)
         checks += 1
@@ -53,10 +53,10 @@ def take_offers(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
             continue
         checks += len(rooms)
         if job.info.is_gang:
-            found = _room_for_all(state, job, offers, now_ms)
-            together = name if found else None
+            found = _place_gang(state, job, offers, now_ms)
+            gang = name if found else None
         else:
-            look_at(state, job.info, rooms)
+            prepare_rooms(state, job.info, rooms)
             count = len(startable(state, job, STARTED_MAX, now_ms))
             found = Placer(job.info, rooms, jobs.ports).place(count)
         chosen.setdefault(job.info.role, {}).update(dict.fromkeys(found))
@@ -65,8 +65,8 @@ def take_offers(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     agent_ids = dict.fromkeys(agent_id for found in chosen.values() for agent_id in found)
     taken = [offer for agent_id in agent_ids for offer in offers.get(agent_id, ())]
     effects = rescind_unanswered(state, taken, now_ms)
-    if together is not None:
-        jobs.untried.append(together)
+    if gang is not None:
+        jobs.untried.append(gang)
         effects += start_gangs(state, now_ms)
     for role, agents in chosen.items():
         if agents:
@@ -86,10 +86,10 @@ def _add_offered(room: Room, offers: dict[AgentId, list[Offer]]) -> None:
         room.free += offer.resources
 
 
-def _room_for_all(
+def _place_gang(
     state: LeaderState, job: JobRecord, offers: dict[AgentId, list[Offer]], now_ms: int
 ) -> dict[AgentId, int]:
-    """Agents for all instances of a job that starts them together; none if there is no room."""
+    """Return a placement for all instances of a gang, or {} if they do not fit."""
     rooms = ready_rooms_for(state, job.info)
     for room in rooms:
         _add_offered(room, offers)

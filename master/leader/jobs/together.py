@@ -1,7 +1,7 @@
-"""Starts jobs whose instances run together, as soon as there is room for all of them.
+"""Gang scheduling: starts all instances of a job at once when there is room for them.
 
-They are compared with all agents at once, and not only with those whose turn it is in the
-allocation: the room that they need seldom becomes free on all agents at the same moment.
+A gang is compared with all agents, not only those that the allocator assigns to its role, because
+the room that it needs rarely becomes free on all agents at the same moment.
 """
 
 from master.jobs.fitting import Room
@@ -17,18 +17,17 @@ from master.registry.jobs.starting import StartInstances
 
 
 def start_gangs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Try one job in each event loop turn: those of the role with the smallest share, and of these
-    the ones with the highest priority, first."""
+    """Try one gang per event loop iteration, ordered by role share and then by priority."""
     jobs, records = state.jobs, state.registry.jobs.records
     if any(len(start.numbers) > STARTED_MAX for start in jobs.needed):
-        # One at a time: the log may apply several commands in one turn.
+        # Start one at a time, since the log may apply several commands in one iteration.
         state.do_again(Chore.START_GANGS, now_ms, is_more=True)
         return []
     if not jobs.untried:
         found = [records[name] for name in jobs.gangs if name in records]
-        turns = state.allocator.order.in_order(state.allocator.jobs)
-        turn = {holder.role: place for place, holder in enumerate(turns)}
-        found.sort(key=lambda job: (-turn.get(job.info.role, 0), job.info.priority, -job.index))
+        ranked = state.allocator.order.in_order(state.allocator.jobs)
+        rank = {holder.role: place for place, holder in enumerate(ranked)}
+        found.sort(key=lambda job: (-rank.get(job.info.role, 0), job.info.priority, -job.index))
         jobs.untried = [job.info.name for job in found]
     job = records.get(jobs.untried.pop()) if jobs.untried else None
     state.do_again(Chore.START_GANGS, now_ms, is_more=bool(jobs.untried))
@@ -49,7 +48,7 @@ def _start_of(state: LeaderState, job: JobRecord, now_ms: int) -> StartInstances
     start = _start_in(state, job, numbers, better, now_ms)
     if start is not None:
         return start
-    # Agents on which instances have failed are used if there is no other way.
+    # As a last resort, use agents on which instances have failed.
     rooms = ready_rooms_for(state, job.info)
     for room in rooms:
         room.is_failing = False

@@ -1,7 +1,7 @@
-"""Replaces instances of services by those of a new version, or restarts them, a few at a time.
+"""Performs rolling updates and rolling restarts of services.
 
-The next ones follow when the new ones have been healthy for some time. If a new one fails, the
-service returns to the version before. If there is no room for a new one, nothing is stopped.
+The next instances are replaced once the new ones have been healthy for some time. If a new instance
+fails, the service is rolled back. If no new instance fits, nothing is stopped.
 """
 
 from dataclasses import replace
@@ -12,7 +12,7 @@ from master.leader.effects import LeaderEffect
 from master.leader.events import CommandDecided
 from master.leader.jobs.placing import update_jobs
 from master.leader.jobs.rooms import ready_rooms_for
-from master.leader.jobs.stopping import is_to_restart, stop_later
+from master.leader.jobs.stopping import needs_restart, stop_later
 from master.leader.proposing import propose
 from master.leader.state import LeaderState
 from master.registry.jobs.records import Instance, JobRecord, StopReason
@@ -35,13 +35,13 @@ def on_job_submitted(
     update_jobs(state, (name,), now_ms)
     job = state.registry.jobs.records.get(name)
     if job is not None and job.is_updating:
-        state.jobs.failing.forget(name)  # Agents that fail the version before may run this one.
+        state.jobs.failing.forget(name)  # Agents that failed the previous version may run this one.
     if job is not None and job.has_surplus:
         stop_later(state, name, now_ms)
 
 
-def replace_old_versions(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Continue one update in each event loop turn."""
+def advance_rolling_updates(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Advance one rolling update per event loop iteration."""
     jobs = state.jobs
     if not jobs.unchecked:
         jobs.unchecked = list(jobs.updating)
@@ -64,11 +64,11 @@ def _next_step(
     down = 0
     for number, instance in state.registry.jobs.instances.get(name, {}).items():
         if job.is_updating and instance.version == job.version and instance.failures:
-            fault = state.jobs.faults.get(name, "it has failed")
-            return FinishUpdate(name, job.version, f"instance {number}: {fault}")
+            error = state.jobs.last_errors.get(name, "it has failed")
+            return FinishUpdate(name, job.version, f"instance {number}: {error}")
         if number >= job.info.count:
             continue
-        is_old = instance.version != job.version or is_to_restart(state, job, number, instance)
+        is_old = instance.version != job.version or needs_restart(state, job, number, instance)
         if is_old and instance.is_running and not instance.stopping:
             old.append(number)
             continue
@@ -89,7 +89,7 @@ def _next_step(
     most = job.info.update.max_parallel - down
     if most <= 0:
         return None
-    # Those that are not healthy first: nothing is lost with them.
+    # Replace unhealthy instances first, since that costs no availability.
     old.sort(key=lambda number: (is_instance_up(state, name, number), number))
     replaced = _replaceable(state, job, old, most)
     why = StopReason.UPDATED if job.is_updating else StopReason.RESTARTED
@@ -97,9 +97,9 @@ def _next_step(
 
 
 def _replaceable(state: LeaderState, job: JobRecord, old: list[int], most: int) -> list[int]:
-    """Old instances for which new ones could start at once: in free resources, or in their place.
+    """Return the old instances whose replacements fit, in free resources or in their place.
 
-    Without this, a version that fits nowhere would end one instance after the other.
+    Without this check, a version that fits nowhere would stop one instance after another.
     """
     rooms = {room.agent_id: room for room in ready_rooms_for(state, job.info)}
     for agent_id, room in rooms.items():

@@ -1,14 +1,14 @@
-"""Helps jobs that wait for other jobs, for a large agent, or for less important work."""
+"""Unblocks waiting jobs: resolves dependencies, reserves agents and preempts instances."""
 
 from collections.abc import Iterator
 from typing import Final
 
-from master.jobs.dependencies import NeverStarts, waits_for
-from master.jobs.fitting import Misfit, Room, misfit, number_fitting
-from master.jobs.keeping_free import KeptFree, agents_to_keep
+from master.jobs.dependencies import NeverStarts, pending_dependencies
+from master.jobs.fitting import Room, UnschedulableReason, count_fitting, unschedulable_reason
+from master.jobs.keeping_free import AgentReservation, choose_agents_to_reserve
 from master.leader.chore import Chore
 from master.leader.effects import LeaderEffect
-from master.leader.jobs.placing import jobs_of, update_jobs, want_agents
+from master.leader.jobs.placing import jobs_of, request_agents, update_jobs
 from master.leader.jobs.rooms import rooms_for
 from master.leader.proposing import propose
 from master.leader.state import LeaderState
@@ -20,22 +20,25 @@ from trimast.model.ids import AgentId, JobName
 from trimast.model.job import JOBS
 from trimast.model.resources import NOTHING, Resources
 
-KEPT_AFTER_MS: Final = 300_000
-"""An instance that fits on no agent at the moment is skipped. After this time the agent that comes
-closest is kept free of other jobs, so that large instances do not wait for ever."""
+RESERVE_AFTER_MS: Final = 300_000
+"""An instance that currently fits nowhere is skipped.
+
+After this time, the agent that is closest to having room is reserved for it, so that large
+instances do not starve.
+"""
 PREEMPTED_AFTER_MS: Final = 60_000
 OWED_AFTER_MS: Final = 5_000
-"""The same for a role that uses less than it is guaranteed."""
+"""The delay before preemption for a role that is below its guarantee."""
 PREEMPTED_FOR_MAX: Final = 20
-"""Most instances that are made room for at a time."""
+"""The most instances to make room for in one preemption."""
 PRIORITY_DISTANCE: Final = 10
-"""Only jobs with a priority that is lower by so much are stopped for another one."""
+"""A job preempts only jobs whose priority is lower by at least this much."""
 
 
-def help_waiting_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+def unblock_waiting_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     state.do_again(Chore.HELP_WAITING_JOBS, now_ms, is_more=False)
     effects = _check_dependencies(state, now_ms)
-    _keep_agents_free(state, now_ms)
+    _reserve_agents(state, now_ms)
     if state.settings.preempt:
         effects += _preempt(state, now_ms)
     return effects
@@ -49,7 +52,7 @@ def _check_dependencies(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         if job is None:
             continue  # Its removal was applied, but not announced yet.
         try:
-            if not any(waits_for(state.registry.jobs, job)):
+            if not any(pending_dependencies(state.registry.jobs, job)):
                 ready.append(name)
         except NeverStarts as reason:
             effects.append(propose(state, ControlJob(name, JobAction.CANCEL, str(reason)), now_ms))
@@ -58,39 +61,41 @@ def _check_dependencies(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     return effects
 
 
-def _keep_agents_free(state: LeaderState, now_ms: int) -> None:
-    """For the job that has waited for longest."""
-    kept = state.jobs.kept_free
-    if kept is not None and _is_useful(state, kept):
+def _reserve_agents(state: LeaderState, now_ms: int) -> None:
+    """Reserve agents for the job that has waited longest."""
+    reservation = state.jobs.reservation
+    if reservation is not None and _is_useful(state, reservation):
         return
-    _keep_free(state, None)
-    if kept is not None:
-        want_agents(state, now_ms)
+    _set_reservation(state, None)
+    if reservation is not None:
+        request_agents(state, now_ms)
     wall_ms = state.wall_ms(now_ms)
-    name = _first_since(state, wall_ms - KEPT_AFTER_MS)
+    name = _longest_waiting(state, wall_ms - RESERVE_AFTER_MS)
     job = state.registry.jobs.records.get(name) if name is not None else None
     if name is None or job is None:
         return
-    agent_ids = agents_to_keep(job.info, rooms_for(state, job.info), _used_by_services(state))
+    agent_ids = choose_agents_to_reserve(
+        job.info, rooms_for(state, job.info), _used_by_services(state)
+    )
     if agent_ids:
-        _keep_free(state, KeptFree(name, agent_ids))
+        _set_reservation(state, AgentReservation(name, agent_ids))
     else:
-        state.jobs.waiting_since_ms[name] = wall_ms  # It is the turn of the next one.
+        state.jobs.waiting_since_ms[name] = wall_ms  # Let the next job try.
 
 
-def _keep_free(state: LeaderState, kept: KeptFree | None) -> None:
-    state.jobs.kept_free = kept
-    job = None if kept is None else state.registry.jobs.records.get(kept.job)
-    if kept is None or job is None:
+def _set_reservation(state: LeaderState, reservation: AgentReservation | None) -> None:
+    state.jobs.reservation = reservation
+    job = None if reservation is None else state.registry.jobs.records.get(reservation.job)
+    if reservation is None or job is None:
         state.allocator.reserved_for = {}
     else:
-        state.allocator.reserved_for = dict.fromkeys(kept.agent_ids, jobs_of(job.info.role))
+        state.allocator.reserved_for = dict.fromkeys(reservation.agent_ids, jobs_of(job.info.role))
 
 
-def _is_useful(state: LeaderState, kept: KeptFree) -> bool:
-    """Whether the job still waits, and can run on all of these agents."""
-    agents = [state.registry.agents.get(agent_id) for agent_id in kept.agent_ids]
-    return kept.job in state.jobs.waiting_since_ms and all(
+def _is_useful(state: LeaderState, reservation: AgentReservation) -> bool:
+    """Return whether the job is still waiting and all reserved agents are available."""
+    agents = [state.registry.agents.get(agent_id) for agent_id in reservation.agent_ids]
+    return reservation.job in state.jobs.waiting_since_ms and all(
         agent is not None and agent.state is AgentState.ACTIVE and agent.drain is None
         for agent in agents
     )
@@ -109,8 +114,11 @@ def _used_by_services(state: LeaderState) -> dict[AgentId, Resources]:
 
 
 def _preempt(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Stop other instances for the first job of a role: those of less important jobs of this role,
-    or of roles that use more than they are guaranteed while this one uses less."""
+    """Preempt instances for the first job of a role.
+
+    Victims are lower-priority jobs of the same role or, if the role is below its guarantee, jobs of
+    roles that exceed theirs.
+    """
     for holder in state.allocator.order.in_order(state.allocator.jobs):
         name = next(state.jobs.queue.of(holder.role), None)
         effects = [] if name is None else _preempt_for(state, name, now_ms)
@@ -132,14 +140,15 @@ def _preempt_for(state: LeaderState, name: JobName, now_ms: int) -> list[LeaderE
     choices = [
         (-starts, len(victims), room.agent_id, victims)
         for room in rooms_for(state, job.info)
-        if misfit(job.info, room) is Misfit.BUSY
+        if unschedulable_reason(job.info, room) is UnschedulableReason.BUSY
         for starts, victims in _victims(state, job, room, owed)
     ]
     if not choices:
         return []
-    state.jobs.waiting_since_ms[name] = wall_ms  # If this is in vain, the next attempt follows.
+    # If this preemption does not help, another one follows after the delay.
+    state.jobs.waiting_since_ms[name] = wall_ms
     _, _, agent_id, victims = min(choices, key=lambda choice: choice[:3])
-    _keep_free(state, KeptFree(name, frozenset((agent_id,))))
+    _set_reservation(state, AgentReservation(name, frozenset((agent_id,))))
     numbers: dict[JobName, list[int]] = {}
     for task in victims:
         instance_id = task.instance_id
@@ -154,12 +163,14 @@ def _preempt_for(state: LeaderState, name: JobName, now_ms: int) -> list[LeaderE
 def _victims(
     state: LeaderState, job: JobRecord, room: Room, owed: int
 ) -> Iterator[tuple[int, list[TaskRecord]]]:
-    """How many instances could start in place of the least important and newest ones, and these;
-    nothing if there are too few. Each role keeps what it is guaranteed, so no two of them stop each
-    other's for ever.
+    """Yield how many instances could start, with the tasks to preempt for them.
+
+    The newest tasks with the lowest priority are chosen. Yield nothing if they do not suffice.
+    Every role keeps its guarantee, so two roles cannot preempt each other forever.
 
     Args:
-        owed: how many its role is guaranteed; 0 to stop only less important ones of this role.
+        owed: The number of instances that the role's guarantee covers. With 0, only
+            lower-priority tasks of the same role are preempted.
     """
     order, role = state.allocator.order, job.info.role
     candidates: list[tuple[int, int, TaskRecord]] = []
@@ -182,7 +193,7 @@ def _victims(
         free += task.info.resources
         if task.kill is None:
             victims.append(task)
-        if (fitting := number_fitting(job.info, free, max(1, owed))) > starts:
+        if (fitting := count_fitting(job.info, free, max(1, owed))) > starts:
             starts, needed = fitting, len(victims)
         if starts >= max(1, owed):
             break
@@ -190,8 +201,8 @@ def _victims(
         yield starts, victims[:needed]
 
 
-def _first_since(state: LeaderState, before_ms: int) -> JobName | None:
-    """The job that has waited for longest, if it began to wait before that time."""
+def _longest_waiting(state: LeaderState, before_ms: int) -> JobName | None:
+    """Return the job that has waited longest, if it has waited since `before_ms`."""
     waiting = state.jobs.waiting_since_ms
     name = min(waiting, key=lambda name: waiting[name], default=None)
     return name if name is not None and waiting[name] <= before_ms else None

@@ -11,7 +11,7 @@ from tests.fuzz.whole_way.requests import UNCHANGED, UNCHANGED_IN, Change
 NESTED_LISTS: Final = 20_000
 
 
-class _Place(NamedTuple):
+class _Position(NamedTuple):
     path: str
     container: Any
     key: Any
@@ -44,7 +44,7 @@ def document_to_bytes(document: Any) -> bytes:
     return data.replace(NOT_UTF8.encode("ascii"), b"\xff" * len(NOT_UTF8))
 
 
-def _places(document: Any, path: str) -> Iterator[_Place]:
+def _places(document: Any, path: str) -> Iterator[_Position]:
     if isinstance(document, dict):
         pairs = list(document.items())
     elif isinstance(document, list):
@@ -53,5 +53,5 @@ def _places(document: Any, path: str) -> Iterator[_Place]:
         return
     for key, value in pairs:
         below = f"{path}.{key}" if path else str(key)
-        yield _Place(below, document, key)
+        yield _Position(below, document, key)
         yield from _places(value, below)

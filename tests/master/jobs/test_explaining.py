@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from master.jobs.explaining import Queue, explain, why_never
+from master.jobs.explaining import Queue, explain, explain_unschedulable
 from master.jobs.fitting import Room
 from master.registry.jobs.records import JobRecord
 from master.registry.records import AgentRecord, AgentState, Drain
@@ -40,10 +40,10 @@ def test_agents_are_grouped_by_the_reason_and_named() -> None:
         a_room("a4", 4, drain=Drain(None)),
     ]
     assert told(a_job(), *rooms) == [
-        "train: 0 of 4 instances run, 4 wait; each needs cpus:2;mem:10",
-        "  2 agents could run it but have too little free: a1 (cpus:1 free), a2 (cpus:0 free)",
-        "  1 agents are being drained: a4",
-        "  1 agents are too small: a3 (cpus:1 in all)",
+        "train: 0 of 4 instances running, 4 waiting; each needs cpus:2;mem:10",
+        "  2 agents lack free resources: a1 (cpus:1 free), a2 (cpus:0 free)",
+        "  1 agent is draining: a4",
+        "  1 agent is too small: a3 (cpus:1 total)",
     ]
 
 
@@ -52,9 +52,9 @@ def test_missing_ports_are_named() -> None:
     room.total += as_resources((1, 2, 3))
     room.free += as_resources((3,))
     assert told(a_job(ports=2), room, a_room("a2", 4)) == [
-        "train: 0 of 4 instances run, 4 wait; each needs cpus:2;mem:10 and 2 ports",
-        "  1 agents could run it but have too little free: a1 (ports:1 free)",
-        "  1 agents are too small: a2 (ports:0 in all)",
+        "train: 0 of 4 instances running, 4 waiting; each needs cpus:2;mem:10 and 2 ports",
+        "  1 agent lacks free resources: a1 (ports:1 free)",
+        "  1 agent is too small: a2 (ports:0 total)",
     ]
 
 
@@ -63,7 +63,7 @@ def test_reservations_are_named_that_leave_too_little() -> None:
     room.total = Resources.of({"cpus": 1_000, "cpus(db,ann)": 3_000, "mem": 100_000})
     lines = told(a_job(), room)
     assert lines[-1] == (
-        "  1 agents are too small: a1 (cpus:1 in all; the rest is reserved for db by ann)"
+        "  1 agent is too small: a1 (cpus:1 total; the rest is reserved for db by ann)"
     )
 
 
@@ -75,15 +75,15 @@ def test_a_job_that_fits_nowhere_needs_another_agent() -> None:
 
 def test_only_a_job_that_no_agent_can_ever_run_is_warned_about() -> None:
     job, small = a_job().info, a_room("a1", 1, cpus=1)
-    assert why_never(job, [small]) == [
+    assert explain_unschedulable(job, [small]) == [
         "no agent can ever run it, unless a larger or matching one is added",
-        "1 agents are too small: a1 (cpus:1 in all)",
+        "1 agent is too small: a1 (cpus:1 total)",
     ]
-    assert why_never(job, [small, a_room("a2", 0)]) == []
-    assert why_never(job, [small, a_room("a2", 4)]) == []
-    assert why_never(job, []) == []
+    assert explain_unschedulable(job, [small, a_room("a2", 0)]) == []
+    assert explain_unschedulable(job, [small, a_room("a2", 4)]) == []
+    assert explain_unschedulable(job, []) == []
     assert told(a_job(), small, a_room("a2", 4))[1] == (
-        "  1 agents have room: instances start in a moment"
+        "  1 agent has room: instances will start shortly"
     )
 
 
@@ -92,19 +92,19 @@ def test_orders_dependencies_and_the_queue_are_explained() -> None:
     assert told(held)[1] == "  it is held: by an operator. Release it: trimast job release train"
     waits = Queue(2, 37, (JobName("prep"),))
     assert told(a_job(), queue=waits)[1:] == [
-        "  it waits for other jobs: prep",
+        "  it is waiting for dependencies: prep",
         "  ahead of it in the queue: 2 jobs with 37 waiting instances",
     ]
 
 
 def test_an_ended_job_waits_for_nothing() -> None:
     ended = replace(a_job(), next=4, done=3, failed=0b1, ended_at_ms=9)
-    assert told(ended)[1:] == ["  it has ended: 3 instances are done, 1 have failed"]
+    assert told(ended)[1:] == ["  it has finished: 3 instances done, 1 failed"]
 
 
 def test_a_job_that_has_ended_is_behind_no_other() -> None:
     ahead = Queue(1, 7)
-    assert "ahead of it in the queue: 1 jobs" in told(a_job(), a_room("a1", 0), queue=ahead)[-1]
+    assert "ahead of it in the queue: 1 job with" in told(a_job(), a_room("a1", 0), queue=ahead)[-1]
     ended = replace(a_job(), ended_at_ms=5)
     assert "ahead" not in told(ended, a_room("a1", 0), queue=ahead)[-1]
 
@@ -113,7 +113,7 @@ def test_an_agent_that_is_not_trusted_with_what_a_job_needs_is_named_with_the_re
     room = a_room("a1", 1, cpus=1)
     room.agent = replace(room.agent, claimed=an_agent(64, 100).traits)
     assert told(a_job(), room)[-1] == (
-        "  a1 is not trusted with what it claims, cpus:64; an operator can allow it: trimast agent"
+        "  a1 is not trusted with what it claims (cpus:64); an operator can allow it: trimast agent"
         " trust a1"
     )
 
@@ -121,9 +121,9 @@ def test_an_agent_that_is_not_trusted_with_what_a_job_needs_is_named_with_the_re
 def test_an_agent_without_a_bridge_is_named_with_what_it_lacks() -> None:
     room = a_room("a1", 4)
     room.can_bridge = False
-    assert why_never(a_job(network="bridge").info, [room])[1:] == [
-        "1 agents have no network `bridge`, which needs root and the Debian package"
+    assert explain_unschedulable(a_job(network="bridge").info, [room])[1:] == [
+        "1 agent has no `bridge` network, which needs root and the Debian package"
         " containernetworking-plugins: a1"
     ]
-    assert why_never(a_job(network="bridge", image="alpine").info, [room]) == []
-    assert why_never(a_job().info, [room]) == []
+    assert explain_unschedulable(a_job(network="bridge", image="alpine").info, [room]) == []
+    assert explain_unschedulable(a_job().info, [room]) == []

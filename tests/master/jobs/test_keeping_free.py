@@ -1,6 +1,6 @@
 """The agents that are kept free for a job that has waited for long."""
 
-from master.jobs.keeping_free import agents_to_keep
+from master.jobs.keeping_free import choose_agents_to_reserve
 from tests.master.jobs.test_placing import a_job, a_room
 from trimast.model.ids import AgentId
 from trimast.model.resources import Resources
@@ -10,21 +10,21 @@ A1, A2, A3 = AgentId("a1"), AgentId("a2"), AgentId("a3")
 
 def test_one_instance_needs_the_agent_that_lacks_least() -> None:
     rooms = [a_room("a1", 1), a_room("a2", 5), a_room("a3", 0, cpus=4)]
-    assert agents_to_keep(a_job(cpus=6), rooms, {}) == {A2}
+    assert choose_agents_to_reserve(a_job(cpus=6), rooms, {}) == {A2}
 
 
 def test_a_job_that_starts_together_needs_room_for_all_instances() -> None:
     rooms = [a_room("a1", 1), a_room("a2", 5), a_room("a3", 8)]
     together = a_job(cpus=4, count=4, gang=True)
-    assert agents_to_keep(together, rooms, {}) == {A2, A3}
-    assert agents_to_keep(a_job(cpus=4, count=7, gang=True), rooms, {}) == set()
+    assert choose_agents_to_reserve(together, rooms, {}) == {A2, A3}
+    assert choose_agents_to_reserve(a_job(cpus=4, count=7, gang=True), rooms, {}) == set()
 
 
 def test_what_services_use_does_not_become_free() -> None:
     rooms = [a_room("a1", 1), a_room("a2", 5)]
     lasting = {A2: Resources.of({"cpus": 3_000})}
-    assert agents_to_keep(a_job(cpus=6), rooms, lasting) == {A1}
+    assert choose_agents_to_reserve(a_job(cpus=6), rooms, lasting) == {A1}
 
 
 def test_nothing_is_kept_for_a_job_that_fits_nowhere() -> None:
-    assert agents_to_keep(a_job(cpus=9), [a_room("a1", 8)], {}) == set()
+    assert choose_agents_to_reserve(a_job(cpus=9), [a_room("a1", 8)], {}) == set()

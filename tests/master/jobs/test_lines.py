@@ -1,6 +1,6 @@
 """Instances that are being lined up."""
 
-from master.jobs.lines import Lines
+from master.jobs.lines import PendingPrefetches
 from master.registry.jobs.lining_up import PrefetchInstances, PrefetchQueue
 from trimast.model.ids import JobName, TaskId
 
@@ -8,7 +8,7 @@ JOB = JobName("job")
 
 
 def test_an_instance_is_lined_up_once() -> None:
-    lines = Lines()
+    lines = PendingPrefetches()
     first = PrefetchInstances(JOB, (PrefetchQueue(TaskId("job.0.0"), (2, 3)),))
     second = PrefetchInstances(JOB, (PrefetchQueue(TaskId("job.1.0"), (4,)),))
     lines.begin(first)

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from master.jobs.queue import JobOrdering, JobQueue
+from master.jobs.queue import JobQueue, QueuePolicy
 from trimast.model.job import JobInfo
 from trimast.model.job_text import job_from_fields
 
@@ -49,8 +49,8 @@ def test_each_role_has_its_own_queue() -> None:
 
 
 def test_other_orders() -> None:
-    by_age = JobQueue(JobOrdering.AGE, CLUSTER)
-    by_need = JobQueue(JobOrdering.NEED, CLUSTER)
+    by_age = JobQueue(QueuePolicy.AGE, CLUSTER)
+    by_need = JobQueue(QueuePolicy.NEED, CLUSTER)
     for queue in (by_age, by_need):
         queue.add(a_job("big", cpus=8), "ann", 1, 50)
         queue.add(a_job("tiny"), "bob", 2, 0)
@@ -83,7 +83,7 @@ def test_a_job_is_next_if_it_would_be_the_first_after_the_end_of_an_instance() -
 
 
 def test_jobs_that_are_served_by_age_are_next_by_age() -> None:
-    queue = JobQueue(JobOrdering.AGE, CLUSTER)
+    queue = JobQueue(QueuePolicy.AGE, CLUSTER)
     old, new = a_job("old"), a_job("new")
     queue.add(old, "ann", 1, 50)
     queue.add(new, "bob", 2, 0)

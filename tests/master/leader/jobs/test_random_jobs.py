@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from master.jobs.fitting import number_fitting
+from master.jobs.fitting import count_fitting
 from master.registry.agents import DrainAgent
 from master.registry.jobs.submitting import JobAction
 from master.registry.records import Drain
@@ -61,7 +61,7 @@ class Chaos:
     def fits_somewhere(self, job: JobInfo) -> bool:
         most = job.count if job.is_gang else 1
         fits = sum(
-            number_fitting(job, info.resources, job.max_per_agent or most)
+            count_fitting(job, info.resources, job.max_per_agent or most)
             for info in self.infos.values()
             if all(each.accepts(info.attributes) for each in job.constraints)
         )

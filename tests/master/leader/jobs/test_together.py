@@ -4,7 +4,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from master.leader.jobs.waiting import KEPT_AFTER_MS
+from master.leader.jobs.waiting import RESERVE_AFTER_MS
 from master.registry.jobs.records import JobState
 from master.registry.jobs.submitting import JobAction
 from master.views.job_rows import explanation
@@ -66,7 +66,7 @@ def test_after_some_time_agents_are_kept_free_on_a_busy_cluster() -> None:
     cluster = two_agents()
     cluster.submit(name="small", count=1_000)
     submit_gang(cluster)
-    for _ in range(KEPT_AFTER_MS // 10_000 + 3):
+    for _ in range(RESERVE_AFTER_MS // 10_000 + 3):
         cluster.end(cluster.all_running[0], wait_ms=10_000)
     lines = explanation(cluster.leader.state, cluster.job("gang"))
     assert "  2 agents are kept free for it: a1, a2" in lines
@@ -82,8 +82,8 @@ def test_agents_with_services_are_not_kept_free_in_vain() -> None:
     cluster = two_agents()
     cluster.submit(name="web", count=2, service=True)
     submit_gang(cluster)
-    cluster.wait(KEPT_AFTER_MS + 3_000)
-    assert cluster.leader.state.jobs.kept_free is None
+    cluster.wait(RESERVE_AFTER_MS + 3_000)
+    assert cluster.leader.state.jobs.reservation is None
 
 
 def test_one_failure_starts_all_of_them_again() -> None:

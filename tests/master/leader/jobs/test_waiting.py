@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from master.edge.registry_codec import SnapshotDecoder, snapshot_chunks
-from master.leader.jobs.waiting import KEPT_AFTER_MS, PREEMPTED_AFTER_MS
+from master.leader.jobs.waiting import PREEMPTED_AFTER_MS, RESERVE_AFTER_MS
 from master.registry.agents import DrainAgent
 from master.registry.command import Entry
 from master.registry.jobs.records import JobState
@@ -114,7 +114,7 @@ def test_an_agent_is_kept_free_for_an_instance_that_never_fits() -> None:
     cluster.connect("a1", an_agent(cpus=2))
     cluster.submit(name="small", count=1_000)
     cluster.submit(name="large", cpus=2)
-    for _ in range(KEPT_AFTER_MS // 10_000 + 2):
+    for _ in range(RESERVE_AFTER_MS // 10_000 + 2):
         cluster.end(cluster.all_running[0], wait_ms=10_000)
     cluster.end(*cluster.all_running)
     assert cluster.all_running == ["large.0.0"]
@@ -128,7 +128,7 @@ def test_a_job_that_fits_nowhere_does_not_keep_others_from_being_helped() -> Non
     cluster.submit(name="impossible", cpus=3)
     cluster.submit(name="small", count=1_000)
     cluster.submit(name="large", cpus=2)
-    for _ in range(KEPT_AFTER_MS // 10_000 + 2):
+    for _ in range(RESERVE_AFTER_MS // 10_000 + 2):
         cluster.end(cluster.all_running[0], wait_ms=10_000)
     cluster.end(*cluster.all_running)
     assert cluster.all_running == ["large.0.0"]
@@ -139,12 +139,12 @@ def test_an_agent_that_is_drained_is_not_kept_free_any_more() -> None:
     cluster.connect("a1", an_agent(cpus=2))
     cluster.submit(name="small", count=1_000)
     cluster.submit(name="large", cpus=2)
-    for _ in range(KEPT_AFTER_MS // 10_000 + 2):
+    for _ in range(RESERVE_AFTER_MS // 10_000 + 2):
         cluster.end(cluster.all_running[0], wait_ms=10_000)
-    assert cluster.leader.state.jobs.kept_free is not None
+    assert cluster.leader.state.jobs.reservation is not None
     cluster.decide(DrainAgent(AgentId("a1"), Drain(None)))
     cluster.wait(2_000)
-    assert cluster.leader.state.jobs.kept_free is None
+    assert cluster.leader.state.jobs.reservation is None
 
 
 def preempting_cluster() -> JobCluster:
@@ -190,5 +190,5 @@ def test_a_job_that_was_removed_a_moment_ago_does_no_harm() -> None:
             command = ControlJob(JobName(name), order)
             cluster._apply(Entry(cluster.registry.epoch, 0, command))
     cluster.connect("a2")
-    cluster.wait(KEPT_AFTER_MS + 2_000)
+    cluster.wait(RESERVE_AFTER_MS + 2_000)
     assert cluster.registry.jobs.records == {}
