@@ -18,19 +18,19 @@ from master.edge.cluster_service import ClusterService
 from master.edge.content.keeping import keep_content
 from master.edge.content.service import ContentService
 from master.edge.content.store import ContentStore
-from master.edge.cut_off_agents import hand_over_when_cut_off
+from master.edge.cut_off_agents import transfer_when_partitioned
 from master.edge.directory import Directory
 from master.edge.effects import EffectPerformer
 from master.edge.failover_recorder import FailoverRecorder
-from master.edge.handing_over import hand_over_before_stop
-from master.edge.health_page import add_health_page
+from master.edge.handing_over import transfer_before_shutdown
+from master.edge.health_page import add_health_routes
 from master.edge.jobs.pages import JobPages
 from master.edge.jobs.requests import JobRequests
 from master.edge.jobs.service import JobService
 from master.edge.jobs.waiting import JobWaits
-from master.edge.last_members import keep_last_members
+from master.edge.last_members import persist_members
 from master.edge.leader_check import LeaderCheck
-from master.edge.leader_publishing import LeaderPublishing
+from master.edge.leader_publishing import LeaderPublisher
 from master.edge.leadership import Leadership
 from master.edge.mesos.cluster_watch import WATCHERS_MAX, ClusterWatch
 from master.edge.mesos.endpoints import MesosEndpoints
@@ -187,7 +187,7 @@ async def run_master(config: MasterConfig) -> None:
         operator_calls_max=config.operator_calls_max,
         registry=prometheus,
         identify=access.principal_of,
-        begin_noting=access.access_log.begin_call,
+        begin_access_log=access.access_log.begin_call,
         clients=access.client_calls,
     )
     connections = share_open_files(
@@ -228,7 +228,7 @@ async def run_master(config: MasterConfig) -> None:
         JoinPages(
             leader_check, operator_requests, access.signer, lambda: registry_log.state.access
         ).mount(app)
-    add_health_page(app, leader_check, registry_log)
+    add_health_routes(app, leader_check, registry_log)
     add_openapi_page(app)
     JobPages(leader_check, job_requests, waits).mount(app)
     addresses = AddressReader(registry_log.state, replicated_log)
@@ -261,7 +261,7 @@ async def run_master(config: MasterConfig) -> None:
         forwarding,
     ).mount(app)
     zookeeper = ZooKeeperServer(access.users, throttle, prometheus)
-    publishing = LeaderPublishing(leader_check, registry_log.state, zookeeper)
+    publishing = LeaderPublisher(leader_check, registry_log.state, zookeeper)
     on_epoch.append(publishing.epoch_begun)
     http = HttpServer(
         app,
@@ -283,13 +283,13 @@ async def run_master(config: MasterConfig) -> None:
             await zookeeper.start(config.host, config.zookeeper_port)
         grpc_address = f"{config.host}:{grpc_port}"
         if not config.peers:
-            directory.listens(grpc=grpc_address, http=http.address)
+            directory.set_own_addresses(grpc=grpc_address, http=http.address)
         log.info("master_started", id=own_id, grpc=grpc_address, http=http.address)
         if config.ready_file is not None:
             write_ready_file(config.ready_file, id=own_id, http=http.address, grpc=grpc_address)
         systemd.ready()
         background_tasks = [
-            start_critical_task(hand_over_when_cut_off(leader_check)),
+            start_critical_task(transfer_when_partitioned(leader_check)),
             start_critical_task(access.keep(leadership.submit)),
             start_critical_task(
                 keep_content(content, lambda: registry_log.state.jobs.records, directory)
@@ -297,7 +297,7 @@ async def run_master(config: MasterConfig) -> None:
         ]
         if config.identity is not None:
             background_tasks.append(
-                start_critical_task(keep_last_members(config.identity, directory))
+                start_critical_task(persist_members(config.identity, directory))
             )
         if config.zookeeper_port is not None:
             background_tasks.append(start_critical_task(publishing.keep()))
@@ -305,7 +305,7 @@ async def run_master(config: MasterConfig) -> None:
         for task in background_tasks:
             task.cancel()
         systemd.stopping()
-        outcome = await hand_over_before_stop(replicated_log, within_s=TRANSFER_TIMEOUT_S)
+        outcome = await transfer_before_shutdown(replicated_log, within_s=TRANSFER_TIMEOUT_S)
         log.info("master_stopping", id=own_id, hand_over=outcome)
     finally:
         loop_watch.stop()

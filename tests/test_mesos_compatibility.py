@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry
 
 from master.config import MasterConfig
 from master.edge.directory import Directory, MasterAddress
-from master.edge.health_page import add_health_page
+from master.edge.health_page import add_health_routes
 from master.edge.leader_check import LeaderCheck
 from master.edge.mesos.cluster_watch import ClusterWatch
 from master.edge.mesos.endpoints import MesosEndpoints
@@ -114,7 +114,7 @@ async def mounted() -> set[str]:
         Throttle(),
         CallForwarding(leader_check, nobody, Throttle(), prometheus),
     ).mount(app)
-    add_health_page(app, leader_check, nobody)
+    add_health_routes(app, leader_check, nobody)
     paths = {resource.canonical for resource in app.router.resources()}
     return {
         path

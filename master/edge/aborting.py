@@ -1,4 +1,4 @@
-"""Ends gRPC calls with an error that its client can receive."""
+"""Aborts gRPC calls with an error message that the client can receive."""
 
 from typing import Any, Final, NoReturn
 
@@ -6,7 +6,9 @@ import grpc
 import grpc.aio
 
 TEXT_CHARS_MAX: Final = 1_000
-"""gRPC sends the text in a header of 8 KiB at most, and the client would get another error."""
+"""gRPC sends the message in a header of at most 8 KiB. A longer message causes a different
+error.
+"""
 
 
 async def abort(
@@ -15,10 +17,11 @@ async def abort(
     text: str,
     trailing_metadata: tuple[tuple[str, str], ...] = (),
 ) -> NoReturn:
-    """
+    """Abort the call with a status code and an error message.
+
     Args:
-        text: may repeat what the client has sent. It is cut, and what is not UTF-8 is escaped:
-            gRPC would send no answer at all.
+        text: The message, which may quote client input. It is truncated, and invalid UTF-8 is
+            escaped, because gRPC would otherwise send no response.
     """
     if len(text) > TEXT_CHARS_MAX:
         text = f"{text[:TEXT_CHARS_MAX]}…"

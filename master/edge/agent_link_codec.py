@@ -50,36 +50,37 @@ _RUN: Final = MessageMap(
     besides=("decode_error",),
 )
 _FIELD_OF: Final = {codec.value_type: name for name, codec in SINGLE_ORDERS.items()}
-_JOINED: Final = (RunTask, KillTask, PauseTask, ReportsTaken)
-"""Consecutive orders of these kinds share a message."""
-_VOLUMES_AT_ONCE_MAX: Final = 1_000
+_MERGEABLE: Final = (RunTask, KillTask, PauseTask, ReportsTaken)
+"""Consecutive orders of these types are merged into one message."""
+_VOLUMES_PER_ORDER_MAX: Final = 1_000
 _BROKEN_GPUS_MAX: Final = 256
 _GPU_CHARS_MAX: Final = 10
-_WHY_CHARS_MAX: Final = 200
+_REASON_CHARS_MAX: Final = 200
 _DETAILS: Final = ("timestamp", "labels", "limitation", "check_status", "container_status")
-"""Fields of a status that it is useful without."""
+"""Optional fields of a status, which are dropped if the status cannot be decoded."""
 
 
 class CannotSend(Exception):
-    """An order has no form as a message, or is too large for one."""
+    """An order cannot be encoded, or is too large for a message."""
 
 
 @reads_a_message
 def event_from_message(
     link_id: LinkId, message: pb.AgentMessage, ip_address: str = ""
 ) -> ev.LeaderEvent:
-    """
+    """Convert a message from an agent to a leader event.
+
     Args:
-        ip_address: of the agent; "" if unknown.
+        ip_address: The agent's IP address, or "" if it is unknown.
     """
     match message.WhichOneof("what"):
         case "reports":
             reports = message.reports.reports
-            return agent_link.StatusReports(link_id, tuple(map(_report, reports)))
+            return agent_link.StatusReports(link_id, tuple(map(_report_from_proto, reports)))
         case "pong":
             return agent_link.Pong(link_id)
         case "hello":
-            return _connected(link_id, message.hello, ip_address)
+            return _hello_from_proto(link_id, message.hello, ip_address)
         case "inventory":
             held = (
                 HeldTask(FrameworkId(t.framework_id), TaskId(t.task_id), t.fence)
@@ -108,7 +109,7 @@ def event_from_message(
             assert_never(never)
 
 
-def _refuse(order: Order, why: str) -> NoReturn:
+def _raise_cannot_send(order: Order, why: str) -> NoReturn:
     raise CannotSend(f"{type(order).__name__}: {why}")
 
 
@@ -116,17 +117,17 @@ def messages_from_orders(
     orders: Iterable[Order],
     *,
     epoch: int,
-    on_unsendable: Callable[[Order, str], None] = _refuse,
+    on_unsendable: Callable[[Order, str], None] = _raise_cannot_send,
 ) -> list[pb.MasterMessage]:
-    """Keeps the order; consecutive orders of one kind share a message, up to a size.
+    """Encode orders in sequence, merging consecutive orders of one type up to a size limit.
 
     Args:
-        on_unsendable: called with each order that cannot be sent, and why. The others are sent. By
-            default it raises CannotSend.
+        on_unsendable: Called with each order that cannot be sent, and the reason. The other orders
+            are still sent. The default raises CannotSend.
     """
     messages: list[pb.MasterMessage] = []
     last_bytes = 0
-    former: Order | None = None
+    previous: Order | None = None
     for order in _in_parts(orders):
         message = pb.MasterMessage(epoch=epoch)
         try:
@@ -139,8 +140,8 @@ def messages_from_orders(
             on_unsendable(order, f"it has {len(data)} bytes; {MESSAGE_BYTES_MAX} are allowed")
             continue
         if (
-            isinstance(order, _JOINED)
-            and type(order) is type(former)
+            isinstance(order, _MERGEABLE)
+            and type(order) is type(previous)
             and last_bytes + len(data) <= BATCH_BYTES_MAX
         ):
             messages[-1].MergeFromString(data)
@@ -148,22 +149,29 @@ def messages_from_orders(
         else:
             messages.append(message)
             last_bytes = len(data)
-        former = order
+        previous = order
     return messages
 
 
 def _in_parts(orders: Iterable[Order]) -> Iterator[Order]:
-    """Splits orders about very many volumes: agents keep each volume by itself."""
+    """Split orders with very many volumes.
+
+    This is safe because agents store each volume separately.
+    """
     for order in orders:
         if not isinstance(order, KeepVolumes):
             yield order
             continue
-        for begin in range(0, max(1, len(order.volumes)), _VOLUMES_AT_ONCE_MAX):
-            yield replace(order, volumes=order.volumes[begin : begin + _VOLUMES_AT_ONCE_MAX])
+        for begin in range(0, max(1, len(order.volumes)), _VOLUMES_PER_ORDER_MAX):
+            yield replace(order, volumes=order.volumes[begin : begin + _VOLUMES_PER_ORDER_MAX])
 
 
-def _report(message: pb.StatusReport) -> StatusUpdate:
-    """A report with an unreadable detail still says how the task is. Raises BadMessage."""
+def _report_from_proto(message: pb.StatusReport) -> StatusUpdate:
+    """Decode a status report, dropping its optional details if they are malformed.
+
+    Raises:
+        BadMessage: The report is malformed even without its details.
+    """
     try:
         return status_report_from_proto(message)
     except (ValueError, KeyError, OverflowError) as error:
@@ -173,11 +181,11 @@ def _report(message: pb.StatusReport) -> StatusUpdate:
         return status_report_from_proto(message)
 
 
-def _connected(link_id: LinkId, hello: pb.Hello, ip_address: str) -> agent_link.Hello:
+def _hello_from_proto(link_id: LinkId, hello: pb.Hello, ip_address: str) -> agent_link.Hello:
     check_text(hello)
     check_few(hello.info.attributes)
     check_few(hello.info.resources)
-    fault = validate_id(hello.agent_id) if hello.agent_id else None
+~    error = validate_id(hello.agent_id) if hello.agent_id else None
     if fault is not None:
         raise BadMessage(f"agent id: {fault}")
     return agent_link.Hello(
@@ -194,9 +202,9 @@ def _connected(link_id: LinkId, hello: pb.Hello, ip_address: str) -> agent_link.
 
 
 def _broken_gpus(messages: Sequence[pb.BrokenGpu]) -> tuple[BrokenGpu, ...]:
-    """Bounded and printable: the registry keeps them, and terminals show them."""
+    """Decode broken GPUs as bounded, printable strings, since they are stored and displayed."""
     found = {
-        printable(each.gpu)[:_GPU_CHARS_MAX]: printable(each.why)[:_WHY_CHARS_MAX]
+        printable(each.gpu)[:_GPU_CHARS_MAX]: printable(each.why)[:_REASON_CHARS_MAX]
         for each in messages[:_BROKEN_GPUS_MAX]
     }
     return tuple(BrokenGpu(gpu, why) for gpu, why in found.items())
@@ -223,5 +231,5 @@ def _put(message: pb.MasterMessage, order: Order) -> None:
         case _:
             name = _FIELD_OF[type(order)]
             content = getattr(message, name)
-            content.SetInParent()  # It may have no other content.
+            content.SetInParent()  # The order may have no fields to set.
             SINGLE_ORDERS[name].fill(content, order)

@@ -1,4 +1,4 @@
-"""gRPC service for agents: one stream for each, with reports in and orders out."""
+"""The gRPC service for agents. Each agent has one stream that carries reports in and orders out."""
 
 from collections.abc import AsyncIterator
 from contextlib import aclosing
@@ -14,7 +14,7 @@ from master.edge.agent_link_codec import event_from_message, messages_from_order
 from master.edge.grpc_users import ip_address_of
 from master.edge.leader_check import LeaderCheck
 from master.edge.leadership import ActiveLeader
-from master.edge.silent_streams import SilentStreams
+from master.edge.silent_streams import IdleStreams
 from master.edge.streams import Streams
 from master.leader.events import AgentDisconnected
 from protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc
@@ -30,18 +30,18 @@ from trimast.model.task_lifecycle import TaskState
 
 log = structlog.get_logger()
 
-REPORTS_AT_ONCE_MAX: Final = 100
+REPORTS_PER_BATCH_MAX: Final = 100
 
 _Context = grpc.aio.ServicerContext[Any, Any]
 
 
 class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
     def __init__(
-        self, leader_check: LeaderCheck, links: Streams[Order], silent: SilentStreams
+        self, leader_check: LeaderCheck, links: Streams[Order], idle_streams: IdleStreams
     ) -> None:
         self._leader_check = leader_check
         self._links = links
-        self._silent = silent
+        self._idle_streams = idle_streams
 
     async def Connect(  # noqa: N802 - gRPC's name
         self, request_iterator: AsyncIterator[agent_link_pb2.AgentMessage], context: _Context
@@ -49,7 +49,7 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
         leader = await self._leader_check.leader_or_redirect(context)
         link_id = LinkId(self._links.new_number())
         receiver = _Receiver(leader, link_id, ip_address_of(context.peer()))
-        messages = _in_parts(self._silent.with_deadline(request_iterator))
+        messages = _in_parts(self._idle_streams.with_deadline(request_iterator))
         exchange = self._leader_check.exchange(
             self._links, link_id, leader, messages, receiver.receive, context
         )
@@ -72,8 +72,8 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
 
 
 def _on_unsendable(leader: ActiveLeader, link_id: LinkId, order: Order, why: str) -> None:
-    """End a task that cannot be sent to its agent, as if the agent had refused it."""
-    log.error("order_not_sent", order=type(order).__name__, why=why)
+    """Fail a task that cannot be sent to its agent, as if the agent had rejected it."""
+    log.error("order_not_sent", order=type(order).__name__, reason=why)
     if isinstance(order, RunTask):
         refused = StatusUpdate(
             framework_id=order.framework_id,
@@ -94,49 +94,53 @@ def _on_unsendable(leader: ActiveLeader, link_id: LinkId, order: Order, why: str
 async def _in_parts(
     messages: AsyncIterator[agent_link_pb2.AgentMessage],
 ) -> AsyncIterator[agent_link_pb2.AgentMessage]:
-    """Splits messages with many reports, so that other streams are served in between."""
+    """Split messages with many reports, so that other streams are served in between."""
     async for message in messages:
         reports = message.reports.reports
-        if len(reports) <= REPORTS_AT_ONCE_MAX:
+        if len(reports) <= REPORTS_PER_BATCH_MAX:
             yield message
             continue
-        for begin in range(0, len(reports), REPORTS_AT_ONCE_MAX):
-            part = reports[begin : begin + REPORTS_AT_ONCE_MAX]
+        for begin in range(0, len(reports), REPORTS_PER_BATCH_MAX):
+            part = reports[begin : begin + REPORTS_PER_BATCH_MAX]
             yield agent_link_pb2.AgentMessage(reports=agent_link_pb2.StatusReports(reports=part))
 
 
 class _Receiver:
-    """Checks that an agent sends its hello first, and only once.
+    """A receiver that requires an agent to send its hello first, and only once.
 
-    After that, messages that cannot be read are skipped. An agent repeats what it has to say when
-    it reconnects, so ending its stream would not help; and an agent may be newer than its masters.
+    Malformed messages after the hello are skipped. Closing the stream would not help, because the
+    agent resends them when it reconnects. The agent may also be newer than its masters.
     """
 
     def __init__(self, leader: ActiveLeader, link_id: LinkId, ip_address: str) -> None:
         self._leader = leader
         self._ip_address = ip_address
         self._link_id = link_id
-        self._has_said_hello = False
+        self._has_received_hello = False
 
     def receive(self, message: agent_link_pb2.AgentMessage) -> None:
         try:
             event = event_from_message(self._link_id, message, self._ip_address)
         except BadMessage as error:
-            if not self._has_said_hello:
+            if not self._has_received_hello:
                 raise
-            log.warning("agent_message_skipped", fault=str(error))
+            log.warning("agent_message_skipped", error=str(error))
             return
         if isinstance(event, Hello):
-            event = _with_own_id(event, current_principal())
+            event = _apply_certificate_id(event, current_principal())
         is_hello = isinstance(event, Hello)
-        if is_hello is self._has_said_hello:
+        if is_hello is self._has_received_hello:
             raise BadMessage("an agent sends its hello first, and only once")
-        self._has_said_hello = True
+        self._has_received_hello = True
         self._leader.submit(event)
 
 
-def _with_own_id(hello: Hello, principal: Principal) -> Hello:
-    """With certificates, an agent has the id in its own. Raises BadMessage."""
+def _apply_certificate_id(hello: Hello, principal: Principal) -> Hello:
+    """Return the hello with the agent id from the agent's certificate, if it has one.
+
+    Raises:
+        BadMessage: The hello names a different agent than the certificate.
+    """
     if principal.kind is not IdentityKind.AGENT:
         return hello
     if hello.agent_id not in {None, principal.name}:

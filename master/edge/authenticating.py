@@ -21,7 +21,10 @@ from trimast.model.identity import IdentityKind
 log = structlog.get_logger()
 
 OPEN_PATHS: Final = frozenset({"/health", "/ready", "/redirect", "/version"})
-"""Open to probes, and to clients that look for the leader. These pages reveal nothing else."""
+"""Endpoints that need no authentication.
+
+They serve probes and leader discovery, and reveal nothing else.
+"""
 
 _OPERATOR: Final = Grant(Level.OPERATOR)
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
@@ -33,10 +36,10 @@ def authenticate(
     credentials: Credentials | None,
     registry: CollectorRegistry,
 ) -> None:
-    """Require credentials if there are any. Warn if a reachable port has no authentication.
+    """Require credentials if any are configured, and warn about reachable unauthenticated ports.
 
     Args:
-        host: address on which this master listens.
+        host: The address on which this master listens.
     """
     if credentials is not None:
         app.middlewares.append(Authentication(credentials, registry).middleware)
@@ -54,9 +57,10 @@ def authenticate(
 
 
 class Authentication:
-    """
+    """Middleware for HTTP Basic authentication.
+
     Args:
-        now_s: monotonic clock, for the limit of wrong passwords.
+        now_s: A monotonic clock, used to rate-limit failed attempts.
     """
 
     def __init__(
@@ -66,19 +70,19 @@ class Authentication:
         now_s: Callable[[], float] = time.monotonic,
     ) -> None:
         self._credentials = credentials
-        self._wrong = FailedAttempts(now_s)
-        self._tried = Counter(
+        self._failed_attempts = FailedAttempts(now_s)
+        self._attempts = Counter(
             "trimast_master_authentications",
             "HTTP requests by the result of authentication.",
             ["result"],
             registry=registry,
         )
         for result in ("right", "wrong", "missing"):
-            self._tried.labels(result)
+            self._attempts.labels(result)
 
     @web.middleware
     async def middleware(self, request: web.Request, handler: _Handler) -> web.StreamResponse:
-        path = _plain(request.path)
+        path = _normalize_path(request.path)
         if path in OPEN_PATHS:
             return await handler(request)
         principal = self.principal(request)
@@ -90,38 +94,40 @@ class Authentication:
         return web.Response(status=401, headers=headers)
 
     def principal(self, request: web.Request) -> Principal | None:
-        """The client whose password the request has; None without a valid one. They may do what
-        operators may.
+        """Return the user whom the request's password authenticates, or None.
+
+        Users who authenticate by password have operator permissions.
 
         Raises:
-            web.HTTPTooManyRequests: wrong passwords came from this address, perhaps guesses. The
-                right one has to wait, too, or else the answer would tell it.
+            web.HTTPTooManyRequests: Too many wrong passwords came from this address. The correct
+                password is throttled as well, because the response would otherwise reveal it.
         """
-        given = _credentials_in(request.headers.get("Authorization"))
-        wait_s = 0.0 if given is None else self._wrong.wait_s(request.remote)
+        given = _parse_credentials(request.headers.get("Authorization"))
+        wait_s = 0.0 if given is None else self._failed_attempts.wait_s(request.remote)
         if wait_s:
             why = f"too many wrong passwords from this address; try again in {math.ceil(wait_s)} s"
             raise web.HTTPTooManyRequests(reason=why)
-        if given is not None and self._credentials.are_right(*given):
-            self._tried.labels("right").inc()
+        if given is not None and self._credentials.is_valid(*given):
+            self._attempts.labels("right").inc()
             return Principal(IdentityKind.USER, given[0], _OPERATOR, has_password=True)
-        self._tried.labels("missing" if given is None else "wrong").inc()
+        self._attempts.labels("missing" if given is None else "wrong").inc()
         if given is not None:
-            self._wrong.note(request.remote)
+            self._failed_attempts.note(request.remote)
             log.warning("authentication_failed", peer=request.remote, principal=given[0][:80])
         return None
 
 
 def request_principal() -> str | None:
-    """Name of the client that has authenticated itself; None if it has not.
+    """Return the name of the authenticated user, or None.
 
-    The user of a connection over loopback is known, too, but Mesos clients cannot know that.
+    The local user of a loopback connection is ignored, because Mesos clients do not know that they
+    are identified this way.
     """
     principal = current_principal()
     return None if principal.kind is None else principal.name
 
 
-def _plain(path: str) -> str:
+def _normalize_path(path: str) -> str:
     path = path.removeprefix("/master").rstrip("/")
     return path or "/"
 
@@ -132,8 +138,8 @@ def _realm(method: str, path: str) -> str:
     return "readonly" if method in {"GET", "HEAD"} else "readwrite"
 
 
-def _credentials_in(header: str | None) -> tuple[str, str] | None:
-    """Principal and secret."""
+def _parse_credentials(header: str | None) -> tuple[str, str] | None:
+    """Return the principal and the secret in an Authorization header, or None."""
     scheme, _, encoded = (header or "").partition(" ")
     if scheme.lower() != "basic":
         return None

@@ -23,7 +23,7 @@ from trimast.edge.clock import wall_ms
 log = structlog.get_logger()
 
 BACKUPS_MAX: Final = 2
-"""Limit of concurrent backups: each keeps replaced records in memory."""
+"""The maximum number of concurrent backups. Each backup keeps replaced records in memory."""
 PART_BYTES_MAX: Final = 256 * 1024
 
 _Context = grpc.aio.ServicerContext[Any, Any]
@@ -31,10 +31,10 @@ _Context = grpc.aio.ServicerContext[Any, Any]
 
 @dataclass(frozen=True, slots=True)
 class LogPosition:
-    """Position of this master's state in the log.
+    """The position of this master's state in the log.
 
     Attributes:
-        index, term: of the last applied entry.
+        index, term: Those of the last applied entry.
     """
 
     index: int
@@ -43,9 +43,10 @@ class LogPosition:
 
 
 class BackupSender:
-    """
+    """A sender of registry backups.
+
     Args:
-        position: returns the current position of the registry.
+        position: Returns the current log position of the registry.
     """
 
     def __init__(
@@ -66,18 +67,19 @@ class BackupSender:
             "sent none since its start.",
             registry=registry,
         )
-        self._answers = StreamedReplies("backups", BACKUPS_MAX)
+        self._replies = StreamedReplies("backups", BACKUPS_MAX)
 
     async def send(self, context: _Context, *, leading: bool) -> None:
-        """
+        """Stream a backup to the client.
+
         Args:
-            leading: a quorum has just confirmed that this master leads.
+            leading: Whether a quorum has just confirmed that this master is the leader.
         """
-        async with self._answers.one_reply(context):
+        async with self._replies.one_reply(context):
             await self._send(context, leading=leading)
 
     async def _send(self, context: _Context, *, leading: bool) -> None:
-        # In one event loop turn, so that the position belongs to the captured state.
+        # Both calls run in one event loop iteration, so the position matches the captured state.
         position = self._position()
         snapshot = self._registry_log.capture().snapshot
         head = cluster_pb2.BackupHead(

@@ -1,4 +1,4 @@
-"""Counts ended gRPC calls by method and status, and measures how long they take."""
+"""Counts completed gRPC calls by method and status, and measures their duration."""
 
 import asyncio
 from collections.abc import Iterator
@@ -17,15 +17,15 @@ PACKAGE: Final = "/trimast.v1."
 
 class CallCounts:
     def __init__(self, registry: CollectorRegistry) -> None:
-        self._ended = Counter(
+        self._completed = Counter(
             "trimast_master_grpc_calls",
-            "Ended gRPC calls, by method and status.",
+            "Completed gRPC calls, by method and status.",
             ["method", "code"],
             registry=registry,
         )
         self._seconds = Histogram(
             "trimast_master_grpc_call_seconds",
-            "Duration of gRPC calls, without streams of agents and frameworks.",
+            "Duration of gRPC calls, excluding the streams of agents and frameworks.",
             ["method"],
             buckets=RESPONSE_BUCKETS_S,
             registry=registry,
@@ -35,12 +35,13 @@ class CallCounts:
     def counting(
         self, method: str, context: grpc.aio.ServicerContext[Any, Any], *, is_timed: bool
     ) -> Iterator[None]:
-        """
+        """Count the call that runs in this context when it completes.
+
         Args:
-            method: full name, as in /trimast.v1.Cluster/GetLeader.
-            is_timed: False for calls that stay open while their client lives.
+            method: The full method name, such as /trimast.v1.Cluster/GetLeader.
+            is_timed: False for calls that stay open as long as their client runs.
         """
-        name, began_s = method.removeprefix(PACKAGE), perf_counter()
+        name, started_s = method.removeprefix(PACKAGE), perf_counter()
         code = grpc.StatusCode.OK.name
         try:
             yield
@@ -48,12 +49,12 @@ class CallCounts:
             code = grpc.StatusCode.CANCELLED.name
             raise
         except BaseException:
-            # `abort` sets the status and raises. Other exceptions are answered as UNKNOWN.
+            # `abort` sets the status and raises. gRPC reports other exceptions as UNKNOWN.
             status: Any = context.code()  # 0 if nothing has set it.
             is_set = isinstance(status, grpc.StatusCode)
             code = (status if is_set else grpc.StatusCode.UNKNOWN).name
             raise
         finally:
-            self._ended.labels(name, code).inc()
+            self._completed.labels(name, code).inc()
             if is_timed:
-                self._seconds.labels(name).observe(perf_counter() - began_s)
+                self._seconds.labels(name).observe(perf_counter() - started_s)

@@ -1,7 +1,7 @@
 """Limits concurrent gRPC calls, separately for agents, frameworks and operators.
 
-Many clients of one kind therefore cannot lock out another kind. Agents and frameworks hold one call
-each, their stream. At the limit, streams that have not sent a first message are closed first.
+Clients of one kind therefore cannot lock out another kind. Each agent and framework holds one call,
+its stream. At the limit, streams that have not sent a first message are evicted first.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from master.edge.access.methods import why_not_called
 from master.edge.access.refused_calls import words_of_call
 from master.edge.call_counts import CallCounts
 from master.edge.grpc_users import ip_address_of
-from master.edge.silent_streams import SilentStreams
+from master.edge.silent_streams import IdleStreams
 from trimast.edge.access.access_log import note_refused
 from trimast.edge.access.client_calls import ClientCalls, TooManyCalls, usable_limit
 from trimast.edge.access.principal import (
@@ -42,7 +42,7 @@ log = structlog.get_logger()
 LOG_EVERY_MS: Final = 10_000
 FIRST_MESSAGE_MAX_S: Final = 1.0
 OTHER_FILES: Final = 4_000
-"""Connections of operators, watchers and other masters, and files of the log."""
+"""File descriptors reserved for operators, watchers, other masters and the log."""
 
 _Context = grpc.aio.ServicerContext[Any, Any]
 _Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
@@ -53,10 +53,15 @@ class Caller(StrEnum):
     FRAMEWORK = "framework"
     OPERATOR = "operator"
     LOOKUP = "lookup"
-    """Asks who leads, as agents and frameworks do before they connect. Answered at once."""
+    """A leader lookup, which agents and frameworks make before they connect.
+
+    It returns immediately.
+    """
     WATCHER = "watcher"
-    """Waits for the next leader, as every agent and framework does. Limited separately, so that
-    these long calls cannot block lookups."""
+    """A call that waits for the next leader, which every agent and framework makes.
+
+    These long calls have their own limit, so that they cannot block lookups.
+    """
 
 
 _SETTING: Final[Mapping[Caller, str]] = {
@@ -72,19 +77,20 @@ _LOOKUPS: Final[Mapping[str, Caller]] = {
 
 
 class CallLimits(grpc.aio.ServerInterceptor):
-    """Answers a call beyond the limit of its kind with RESOURCE_EXHAUSTED.
+    """An interceptor that authorizes calls and limits their concurrency.
 
-    Clients without the permission for a call get PERMISSION_DENIED.
+    A call beyond the limit for its kind gets RESOURCE_EXHAUSTED. A call without the required
+    permission gets PERMISSION_DENIED.
 
     Args:
-        own_id: of this master, for error messages.
-        identify: returns the client that has made a call. Raises Unidentified.
-        begin_noting: called with the IP address of the client: see `AccessLog.begin_call`.
-        clients: limits the calls of each client.
+        own_id: The id of this master, for error messages.
+        identify: Returns the principal that made a call. Raises Unidentified.
+        begin_access_log: Called with the client's IP address. See `AccessLog.begin_call`.
+        clients: Limits the calls of each user.
 
     Attributes:
-        silent_agents, silent_frameworks: streams without a first message, as the services report
-            them.
+        idle_agents, idle_frameworks: The streams that have not sent a first message, as reported by
+            the services.
     """
 
     def __init__(
@@ -96,11 +102,11 @@ class CallLimits(grpc.aio.ServerInterceptor):
         operator_calls_max: int,
         registry: CollectorRegistry,
         identify: Callable[[_Context], Principal] = lambda _context: ANYBODY,
-        begin_noting: Callable[[str], None] = lambda _peer: None,
+        begin_access_log: Callable[[str], None] = lambda _peer: None,
         clients: ClientCalls | None = None,
     ) -> None:
         self._clients = clients or ClientCalls(operator_calls_max)
-        self._begin_noting = begin_noting
+        self._begin_access_log = begin_access_log
         self._own_id = own_id
         self._identify = identify
         self._max = {
@@ -110,11 +116,11 @@ class CallLimits(grpc.aio.ServerInterceptor):
             Caller.LOOKUP: agents_max + frameworks_max + operator_calls_max,
             Caller.WATCHER: agents_max + frameworks_max,
         }
-        self.silent_agents: Final = SilentStreams("hello")
-        self.silent_frameworks: Final = SilentStreams("SUBSCRIBE")
-        self._silent = {
-            Caller.AGENT: self.silent_agents,
-            Caller.FRAMEWORK: self.silent_frameworks,
+        self.idle_agents: Final = IdleStreams("hello")
+        self.idle_frameworks: Final = IdleStreams("SUBSCRIBE")
+        self._idle = {
+            Caller.AGENT: self.idle_agents,
+            Caller.FRAMEWORK: self.idle_frameworks,
         }
         self._handlers: dict[str, _Handler] = {}
         self._open = dict.fromkeys(Caller, 0)
@@ -142,67 +148,69 @@ class CallLimits(grpc.aio.ServerInterceptor):
             return self._handlers[method]
         handler = await continuation(handler_call_details)
         if handler is None:
-            return None  # gRPC answers that the method does not exist.
-        limited = self._limited(method, _behavior_of(handler))
+            return None  # gRPC responds that the method does not exist.
+        limited = self._wrap(method, _behavior_of(handler))
         self._handlers[method] = _with_behavior(handler, limited)
         return self._handlers[method]
 
-    def _limited(self, method: str, behavior: Callable[..., Any]) -> Callable[..., Any]:
-        """Wraps `behavior`: counts calls, and refuses those beyond the limit."""
+    def _wrap(self, method: str, behavior: Callable[..., Any]) -> Callable[..., Any]:
+        """Wrap `behavior` so that calls are counted, and refused beyond the limit."""
         caller = caller_of(method)
 
         async def stream(request: Any, context: _Context) -> AsyncIterator[Any]:
             with self._counts.counting(method, context, is_timed=False):
                 await self._check_principal(method, context, request)
                 async with (
-                    self._admitted(method, context, request),
+                    self._admit(method, context, request),
                     aclosing(behavior(request, context)) as replies,
                 ):
                     async for reply in replies:
                         yield reply
 
-        async def answer(request: Any, context: _Context) -> Any:
+        async def unary(request: Any, context: _Context) -> Any:
             with self._counts.counting(method, context, is_timed=caller is not Caller.WATCHER):
                 await self._check_principal(method, context, request)
-                async with self._admitted(method, context, request):
+                async with self._admit(method, context, request):
                     return await behavior(request, context)
 
-        return stream if inspect.isasyncgenfunction(behavior) else answer
+        return stream if inspect.isasyncgenfunction(behavior) else unary
 
     def refusal(self, caller: Caller, open_now: int, peer: str) -> str | None:
-        """Reason to refuse another call next to `open_now` open ones; None to accept it. Refusals
-        are counted and logged."""
+        """Return the reason to refuse another call while `open_now` are open, or None.
+
+        Refusals are counted and logged.
+        """
         if open_now < self._limit(caller):
             return None
         self._count_refusal(caller, peer)
-        return self._text(caller)
+        return self._limit_message(caller)
 
     async def _check_principal(self, method: str, context: _Context, request: Any) -> None:
         try:
             principal = self._identify(context)
-            why = why_not_called(method, principal)
+            error = why_not_called(method, principal)
         except Unidentified as unidentified:
-            why = str(unidentified)
+            error = str(unidentified)
         else:
             set_current_principal(principal)
-            self._begin_noting(ip_address_of(context.peer()))
-            if why is not None:
-                note_refused(await words_of_call(method, request), why)
-        if why is not None:
-            await _refuse(context, request, grpc.StatusCode.PERMISSION_DENIED, why)
+            self._begin_access_log(ip_address_of(context.peer()))
+            if error is not None:
+                note_refused(await words_of_call(method, request), error)
+        if error is not None:
+            await _refuse(context, request, grpc.StatusCode.PERMISSION_DENIED, error)
 
     @asynccontextmanager
-    async def _admitted(
+    async def _admit(
         self, method: str, context: _Context, request: Any
     ) -> AsyncGenerator[None, None]:
-        """Count the call until it ends, unless there are too many."""
+        """Count the call as open until it completes, or refuse it if the limit is reached."""
         caller = caller_of(method)
         try:
             with self._clients.counting(current_principal()):
-                if self._open[caller] < self._limit(caller) or not self._displace_silent(caller):
-                    why = self.refusal(caller, self._open[caller], context.peer())
-                    if why is not None:
-                        await _refuse(context, request, grpc.StatusCode.RESOURCE_EXHAUSTED, why)
+                if self._open[caller] < self._limit(caller) or not self._evict_idle(caller):
+                    error = self.refusal(caller, self._open[caller], context.peer())
+                    if error is not None:
+                        await _refuse(context, request, grpc.StatusCode.RESOURCE_EXHAUSTED, error)
                 self._open[caller] += 1
                 try:
                     yield
@@ -216,10 +224,10 @@ class CallLimits(grpc.aio.ServerInterceptor):
     def _limit(self, caller: Caller) -> int:
         return usable_limit(current_principal(), self._max[caller])
 
-    def _displace_silent(self, caller: Caller) -> bool:
-        return caller in self._silent and self._silent[caller].displace_oldest()
+    def _evict_idle(self, caller: Caller) -> bool:
+        return caller in self._idle and self._idle[caller].evict_oldest()
 
-    def _text(self, caller: Caller) -> str:
+    def _limit_message(self, caller: Caller) -> str:
         limit = self._limit(caller)
         setting = _SETTING.get(caller)
         if setting is None:
@@ -232,7 +240,9 @@ class CallLimits(grpc.aio.ServerInterceptor):
         )
 
     def _count_refusal(self, caller: Caller, peer: str) -> None:
-        """Logs the first refusal at once, and later ones together every 10 s."""
+        """Count a refusal. Log the first one immediately, and later ones in a summary every 10
+        s.
+        """
         self._refused.labels(caller).inc()
         self._unlogged[caller] += 1
         now_ms = monotonic_ms()
@@ -249,19 +259,19 @@ class CallLimits(grpc.aio.ServerInterceptor):
         )
 
 
-async def _refuse(context: _Context, request: Any, code: grpc.StatusCode, why: str) -> NoReturn:
+async def _refuse(context: _Context, request: Any, code: grpc.StatusCode, error: str) -> NoReturn:
     if isinstance(request, AsyncIterator):
         # If its first write fails, a gRPC client reports an internal error instead of our status.
         with suppress(TimeoutError):
             async with asyncio.timeout(FIRST_MESSAGE_MAX_S):
                 await anext(request, None)
-    await abort(context, code, why)
+    await abort(context, code, error)
     raise AssertionError("abort raises")
 
 
 def check_open_files(open_files: int, *, agents_max: int, frameworks_max: int) -> None:
     """Warn if the limit of open files is too low for the configured number of connections."""
-    needed = agents_max + 2 * frameworks_max + OTHER_FILES  # Frameworks over gRPC and over HTTP.
+    needed = agents_max + 2 * frameworks_max + OTHER_FILES  # Frameworks connect over gRPC and HTTP.
     if open_files < needed:
         log.warning(
             "open_files_limit_low",
@@ -272,10 +282,7 @@ def check_open_files(open_files: int, *, agents_max: int, frameworks_max: int) -
 
 
 def caller_of(method: str) -> Caller:
-    """
-    Args:
-        method: full name, as in /trimast.v1.Cluster/GetLeader.
-    """
+    """Return the kind of caller for a full method name, such as /trimast.v1.Cluster/GetLeader."""
     _, service, name = method.split("/")
     if service == "trimast.v1.AgentLink":
         return Caller.AGENT
@@ -293,7 +300,7 @@ def _behavior_of(handler: _Handler) -> Callable[..., Any]:
 
 
 def _with_behavior(handler: _Handler, behavior: Callable[..., Any]) -> _Handler:
-    """A copy of `handler` that calls `behavior`."""
+    """Return a copy of `handler` that calls `behavior`."""
     make = {
         (False, False): grpc.unary_unary_rpc_method_handler,
         (False, True): grpc.unary_stream_rpc_method_handler,

@@ -4,16 +4,16 @@ import asyncio
 from collections.abc import Callable
 from typing import TypeVar
 
-AnswerT = TypeVar("AnswerT")
+ResultT = TypeVar("AnswerT")
 
 
-async def answer_to(ask: Callable[[Callable[[AnswerT], None]], None]) -> AnswerT:
-    """Returns the value that `ask` passes to its callback."""
-    answer: asyncio.Future[AnswerT] = asyncio.get_running_loop().create_future()
+async def await_callback(start: Callable[[Callable[[ResultT], None]], None]) -> ResultT:
+    """Call `start` with a callback, and return the value that is passed to the callback."""
+    future: asyncio.Future[ResultT] = asyncio.get_running_loop().create_future()
 
-    def on_result(given: AnswerT) -> None:
-        if not answer.done():  # Done already if the waiting task was cancelled.
-            answer.set_result(given)
+    def on_result(result: ResultT) -> None:
+        if not future.done():  # The future is already done if the waiting task was cancelled.
+            future.set_result(result)
 
-    ask(on_result)
-    return await answer
+    start(on_result)
+    return await future

@@ -1,4 +1,4 @@
-"""Adds, removes and replaces masters on request of an operator, and reports progress."""
+"""Adds, removes and replaces masters at an operator's request, and reports progress."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -9,7 +9,7 @@ import grpc
 import grpc.aio
 
 from master.edge.aborting import abort
-from master.edge.callbacks import answer_to
+from master.edge.callbacks import await_callback
 from master.edge.directory import MasterAddress
 from master.edge.leader_check import LeaderCheck
 from master.edge.peers_text import host_and_port
@@ -45,17 +45,19 @@ def members_reply(leader_check: LeaderCheck) -> cluster_pb2.ListMembersReply:
 async def change_members(
     leader_check: LeaderCheck, request: cluster_pb2.ChangeMembersRequest, context: _Context
 ) -> AsyncIterator[cluster_pb2.ChangeMembersProgress]:
-    """Aborts the call with the reason if the change fails."""
+    """Change the membership and yield progress. Abort the call with the reason if the change
+    fails.
+    """
     replicated_log = leader_check.replicated_log
     try:
-        change = _change(request)
+        change = _parse_change(request)
     except ValueError as error:
         await abort(context, grpc.StatusCode.INVALID_ARGUMENT, str(error))
-    asking = asyncio.create_task(answer_to(partial(replicated_log.change_members, change)))
-    while not (await asyncio.wait([asking], timeout=_PROGRESS_S))[0]:
+    task = asyncio.create_task(await_callback(partial(replicated_log.change_members, change)))
+    while not (await asyncio.wait([task], timeout=_PROGRESS_S))[0]:
         learners = _learners(replicated_log.membership())
         yield cluster_pb2.ChangeMembersProgress(learners=learners)
-    outcome: ChangeOutcome = asking.result()
+    outcome: ChangeOutcome = task.result()
     if isinstance(outcome, ChangeRefused):
         await abort(context, status_of(outcome.cause), outcome.detail)
     configuration = outcome.configuration
@@ -74,7 +76,7 @@ def _members(leader_check: LeaderCheck, configuration: Configuration) -> list[cl
     return members
 
 
-def _change(request: cluster_pb2.ChangeMembersRequest) -> MembershipChange:
+def _parse_change(request: cluster_pb2.ChangeMembersRequest) -> MembershipChange:
     added: dict[str, NewMember] = {}
     for member in request.add:
         if not ID_PATTERN.fullmatch(member.id):

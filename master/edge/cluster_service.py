@@ -1,4 +1,4 @@
-"""gRPC service for operators and the command line: leader lookup, listings, commands."""
+"""The gRPC service for operators and the CLI: leader lookup, listings and commands."""
 
 import time
 from collections.abc import AsyncIterator, Callable
@@ -12,14 +12,14 @@ import grpc.aio
 from master.edge.aborting import abort
 from master.edge.backup_sender import BackupSender
 from master.edge.changing_members import change_members, members_reply
-from master.edge.cut_off_agents import CutOffAgents, partitioned_agent
+from master.edge.cut_off_agents import PartitionedAgents, partitioned_agent
 from master.edge.explaining_offers import explain_offers
-from master.edge.handing_over import hand_over
+from master.edge.handing_over import transfer_leadership
 from master.edge.leader_check import LeaderCheck
 from master.edge.leader_proxy import LeaderProxy
 from master.edge.leader_watch import WATCHERS_MAX, LeaderWatch, TooManyWatchers
 from master.edge.leadership import ActiveLeader
-from master.edge.listing import Listing, Listings, message_of
+from master.edge.listing import ListingSender, RowSource, message_of
 from master.edge.operator_requests import LeadershipLost, OperatorRequests
 from master.edge.refusal_status import status_of
 from master.edge.registry_log import RegistryLog
@@ -65,8 +65,8 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
         self._registry_log = registry_log
         self._backup_sender = backup_sender
         self._operator_requests = operator_requests
-        self._listings = Listings()
-        self._cut_off = CutOffAgents(time.monotonic)
+        self._listings = ListingSender()
+        self._partitioned_agents = PartitionedAgents(time.monotonic)
         self.leader_watch = LeaderWatch(lambda: registry_log.state.epoch)
         self._leader_proxy = LeaderProxy(leader_check)
 
@@ -77,7 +77,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
         status = leader_check.replicated_log.status()
         agent = partitioned_agent(current_principal(), request.partitioned_agent)
         if agent:
-            self._cut_off.note(agent, status.leader_id or "")
+            self._partitioned_agents.note(agent, status.leader_id or "")
         leader = leader_check.directory.find(status.leader_id)
         return cluster_pb2.GetLeaderReply(
             master_id=leader_check.directory.own_id,
@@ -94,7 +94,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
                 for master_id, address in leader_check.directory.masters.items()
             ],
             short_of_space=status.is_short_of_space,
-            partitioned_agents=self._cut_off.count(status.leader_id or ""),
+            partitioned_agents=self._partitioned_agents.count(status.leader_id or ""),
             authorities=_digest(self._registry_log.state.access.rules.authorities_pem),
         )
 
@@ -109,7 +109,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
                 f"{own_id} leads, so it cannot report its own failure: ask another master",
             )
         try:
-            epoch = await self.leader_watch.later_than(request.epoch)
+            epoch = await self.leader_watch.wait_for_epoch_after(request.epoch)
         except TooManyWatchers:
             await abort(
                 context,
@@ -123,14 +123,14 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
     async def ListAgents(  # type: ignore[override] # noqa: N802 - gRPC's name
         self, request: cluster_pb2.ListAgentsRequest, context: _Context
     ) -> None:
-        if request.ask_leader and not self._leads:
-            question = cluster_pb2.ListAgentsRequest(agent_id=request.agent_id)
-            await self._leader_proxy.stream(context, lambda leader: leader.ListAgents(question))
+        if request.ask_leader and not self._is_leader:
+            forwarded = cluster_pb2.ListAgentsRequest(agent_id=request.agent_id)
+            await self._leader_proxy.stream(context, lambda leader: leader.ListAgents(forwarded))
             return
         leading = await self._confirm_leading()
         agent_id = AgentId(request.agent_id) if request.agent_id else None
 
-        def begin() -> Listing[cluster_pb2.AgentRow]:
+        def begin() -> RowSource[cluster_pb2.AgentRow]:
             registry, leader = self._registry_log.state, self._leader_check.leadership.leader
             if leader is None:
                 rows = agent_rows(registry, agent_id=agent_id)
@@ -139,7 +139,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
                 connected = frozenset(agents.link_of)
                 rows = agent_rows(registry, agents.short_of_space(), connected, agent_id=agent_id)
             index = self._applied_index
-            return Listing(
+            return RowSource(
                 (message_of(cluster_pb2.AgentRow, row) for row in rows),
                 lambda agents: cluster_pb2.ListAgentsReply(
                     agents=agents, leading=leading, applied_index=index
@@ -151,18 +151,20 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
     async def ListFrameworks(  # type: ignore[override] # noqa: N802 - gRPC's name
         self, request: cluster_pb2.ListFrameworksRequest, context: _Context
     ) -> None:
-        if request.ask_leader and not self._leads:
-            question = cluster_pb2.ListFrameworksRequest(completed=request.completed)
-            await self._leader_proxy.stream(context, lambda leader: leader.ListFrameworks(question))
+        if request.ask_leader and not self._is_leader:
+            forwarded = cluster_pb2.ListFrameworksRequest(completed=request.completed)
+            await self._leader_proxy.stream(
+                context, lambda leader: leader.ListFrameworks(forwarded)
+            )
             return
         leading = await self._confirm_leading()
 
-        def begin() -> Listing[cluster_pb2.FrameworkRow]:
+        def begin() -> RowSource[cluster_pb2.FrameworkRow]:
             leader = self._leader_check.leadership.leader
             connected = None if leader is None else leader.state.frameworks.stream_of
             rows = framework_rows(self._registry_log.state, connected, completed=request.completed)
             index = self._applied_index
-            return Listing(
+            return RowSource(
                 (message_of(cluster_pb2.FrameworkRow, row) for row in rows),
                 lambda frameworks: cluster_pb2.ListFrameworksReply(
                     frameworks=frameworks, leading=leading, applied_index=index
@@ -174,19 +176,19 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
     async def ListTasks(  # type: ignore[override] # noqa: N802 - gRPC's name
         self, request: cluster_pb2.ListTasksRequest, context: _Context
     ) -> None:
-        if request.ask_leader and not self._leads:
-            question = cluster_pb2.ListTasksRequest(
+        if request.ask_leader and not self._is_leader:
+            forwarded = cluster_pb2.ListTasksRequest(
                 framework_id=request.framework_id,
                 completed=request.completed,
                 task_id=request.task_id,
             )
-            await self._leader_proxy.stream(context, lambda leader: leader.ListTasks(question))
+            await self._leader_proxy.stream(context, lambda leader: leader.ListTasks(forwarded))
             return
         leading = await self._confirm_leading()
         framework_id = FrameworkId(request.framework_id) if request.framework_id else None
         task_id = TaskId(request.task_id) if request.task_id else None
 
-        def begin() -> Listing[cluster_pb2.TaskRow]:
+        def begin() -> RowSource[cluster_pb2.TaskRow]:
             rows = task_rows(
                 self._registry_log.state,
                 framework_id,
@@ -194,7 +196,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
                 task_id=task_id,
             )
             index = self._applied_index
-            return Listing(
+            return RowSource(
                 (None if row is None else message_of(cluster_pb2.TaskRow, row) for row in rows),
                 lambda tasks: cluster_pb2.ListTasksReply(
                     tasks=tasks, leading=leading, applied_index=index
@@ -208,14 +210,14 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
     ) -> None:
         if request.by not in {each.value for each in UsageBy}:
             known = ", ".join(each.value for each in UsageBy)
-            detail = f"usage is known by {known}, not by {request.by!r}"
+            detail = f"cannot group usage by {request.by!r}; use one of {known}"
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, detail)
         by, now_ms = UsageBy(request.by), wall_ms()
 
-        def begin() -> Listing[cluster_pb2.UsageRow]:
+        def begin() -> RowSource[cluster_pb2.UsageRow]:
             since_ms = max(0, now_ms - request.since_ms)
             rows = usage_rows(self._registry_log.state, since_ms, now_ms, by)
-            return Listing(
+            return RowSource(
                 (None if row is None else message_of(cluster_pb2.UsageRow, row) for row in rows),
                 lambda usage: cluster_pb2.ListUsageReply(usage=usage),
             )
@@ -225,10 +227,10 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
     async def ListOffers(  # noqa: N802 - gRPC's name
         self, request: cluster_pb2.ListOffersRequest, context: _Context
     ) -> cluster_pb2.ListOffersReply:
-        if request.ask_leader and not self._leads:
-            question = cluster_pb2.ListOffersRequest()
+        if request.ask_leader and not self._is_leader:
+            forwarded = cluster_pb2.ListOffersRequest()
             return await self._leader_proxy.once(
-                context, lambda leader: leader.ListOffers(question)
+                context, lambda leader: leader.ListOffers(forwarded)
             )
         leader = await self._leader_check.leader_or_redirect(context)
         rows = offer_rows(leader.state.ledger)
@@ -239,9 +241,9 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
     async def ConfirmQuorum(  # noqa: N802 - gRPC's name
         self, request: cluster_pb2.ConfirmQuorumRequest, context: _Context
     ) -> cluster_pb2.ConfirmQuorumReply:
-        answer = await self._decide(ConfirmQuorum(), context)
+        response = await self._commit(ConfirmQuorum(), context)
         epoch = self._registry_log.state.epoch
-        return cluster_pb2.ConfirmQuorumReply(index=answer.index, epoch=epoch)
+        return cluster_pb2.ConfirmQuorumReply(index=response.index, epoch=epoch)
 
     async def TransferLeadership(  # noqa: N802 - gRPC's name
         self, request: cluster_pb2.TransferLeadershipRequest, context: _Context
@@ -250,7 +252,9 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
         own_id = self._leader_check.directory.own_id
         if request.to != own_id:
             await self._record(leader, f"transfer leadership to {request.to or 'anybody'}", context)
-            outcome = await hand_over(self._leader_check.replicated_log, to=request.to or None)
+            outcome = await transfer_leadership(
+                self._leader_check.replicated_log, to=request.to or None
+            )
             if outcome is not TransferOutcome.TRANSFERRED:
                 detail = f"{own_id} still leads: {_TRANSFER_FAILURES[outcome]}"
                 await abort(context, status_of(outcome), detail)
@@ -278,7 +282,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
     async def Teardown(  # noqa: N802 - gRPC's name
         self, request: cluster_pb2.TeardownRequest, context: _Context
     ) -> cluster_pb2.TeardownReply:
-        await self._decide(RemoveFramework(FrameworkId(request.framework_id), None), context)
+        await self._commit(RemoveFramework(FrameworkId(request.framework_id), None), context)
         return cluster_pb2.TeardownReply()
 
     async def KillTask(  # noqa: N802 - gRPC's name
@@ -286,14 +290,14 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
     ) -> cluster_pb2.OperatorKillTaskReply:
         grace_ms = request.grace_ms if request.HasField("grace_ms") else None
         framework_id, task_id = FrameworkId(request.framework_id), TaskId(request.task_id)
-        await self._decide(RequestKill(framework_id, task_id, grace_ms), context)
+        await self._commit(RequestKill(framework_id, task_id, grace_ms), context)
         return cluster_pb2.OperatorKillTaskReply()
 
     async def PauseTask(  # noqa: N802 - gRPC's name
         self, request: cluster_pb2.OperatorPauseTaskRequest, context: _Context
     ) -> cluster_pb2.OperatorPauseTaskReply:
         key = FrameworkId(request.framework_id), TaskId(request.task_id)
-        await self._ask(lambda number: PauseRequested(number, *key, request.paused), context)
+        await self._submit(lambda number: PauseRequested(number, *key, request.paused), context)
         return cluster_pb2.OperatorPauseTaskReply()
 
     async def ExplainFramework(  # noqa: N802 - gRPC's name
@@ -328,12 +332,14 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
         await self._backup_sender.send(context, leading=leading)
 
     @property
-    def _leads(self) -> bool:
+    def _is_leader(self) -> bool:
         return self._leader_check.leadership.leader is not None
 
     async def _confirm_leading(self) -> bool:
-        """True if a quorum confirms that this master leads, so that its state is current."""
-        if not self._leads:
+        """Return whether a quorum confirms that this master is the leader, so that its state is
+        current.
+        """
+        if not self._is_leader:
             return False
         return await self._leader_check.is_confirmed()
 
@@ -341,31 +347,33 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
     def _applied_index(self) -> int:
         return self._leader_check.replicated_log.status().applied_index
 
-    async def _decide(self, command: Command, context: _Context) -> AnswerOperator:
+    async def _commit(self, command: Command, context: _Context) -> AnswerOperator:
         """Commit a command, or abort the call with the reason."""
-        return await self._ask(lambda number: CommandRequested(number, command), context)
+        return await self._submit(lambda number: CommandRequested(number, command), context)
 
     async def _record(self, leader: ActiveLeader, action: str, context: _Context) -> None:
-        """Note in the audit log what is about to be done, or abort the call."""
+        """Record an action in the audit log before it is performed, or abort the call."""
         try:
             await self._operator_requests.record(leader, action)
         except LeadershipLost as lost:
             await abort(context, grpc.StatusCode.UNAVAILABLE, str(lost))
 
-    async def _ask(self, event: Callable[[int], LeaderEvent], context: _Context) -> AnswerOperator:
-        """Submit an event with a new request number, and await its answer; or abort the call."""
+    async def _submit(
+        self, event: Callable[[int], LeaderEvent], context: _Context
+    ) -> AnswerOperator:
+        """Submit an event with a new request number and return the response, or abort the call."""
         leader = await self._leader_check.leader_or_redirect(context)
         try:
-            answer = await self._operator_requests.ask(leader, event)
+            response = await self._operator_requests.ask(leader, event)
         except LeadershipLost as lost:
             await abort(context, grpc.StatusCode.UNAVAILABLE, str(lost))
-        if isinstance(answer.outcome, Refused):
-            detail = f"{answer.outcome.reason}: {answer.outcome.detail}"
-            await abort(context, status_of(answer.outcome.reason), detail)
-        return answer
+        if isinstance(response.outcome, Refused):
+            detail = f"{response.outcome.reason}: {response.outcome.detail}"
+            await abort(context, status_of(response.outcome.reason), detail)
+        return response
 
 
 @lru_cache(maxsize=2)
 def _digest(authorities_pem: bytes) -> bytes:
-    """b"" for a cluster without an authority of its own."""
+    """Return the SHA-256 of the authorities, or b"" if the cluster has no certificate authority."""
     return sha256(authorities_pem).digest() if authorities_pem else b""

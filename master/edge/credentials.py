@@ -16,11 +16,11 @@ _WORD: Final = re.compile(r"[^ \t\r]+")
 
 
 class CredentialsRefused(Exception):
-    """The text names the file and the fix."""
+    """The credentials file is unusable. The message names the file and the remedy."""
 
 
 class Credentials:
-    """Keeps salted hashes instead of secrets."""
+    """Principals with salted hashes of their secrets. The secrets themselves are not kept."""
 
     def __init__(self, secret_of: Mapping[str, str]) -> None:
         self._salt = secrets.token_bytes(32)
@@ -32,15 +32,18 @@ class Credentials:
 
     @classmethod
     def read(cls, path: Path) -> Self:
-        """Reads lines of `principal secret`.
+        """Read a file with one `principal secret` pair per line.
 
         Raises:
-            CredentialsRefused
+            CredentialsRefused: The file is unreadable, malformed or accessible to other users.
         """
-        return cls(_secrets_in(path, _text_of(path)))
+        return cls(_parse_secrets(path, _read_private_file(path)))
 
-    def are_right(self, principal: str, secret: str) -> bool:
-        """Takes the same time for unknown principals and for wrong secrets."""
+    def is_valid(self, principal: str, secret: str) -> bool:
+        """Return whether the secret is correct.
+
+        The check takes the same time for an unknown principal as for a wrong secret.
+        """
         known = self._hashes.get(principal, self._unknown)
         return hmac.compare_digest(known, self._hash(secret)) and principal in self._hashes
 
@@ -48,13 +51,13 @@ class Credentials:
         return hashlib.blake2b(secret.encode("utf-8", "surrogateescape"), key=self._salt).digest()
 
 
-def _text_of(path: Path) -> str:
+def _read_private_file(path: Path) -> str:
     try:
         file = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
     except OSError as error:
         raise CredentialsRefused(f"{path} cannot be read: {error.strerror}") from error
     try:
-        # Checks the opened file, which cannot be swapped in between.
+        # Check the open file instead of the path, which could be swapped in the meantime.
         mode = os.fstat(file).st_mode
         if not stat.S_ISREG(mode):
             raise CredentialsRefused(f"{path} is not a regular file")
@@ -67,9 +70,9 @@ def _text_of(path: Path) -> str:
         os.close(file)
 
 
-def _secrets_in(path: Path, text: str) -> dict[str, str]:
+def _parse_secrets(path: Path, text: str) -> dict[str, str]:
     found: dict[str, str] = {}
-    # Secrets may contain any other character, also those that Unicode counts as breaks or spaces.
+    # Secrets may contain any other character, including Unicode line breaks and spaces.
     for number, line in enumerate(text.split("\n"), 1):
         words = _WORD.findall(line)
         if not words:

@@ -1,6 +1,6 @@
-"""Limits the descriptions of frameworks and tasks, since each master has all of them in memory.
+"""Limits the size of framework and task descriptions, which every master keeps in memory.
 
-Applied to new messages and not to the log, which may contain larger ones.
+The limits apply to new messages only. The log may contain larger descriptions.
 """
 
 from typing import Final
@@ -14,18 +14,18 @@ from trimast.edge.wire.bad_message import BadMessage
 FRAMEWORK_BYTES_MAX: Final = 64 * 1024
 LABELS_BYTES_MAX: Final = 64 * 1024
 TASK_BYTES_MAX: Final = 1024 * 1024
-"""With its executor, and the data for it."""
+"""The limit includes the task's executor and the executor's data."""
 HEALTHY_STATUSES_MAX: Final = 1_000
-"""Numbers take ten times as much memory as in a message."""
+"""An integer takes ten times as much space in memory as in a message."""
 
 
 def check_framework_size(message: mesos_pb2.FrameworkInfo) -> None:
-    """Raises BadMessage."""
+    """Raise BadMessage if the framework's description is too large."""
     _check("'FrameworkInfo'", message, FRAMEWORK_BYTES_MAX)
 
 
 def check_task_size(message: mesos_pb2.TaskInfo) -> None:
-    """Raises BadMessage."""
+    """Raise BadMessage if the task's description is too large."""
     _check("'TaskInfo.labels'", message.labels, LABELS_BYTES_MAX)
     _check("'TaskInfo'", message, TASK_BYTES_MAX)
     statuses = len(message.health_check.http.statuses)

@@ -15,7 +15,7 @@ if TYPE_CHECKING:  # See `access/guarding.py`.
 
 @dataclass(frozen=True, slots=True)
 class MasterAddress:
-    """Each is `host:port`."""
+    """The addresses of a master, each as `host:port`."""
 
     raft: str
     grpc: str
@@ -23,16 +23,18 @@ class MasterAddress:
 
     @property
     def note(self) -> str:
-        """Stored in the log's configuration, next to the Raft address."""
+        """The string that the log's configuration stores next to the Raft address."""
         return f"{self.grpc}/{self.http}"
 
 
 class Directory:
-    """
+    """The addresses of all masters.
+
     Args:
-        named: masters in the settings; used until the log has a configuration.
-        configuration: returns the newest one that this master knows.
-        identity: of this master, for connections to the others; None if they use no certificates.
+        named: The masters in the settings, which are used until the log has a configuration.
+        configuration: Returns the latest configuration that this master knows.
+        identity: This master's identity for connections to other masters, or None if the cluster
+            uses no certificates.
     """
 
     def __init__(
@@ -49,7 +51,7 @@ class Directory:
 
     @property
     def masters(self) -> Mapping[MasterId, MasterAddress]:
-        """All members, and always this master."""
+        """The addresses of all members, always including this master."""
         members = self._configuration().members
         if not members:
             return self._named
@@ -64,19 +66,19 @@ class Directory:
         return self.masters.get(MasterId(master_id)) if master_id is not None else None
 
     def master_at(self, http: str) -> HttpPeer:
-        """To connect to another master."""
+        """Return the peer for HTTP connections to another master."""
         return HttpPeer(http, self.identity, IdentityKind.MASTER)
 
     def host_names(self) -> set[str]:
-        """Host names in the addresses of all masters."""
+        """Return the host names in the addresses of all masters."""
         return {
             address.rpartition(":")[0]
             for master in self.masters.values()
             for address in (master.raft, master.grpc, master.http)
         }
 
-    def listens(self, *, grpc: str, http: str) -> None:
-        """Set the ports that the system picked for this master."""
+    def set_own_addresses(self, *, grpc: str, http: str) -> None:
+        """Set this master's addresses to the ports that the operating system assigned."""
         self._named[self.own_id] = replace(self.own, grpc=grpc, http=http)
 
     def address_of(self, name: str, member: Member) -> MasterAddress:

@@ -23,9 +23,10 @@ log = structlog.get_logger()
 
 @dataclass(frozen=True, slots=True)
 class EffectPerformer:
-    """
+    """The performer of the leader's effects.
+
     Attributes:
-        submit: passes an event to the leader; does nothing while this master does not lead.
+        submit: Passes an event to the leader. It does nothing while this master is not the leader.
     """
 
     links: Streams[Order]
@@ -44,8 +45,8 @@ class EffectPerformer:
             case fx.SendOrder():
                 self._send(effect)
             case fx.LogOperation():
-                say = log.warning if effect.fault else log.info
-                say(
+                write_log = log.warning if effect.fault else log.info
+                write_log(
                     "operation_refused" if effect.fault else "operation_done",
                     framework_id=effect.framework_id,
                     agent_id=effect.agent_id,
@@ -80,7 +81,7 @@ class EffectPerformer:
                 self.streams.put(effect.stream_id, effect)
                 self.streams.close(effect.stream_id)
             case fx.AnswerOperator():
-                self.operator_requests.answer(effect)
+                self.operator_requests.resolve(effect)
             case fx.CountOffers():
                 pass  # Only counted by the metrics.
             case fx.Propose():
@@ -104,5 +105,5 @@ class EffectPerformer:
         """Disconnect all clients when leadership ends, so that they look for the new leader."""
         self.links.close_all()
         self.streams.close_all()
-        self.operator_requests.give_up()
+        self.operator_requests.fail_all()
         self.watch.close_all()

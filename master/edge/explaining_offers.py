@@ -1,4 +1,4 @@
-"""Explains why a framework gets no offers, for the web page and the command line."""
+"""Explains why a framework gets no offers, for the web UI and the CLI."""
 
 from collections import Counter
 from typing import Final
@@ -9,17 +9,14 @@ from trimast.edge.clock import monotonic_ms
 from trimast.edge.slicing import rest
 from trimast.model.ids import FrameworkId
 
-AGENTS_A_SLICE: Final = 500
+AGENTS_PER_BATCH: Final = 500
 
 
 async def explain_offers(leader: LeaderState, framework_id: FrameworkId) -> list[str]:
-    """
-    Args:
-        framework_id: of a framework that is registered.
-    """
+    """Return the reasons why a registered framework gets no offers."""
     agents: Counter[Verdict] = Counter()
     for number, verdict in enumerate(verdicts(leader, framework_id, monotonic_ms()), 1):
         agents[verdict] += 1
-        if number % AGENTS_A_SLICE == 0:
+        if number % AGENTS_PER_BATCH == 0:
             await rest()
     return reasons(leader, framework_id, agents, monotonic_ms())

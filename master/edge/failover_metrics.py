@@ -13,13 +13,14 @@ _BUCKETS_S: Final = (0.001, 0.005, 0.01, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10
 
 
 class FailoverMetrics:
-    """Phases, each measured once by a new leader:
+    """The durations of the failover phases, which a new leader measures once each.
 
-    leaderless: from the last message of the previous leader until the new one serves clients.
-    leading: from its election until then.
-    agents_back: from its election until all agents are connected that were active before.
-    first_offer: from the first subscription of a framework until the first offer. Without
-        frameworks there are no offers, so time since the election would be idle time.
+    Phases:
+        leaderless: From the previous leader's last message until the new leader serves clients.
+        leading: From the election until the new leader serves clients.
+        agents_back: From the election until all previously active agents are connected.
+        first_offer: From the first framework subscription until the first offer. There are no
+            offers without frameworks, so measuring from the election would include idle time.
     """
 
     def __init__(self, registry: CollectorRegistry) -> None:
@@ -35,32 +36,34 @@ class FailoverMetrics:
         self._elected_ms = 0
         self._subscribed_ms: int | None = None
         self._awaits_offer = False
-        self._agents_away: set[AgentId] = set()
+        self._missing_agents: set[AgentId] = set()
 
     def leadership_began(
         self, *, leaderless_since_ms: int | None, elected_ms: int, agents: set[AgentId]
     ) -> None:
-        """
+        """Start measuring a failover.
+
         Args:
-            leaderless_since_ms: when the previous leader was last heard; None if there was none.
-            agents: those that were active under the previous leader.
+            leaderless_since_ms: The time of the last contact with the previous leader, or None if
+                there was no leader.
+            agents: The agents that were active under the previous leader.
         """
         self._elected_ms = elected_ms
         self._subscribed_ms = None
         self._awaits_offer = True
-        self._agents_away = agents
+        self._missing_agents = agents
         self._observe("leading", since_ms=elected_ms)
         if leaderless_since_ms is not None:
             self._observe("leaderless", since_ms=leaderless_since_ms)
 
     def leadership_ended(self) -> None:
-        self._agents_away = set()
+        self._missing_agents = set()
 
     def performed(self, effect: LeaderEffect) -> None:
         match effect:
-            case SendOrder(order=Welcome(agent_id)) if agent_id in self._agents_away:
-                self._agents_away.remove(agent_id)
-                if not self._agents_away:
+            case SendOrder(order=Welcome(agent_id)) if agent_id in self._missing_agents:
+                self._missing_agents.remove(agent_id)
+                if not self._missing_agents:
                     self._observe("agents_back", since_ms=self._elected_ms)
             case ConfirmSubscription() if self._subscribed_ms is None:
                 self._subscribed_ms = monotonic_ms()

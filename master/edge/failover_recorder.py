@@ -1,4 +1,4 @@
-"""Reports each failover that makes this master the leader, through the log, to all masters."""
+"""Records in the replicated log each failover that makes this master the leader."""
 
 import asyncio
 from collections.abc import Callable
@@ -22,15 +22,19 @@ from trimast.model.task_lifecycle import TaskState
 log = structlog.get_logger()
 
 REPORT_AFTER_S: Final = (0.1, 0.2, 0.7, 2, 7, 20, 30)
-"""Pauses between two reports about one failover. The sum is the usual time that clients have to
-reconnect."""
+"""The delays between reports about one failover.
+
+They add up to the default time that clients have to reconnect.
+"""
 _RUNNING: Final = (TaskState.STARTING, TaskState.RUNNING, TaskState.KILLING)
 
 
 class FailoverRecorder:
-    """
+    """A recorder of failovers.
+
     Args:
-        election: of this master; None if it has not taken over from another one.
+        election: Returns the times of this master's election, or None if it did not take over from
+            another master.
     """
 
     def __init__(
@@ -49,14 +53,15 @@ class FailoverRecorder:
         self._timer: asyncio.TimerHandle | None = None
 
     def epoch_begun(self) -> None:
-        """Called whenever a leader's first command is applied, by any master."""
+        """Handle a new epoch. Every master calls this when it applies a leader's first command."""
         old_leader, self._known_leader = self._known_leader, self._registry.leader_id
         self._stop()
         own_id = self._leadership.master_id
-        # A leader that is in doubt about its own command begins another epoch: no failover.
+        # A leader that does not know the outcome of its own command begins a new epoch. That is not
+        # a failover.
         if old_leader not in (None, own_id) and self._registry.leader_id == own_id:
             assert old_leader is not None
-            # The leader itself starts later in this turn of the event loop.
+            # The leader starts later in this event loop iteration.
             asyncio.get_running_loop().call_soon(self._begin, old_leader, self._registry.epoch)
 
     def performed(self, effect: LeaderEffect) -> None:
@@ -70,7 +75,7 @@ class FailoverRecorder:
     def _begin(self, old_leader: MasterId, epoch: int) -> None:
         leader, times = self._leadership.leader, self._election()
         if leader is None or leader.state.epoch != epoch or times is None:
-            return  # Applied while this master recovers its log, or it had no predecessor.
+            return  # This master is replaying its log, or it had no predecessor.
         self._heartbeat_ms = monotonic_ms() - times.heartbeat_ago_ms
         counts = self._registry.tasks_by_state()
         begun = RecordFailover(
@@ -92,7 +97,7 @@ class FailoverRecorder:
         self._report(0)
 
     def _report(self, step: int) -> None:
-        """Commit what has changed since the last report, and come back later."""
+        """Commit the report if it has changed, and schedule the next one."""
         assert self._takeover is not None
         self._timer = None
         report = self._takeover.report

@@ -1,4 +1,4 @@
-"""Counts the calls, events, offers and ended tasks of each framework, for `/metrics/snapshot`."""
+"""Counts each framework's calls, events, offers and terminal tasks, for `/metrics/snapshot`."""
 
 from collections import Counter
 from collections.abc import Mapping
@@ -13,7 +13,7 @@ from trimast.model.operation import Operation
 from trimast.model.status_update import StatusUpdate
 
 FRAMEWORKS_MAX: Final = 1_000
-"""The oldest ones are forgotten first."""
+"""Beyond this limit, the counters of the oldest frameworks are evicted."""
 _CALLS: Final[Mapping[type, str]] = {
     ev.OffersAccepted: "accept",
     ev.OffersDeclined: "decline",
@@ -43,10 +43,10 @@ _EVENTS: Final[Mapping[type, str]] = {
 
 
 class FrameworkCounts:
-    """Names are those of Mesos, such as `calls/accept`.
+    """Per-framework counters with the names that Mesos uses, such as `calls/accept`.
 
     Attributes:
-        ends: of tasks of all frameworks, by state, source and reason.
+        ends: The terminal tasks of all frameworks, by state, source and reason.
     """
 
     def __init__(self) -> None:
@@ -58,7 +58,7 @@ class FrameworkCounts:
         return self._counts.get(framework_id, Counter())
 
     def handled(self, event: ev.LeaderEvent) -> None:
-        """Call it for each event of the leader."""
+        """Count an event of the leader if it is a framework's call."""
         name = _CALLS.get(type(event))
         if name is None:
             if isinstance(event, ev.FrameworkDisconnected):
@@ -93,7 +93,7 @@ class FrameworkCounts:
 
     def ended(self, report: StatusUpdate) -> None:
         if report.reason is not None:
-            source, reason = (_before_v1(each.value) for each in (report.source, report.reason))
+            source, reason = (_legacy_name(each.value) for each in (report.source, report.reason))
             self.ends[f"task_{report.state.value}/source_{source}/reason_{reason}"] += 1
         counts = self._counts.get(report.framework_id)
         if counts is not None:
@@ -111,13 +111,13 @@ class FrameworkCounts:
         return counts
 
 
-def _before_v1(name: str) -> str:
-    """Metrics still have the names from before the v1 API."""
+def _legacy_name(name: str) -> str:
+    """Return the name from before the v1 API, which Mesos metrics still use."""
     return name.replace("agent", "slave")
 
 
 def _name_of(step: object) -> str:
-    """As Mesos calls the kind of operation."""
+    """Return the Mesos name for the type of an operation."""
     if isinstance(step, Operation):
         return str(step.kind)
     return "launch_group" if isinstance(step, TaskGroup) else "launch"

@@ -22,7 +22,7 @@ def group_from_proto(
 
 
 def _tasks(message: mesos_pb2.Offer.Operation.LaunchGroup) -> tuple[TaskInfo, ...]:
-    """Raises BadMessage."""
+    """Return the tasks of the group, or raise BadMessage if the group is invalid."""
     if not message.executor.HasField("type"):
         raise BadMessage("'ExecutorInfo.type' must be set for a task group")
     executor = executor_info_from_proto(message.executor)
@@ -48,7 +48,7 @@ def _task(task: mesos_pb2.TaskInfo, executor: mesos_pb2.ExecutorInfo) -> TaskInf
     whole.executor.CopyFrom(executor)
     check_task_size(whole)
     info = task_info_from_proto(whole)
-    fault = validate_task_settings(info)
-    if fault is not None:
-        raise BadMessage(fault)
+    error = validate_task_settings(info)
+    if error is not None:
+        raise BadMessage(error)
     return info

@@ -1,4 +1,4 @@
-"""Identifies the local users who make gRPC calls, and refuses those who may not."""
+"""Identifies the local users who make gRPC calls, and refuses those who are not allowed."""
 
 import re
 from typing import Final
@@ -12,19 +12,20 @@ _PEER: Final = re.compile(r"ipv[46]:\[?(?P<host>[^\]]+?)\]?:(?P<port>\d+)")
 
 
 def ip_address_of(peer: str) -> str:
-    """Address in a peer as gRPC names it; "" if there is none."""
+    """Return the IP address in a gRPC peer string, or "" if it has none."""
     found = _PEER.fullmatch(unquote(peer))
     return found["host"] if found is not None else ""
 
 
 class GrpcUsers:
-    """
+    """The identifier of the local user behind a gRPC connection.
+
     Args:
-        host: address on which the gRPC server listens.
+        host: The address on which the gRPC server listens.
 
     Attributes:
-        port: port of the gRPC server. gRPC only names the client's end of a connection; `host` and
-            `port` give the other end.
+        port: The port of the gRPC server. gRPC reports only the client's end of a connection, so
+            `host` and `port` supply the server's end.
     """
 
     def __init__(self, users: LocalUsers, *, host: str, port: int) -> None:
@@ -34,16 +35,16 @@ class GrpcUsers:
         self.port = port
 
     def principal(self, peer: str) -> Principal:
-        """The user of this machine who has made the call.
+        """Return the local user who made the call.
 
         Args:
-            peer: as gRPC names it, like ipv4:127.0.0.1:40000 or ipv6:%5B::1%5D:40000.
+            peer: A gRPC peer string, such as ipv4:127.0.0.1:40000 or ipv6:%5B::1%5D:40000.
 
         Raises:
-            Unidentified: this user is not served.
+            Unidentified: The user is not allowed to connect.
         """
         found = _PEER.fullmatch(unquote(peer))
-        if found is None:  # gRPC then has no address for the peer.
+        if found is None:  # gRPC has no peer address for a closed connection.
             raise Unidentified("the connection is closed")
         host, port = found["host"], int(found["port"])
         return self._users.principal("grpc", (host, port), (self._own_host(host), self.port))

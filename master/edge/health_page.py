@@ -1,4 +1,4 @@
-"""Serves `GET /health` (the process works) and `GET /ready` (this master can replace another)."""
+"""Serves the liveness probe `GET /health` and the readiness probe `GET /ready`."""
 
 from typing import Final
 
@@ -14,13 +14,15 @@ from trimast.edge.mesos.facts import MASTER
 ENTRIES_BEHIND_MAX: Final = 1_000
 
 
-def add_health_page(
+def add_health_routes(
     app: web.Application, leader_check: LeaderCheck, registry_log: RegistryLog
 ) -> None:
-    """`/health` always answers 200 while the process serves: followers are healthy, too.
+    """Add the `/health` and `/ready` routes.
 
-    `/ready` answers 503 until this master counts for the quorum. A rolling update that did not wait
-    for it would stop the second of three masters while the first still lacks entries.
+    `/health` returns 200 as long as the process serves requests, on followers too.
+
+    `/ready` returns 503 until this master counts towards the quorum. A rolling update that did not
+    wait for it would stop the second of three masters while the first is still catching up.
     """
 
     async def health(_request: web.Request) -> web.Response:
@@ -44,16 +46,16 @@ def add_health_page(
     async def ready(_request: web.Request) -> web.Response:
         replicated_log = leader_check.replicated_log
         status = replicated_log.status()
-        why = why_not_ready(status, is_voter=replicated_log.membership().is_voter)
-        if why is not None:
-            return json_error(503, why)
+        error = validate_ready(status, is_voter=replicated_log.membership().is_voter)
+        if error is not None:
+            return json_error(503, error)
         return web.json_response({"id": status.replica_id, "leader": status.leader_id})
 
     add_endpoint(app, MASTER, "/health", health)
     app.router.add_get("/ready", ready)
 
 
-def why_not_ready(status: LogStatus, *, is_voter: bool) -> str | None:
+def validate_ready(status: LogStatus, *, is_voter: bool) -> str | None:
     if not is_voter:
         return "this master has no vote yet"
     if status.leader_id is None:

@@ -1,7 +1,7 @@
-"""Remembers the masters of the cluster beside the certificate, for the time after a lost disk.
+"""Stores the cluster's members next to the certificate, for recovery after a disk loss.
 
-The settings that `trimast init` writes name only the first master. If its data directory was
-emptied, it would take itself for a new cluster instead of asking the others for their data.
+The settings that `trimast init` writes name only the first master. If that master's data directory
+were wiped, it would start a new cluster instead of fetching the data from the other masters.
 """
 
 import asyncio
@@ -19,24 +19,25 @@ MEMBERS_FILE: Final = "members.json"
 _CHECK_EVERY_S: Final = 1.0
 
 
-async def keep_last_members(folder: Path, directory: Directory) -> None:
-    """
+async def persist_members(folder: Path, directory: Directory) -> None:
+    """Keep the members file up to date. Run until cancelled.
+
     Args:
-        folder: of the certificate.
+        folder: The directory that holds the certificate.
     """
-    written = last_members(folder)
+    written = read_last_members(folder)
     while True:
         now = dict(directory.masters)
         if now != written:
             text = json.dumps({name: asdict(address) for name, address in now.items()}, indent=2)
-            with suppress(OSError):  # It may be read-only, as in a container, or its disk full.
+            with suppress(OSError):  # The directory may be read-only, as in a container, or full.
                 write_private(folder / MEMBERS_FILE, text.encode())
                 written = now
         await asyncio.sleep(_CHECK_EVERY_S)
 
 
-def last_members(folder: Path) -> dict[MasterId, MasterAddress]:
-    """Empty if they are not known."""
+def read_last_members(folder: Path) -> dict[MasterId, MasterAddress]:
+    """Return the stored members, or {} if they are unknown."""
     try:
         found = json.loads((folder / MEMBERS_FILE).read_bytes())
         return {MasterId(name): MasterAddress(**address) for name, address in found.items()}

@@ -1,4 +1,4 @@
-"""Checks that this master leads, and redirects gRPC clients to the leader if not."""
+"""Checks that this master is the leader, and otherwise redirects gRPC clients."""
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing
@@ -10,10 +10,10 @@ import grpc.aio
 import structlog
 
 from master.edge.aborting import abort
-from master.edge.callbacks import answer_to
+from master.edge.callbacks import await_callback
 from master.edge.directory import Directory
 from master.edge.leadership import ActiveLeader, Leadership
-from master.edge.silent_streams import SilentStream
+from master.edge.silent_streams import IdleStreamError
 from master.edge.streams import SlowReader, Streams
 from replication.replicated_log import ReadReady, ReplicatedLog
 from trimast.edge.wire.bad_message import BadMessage
@@ -21,7 +21,7 @@ from trimast.edge.wire.bad_message import BadMessage
 log = structlog.get_logger()
 
 LEADER_HINT = "trimast-leader"
-"""Trailing metadata with the leader's gRPC address, if it is known."""
+"""The key of the trailing metadata that holds the leader's gRPC address, if it is known."""
 
 _Context = grpc.aio.ServicerContext[Any, Any]
 InT = TypeVar("InT")
@@ -35,15 +35,15 @@ class LeaderCheck:
     replicated_log: ReplicatedLog
 
     async def leader_or_redirect(self, context: _Context) -> ActiveLeader:
-        """The active leader. On a follower, aborts the call and names the leader."""
+        """Return the active leader. On a follower, abort the call with a redirect to the leader."""
         leader = self.leadership.leader
         if leader is None:
             await self.redirect(context)
         return leader
 
     async def is_confirmed(self) -> bool:
-        """Whether a quorum follows this leader. A deposed one may not know the newest work."""
-        return isinstance(await answer_to(self.replicated_log.read), ReadReady)
+        """Return whether a quorum confirms this leader. A deposed leader may have stale state."""
+        return isinstance(await await_callback(self.replicated_log.read), ReadReady)
 
     async def redirect(self, context: _Context) -> NoReturn:
         leader_id = self.replicated_log.status().leader_id
@@ -71,19 +71,19 @@ class LeaderCheck:
         on_request: Callable[[InT], None],
         context: _Context,
     ) -> AsyncGenerator[list[OutT], None]:
-        """Like `Streams.exchange`, but ends the call with a matching gRPC status on errors."""
+        """Run `Streams.exchange`, and abort the call with a matching gRPC status on errors."""
         try:
             async with aclosing(streams.exchange(number, requests, on_request)) as batches:
                 async for batch in batches:
                     yield batch
         except BadMessage as error:
-            log.warning("invalid_message", peer=context.peer(), fault=str(error))
+            log.warning("invalid_message", peer=context.peer(), error=str(error))
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, str(error))
-        except SilentStream as silent:
-            log.debug("silent_stream_ended", peer=context.peer())
-            await abort(context, silent.code, str(silent))
+        except IdleStreamError as idle:
+            log.debug("idle_stream_closed", peer=context.peer())
+            await abort(context, idle.code, str(idle))
         except SlowReader:
-            log.warning("slow_reader_cut_off", peer=context.peer())
+            log.warning("slow_reader_disconnected", peer=context.peer())
             await abort(context, grpc.StatusCode.RESOURCE_EXHAUSTED, "the client reads too slowly")
         if self.leadership.leader is not leader:
             await abort(

@@ -1,6 +1,6 @@
-"""Publishes the leading master to ZooKeeper clients, as masters of Mesos do in ZooKeeper.
+"""Publishes the leader to ZooKeeper clients, in the format that Mesos masters use.
 
-Frameworks with an address like zk://m1:2181,m2:2181/mesos then work without a ZooKeeper.
+Frameworks with an address like zk://m1:2181,m2:2181/mesos therefore work without ZooKeeper.
 """
 
 import asyncio
@@ -23,13 +23,16 @@ log = structlog.get_logger()
 
 CHECK_S: Final = 1.0
 LEADERLESS_MAX_MS: Final = 5_000
-"""A master that knows no leader for so long sends its clients to the others."""
+"""After this long without a leader, a master disconnects its clients so that they try other
+masters.
+"""
 
 
-class LeaderPublishing:
-    """
+class LeaderPublisher:
+    """A publisher of the current leader.
+
     Args:
-        registry: names the leader of each epoch.
+        registry: The registry, which names the leader of each epoch.
     """
 
     def __init__(
@@ -44,7 +47,7 @@ class LeaderPublishing:
         self._epoch_begun.set()
 
     async def keep(self) -> None:
-        """Runs until it is cancelled."""
+        """Publish each new leader. Run until cancelled."""
         published = Nodes()
         known_ms = monotonic_ms()
         while True:
@@ -66,15 +69,15 @@ class LeaderPublishing:
         leader = self._leader_check.directory.find(leader_id)
         if leader_id is None or leader is None or not leader.http:
             return Nodes(epoch)
-        info = info_of(leader_id, leader.http, await _ip_of(host_and_port(leader.http)[0]))
+        info = info_of(leader_id, leader.http, await _resolve_ip(host_and_port(leader.http)[0]))
         return nodes_for(epoch, message_to_json(info))
 
 
-async def _ip_of(host: str) -> str:
-    """Some clients use nothing but the IP address. "" if the name is unknown here."""
+async def _resolve_ip(host: str) -> str:
+    """Return the host's IP address, which some clients require, or "" if the lookup fails."""
     try:
         found = await asyncio.get_running_loop().getaddrinfo(host, None, family=socket.AF_INET)
     except OSError as error:
-        log.warning("leader_name_unknown", host=host, error=str(error))
+        log.warning("leader_name_unresolved", host=host, error=str(error))
         return ""
     return str(found[0][4][0])

@@ -1,7 +1,7 @@
-"""Notifies waiting clients when another master takes over.
+"""Notifies waiting clients when another master becomes the leader.
 
-Waiting calls use no timers or messages. When an epoch begins, they are answered in portions: a
-follower may hold thousands of them, and must still answer the new leader's heartbeats.
+Waiting calls need no timers or messages. When an epoch begins, they are completed in batches,
+because a follower may hold thousands of them and must still respond to the new leader's heartbeats.
 """
 
 import asyncio
@@ -13,7 +13,7 @@ from trimast.edge.slicing import rest
 
 WATCHERS_MAX: Final = 10_000
 PORTION: Final = 50
-"""Calls answered in one event loop turn."""
+"""The number of calls that are completed in one event loop iteration."""
 
 
 class TooManyWatchers(Exception):
@@ -21,9 +21,10 @@ class TooManyWatchers(Exception):
 
 
 class LeaderWatch:
-    """
+    """The calls that wait for a new leader.
+
     Args:
-        epoch: returns the newest epoch applied here.
+        epoch: Returns the latest epoch that this master has applied.
     """
 
     def __init__(self, epoch: Callable[[], int]) -> None:
@@ -31,11 +32,11 @@ class LeaderWatch:
         self._waiting: dict[asyncio.Future[None], None] = {}
         self._notifying: asyncio.Task[None] | None = None
 
-    async def later_than(self, epoch: int) -> int:
+    async def wait_for_epoch_after(self, epoch: int) -> int:
         """Wait for an epoch later than `epoch`, and return it.
 
         Raises:
-            TooManyWatchers: ask another master.
+            TooManyWatchers: The client should try another master.
         """
         while self._epoch() <= epoch:
             if len(self._waiting) >= WATCHERS_MAX:
@@ -53,9 +54,9 @@ class LeaderWatch:
             self._notifying = start_critical_task(self._notify())
 
     async def _notify(self) -> None:
-        told_epoch = -1
-        while told_epoch < self._epoch():  # Another epoch may begin in the meantime.
-            told_epoch = self._epoch()
+        notified_epoch = -1
+        while notified_epoch < self._epoch():  # Another epoch may begin in the meantime.
+            notified_epoch = self._epoch()
             waiting = list(self._waiting)
             for start in range(0, len(waiting), PORTION):
                 for waiter in waiting[start : start + PORTION]:

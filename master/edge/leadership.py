@@ -1,11 +1,11 @@
-"""Starts the leader when this master is elected, and stops it when leadership ends.
+"""Starts the leader when this master is elected, and stops it when leadership is lost.
 
-A newly elected master first commits `BeginEpoch`. Once that is applied, its registry holds all that
-earlier leaders have committed, and commands that they still propose are refused.
+A newly elected master first commits `BeginEpoch`. Once that is applied, its registry holds
+everything that earlier leaders committed, and any commands that they still propose are refused.
 
-If the leader's core raises, its memory may be inconsistent. The registry is not, so the master
-drops the memory and takes over once more, from itself. The request that was the cause is refused
-from then on, by all masters.
+If the leader's core raises, its in-memory state may be inconsistent, but the registry is not. The
+master therefore discards that state and takes over again in a new epoch. From then on, all masters
+refuse the request that caused the error.
 """
 
 import asyncio
@@ -17,7 +17,7 @@ from typing import Final, Protocol
 import structlog
 
 from master.edge.metrics import MasterMetrics
-from master.edge.pacing import Pacing
+from master.edge.pacing import ProposalBatcher
 from master.edge.refused_requests import RefusedRequests, name_in_log
 from master.edge.registry_codec import command_to_bytes
 from master.edge.registry_log import RegistryLog
@@ -52,32 +52,32 @@ from trimast.model.text import validate_storable
 
 log = structlog.get_logger()
 
-WITHOUT_JOBS_S: Final = 600
-"""How long a leader does without jobs that has failed twice within this time."""
+JOB_SUSPENSION_S: Final = 600
+"""A leader that fails twice within this time suspends job placement for the same time."""
 CLOCK_CHANGE_MAX_MS: Final = 60_000
-"""A larger correction of the wall clock begins a new epoch. Smaller ones only concern schedules."""
+"""A larger step of the wall clock begins a new epoch. Smaller steps affect only cron jobs."""
 
 
 class EffectHandler(Protocol):
-    """Serves the clients of a leader: agents, frameworks and operators."""
+    """The server side of a leader's clients: agents, frameworks and operators."""
 
     def perform(self, effect: LeaderEffect) -> None:
-        """Carry out an effect; `Propose` is handled by `Leadership`."""
+        """Perform an effect. `Leadership` handles `Propose` itself."""
 
     def decided(self, command: Command, outcome: Outcome) -> None:
-        """Called after the leader has handled the outcome of a command that it proposed."""
+        """Observe the outcome of a proposed command, after the leader has handled it."""
 
     def close_all(self) -> None:
-        """Leadership has ended: disconnect all clients."""
+        """Disconnect all clients, because leadership was lost."""
 
 
 @dataclass(slots=True)
 class ActiveLeader:
-    """A running leader, from its `BeginEpoch` until leadership ends.
+    """A running leader, from its `BeginEpoch` until it loses leadership.
 
     Attributes:
-        submit: passes an event to the leader; does nothing once leadership has ended.
-        began_at_ms: wall clock; for display only.
+        submit: Passes an event to the leader. It does nothing once leadership is lost.
+        began_at_ms: Wall-clock time, for display only.
     """
 
     state: LeaderState
@@ -88,10 +88,10 @@ class ActiveLeader:
 
 @dataclass(slots=True)
 class Leadership:
-    """Listens to elections of the replicated log (a `LeadershipListener`).
+    """The `LeadershipListener` that reacts to elections of the replicated log.
 
     Attributes:
-        leader: None while this master does not lead.
+        leader: None while this master is not the leader.
     """
 
     master_id: MasterId
@@ -107,15 +107,18 @@ class Leadership:
     _leaderless_since_ms: int | None = None
     _attempt: int = 0
     _places_jobs: bool = True
-    _own_failure_ms: int = -1_000 * WITHOUT_JOBS_S
+    _last_failure_ms: int = -1_000 * JOB_SUSPENSION_S
     _to_record: deque[RecordInternalError] = field(default_factory=deque)
-    _pacing: Pacing[tuple[ActiveLeader, Propose]] = field(init=False)
+    _batcher: ProposalBatcher[tuple[ActiveLeader, Propose]] = field(init=False)
 
     def __post_init__(self) -> None:
-        self._pacing = Pacing(self._propose)
+        self._batcher = ProposalBatcher(self._propose)
 
     def begin(self, replicated_log: ReplicatedLog, handler: EffectHandler) -> None:
-        """Call this in the event loop turn that started the log, before any election."""
+        """Attach to the log.
+
+        Call this in the event loop iteration that started the log, before any election.
+        """
         self._log = replicated_log
         self._handler = handler
 
@@ -149,11 +152,11 @@ class Leadership:
                 self._take_over()
             else:
                 log.warning("epoch_not_committed", outcome=str(outcome))
-                self._begin_epoch_again(attempt)
+                self._retry_begin_epoch(attempt)
 
         self._log.propose(command_to_bytes(begin), begun)
 
-    def _begin_epoch_again(self, attempt: int) -> None:
+    def _retry_begin_epoch(self, attempt: int) -> None:
         assert self._log is not None
         if attempt == self._attempt and self._log.status().leading:
             self._begin_epoch()
@@ -173,13 +176,13 @@ class Leadership:
                 resumes_jobs=self._places_jobs,
             )
         except Exception as error:
-            self._start_again(ev.DeadlinePassed(), error)
+            self._restart_core(ev.DeadlinePassed(), error)
             return
 
         def now_ms() -> int:
             state.calendar_offset_ms = wall_ms() - monotonic_ms()
             if abs(state.calendar_offset_ms - state.wall_offset_ms) > CLOCK_CHANGE_MAX_MS:
-                asyncio.get_running_loop().call_soon(self._follow_clock, state)
+                asyncio.get_running_loop().call_soon(self._on_clock_step, state)
             return monotonic_ms()
 
         runner: CoreRunner[ev.LeaderEvent, LeaderEffect] = CoreRunner(
@@ -187,7 +190,7 @@ class Leadership:
             perform=self._perform,
             now_ms=now_ms,
             deadline_passed=ev.DeadlinePassed(),
-            failed=self._start_again,
+            failed=self._restart_core,
         )
         self.leader = ActiveLeader(state, runner, self._submit_to(runner), began_at_ms=wall_ms())
         runner.start()
@@ -213,21 +216,21 @@ class Leadership:
         self, runner: CoreRunner[ev.LeaderEvent, LeaderEffect]
     ) -> Callable[[ev.LeaderEvent], None]:
         def submit(event: ev.LeaderEvent) -> None:
-            # Streams of an earlier leader may deliver a last message, which is not for the next
-            # one.
+            # A stream of an earlier leader may deliver a last message, which must not reach the new
+            # leader.
             if self.leader is None or self.leader.runner is not runner:
                 return
-            why = self.refused_requests.why_refused(event)
+            why = self.refused_requests.validate_event(event)
             if why is not None:
-                log.warning("request_refused", what=type(event).__name__, why=why)
+                log.warning("request_refused", what=type(event).__name__, reason=why)
                 event = ev.RequestRefused(event, why)
             self.metrics.frameworks.handled(event)
             runner.submit(event)
 
         return submit
 
-    def _start_again(self, event: ev.LeaderEvent, error: Exception) -> None:
-        """Begin a new epoch with a new core, after `event` made the last one raise."""
+    def _restart_core(self, event: ev.LeaderEvent, error: Exception) -> None:
+        """Begin a new epoch with a new core, after `event` made the previous core raise."""
         assert self._handler is not None
         digest = request_digest(event)
         name = "" if digest is None else name_in_log(digest)
@@ -235,56 +238,64 @@ class Leadership:
         self.metrics.internal_errors.labels("leading").inc()
         log.critical("leader_failed", what=what, request=name, exc_info=error)
         if digest is None:
-            self._do_without_jobs_if_it_fails_again(event, error)
+            self._suspend_jobs_on_repeated_failure(event, error)
         elif number := request_number(event):
-            self._handler.perform(self._answer_to_failed(event, number, name))
+            self._handler.perform(self._build_failure_response(event, number, name))
         self._stop_leading()
         if digest is not None:
             self._to_record.append(RecordInternalError(digest, self.master_id))
-        self._begin_epoch_again(self._attempt)
+        self._retry_begin_epoch(self._attempt)
 
-    def _answer_to_failed(self, event: ev.LeaderEvent, number: int, name: str) -> AnswerOperator:
+    def _build_failure_response(
+        self, event: ev.LeaderEvent, number: int, name: str
+    ) -> AnswerOperator:
         if isinstance(event, ev.CommandDecided):
-            return AnswerOperator(number, event.outcome, event.index)  # It is in the log.
+            return AnswerOperator(number, event.outcome, event.index)  # The command is in the log.
         detail = (
             f"this request ended in an internal error of {self.master_id}, and nothing was done;"
             f" the log of {self.master_id} has the details under {name}"
         )
         return AnswerOperator(number, Refused(RefusalReason.INTERNAL_ERROR, detail), 0)
 
-    def _do_without_jobs_if_it_fails_again(self, event: ev.LeaderEvent, error: Exception) -> None:
-        """No request is to blame, so a new core may fail in the same way. Most of its work without
-        a request is about jobs. If it fails without them, too, another master may do better."""
-        is_again = monotonic_ms() < self._own_failure_ms + 1_000 * WITHOUT_JOBS_S
-        self._own_failure_ms = monotonic_ms()
-        if is_again and not self._places_jobs:
-            abort_after_failure(event, error)
-        if is_again:
-            log.critical("jobs_not_placed", for_s=WITHOUT_JOBS_S)
-            self._places_jobs = False
-            asyncio.get_running_loop().call_later(WITHOUT_JOBS_S, self._place_jobs_again)
+    def _suspend_jobs_on_repeated_failure(self, event: ev.LeaderEvent, error: Exception) -> None:
+        """Suspend job placement if the core fails repeatedly, and abort if that does not help.
 
-    def _place_jobs_again(self) -> None:
+        No request caused the error, so a new core may fail in the same way. Most work that no
+        request triggers concerns jobs. If the core also fails without jobs, another master may do
+        better.
+        """
+        is_repeated = monotonic_ms() < self._last_failure_ms + 1_000 * JOB_SUSPENSION_S
+        self._last_failure_ms = monotonic_ms()
+        if is_repeated and not self._places_jobs:
+            abort_after_failure(event, error)
+        if is_repeated:
+            log.critical("job_placement_suspended", for_s=JOB_SUSPENSION_S)
+            self._places_jobs = False
+            asyncio.get_running_loop().call_later(JOB_SUSPENSION_S, self._resume_jobs)
+
+    def _resume_jobs(self) -> None:
         self._places_jobs = True
         if self.leader is not None:
             self._stop_leading()
-            self._begin_epoch_again(self._attempt)
+            self._retry_begin_epoch(self._attempt)
 
-    def _follow_clock(self, state: LeaderState) -> None:
-        """Begin a new epoch, because the wall clock was set. Within an epoch times never jump."""
+    def _on_clock_step(self, state: LeaderState) -> None:
+        """Begin a new epoch after a step of the wall clock, so that time never jumps within an
+        epoch.
+        """
         if self.leader is None or self.leader.state is not state:
             return
         changed_ms = state.calendar_offset_ms - state.wall_offset_ms
-        log.warning("clock_was_set", by_s=round(changed_ms / 1000))
+        log.warning("clock_stepped", by_s=round(changed_ms / 1000))
         self._stop_leading()
-        self._begin_epoch_again(self._attempt)
+        self._retry_begin_epoch(self._attempt)
 
     def _stop_leading(self) -> None:
         if self.leader is None:
             return
         self.leader.runner.stop()
         self.leader = None
-        self._pacing.drop()
+        self._batcher.drop()
         self.metrics.leadership_ended()
         assert self._handler is not None
         self._handler.close_all()
@@ -292,7 +303,7 @@ class Leadership:
     def _perform(self, effect: LeaderEffect) -> None:
         if isinstance(effect, Propose):
             assert self.leader is not None
-            self._pacing.put((self.leader, effect))
+            self._batcher.put((self.leader, effect))
         else:
             assert self._handler is not None
             self._handler.perform(effect)
@@ -300,7 +311,7 @@ class Leadership:
     def _propose(self, proposal: tuple[ActiveLeader, Propose]) -> None:
         assert self._log is not None
         leader, effect = proposal
-        unknown = self._unknown_to_a_master(effect.entry.command)
+        unknown = self._refuse_if_unsupported(effect.entry.command)
         if unknown is not None:
             self._decided(leader, effect, 0, unknown)
             return
@@ -308,7 +319,7 @@ class Leadership:
         def decided(outcome: ProposalOutcome) -> None:
             self.metrics.answered(outcome)
             if self.leader is not leader:
-                return  # Proposed by an earlier leader. If it was committed, the registry has it.
+                return  # An earlier leader proposed it. If it was committed, the registry has it.
             if isinstance(outcome, OutcomeUnknown):
                 # The command may still be committed later. A new epoch rules that out: once
                 # `BeginEpoch` is applied, the command is either applied already, or will be
@@ -316,19 +327,19 @@ class Leadership:
                 log.warning("outcome_unknown", command=type(effect.entry.command).__name__)
                 self._stop_leading()
                 self._elected_ms = monotonic_ms()
-                self._begin_epoch_again(self._attempt)
+                self._retry_begin_epoch(self._attempt)
                 return
             self._decided(leader, effect, *_verdict(outcome))
 
         try:
             data = command_to_bytes(effect.entry)
         except (ValueError, TypeError, OverflowError) as error:
-            self._decided(leader, effect, 0, _not_writable(effect.entry, error))
+            self._decided(leader, effect, 0, _refuse_unencodable(effect.entry, error))
             return
         self.metrics.proposed()
         self._log.propose(data, decided, effect.entry.command.weight)
 
-    def _unknown_to_a_master(self, command: Command) -> Refused | None:
+    def _refuse_if_unsupported(self, command: Command) -> Refused | None:
         if command.since <= self.registry_log.state.command_version:
             return None
         assert self._log is not None
@@ -343,8 +354,11 @@ class Leadership:
         self._handler.decided(command, verdict)
 
 
-def _not_writable(entry: Entry, error: Exception) -> Refused:
-    """The checks of requests are to prevent this, but a request must never end a leader."""
+def _refuse_unencodable(entry: Entry, error: Exception) -> Refused:
+    """Refuse a command that cannot be encoded.
+
+    Request validation should prevent this, but a request must never crash the leader.
+    """
     what = type(entry.command).__name__
     log.error("command_not_writable", command=what, by=entry.by, exc_info=error)
     why = validate_storable(entry.command) or str(error)

@@ -1,4 +1,4 @@
-"""Masters as Mesos clients know them."""
+"""Builds the `MasterInfo` messages that describe masters to Mesos clients."""
 
 import socket
 
@@ -9,20 +9,21 @@ from trimast.edge.mesos.facts import MASTER, MASTER_CAPABILITIES, MESOS_VERSION
 
 
 def master_info(directory: Directory) -> mesos_pb2.MasterInfo:
-    """Describes this master."""
+    """Return the `MasterInfo` of this master."""
     return info_of(directory.own_id, directory.own.http)
 
 
 def info_of(master_id: str, http: str, ip: str = "") -> mesos_pb2.MasterInfo:
-    """
+    """Return the `MasterInfo` of a master.
+
     Args:
-        http: address of the master, host:port.
-        ip: of its host, if that is a name and the client needs the address.
+        http: The master's HTTP address, as host:port.
+        ip: The IP address of the host, if `http` has a host name and the client needs the address.
     """
     host, port = host_and_port(http)
     info = mesos_pb2.MasterInfo(
         id=master_id,
-        ip=_as_number(ip or host),
+        ip=_ip_to_int(ip or host),
         port=port,
         pid=f"{MASTER}@{ip or host}:{port}",
         hostname=host,
@@ -37,9 +38,12 @@ def info_of(master_id: str, http: str, ip: str = "") -> mesos_pb2.MasterInfo:
     return info
 
 
-def _as_number(host: str) -> int:
-    """The bytes of an IPv4 address as they travel, read as a number of a small-endian machine: as
-    Mesos has it since before there was `address`. 0 for a name, or IPv6: the field is required."""
+def _ip_to_int(host: str) -> int:
+    """Return an IPv4 address as its bytes in network order, read as a little-endian integer.
+
+    Mesos has used this encoding since before the `address` field existed. The field is required, so
+    a host name or an IPv6 address yields 0.
+    """
     try:
         return int.from_bytes(socket.inet_aton(host), "little")
     except OSError:

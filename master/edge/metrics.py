@@ -37,7 +37,7 @@ _UNKNOWN: Final = "unknown"
 
 
 class MasterMetrics:
-    """Counters of the leader and, as a `replication.observer.LogObserver`, of the log."""
+    """The metrics of the leader and, as a `replication.observer.LogObserver`, of the log."""
 
     def __init__(self, registry: CollectorRegistry, state: RegistryState) -> None:
         self._failover = FailoverMetrics(registry)
@@ -179,7 +179,8 @@ class MasterMetrics:
         )
         self.internal_errors = Counter(
             "trimast_master_internal_errors",
-            "Bugs that this master has met and survived, by part. Its log has the tracebacks.",
+            "Internal errors that this master has survived, by component. Its log has "
+            "the tracebacks.",
             ["where"],
             registry=registry,
         )
@@ -201,8 +202,8 @@ class MasterMetrics:
         )
         self.tasks_ended = Counter(
             "trimast_master_tasks_ended",
-            "Tasks that ended while this master was leader, by state. returned: instances that "
-            "were sent ahead to an agent, and start elsewhere.",
+            "Tasks that finished while this master was leader, by state. returned: "
+            "prefetched instances that were revoked from an agent and start elsewhere.",
             ["state"],
             registry=registry,
         )
@@ -212,7 +213,7 @@ class MasterMetrics:
             ["api", "call"],
             registry=registry,
         )
-        # Cached, since looking up a counter by its labels is slower than counting.
+        # The counters are cached, because a lookup by labels is slower than an increment.
         self._calls: dict[tuple[str, str], Counter] = {}
         for end in (*sorted(TERMINAL_STATES), _RETURNED):
             self.tasks_ended.labels(str(end))
@@ -235,7 +236,7 @@ class MasterMetrics:
     def leadership_began(
         self, *, leaderless_since_ms: int | None, elected_ms: int, agents: set[AgentId]
     ) -> None:
-        """See `FailoverMetrics`."""
+        """Count a takeover, and start measuring the failover. See `FailoverMetrics`."""
         self.takeovers.inc()
         self._failover.leadership_began(
             leaderless_since_ms=leaderless_since_ms, elected_ms=elected_ms, agents=agents
@@ -293,12 +294,12 @@ class MasterMetrics:
         if isinstance(outcome, Applied):
             self._task_starts.decided(command, outcome)
             if isinstance(command, UpdateTaskStatus | UpdateInstanceStatuses | MarkTaskGone):
-                self._count_ends(outcome.reports)
+                self._count_terminal(outcome.reports)
 
-    def _count_ends(self, reports: Iterable[StatusUpdate]) -> None:
+    def _count_terminal(self, reports: Iterable[StatusUpdate]) -> None:
         for report in reports:
             if report.state.is_terminal:
-                self.tasks_ended.labels(_end_of(report)).inc()
+                self.tasks_ended.labels(_terminal_label(report)).inc()
                 self.frameworks.ended(report)
 
     def called(self, api: str, call: str) -> None:
@@ -357,8 +358,11 @@ class MasterMetrics:
         self.state_is_wrong.labels(replica_id).set(is_wrong)
 
 
-def _end_of(report: StatusUpdate) -> str:
-    """Agents give this reason to no other dropped task."""
+def _terminal_label(report: StatusUpdate) -> str:
+    """Return the `state` label of a terminal task.
+
+    Agents use TASK_KILLED_DURING_LAUNCH with DROPPED only for revoked instances.
+    """
     is_dropped = report.state is TaskState.DROPPED
     is_returned = is_dropped and report.reason is StatusReason.TASK_KILLED_DURING_LAUNCH
     return _RETURNED if is_returned else report.state.value

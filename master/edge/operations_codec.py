@@ -1,4 +1,4 @@
-"""Converts calls of frameworks about operations to events of the leader."""
+"""Converts framework calls about operations to leader events."""
 
 from typing import Final
 
@@ -20,11 +20,15 @@ from trimast.model.operation import Operation
 
 _Operation = mesos_pb2.Offer.Operation
 RECONCILED_MAX: Final = 5_000
-"""All are answered in one turn of the leader's event loop."""
+"""The leader reconciles all operations of a call in one event loop iteration."""
 
 
-def operation_or_fault(message: _Operation) -> Operation | InvalidOperation:
-    """Raises UnsupportedOperation."""
+def decode_operation(message: _Operation) -> Operation | InvalidOperation:
+    """Decode an operation, or return an `InvalidOperation` with the error.
+
+    Raises:
+        UnsupportedOperation: Trimast does not implement this type of operation.
+    """
     try:
         check_few(resources_of(message))
         return operation_from_proto(message)
@@ -35,21 +39,21 @@ def operation_or_fault(message: _Operation) -> Operation | InvalidOperation:
         return InvalidOperation(_Operation.Type.Name(message.type), str(error), operation_id)
 
 
-def launches_with_an_id(message: _Operation) -> list[Step]:
-    """Rejects launches that ask for operation feedback: the task statuses are their feedback."""
+def reject_launch_with_id(message: _Operation) -> list[Step]:
+    """Reject a launch that requests operation feedback, since task statuses are its feedback."""
     kind = _Operation.Type.Name(message.type)
-    fault = f"The 'id' field is set, but {kind} operations give no feedback"
+    reason = f"The 'id' field is set, but {kind} operations give no feedback"
     if message.type == _Operation.LAUNCH_GROUP:
         tasks = message.launch_group.task_group.tasks
-        return [InvalidGroup(tuple(TaskId(task.task_id.value) for task in tasks), fault)]
+        return [InvalidGroup(tuple(TaskId(task.task_id.value) for task in tasks), reason)]
     tasks = message.launch.task_infos
-    return [InvalidTask(TaskId(task.task_id.value), fault) for task in tasks]
+    return [InvalidTask(TaskId(task.task_id.value), reason) for task in tasks]
 
 
 def operation_acknowledged(
     stream_id: StreamId, message: scheduler_pb2.Call.AcknowledgeOperationStatus
 ) -> OperationAcknowledged:
-    """Raises BadMessage."""
+    """Convert the call to an event, or raise BadMessage if it is invalid."""
     if len(message.uuid) != UUID_BYTES:
         raise BadMessage(f"Not a valid UUID: it has {len(message.uuid)} bytes, not 16")
     if not message.agent_id.value:
@@ -61,14 +65,14 @@ def operation_acknowledged(
 def operation_states_requested(
     stream_id: StreamId, message: scheduler_pb2.Call.ReconcileOperations
 ) -> OperationStatesRequested:
-    """Raises BadMessage."""
+    """Convert the call to an event, or raise BadMessage if it names too many operations."""
     if len(message.operations) > RECONCILED_MAX:
         raise BadMessage(f"A RECONCILE_OPERATIONS names at most {RECONCILED_MAX} operations")
-    asked = (
+    requested = (
         (
             OperationId(each.operation_id.value),
             AgentId(each.agent_id.value) if each.agent_id.value else None,
         )
         for each in message.operations
     )
-    return OperationStatesRequested(stream_id, tuple(asked))
+    return OperationStatesRequested(stream_id, tuple(requested))

@@ -1,4 +1,4 @@
-"""Passes requests of operators to the leader, and its answers back, for gRPC and HTTP."""
+"""Passes operator requests from gRPC and HTTP to the leader, and returns its responses."""
 
 import asyncio
 import itertools
@@ -30,41 +30,47 @@ class OperatorRequests:
     async def ask(
         self, leader: ActiveLeader, event: Callable[[int], LeaderEvent]
     ) -> AnswerOperator:
-        """Refused if the current principal does not have the permission.
+        """Submit a request to the leader, and return the response.
+
+        The request is refused if the current principal lacks the permission.
 
         Args:
-            event: creates the event from the request number.
+            event: Creates the event from the request number.
 
         Raises:
-            LeadershipLost
+            LeadershipLost: The outcome is unknown.
         """
         number = next(self._numbers)
-        asked = event(number)
+        request = event(number)
         principal = current_principal()
-        why_not = _why_not(principal, asked, leader)
-        if why_not is None and (action := _action_of(asked)):
+        error = _validate_permission(principal, request, leader)
+        if error is None and (action := _action_of(request)):
             await self.record(leader, action)
-            # In the meantime, the task may have ended, and another client may have one of its name.
-            why_not = _why_not(principal, asked, leader)
-        if why_not is not None:
-            note_refused(_words_of(asked), why_not)
-            return AnswerOperator(number, Refused(RefusalReason.NOT_ALLOWED, why_not), 0)
-        if isinstance(asked, CommandRequested) and not asked.by:
-            asked = replace(asked, by=principal.by, is_enrolled=principal.is_enrolled)
-        return await self._answer(leader, number, asked)
+            # In the meantime, the task may have finished, and another user may have reused its
+            # name.
+            error = _validate_permission(principal, request, leader)
+        if error is not None:
+            note_refused(_describe(request), error)
+            return AnswerOperator(number, Refused(RefusalReason.NOT_ALLOWED, error), 0)
+        if isinstance(request, CommandRequested) and not request.by:
+            request = replace(request, by=principal.by, is_enrolled=principal.is_enrolled)
+        return await self._submit_and_wait(leader, number, request)
 
     async def record(self, leader: ActiveLeader, action: str) -> None:
-        """Note an action in the audit logs of all masters, if it is no command with a name.
+        """Record an action in the audit logs of all masters, if no command names its user.
 
-        Call it before the action, which may end the leadership. Raises LeadershipLost.
+        Call this before the action, because the action may end the leadership.
+
+        Raises:
+            LeadershipLost: The outcome is unknown.
         """
         by = current_principal().by
         if by:
             number = next(self._numbers)
             record = CommandRequested(number, RecordAction(action), by)
-            await self._answer(leader, number, record)
+            await self._submit_and_wait(leader, number, record)
 
-    async def _answer(
+    async def _submit_and_wait(
         self, leader: ActiveLeader, number: int, event: LeaderEvent
     ) -> AnswerOperator:
         future: asyncio.Future[AnswerOperator | None] = asyncio.get_running_loop().create_future()
@@ -78,34 +84,41 @@ class OperatorRequests:
             raise LeadershipLost
         return answer
 
-    def answer(self, effect: AnswerOperator) -> None:
+    def resolve(self, effect: AnswerOperator) -> None:
         future = self._waiting.pop(effect.request, None)
         if future is not None and not future.done():
             future.set_result(effect)
 
-    def give_up(self) -> None:
-        """Leadership has ended: open requests may still be committed, or not."""
+    def fail_all(self) -> None:
+        """Fail all pending requests after leadership is lost.
+
+        They may or may not still be committed.
+        """
         waiting, self._waiting = self._waiting, {}
         for future in waiting.values():
             if not future.done():
                 future.set_result(None)
 
 
-def _words_of(event: LeaderEvent) -> str:
+def _describe(event: LeaderEvent) -> str:
     if isinstance(event, CommandRequested):
         return str(event.command)
     return _action_of(event) or type(event).__name__
 
 
-def _why_not(principal: Principal, event: LeaderEvent, leader: ActiveLeader) -> str | None:
-    """Users of this machine may do everything."""
+def _validate_permission(
+    principal: Principal, event: LeaderEvent, leader: ActiveLeader
+) -> str | None:
+    """Return why the principal may not make the request, or None. Local users may do everything."""
     if principal.kind is None:
         return None
     return why_not_done(principal, event, leader.state.registry)
 
 
 def _action_of(event: LeaderEvent) -> str:
-    """For the audit log; "" if the event becomes a command that says who has asked for it."""
+    """Return the action for the audit log, or "" if the event becomes a command that names its
+    user.
+    """
     match event:
         case PauseRequested():
             return f"{'pause' if event.paused else 'resume'} task {event.task_id}"

@@ -1,4 +1,4 @@
-"""Queue of messages for one stream. The stream ends if its client reads too slowly."""
+"""The queue of outgoing messages for one stream, which is closed if its client reads too slowly."""
 
 import asyncio
 from collections import deque
@@ -9,14 +9,14 @@ MessageT = TypeVar("MessageT")
 
 MESSAGES_MAX: Final = 100_000
 BATCH_MAX: Final = 100
-"""Encoding takes about 0.03 ms a message, and other streams have to wait for it."""
+"""Encoding takes about 0.03 ms per message, and blocks the other streams."""
 
 
 class Outbox(Generic[MessageT]):
-    """`put` never waits; a single `batches` loop empties the queue.
+    """A bounded queue. `put` never blocks, and a single `batches` loop drains the queue.
 
     Attributes:
-        overflowed: the queue was full and a message was lost, so the stream must end.
+        overflowed: The queue was full and a message was lost, so the stream must be closed.
     """
 
     def __init__(self, messages_max: int = MESSAGES_MAX) -> None:
@@ -40,20 +40,22 @@ class Outbox(Generic[MessageT]):
         self._changed.set()
 
     def when_drained(self, callback: Callable[[], None]) -> None:
-        """Call back once all messages so far are written, unless the stream ends first."""
+        """Call `callback` once all messages queued so far are written, unless the stream closes
+        first.
+        """
         self._marks.append((self._taken + len(self._messages), callback))
         self._changed.set()
 
     def close(self) -> None:
-        """Write the remaining messages, then end the stream."""
+        """Close the stream after the remaining messages are written."""
         self._is_closed = True
         self._changed.set()
 
     async def batches(self) -> AsyncIterator[list[MessageT]]:
-        """Yields queued messages, up to a limit at a time, until the outbox is closed."""
+        """Yield the queued messages in bounded batches until the outbox is closed."""
         while True:
             if not self._messages:
-                self._call_back()  # May add messages.
+                self._run_callbacks()  # The callbacks may add messages.
             if not self._messages:
                 if self._is_closed:
                     return
@@ -64,8 +66,8 @@ class Outbox(Generic[MessageT]):
             batch = [self._messages.popleft() for _ in range(size)]
             self._taken += size
             yield batch
-            self._call_back()
+            self._run_callbacks()
 
-    def _call_back(self) -> None:
+    def _run_callbacks(self) -> None:
         while self._marks and self._marks[0][0] <= self._taken:
             self._marks.popleft()[1]()

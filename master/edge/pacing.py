@@ -1,6 +1,7 @@
-"""Delays bursts of proposals for a moment, so that they share a log entry (group commit).
+"""Briefly delays bursts of proposals, so that they share a log entry (group commit).
 
-An entry costs all masters more than the commands in it. A single proposal is passed on at once.
+An entry costs the masters more than the commands in it do. A single proposal is forwarded
+immediately.
 """
 
 import asyncio
@@ -10,49 +11,53 @@ from typing import Final, Generic, TypeVar
 
 ItemT = TypeVar("ItemT")
 
-PAUSE_FIRST_S: Final = 0.0005
-PAUSE_MOST_S: Final = 0.012
-"""The pause grows with the square of the number of proposals in the last event loop turn: almost
-none after a single one, the maximum after five."""
+DELAY_BASE_S: Final = 0.0005
+DELAY_MAX_S: Final = 0.012
+"""The maximum delay.
 
-AT_ONCE_MAX: Final = 100
-"""Limit for one event loop turn, so that the leader's heartbeats are not delayed."""
+The delay grows with the square of the number of proposals in the last event loop iteration: it is
+almost zero after one proposal, and reaches the maximum after five.
+"""
+
+PER_ITERATION_MAX: Final = 100
+"""The limit for one event loop iteration, so that the leader's heartbeats are not delayed."""
 
 
-class Pacing(Generic[ItemT]):
-    """
+class ProposalBatcher(Generic[ItemT]):
+    """A queue that groups proposals into batches.
+
     Args:
-        hand_on: receives all items in order, at once or after a pause.
+        forward: Receives all items in order, either immediately or after a delay.
     """
 
-    def __init__(self, hand_on: Callable[[ItemT], None]) -> None:
-        self._hand_on = hand_on
+    def __init__(self, forward: Callable[[ItemT], None]) -> None:
+        self._forward = forward
         self._waiting: deque[ItemT] = deque()
-        self._this_turn = 0
-        self._pause: asyncio.TimerHandle | None = None
+        self._iteration_count = 0
+        self._delay: asyncio.TimerHandle | None = None
 
     def put(self, item: ItemT) -> None:
-        if self._pause is None and not self._waiting and self._this_turn < AT_ONCE_MAX:
-            self._go(item)
+        if self._delay is None and not self._waiting and self._iteration_count < PER_ITERATION_MAX:
+            self._send(item)
         else:
             self._waiting.append(item)
 
     def drop(self) -> None:
-        """Discard waiting items."""
+        """Discard the pending items."""
         self._waiting.clear()
 
-    def _go(self, item: ItemT) -> None:
-        if not self._this_turn:
-            asyncio.get_running_loop().call_soon(self._end_of_turn)
-        self._this_turn += 1
-        self._hand_on(item)
+    def _send(self, item: ItemT) -> None:
+        if not self._iteration_count:
+            asyncio.get_running_loop().call_soon(self._on_iteration_end)
+        self._iteration_count += 1
+        self._forward(item)
 
-    def _end_of_turn(self) -> None:
-        pause_s = min(PAUSE_MOST_S, PAUSE_FIRST_S * self._this_turn**2)
-        self._this_turn = 0
-        self._pause = asyncio.get_running_loop().call_later(pause_s, self._end_of_pause)
+    def _on_iteration_end(self) -> None:
+        delay_s = min(DELAY_MAX_S, DELAY_BASE_S * self._iteration_count**2)
+        self._iteration_count = 0
+        self._delay = asyncio.get_running_loop().call_later(delay_s, self._on_delay_end)
 
-    def _end_of_pause(self) -> None:
-        self._pause = None
-        while self._waiting and self._this_turn < AT_ONCE_MAX:
-            self._go(self._waiting.popleft())
+    def _on_delay_end(self) -> None:
+        self._delay = None
+        while self._waiting and self._iteration_count < PER_ITERATION_MAX:
+            self._send(self._waiting.popleft())

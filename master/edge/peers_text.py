@@ -5,20 +5,21 @@ from collections.abc import Iterable
 from master.edge.directory import MasterAddress
 from trimast.model.ids import MasterId
 
-_SHAPE = "id=raft/grpc/http with host:port each"
+_FORMAT = "id=raft/grpc/http with host:port each"
 
 
 def peers_from_text(peers: Iterable[str]) -> dict[MasterId, MasterAddress]:
-    """
+    """Parse the entries of the `peers` setting.
+
     Raises:
-        ValueError: names the invalid entry and the expected form.
+        ValueError: An entry is invalid. The message names the entry and the expected format.
     """
     masters: dict[MasterId, MasterAddress] = {}
     for peer in peers:
         master_id, equals, addresses = peer.partition("=")
         parts = addresses.split("/")
         if not (master_id and equals) or len(parts) != 3:
-            raise ValueError(f"peer {peer!r} should be {_SHAPE}")
+            raise ValueError(f"peer {peer!r} should be {_FORMAT}")
         for part in parts:
             host_and_port(part)
         if master_id in masters:

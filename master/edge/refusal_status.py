@@ -1,4 +1,4 @@
-"""The gRPC and HTTP status codes with which clients receive refusals."""
+"""Maps refusals to gRPC and HTTP status codes."""
 
 from typing import Final
 
@@ -29,8 +29,9 @@ _STATUS: Final = {
     RefusalReason.TASK_UNKNOWN: StatusCode.NOT_FOUND,
     RefusalReason.UNREADABLE: StatusCode.UNIMPLEMENTED,
 }
-"""Never FAILED_PRECONDITION or UNAVAILABLE: clients send such requests again, to the next leader
-(`failure_of` in `trimast/edge/next_leader.py`)."""
+"""FAILED_PRECONDITION and UNAVAILABLE must not appear here, because clients retry such requests
+at the next leader (see `failure_of` in `trimast/edge/next_leader.py`).
+"""
 _CHANGE_STATUS: Final = {
     ChangeRefusalCause.IMPOSSIBLE: StatusCode.INVALID_ARGUMENT,
     ChangeRefusalCause.NO_QUORUM: StatusCode.ABORTED,
@@ -59,14 +60,14 @@ _HTTP_STATUS: Final = {
 }
 
 
-def status_of(why: RefusalReason | ChangeRefusalCause | TransferOutcome) -> StatusCode:
-    match why:
+def status_of(cause: RefusalReason | ChangeRefusalCause | TransferOutcome) -> StatusCode:
+    match cause:
         case RefusalReason():
-            return _STATUS[why]
+            return _STATUS[cause]
         case ChangeRefusalCause():
-            return _CHANGE_STATUS[why]
+            return _CHANGE_STATUS[cause]
         case TransferOutcome():
-            return _TRANSFER_STATUS[why]
+            return _TRANSFER_STATUS[cause]
 
 
 def http_status_of(reason: RefusalReason) -> int:
@@ -74,6 +75,8 @@ def http_status_of(reason: RefusalReason) -> int:
 
 
 def mesos_status_of(reason: RefusalReason) -> int:
-    """Mesos does not distinguish unknown objects from invalid requests."""
+    """Return the HTTP status for the Mesos API, which reports unknown objects as invalid
+    requests.
+    """
     status = http_status_of(reason)
     return 400 if status == 404 else status

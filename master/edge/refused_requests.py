@@ -1,7 +1,7 @@
-"""Remembers requests that have ended in an internal error, and refuses them for a while.
+"""Remembers requests that caused an internal error, and refuses them for a while.
 
-A client that takes the end of its connection for a failover sends the same request again. Without
-this, it would end one leadership after the other.
+A client that mistakes its closed connection for a failover retries the request. Without this
+quarantine, the request would crash one leader after another.
 """
 
 from dataclasses import dataclass, field
@@ -17,20 +17,22 @@ REQUESTS_MAX: Final = 1_000
 
 
 def name_in_log(digest: bytes) -> str:
-    """How the log of a master names a request."""
+    """Return the short id by which a master's log refers to a request."""
     return digest.hex()[:8]
 
 
 @dataclass(slots=True)
 class RefusedRequests:
-    """Every master has the same, since the records come from the replicated log."""
+    """The quarantined requests. They come from the replicated log, so all masters agree on them."""
 
     _errors: dict[bytes, tuple[RecordInternalError, int]] = field(default_factory=dict)
 
     def add(self, error: RecordInternalError, at_ms: int) -> None:
-        """
+        """Quarantine a request, unless its record has expired.
+
         Args:
-            at_ms: wall clock of the leader. A restarted master reads old records again.
+            at_ms: The leader's wall-clock time of the record. A restarted master replays old
+                records.
         """
         if at_ms + REFUSED_FOR_MS < wall_ms():
             return
@@ -38,10 +40,10 @@ class RefusedRequests:
         if len(self._errors) > REQUESTS_MAX:
             del self._errors[next(iter(self._errors))]
 
-    def why_refused(self, event: LeaderEvent) -> str | None:
-        """None if the event may be handled."""
+    def validate_event(self, event: LeaderEvent) -> str | None:
+        """Return the reason to refuse the event, or None if it may be handled."""
         if not self._errors:
-            return None  # Nearly always; a digest takes longer than most requests.
+            return None  # This is the common case, and a digest costs more than most requests.
         digest = request_digest(event)
         error, at_ms = self._errors.get(digest or b"", (None, 0))
         if error is None:

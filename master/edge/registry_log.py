@@ -25,7 +25,10 @@ log = structlog.get_logger()
 
 
 class RegistryLog:
-    """A `replication.state_machine.StateMachine`. It never raises: invalid commands are refused."""
+    """The `replication.state_machine.StateMachine` of the registry.
+
+    It never raises, and refuses invalid commands instead.
+    """
 
     def __init__(self) -> None:
         self.state = RegistryState()
@@ -36,28 +39,31 @@ class RegistryLog:
         self.applied: Callable[[tuple[int, int], Entry, Outcome], None] = lambda _at, _by, _out: (
             None
         )
-        """Called for each command that a client has asked for, with the index of its log entry and
-        its place in that entry, from 0: one entry holds many commands under load."""
+        """Called for each command that a user requested, with the index of its log entry and its
+        zero-based position in that entry. Under load, one entry holds many commands.
+        """
         self.launched: Callable[[tuple[int, int], Entry, Outcome, str], None] = (
             lambda _at, _entry, _outcome, _by: None
         )
-        """The same for each launch, and each change of resources, that a framework has asked for,
-        with the client that runs it."""
+        """Like `applied`, but for each launch and resource change that a framework requested.
+
+        It also receives the user who runs the framework.
+        """
         self.replaced: Callable[[int], None] = lambda _index: None
-        """Called when a snapshot of another master has replaced the entries up to this index."""
+        """Called when another master's snapshot has replaced the entries up to this index."""
         self.before_snapshot: Callable[[], Callable[[], None]] = lambda: lambda: None
         """Called when a snapshot is captured. Returns a function that is called in another thread
         before it is written."""
         self.request_failed: Callable[[RecordInternalError, int], None] = lambda _record, _at: None
-        """Called with the record of a leader, and its time."""
+        """Called with a leader's record of an internal error, and the time of the record."""
         self.jobs_changed: Callable[[], None] = lambda: None
         """Called after each command about jobs."""
         self.failed: Callable[[str], None] = lambda _where: None
-        """Called for each internal error, with the part that has failed."""
+        """Called for each internal error, with the component that failed."""
 
     def apply(self, index: int, data: bytes) -> Outcome:
-        newest, place = self._newest
-        self._newest = (index, place + 1 if index == newest else 0)
+        newest, position = self._newest
+        self._newest = (index, position + 1 if index == newest else 0)
         try:
             entry = command_from_bytes(data)
         except BadMessage as error:
@@ -68,19 +74,22 @@ class RegistryLog:
         try:
             outcome = apply(self.state, index, entry)
         except MemoryError:
-            raise  # Of this process only: after a restart, the command is applied.
+            raise  # The error is local to this process, which applies the command after a restart.
         except Exception as error:
             outcome = self._refuse_failed(index, entry, error)
         try:
             self._announce(index, entry, outcome, is_new_epoch=self.state.epoch != epoch)
         except Exception as error:
-            # Listeners only show and record what has happened.
+            # Listeners only display and record what happened, so the outcome stands.
             self.failed("announcing")
             log.critical("announcement_failed", index=index, exc_info=error)
         return outcome
 
     def _refuse_failed(self, index: int, entry: Entry, error: Exception) -> Refused:
-        """All masters refuse it alike: see docs/decisions/0026-commands-that-fail.md."""
+        """Refuse a command that raised, as all masters do.
+
+        See docs/decisions/0026-commands-that-fail.md.
+        """
         what = type(entry.command).__name__
         self.failed("applying")
         log.critical("command_failed", index=index, command=what, by=entry.by, exc_info=error)
@@ -109,19 +118,20 @@ class RegistryLog:
         return CapturedRegistry(capture(self.state), self.before_snapshot())
 
     def restore(self, index: int) -> "RestoredRegistry":
-        def in_place() -> None:
+        def on_installed() -> None:
             self.replaced(index)
             self.history.ring.restart_at(index)
             self.epoch_begun()
 
-        return RestoredRegistry(self.state, index, in_place)
+        return RestoredRegistry(self.state, index, on_installed)
 
 
 @dataclass(frozen=True, slots=True)
 class CapturedRegistry:
-    """
+    """A captured snapshot of the registry.
+
     Attributes:
-        before: called before the first chunk, in the thread that writes them.
+        before: Called before the first chunk, in the thread that writes the chunks.
     """
 
     snapshot: RegistrySnapshot
@@ -133,22 +143,24 @@ class CapturedRegistry:
 
 
 class RestoredRegistry:
-    """A snapshot that is being installed. It replaces the contents of `state`, which other parts
-    hold a reference to."""
+    """A snapshot that is being installed.
 
-    def __init__(self, state: RegistryState, index: int, in_place: Callable[[], None]) -> None:
+    It replaces the contents of `state` in place, because other components hold references to it.
+    """
+
+    def __init__(self, state: RegistryState, index: int, on_installed: Callable[[], None]) -> None:
         self._state = state
         self._index = index
-        self._in_place = in_place
-        self._reading = SnapshotDecoder()
+        self._on_installed = on_installed
+        self._decoder = SnapshotDecoder()
 
     def take(self, chunk: bytes) -> None:
         try:
-            self._reading.take(chunk)
+            self._decoder.take(chunk)
         except BadMessage as error:
             raise SnapshotUnreadable(f"of entry {self._index}: {error}") from error
 
     def install(self) -> None:
-        assert self._reading.is_whole, "the engine gives all that was captured"
-        replace_all(self._state, self._reading.state)
-        self._in_place()
+        assert self._decoder.is_whole, "the engine gives all that was captured"
+        replace_all(self._state, self._decoder.state)
+        self._on_installed()

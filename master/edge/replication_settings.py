@@ -1,11 +1,11 @@
-"""Settings of the replicated log, from those of the master."""
+"""Derives the settings of the replicated log from the master's settings."""
 
 from pathlib import Path
 from typing import Final
 
 from master.config import MasterConfig
 from master.edge.directory import MasterAddress
-from master.edge.last_members import last_members
+from master.edge.last_members import read_last_members
 from master.edge.peers_text import host_and_port, peers_from_text
 from master.registry.versions import COMMAND_VERSION
 from replication.config import PeerAddress, ReplicationConfig, TlsFiles
@@ -13,14 +13,17 @@ from trimast.edge.tls.files import CA_FILE, CERTIFICATE_FILE, KEY_FILE
 from trimast.model.ids import MasterId
 from trimast.model.version import VERSION
 
-COMMANDS_A_TURN_MAX: Final = 100
-"""A leader needs about 0.1 ms for each: to apply it, and to notify clients. Long ones count for
-several (`weight_of`). Fewer in a turn cost much: with 25, a third fewer launches a second."""
+COMMANDS_PER_ITERATION_MAX: Final = 100
+"""A leader needs about 0.1 ms to apply a command and notify clients.
+
+Large commands count as several (`weight_of`). A lower limit is costly: 25 reduces launches per
+second by a third.
+"""
 
 
 def named_masters(config: MasterConfig) -> dict[MasterId, MasterAddress]:
     if config.peers:
-        last = {} if config.identity is None else last_members(config.identity)
+        last = {} if config.identity is None else read_last_members(config.identity)
         return {**last, **peers_from_text(config.peers)}
     own = MasterAddress(
         raft=f"{config.host}:{config.raft_port}",
@@ -31,9 +34,10 @@ def named_masters(config: MasterConfig) -> dict[MasterId, MasterAddress]:
 
 
 def replication_config(config: MasterConfig) -> ReplicationConfig:
-    """
+    """Return the configuration of the replicated log.
+
     Raises:
-        ValueError: names the invalid setting and its valid form.
+        ValueError: A setting is invalid. The message names the setting and its valid format.
     """
     masters = named_masters(config)
     return ReplicationConfig(
@@ -58,13 +62,13 @@ def replication_config(config: MasterConfig) -> ReplicationConfig:
         command_version=COMMAND_VERSION,
         election_timeout_min_ms=config.election_timeout_min_ms,
         election_timeout_max_ms=config.election_timeout_max_ms,
-        entry_weight_max=COMMANDS_A_TURN_MAX,
-        apply_batch_commands_max=COMMANDS_A_TURN_MAX,
+        entry_weight_max=COMMANDS_PER_ITERATION_MAX,
+        apply_batch_commands_max=COMMANDS_PER_ITERATION_MAX,
     )
 
 
 def _advertised(own: MasterAddress) -> PeerAddress | None:
-    """None if the system picks the port, since other masters cannot know it in advance."""
+    """Return the advertised address, or None for an ephemeral port, which peers cannot know."""
     if own.raft.endswith(":0"):
         return None
     return PeerAddress(*host_and_port(own.raft))

@@ -7,10 +7,10 @@ from typing import Final, assert_never
 from master.edge.description_sizes import check_framework_size, check_task_size
 from master.edge.group_codec import group_from_proto
 from master.edge.operations_codec import (
-    launches_with_an_id,
+    decode_operation,
     operation_acknowledged,
-    operation_or_fault,
     operation_states_requested,
+    reject_launch_with_id,
 )
 from master.leader import effects as fx
 from master.leader import events as ev
@@ -38,7 +38,9 @@ from trimast.model.task import TaskInfo
 from trimast.model.task_rules import validate_task_settings
 
 STEPS_MAX: Final = 10_000
-"""Limit for one ACCEPT. Frameworks with more tasks send several, and others are served between."""
+"""The limit for one ACCEPT. Frameworks with more tasks send several calls, so that other clients
+are served in between.
+"""
 RECONCILED_MAX: Final = 50_000
 
 _Call = scheduler_pb2.Call
@@ -61,10 +63,10 @@ StreamEffect = FrameworkEffect | fx.CloseFrameworkStream | fx.ConfirmStates
 
 @reads_a_message
 def event_from_call(stream_id: StreamId, call: scheduler_pb2.Call) -> ev.LeaderEvent | None:
-    """Returns None for valid calls that have no effect.
+    """Convert a call to a leader event, or return None for a valid call that has no effect.
 
     Raises:
-        BadMessage: with the same text as Mesos, where clients rely on it.
+        BadMessage: The call is invalid. The message matches that of Mesos where clients rely on it.
     """
     _require_body(call)
     match call.type:
@@ -84,8 +86,10 @@ def event_from_call(stream_id: StreamId, call: scheduler_pb2.Call) -> ev.LeaderE
         case _Call.RECONCILE:
             if len(call.reconcile.tasks) > RECONCILED_MAX:
                 raise BadMessage(f"A RECONCILE names at most {RECONCILED_MAX} tasks")
-            asked = ((TaskId(t.task_id.value), _agent_id(t.agent_id)) for t in call.reconcile.tasks)
-            return ev.ReconciliationRequested(stream_id, tuple(asked))
+            requested = (
+                (TaskId(t.task_id.value), _agent_id(t.agent_id)) for t in call.reconcile.tasks
+            )
+            return ev.ReconciliationRequested(stream_id, tuple(requested))
         case _Call.MESSAGE:
             agent_id, executor_id = _executor(call.message.agent_id, call.message.executor_id)
             return ev.FrameworkMessageReceived(stream_id, agent_id, executor_id, call.message.data)
@@ -114,9 +118,10 @@ def event_from_call(stream_id: StreamId, call: scheduler_pb2.Call) -> ev.LeaderE
 def event_from_check(
     stream_id: StreamId, check: scheduler_link_pb2.StateCheck
 ) -> ev.StateCheckRequested:
-    """
+    """Convert a state check to a leader event.
+
     Raises:
-        BadMessage: too many tasks, or an unknown state.
+        BadMessage: The check has too many tasks or an unknown state.
     """
     if len(check.task_ids) > RECONCILED_MAX:
         raise BadMessage(f"A check names at most {RECONCILED_MAX} tasks")
@@ -211,9 +216,9 @@ def _subscribed(stream_id: StreamId, call: scheduler_pb2.Call) -> ev.FrameworkSu
     message = call.subscribe.framework_info
     if call.framework_id.value != message.id.value:
         raise BadMessage("'framework_id' differs from 'subscribe.framework_info.id'")
-    fault = validate_id(message.id.value) if message.id.value else None
-    if fault is not None:
-        raise BadMessage(f"framework id: {fault}")
+    error_message = validate_id(message.id.value) if message.id.value else None
+    if error_message is not None:
+        raise BadMessage(f"framework id: {error_message}")
     check_framework_size(message)
     info = framework_info_from_proto(message)
     suppressed = _suppressed(info, call.subscribe.suppressed_roles)
@@ -245,13 +250,13 @@ def _accepted(stream_id: StreamId, accept: scheduler_pb2.Call.Accept) -> ev.Lead
     steps: list[Step] = []
     for operation in accept.operations:
         if operation.HasField("id") and operation.type in _LAUNCHES:
-            steps += launches_with_an_id(operation)
+            steps += reject_launch_with_id(operation)
             continue
         if operation.type == mesos_pb2.Offer.Operation.LAUNCH_GROUP:
             steps.append(group_from_proto(operation.launch_group))
             continue
         if operation.type != mesos_pb2.Offer.Operation.LAUNCH:
-            steps.append(operation_or_fault(operation))
+            steps.append(decode_operation(operation))
             continue
         steps += [_launch(task) for task in operation.launch.task_infos]
     offer_ids, refuse_ms = _offer_ids(accept.offer_ids), _refuse_ms(accept.filters)
@@ -280,8 +285,8 @@ def _launch(task: mesos_pb2.TaskInfo) -> TaskInfo | InvalidTask:
         info = task_info_from_proto(task)
     except BadMessage as error:
         return InvalidTask(TaskId(task.task_id.value), str(error))
-    fault = validate_task_settings(info)
-    return info if fault is None else InvalidTask(info.task_id, fault)
+    error_message = validate_task_settings(info)
+    return info if error_message is None else InvalidTask(info.task_id, error_message)
 
 
 def _acknowledged(
@@ -303,9 +308,9 @@ def _executor(
     agent: mesos_pb2.AgentID, executor: mesos_pb2.ExecutorID
 ) -> tuple[AgentId, ExecutorId]:
     for what, text in (("agent", agent.value), ("executor", executor.value)):
-        fault = validate_id(text)
-        if fault is not None:
-            raise BadMessage(f"{what} id: {fault}")
+        error_message = validate_id(text)
+        if error_message is not None:
+            raise BadMessage(f"{what} id: {error_message}")
     return AgentId(agent.value), ExecutorId(executor.value)
 
 
@@ -318,7 +323,7 @@ def _offer_ids(messages: Iterable[mesos_pb2.OfferID]) -> tuple[OfferId, ...]:
 
 
 def _refuse_ms(filters: mesos_pb2.Filters) -> int:
-    """Invalid values count as the default, as in Mesos."""
+    """Return the filter's duration. An invalid value yields the default, as in Mesos."""
     seconds = filters.refuse_seconds
     if not math.isfinite(seconds) and not seconds > 0:
         return REFUSE_DEFAULT_MS

@@ -1,4 +1,4 @@
-"""gRPC service for frameworks: one stream for each, with calls in and events out."""
+"""The gRPC service for frameworks. Each has one stream that carries calls in and events out."""
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing
@@ -23,7 +23,7 @@ from master.edge.scheduler_codec import (
     event_from_check,
     event_from_effect,
 )
-from master.edge.silent_streams import SilentStreams
+from master.edge.silent_streams import IdleStreams
 from master.edge.streams import Streams
 from master.leader.effects import CloseFrameworkStream, ConfirmStates
 from master.leader.events import FrameworkDisconnected, FrameworkSubscribed, LeaderEvent
@@ -43,7 +43,8 @@ _Request = scheduler_pb2.Call | scheduler_link_pb2.StateCheck
 
 @dataclass(frozen=True, slots=True)
 class _Received:
-    """
+    """A request with its decoded event.
+
     Attributes:
         event: None for calls that have no effect.
     """
@@ -58,9 +59,9 @@ class SchedulerService(scheduler_link_pb2_grpc.SchedulerLinkServicer):
         leader_check: LeaderCheck,
         streams: Streams[StreamEffect],
         count: Callable[[str, str], None],
-        silent: SilentStreams,
+        idle_streams: IdleStreams,
     ) -> None:
-        self._silent = silent
+        self._idle_streams = idle_streams
         self._leader_check = leader_check
         self._streams = streams
         self._count = count
@@ -97,7 +98,7 @@ class SchedulerService(scheduler_link_pb2_grpc.SchedulerLinkServicer):
             self._streams,
             stream_id,
             leader,
-            self._silent.with_deadline(_read_each(requests, stream_id)),
+            self._idle_streams.with_deadline(_read_each(requests, stream_id)),
             receiver.receive,
             context,
         )
@@ -112,7 +113,7 @@ class SchedulerService(scheduler_link_pb2_grpc.SchedulerLinkServicer):
 
 
 async def _each_call(requests: AsyncIterator[scheduler_link_pb2.Calls]) -> AsyncIterator[_Request]:
-    """Yields calls one by one, so that other streams are served in between."""
+    """Yield calls one by one, so that other streams are served in between."""
     async for calls in requests:
         for call in calls.calls:
             yield call
@@ -123,14 +124,14 @@ async def _each_call(requests: AsyncIterator[scheduler_link_pb2.Calls]) -> Async
 async def _read_each(
     requests: AsyncIterator[_Request], stream_id: StreamId
 ) -> AsyncIterator[_Received]:
-    """Yields calls with their events. Raises BadMessage."""
+    """Yield each request with its event. Raise BadMessage for an invalid request."""
     async for request in requests:
         size_bytes = size_of(request)
         yield _Received(request, await read_input(size_bytes, _event_of, request, stream_id))
 
 
 def _event_of(request: _Request, stream_id: StreamId) -> LeaderEvent | None:
-    """Raises BadMessage."""
+    """Validate a request and convert it to an event, or raise BadMessage."""
     if isinstance(request, scheduler_link_pb2.StateCheck):
         return event_from_check(stream_id, request)
     check_text(request)
@@ -162,7 +163,7 @@ def _output_of(
 
 
 class _Receiver:
-    """Checks that a framework subscribes first, and only once."""
+    """A receiver that requires a framework to subscribe first, and only once."""
 
     def __init__(
         self, leader: ActiveLeader, stream_id: StreamId, count: Callable[[str, str], None]
@@ -191,6 +192,6 @@ class _Receiver:
         framework_id = call.framework_id.value
         stream = self._leader.state.frameworks.streams.get(self._stream_id)
         if stream is not None and stream.framework_id != framework_id:
-            why = f"Framework cannot be found: {framework_id} is not on this stream"
-            note_refused_call(call, why)
-            raise BadMessage(why)
+            error = f"Framework cannot be found: {framework_id} is not on this stream"
+            note_refused_call(call, error)
+            raise BadMessage(error)

@@ -10,16 +10,16 @@ from typing import Final, TypeVar
 
 import grpc
 
-SILENCE_MAX_S: Final = 10.0
+FIRST_MESSAGE_TIMEOUT_S: Final = 10.0
 
 InT = TypeVar("InT")
 
 
-class SilentStream(Exception):
-    """The first message did not arrive; the text is returned to the client.
+class IdleStreamError(Exception):
+    """The first message did not arrive. The error message is returned to the client.
 
     Attributes:
-        code: a status after which clients reconnect.
+        code: A status that makes clients reconnect.
     """
 
     def __init__(self, code: grpc.StatusCode, text: str) -> None:
@@ -27,34 +27,34 @@ class SilentStream(Exception):
         self.code = code
 
 
-class SilentStreams:
-    """Open streams of one kind without a first message, oldest first.
+class IdleStreams:
+    """The open streams of one kind that have not sent a first message, oldest first.
 
     Args:
-        first_message: its name, for error messages.
+        first_message: The name of the expected message, for error messages.
     """
 
-    def __init__(self, first_message: str, *, silence_max_s: float = SILENCE_MAX_S) -> None:
+    def __init__(self, first_message: str, *, timeout_s: float = FIRST_MESSAGE_TIMEOUT_S) -> None:
         self._first_message = first_message
-        self._silence_max_s = silence_max_s
+        self._timeout_s = timeout_s
         self._waiting: dict[asyncio.Timeout, None] = {}
 
     def __len__(self) -> int:
         return len(self._waiting)
 
     async def with_deadline(self, messages: AsyncIterator[InT]) -> AsyncIterator[InT]:
-        """Yields all `messages`.
+        """Yield all `messages`, with a deadline for the first one.
 
         Raises:
-            SilentStream: no first message in time, or the stream had to make room for another.
+            IdleStreamError: The first message did not arrive in time, or the stream was evicted.
         """
-        deadline = asyncio.timeout(self._silence_max_s)
+        deadline = asyncio.timeout(self._timeout_s)
         try:
             async with deadline:
                 self._waiting[deadline] = None
                 first = await anext(messages, None)
         except TimeoutError:
-            raise self._refusal(is_displaced=deadline not in self._waiting) from None
+            raise self._build_error(is_evicted=deadline not in self._waiting) from None
         finally:
             self._waiting.pop(deadline, None)
         if first is None:
@@ -63,8 +63,8 @@ class SilentStreams:
         async for message in messages:
             yield message
 
-    def displace_oldest(self) -> bool:
-        """Close the stream that has been silent for longest. Returns False if there is none."""
+    def evict_oldest(self) -> bool:
+        """Close the stream that has been idle the longest. Return False if there is none."""
         if not self._waiting:
             return False
         deadline = next(iter(self._waiting))
@@ -73,14 +73,14 @@ class SilentStreams:
             deadline.reschedule(asyncio.get_running_loop().time())
         return True
 
-    def _refusal(self, *, is_displaced: bool) -> SilentStream:
-        if is_displaced:
-            return SilentStream(
+    def _build_error(self, *, is_evicted: bool) -> IdleStreamError:
+        if is_evicted:
+            return IdleStreamError(
                 grpc.StatusCode.RESOURCE_EXHAUSTED,
                 f"no {self._first_message} arrived, and another client needed the connection",
             )
-        return SilentStream(
+        return IdleStreamError(
             grpc.StatusCode.DEADLINE_EXCEEDED,
-            f"no {self._first_message} arrived within {self._silence_max_s:.0f} s: it must be"
+            f"no {self._first_message} arrived within {self._timeout_s:.0f} s: it must be"
             " the first message of the stream",
         )

@@ -26,13 +26,14 @@ _RESOURCES: Final = (
     ("disk", "trimast_master_disk_bytes", "Disk space of reachable agents", _MIB),
     ("gpus", "trimast_master_gpus", "GPUs of reachable agents", 1),
 )
-"""Name of the resource, metric, description, and unit."""
+"""The resource name, metric name, description and unit of each resource."""
 
 
 class StateCollector:
-    """
+    """A Prometheus collector for the state of a master.
+
     Args:
-        peers: the other masters.
+        peers: Returns the status of the other masters.
     """
 
     def __init__(
@@ -55,7 +56,11 @@ class StateCollector:
         yield _gauge(
             "trimast_master_leading", "1 on the leader, 0 on followers.", leader is not None
         )
-        yield _gauge("trimast_master_epoch", "Current epoch: counts leaders.", self._registry.epoch)
+        yield _gauge(
+            "trimast_master_epoch",
+            "Current epoch, which increases with each leader.",
+            self._registry.epoch,
+        )
         yield from _log_metrics(status)
         yield from self._link_metrics()
         yield from self._registry_metrics()
@@ -63,7 +68,11 @@ class StateCollector:
         yield from self._resources(leader)
         yield from _role_metrics(self._registry, leader)
         outstanding = len(leader.ledger.open_offers) if leader else 0
-        yield _gauge("trimast_master_offers_outstanding", "Unanswered offers.", outstanding)
+        yield _gauge(
+            "trimast_master_offers_outstanding",
+            "Offers that are neither accepted nor declined.",
+            outstanding,
+        )
         runs = leader.allocation_runs if leader else 0
         yield _gauge("trimast_master_allocation_runs", "Allocation runs of this leader.", runs)
         connected = len(leader.agents.link_of) if leader else 0
@@ -73,7 +82,7 @@ class StateCollector:
         yield _gauge(
             "trimast_master_frameworks_waiting",
             "Frameworks that want offers, and hold neither offers nor tasks.",
-            _number_waiting(leader) if leader else 0,
+            _count_waiting_frameworks(leader) if leader else 0,
         )
 
     def _link_metrics(self) -> Iterator[Metric]:
@@ -82,7 +91,7 @@ class StateCollector:
         )
         contacts = GaugeMetricFamily(
             "trimast_raft_link_last_contact_seconds",
-            "Age of the newest message of this leader that the other master has answered.",
+            "Age of the latest message from this leader that the peer has acknowledged.",
             labels=["peer"],
         )
         lags = GaugeMetricFamily(
@@ -92,7 +101,7 @@ class StateCollector:
         )
         trips = GaugeMetricFamily(
             "trimast_raft_link_round_trip_seconds",
-            "Time until the other master answers this leader, smoothed. With new entries it "
+            "Smoothed round-trip time from this leader to the peer. With new entries, it "
             "includes their sync to disk.",
             labels=["peer"],
         )
@@ -122,9 +131,9 @@ class StateCollector:
             "used": _scalars(registry.used_on(agent_id) for agent_id in known),
             "offered": _scalars(accounts[a].offered for a in known if a in accounts),
         }
-        for resource, name, about, unit in _RESOURCES:
-            about += ": total, used by tasks, and offered."
-            family = GaugeMetricFamily(name, about, labels=["of"])
+        for resource, name, description, unit in _RESOURCES:
+            description += ": total, used by tasks, and offered."
+            family = GaugeMetricFamily(name, description, labels=["of"])
             for of, tally in sums.items():
                 family.add_metric([of], tally[resource] * unit / 1000)
             yield family
@@ -145,20 +154,20 @@ class StateCollector:
         )
         yield _by_state(
             "trimast_master_tasks",
-            "Tasks that run, or whose end is not acknowledged.",
+            "Tasks that are running, or whose terminal status is not acknowledged.",
             TaskState,
             registry.tasks_by_state(),
         )
         yield _gauge(
             "trimast_master_tasks_completed",
-            "Ended tasks in the registry's history.",
+            "Finished tasks in the registry's history.",
             len(registry.completed_tasks),
         )
 
 
 def _log_metrics(status: LogStatus) -> Iterator[Metric]:
     behind = max(0, status.leader_commit_index - status.applied_index)
-    for name, about, value in (
+    for name, description, value in (
         ("term", "Current Raft term.", status.term),
         ("has_leader", "1 while this master knows a leader.", status.leader_id is not None),
         ("commit_index", "Index of the last committed log entry.", status.commit_index),
@@ -166,11 +175,11 @@ def _log_metrics(status: LogStatus) -> Iterator[Metric]:
         ("last_index", "Index of the last log entry.", status.last_index),
         ("entries_behind", "Committed entries that this master has not applied yet.", behind),
     ):
-        yield _gauge(f"trimast_log_{name}", about, value)
+        yield _gauge(f"trimast_log_{name}", description, value)
 
 
 def _job_metrics(registry: RegistryState) -> Iterator[Metric]:
-    """Jobs that have not ended, and their instances."""
+    """Yield the metrics of unfinished jobs and their instances."""
     jobs = registry.jobs
     states: Tally[JobState] = Tally()
     running = unreachable = waiting = failed_updates = 0
@@ -187,58 +196,61 @@ def _job_metrics(registry: RegistryState) -> Iterator[Metric]:
             unreachable += away
             running += jobs.number_running(name) - away
             waiting += job.unstarted + jobs.number_idle(name)
-    for state, about in (
-        (JobState.WAITING, "Jobs of which no instance runs."),
+    for state, description in (
+        (JobState.WAITING, "Jobs without a running instance."),
         (JobState.RUNNING, "Jobs with running instances."),
     ):
-        yield _gauge(f"trimast_master_jobs_{state}", about, states[state])
+        yield _gauge(f"trimast_master_jobs_{state}", description, states[state])
     yield _gauge(
         "trimast_master_job_descriptions_bytes",
-        "Memory that descriptions of jobs take. At job_bytes_max, new ones are refused.",
+        "Memory used by job descriptions. At job_bytes_max, new jobs are refused.",
         sum(jobs.bytes_of.values()),
     )
     yield _gauge(
         "trimast_master_client_jobs_most",
-        "Open jobs of the client that has the most. At client_jobs_max, its new jobs are refused.",
+        "Unfinished jobs of the user who has the most. At client_jobs_max, that user's "
+        "new jobs are refused.",
         max(jobs.open_of.values(), default=0),
     )
     yield _gauge(
         "trimast_master_job_wait_seconds",
-        "Longest time that a job has been waiting for its first instance to start. Held jobs, and "
-        "those that wait for other jobs, are not counted.",
+        "Longest time that a job has been waiting for its first instance to start. Held "
+        "jobs and jobs with dependencies are excluded.",
         (now_ms - first_ms) / 1000,
     )
     yield _gauge(
         "trimast_master_job_updates_failed",
-        "Services whose last update has failed, so that they run the version before.",
+        "Services whose last rolling update failed and was rolled back.",
         failed_updates,
     )
-    for state_of_instances, number, about in (
+    for state_of_instances, number, description in (
         ("running", running, "Running instances of jobs."),
         ("unreachable", unreachable, "Instances of jobs on unreachable agents."),
         ("waiting", waiting, "Waiting instances of jobs."),
     ):
-        yield _gauge(f"trimast_master_job_instances_{state_of_instances}", about, number)
+        yield _gauge(f"trimast_master_job_instances_{state_of_instances}", description, number)
 
 
 def _role_metrics(registry: RegistryState, leader: LeaderState | None) -> Iterator[Metric]:
-    """Only of roles that operators have set up, since clients can invent others."""
+    """Yield metrics only for roles that operators configured, since users can create any number
+    of others.
+    """
     if not registry.roles:
         return
     rows = [row for row in role_rows(registry, leader) if row.settings.name in registry.roles]
     weights = GaugeMetricFamily(
         "trimast_master_role_weight",
-        "Weight of each role that operators have set up. With 2, it gets twice the share.",
+        "Weight of each configured role. A weight of 2 doubles the role's share.",
         labels=["name"],
     )
     for row in rows:
         weights.add_metric([row.settings.name], row.settings.weight_milli / 1000)
     yield weights
-    for resource, name, about, unit in _RESOURCES:
+    for resource, name, description, unit in _RESOURCES:
         family = GaugeMetricFamily(
             name.replace("master", "master_role"),
-            f"{about.partition(' of ')[0]} of each role that operators have set up: limit, "
-            "guarantee, and what it uses or has reserved. At its limit, its work waits.",
+            f"{description.partition(' of ')[0]} of each configured role: quota limit, quota "
+            "guarantee, and amount used or reserved. At the limit, the role's work waits.",
             labels=["name", "of"],
         )
         for row in rows:
@@ -252,7 +264,7 @@ def _role_metrics(registry: RegistryState, leader: LeaderState | None) -> Iterat
         yield family
 
 
-def _number_waiting(leader: LeaderState) -> int:
+def _count_waiting_frameworks(leader: LeaderState) -> int:
     held_by = leader.ledger.held_by_framework
     wanting = {each.framework_id for each in leader.allocator.order.wanting}
     return sum(held_by(framework_id) == NOTHING for framework_id in wanting - {JOBS})
@@ -269,28 +281,28 @@ def _scalars(amounts: Iterable[Resources]) -> Tally[str]:
 _StateT = TypeVar("_StateT", bound=StrEnum)
 
 
-def _gauge(name: str, about: str, value: float) -> Metric:
-    return GaugeMetricFamily(name, about, value=float(value))
+def _gauge(name: str, description: str, value: float) -> Metric:
+    return GaugeMetricFamily(name, description, value=float(value))
 
 
 def _agents(agents: Iterable[AgentRecord]) -> Metric:
-    about = (
+    description = (
         "Agents in the registry. Drained ones that are not connected are retired, not unreachable."
     )
     tally = Tally(
         "retired" if agent.drain and agent.state is AgentState.UNREACHABLE else agent.state.value
         for agent in agents
     )
-    family = GaugeMetricFamily("trimast_master_agents", about, labels=["state"])
+    family = GaugeMetricFamily("trimast_master_agents", description, labels=["state"])
     for state in (*AgentState, "retired"):
         family.add_metric([state], tally[state])
     return family
 
 
 def _by_state(
-    name: str, about: str, states: Iterable[_StateT], tally: Mapping[_StateT, int]
+    name: str, description: str, states: Iterable[_StateT], tally: Mapping[_StateT, int]
 ) -> Metric:
-    family = GaugeMetricFamily(name, about, labels=["state"])
+    family = GaugeMetricFamily(name, description, labels=["state"])
     for state in states:
         family.add_metric([state.value], tally.get(state, 0))
     return family

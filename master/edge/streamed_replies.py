@@ -17,53 +17,51 @@ from trimast.edge.access.principal import current_principal
 log = structlog.get_logger()
 
 READ_TIMEOUT_S: Final = 30.0
-"""Time for a client to read one message."""
+"""The time that a client has to read one message."""
 
 _Context = grpc.aio.ServicerContext[Any, Any]
 
 
 class StreamedReplies:
-    """
+    """A concurrency limit for one kind of streamed reply.
+
     Args:
-        what: name of these replies, in the plural.
-        most: limit of concurrent replies: each keeps replaced records in memory.
+        what: The plural name of these replies, for error messages.
+        limit: The maximum number of concurrent replies. Each keeps replaced records in memory.
     """
 
-    def __init__(self, what: str, most: int) -> None:
+    def __init__(self, what: str, limit: int) -> None:
         self._what = what
-        self._most = most
-        self._clients = ClientCalls(max(1, most // 2))
-        self._under_way = 0
+        self._limit = limit
+        self._clients = ClientCalls(max(1, limit // 2))
+        self._in_flight = 0
 
     @asynccontextmanager
     async def one_reply(self, context: _Context) -> AsyncIterator[None]:
         """Wrap a whole reply, whose messages are sent with `write`.
 
-        Aborts the call beyond the limit, or if the client reads too slowly.
+        The call is aborted if the limit is reached, or if the client reads too slowly.
         """
-        if self._under_way >= usable_limit(current_principal(), self._most):
+        if self._in_flight >= usable_limit(current_principal(), self._limit):
             await abort(
                 context,
                 grpc.StatusCode.RESOURCE_EXHAUSTED,
-                f"{self._most} {self._what} are in progress already; try again later",
+                f"{self._limit} {self._what} are in progress already; try again later",
             )
-        self._under_way += 1
+        self._in_flight += 1
         try:
             with self._clients.counting(current_principal()):
                 yield
         except TooManyCalls as too_many:
             await abort(context, grpc.StatusCode.RESOURCE_EXHAUSTED, str(too_many))
         except TimeoutError:
-            log.warning("slow_reader_cut_off", peer=context.peer())
+            log.warning("slow_reader_disconnected", peer=context.peer())
             await abort(context, grpc.StatusCode.RESOURCE_EXHAUSTED, "the client reads too slowly")
         finally:
-            self._under_way -= 1
+            self._in_flight -= 1
 
 
 async def write(context: _Context, message: Message) -> None:
-    """
-    Raises:
-        TimeoutError: the client does not read.
-    """
+    """Write one message, or raise TimeoutError if the client does not read it."""
     async with asyncio.timeout(READ_TIMEOUT_S):
         await context.write(message)

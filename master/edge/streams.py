@@ -14,14 +14,14 @@ InT = TypeVar("InT")
 
 
 class SlowReader(Exception):
-    """Too many messages wait for the client to read them, so its stream was closed."""
+    """The client left too many messages unread, so its stream was closed."""
 
 
 class Streams(Generic[OutT]):
-    """Streams are numbered; numbers are never reused.
+    """A set of numbered streams. Numbers are never reused.
 
     Args:
-        turns: shared by all streams, so that a thousand of them do not block the event loop.
+        throttle: Shared by all streams, so that a thousand streams cannot block the event loop.
     """
 
     def __init__(self, throttle: Throttle | None = None) -> None:
@@ -36,19 +36,21 @@ class Streams(Generic[OutT]):
         return next(self._numbers)
 
     def put(self, number: int, message: OutT) -> None:
-        """Does nothing if the stream has ended, which is reported to the leader separately."""
+        """Queue a message. Do nothing if the stream is closed, which the leader learns
+        separately.
+        """
         outbox = self._outboxes.get(number)
         if outbox is not None:
             outbox.put(message)
 
     def when_drained(self, number: int, callback: Callable[[], None]) -> None:
-        """Call back once all messages so far are written to the stream."""
+        """Call `callback` once all messages queued so far are written to the stream."""
         outbox = self._outboxes.get(number)
         if outbox is not None:
             outbox.when_drained(callback)
 
     def close(self, number: int) -> None:
-        """Write the remaining messages, then end the stream."""
+        """Close the stream after the remaining messages are written."""
         outbox = self._outboxes.get(number)
         if outbox is not None:
             outbox.close()
@@ -58,16 +60,16 @@ class Streams(Generic[OutT]):
             outbox.close()
 
     def listen(self, number: int) -> AsyncGenerator[list[OutT], None]:
-        """Yields outgoing messages in batches, until the stream is closed.
+        """Yield outgoing messages in batches until the stream is closed.
 
         Raises:
-            SlowReader: the client does not read.
+            SlowReader: The client does not read.
         """
         outbox: Outbox[OutT] = Outbox()
         self._outboxes[number] = outbox
-        return self._empty(number, outbox)
+        return self._drain(number, outbox)
 
-    async def _empty(self, number: int, outbox: Outbox[OutT]) -> AsyncGenerator[list[OutT], None]:
+    async def _drain(self, number: int, outbox: Outbox[OutT]) -> AsyncGenerator[list[OutT], None]:
         try:
             async for batch in outbox.batches():
                 await self._throttle.acquire()
@@ -91,16 +93,16 @@ class Streams(Generic[OutT]):
         """
         outbox: Outbox[OutT] = Outbox()
         self._outboxes[number] = outbox
-        reading = asyncio.create_task(self._read(requests, on_request, outbox))
+        reader = asyncio.create_task(self._read(requests, on_request, outbox))
         try:
-            async with aclosing(self._empty(number, outbox)) as batches:
+            async with aclosing(self._drain(number, outbox)) as batches:
                 async for batch in batches:
                     yield batch
-            if reading.done():
-                reading.result()
+            if reader.done():
+                reader.result()
         finally:
-            reading.cancel()
-            await asyncio.wait([reading])
+            reader.cancel()
+            await asyncio.wait([reader])
 
     async def _read(
         self,

@@ -24,17 +24,19 @@ _QUEUE_BUCKETS_S: Final = (0.1, 1.0, 10.0, 60.0, 300.0, 1_800.0, 3_600.0, 14_400
 
 
 class TaskStartMetrics:
-    """
+    """Histograms of task start latency and job queue time.
+
     Args:
-        state: the registry after the newest command.
+        state: The registry after the latest command.
     """
 
     def __init__(self, registry: CollectorRegistry, state: RegistryState) -> None:
         self._state = state
         self._starts = Histogram(
             "trimast_master_task_start_seconds",
-            "Time from the launch of a task until it is committed, and until it is reported as "
-            "running. Tasks of jobs that end before their first report are not counted.",
+            "Time from the launch of a task until it is committed, and until it is "
+            "reported as running. Job tasks that finish before their first report are "
+            "excluded.",
             ["phase"],
             buckets=_START_BUCKETS_S,
             registry=registry,
@@ -43,8 +45,8 @@ class TaskStartMetrics:
         self._running = self._starts.labels("running")
         self._queue = Histogram(
             "trimast_master_job_queue_seconds",
-            "Time from the submission of a job until its first instance is started. Jobs that wait "
-            "for other jobs are not counted.",
+            "Time from the submission of a job until its first instance starts. Jobs "
+            "with dependencies are excluded.",
             buckets=_QUEUE_BUCKETS_S,
             registry=registry,
         )
@@ -73,7 +75,7 @@ class TaskStartMetrics:
 
     def _started(self, outcome: Applied) -> Iterator[TaskRecord]:
         for report in outcome.reports:
-            # Later ones are about the health of the task, or about a pause.
+            # Later reports concern the task's health or a pause.
             is_first = report.sequence <= 2 and report.reason is None
             if report.state is TaskState.RUNNING and is_first:
                 key = TaskKey(report.framework_id, report.task_id)
@@ -82,5 +84,5 @@ class TaskStartMetrics:
                     yield task
 
     def _observe(self, phase: Histogram, task: TaskRecord) -> None:
-        # The launch may be an earlier leader's, whose clock may be ahead.
+        # An earlier leader may have launched the task, and its clock may be ahead.
         phase.observe(max(0, wall_ms() - task.launched_at_ms) / 1000)

@@ -1,4 +1,4 @@
-"""Measures the event loop turns in which the leader divides free resources."""
+"""Measures the event loop iterations in which the leader allocates free resources."""
 
 from collections.abc import Callable
 from time import perf_counter
@@ -9,10 +9,10 @@ from master.leader.events import DeadlinePassed, LeaderEvent
 
 
 class TimedAllocation:
-    """The leader's core, which has no clock of its own.
+    """A wrapper that times the leader's core, which has no clock of its own.
 
     Args:
-        observe: receives the duration of each turn with an allocation, in seconds.
+        observe: Receives the duration in seconds of each iteration that runs an allocation.
     """
 
     def __init__(self, leader: Leader, observe: Callable[[float], None]) -> None:
@@ -23,8 +23,8 @@ class TimedAllocation:
     def handle(self, event: LeaderEvent, now_ms: int) -> list[LeaderEffect]:
         if not isinstance(event, DeadlinePassed):
             return self._leader.handle(event, now_ms)
-        runs, began_s = self._leader.state.allocation_runs, perf_counter()
+        runs, started_s = self._leader.state.allocation_runs, perf_counter()
         effects = self._leader.handle(event, now_ms)
         if self._leader.state.allocation_runs != runs:
-            self._observe(perf_counter() - began_s)
+            self._observe(perf_counter() - started_s)
         return effects

@@ -6,7 +6,7 @@ from typing import Any, Final
 import structlog
 
 from master.edge.authenticating import request_principal
-from master.edge.handing_over import hand_over
+from master.edge.handing_over import transfer_leadership
 from master.edge.jobs.requests import JobRequests
 from master.edge.leader_check import LeaderCheck
 from master.edge.leadership import ActiveLeader
@@ -79,7 +79,7 @@ class Orders:
 
     async def _transfer(self, leader: ActiveLeader, _about: About) -> None:
         await self._begin(leader, "transfer leadership to anybody")
-        outcome = await hand_over(self._leader_check.replicated_log)
+        outcome = await transfer_leadership(self._leader_check.replicated_log)
         if outcome is not TransferOutcome.TRANSFERRED:
             raise OrderRefused(f"leadership was not transferred: {outcome.replace('_', ' ')}")
 

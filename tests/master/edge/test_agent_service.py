@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from master.edge.agent_service import AgentService
 from master.edge.leader_check import LeaderCheck
-from master.edge.silent_streams import SilentStreams
+from master.edge.silent_streams import IdleStreams
 from master.edge.streams import Streams
 from master.leader.events import LeaderEvent
 from protos.trimast.v1 import agent_link_pb2
@@ -38,7 +38,7 @@ class Master:
         leader: Any = SimpleNamespace(state=state, submit=self.events.append)
         directory: Any = SimpleNamespace(own_id="m1")
         leader_check = LeaderCheck(cast(Any, SimpleNamespace(leader=leader)), directory, leader)
-        self.service = AgentService(leader_check, self.links, SilentStreams("hello"))
+        self.service = AgentService(leader_check, self.links, IdleStreams("hello"))
 
     async def talk(
         self, *said: agent_link_pb2.AgentMessage, then: Callable[[], None] = lambda: None

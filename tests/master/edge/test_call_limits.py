@@ -13,7 +13,7 @@ from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
 from master.edge.call_limits import Caller, CallLimits, caller_of, check_open_files
-from master.edge.silent_streams import SilentStream, SilentStreams
+from master.edge.silent_streams import IdleStreamError, IdleStreams
 from protos.mesos.v1.scheduler import scheduler_pb2
 from protos.trimast.v1 import (
     agent_link_pb2,
@@ -50,7 +50,7 @@ class _Agents(agent_link_pb2_grpc.AgentLinkServicer):
 class _WaitingForHello(agent_link_pb2_grpc.AgentLinkServicer):
     """Welcomes agents after their hello, as masters do."""
 
-    silent: SilentStreams
+    silent: IdleStreams
 
     async def Connect(  # noqa: N802 - gRPC's name
         self, request_iterator: AsyncIterator[agent_link_pb2.AgentMessage], context: _Context
@@ -58,7 +58,7 @@ class _WaitingForHello(agent_link_pb2_grpc.AgentLinkServicer):
         try:
             async for _ in self.silent.with_deadline(request_iterator):
                 yield agent_link_pb2.MasterMessage(epoch=1)
-        except SilentStream as silent:
+        except IdleStreamError as silent:
             await context.abort(silent.code, str(silent))
 
 
@@ -110,7 +110,7 @@ async def _limited(
     call_limits = CallLimits("m1", registry=registry, **given)
     server = new_grpc_server(call_limits)
     if waiting is not None:
-        waiting.silent = call_limits.silent_agents
+        waiting.silent = call_limits.idle_agents
     agent_link_pb2_grpc.add_AgentLinkServicer_to_server(waiting or _Agents(), server)
     scheduler_link_pb2_grpc.add_SchedulerLinkServicer_to_server(_Frameworks(), server)
     cluster_pb2_grpc.add_ClusterServicer_to_server(_Operators(), server)  # type: ignore[abstract]
@@ -259,7 +259,7 @@ def test_refused_calls_are_noted_with_what_they_ask_for(tmp_path: Path) -> None:
 
     async def main() -> None:
         async with _limited(
-            CollectorRegistry(), identify=lambda _context: viewer, begin_noting=log.begin_call
+            CollectorRegistry(), identify=lambda _context: viewer, begin_access_log=log.begin_call
         ) as client:
             kill = cluster_pb2.OperatorKillTaskRequest(framework_id="f", task_id="t")
             with pytest.raises(grpc.aio.AioRpcError, match="does not allow control"):

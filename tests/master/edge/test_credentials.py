@@ -18,8 +18,8 @@ def a_file(folder: Path, text: str | bytes, mode: int = 0o600) -> Path:
 def test_only_the_right_secret_is_accepted(tmp_path: Path) -> None:
     credentials = Credentials.read(a_file(tmp_path, "alice s3cret\n\n  bob\thünter:2  \n"))
     assert len(credentials) == 2
-    assert credentials.are_right("alice", "s3cret")
-    assert credentials.are_right("bob", "hünter:2")
+    assert credentials.is_valid("alice", "s3cret")
+    assert credentials.is_valid("bob", "hünter:2")
     for principal, secret in (
         ("alice", "s3cre"),
         ("alice", ""),
@@ -29,14 +29,14 @@ def test_only_the_right_secret_is_accepted(tmp_path: Path) -> None:
         ("nobody", "s3cret"),
         ("alice", "\udcff"),
     ):
-        assert not credentials.are_right(principal, secret)
+        assert not credentials.is_valid(principal, secret)
 
 
 def test_secrets_may_contain_rare_spaces_and_breaks(tmp_path: Path) -> None:
     secret = "a\x85b\u2028c\xa0d\fe"
     credentials = Credentials.read(a_file(tmp_path, f"alice {secret}\r\nbob b\n"))
-    assert credentials.are_right("alice", secret)
-    assert credentials.are_right("bob", "b")
+    assert credentials.is_valid("alice", secret)
+    assert credentials.is_valid("bob", "b")
 
 
 def test_secrets_are_stored_as_hashes(tmp_path: Path) -> None:

@@ -8,7 +8,12 @@ import grpc.aio
 import pytest
 
 from master.edge import cut_off_agents
-from master.edge.cut_off_agents import AGENTS_MAX, REMEMBERED_S, CutOffAgents, partitioned_agent
+from master.edge.cut_off_agents import (
+    AGENTS_MAX,
+    REPORT_TTL_S,
+    PartitionedAgents,
+    partitioned_agent,
+)
 from trimast.edge.access.principal import ANYBODY, Principal
 from trimast.model.access import FULL_ACCESS
 from trimast.model.identity import IdentityKind
@@ -22,27 +27,27 @@ class Clock:
 
 
 def test_an_agent_counts_once_for_the_leader_it_cannot_reach() -> None:
-    agents = CutOffAgents(Clock())
+    agents = PartitionedAgents(Clock())
     for agent, leader_id in (("a1", "m1"), ("a2", "m1"), ("a1", "m1"), ("a3", "m2")):
-        agents.note(agent, leader_id)
+        agents.record(agent, leader_id)
     assert [agents.count(leader_id) for leader_id in ("m1", "m2", "m3")] == [2, 1, 0]
 
 
 def test_old_reports_of_agents_expire() -> None:
     clock = Clock()
-    agents = CutOffAgents(clock)
-    agents.note("a1", "m1")
-    agents.note("a2", "m1")
-    clock.now_s += REMEMBERED_S / 2
-    agents.note("a1", "m1")
-    clock.now_s += REMEMBERED_S / 2
+    agents = PartitionedAgents(clock)
+    agents.record("a1", "m1")
+    agents.record("a2", "m1")
+    clock.now_s += REPORT_TTL_S / 2
+    agents.record("a1", "m1")
+    clock.now_s += REPORT_TTL_S / 2
     assert agents.count("m1") == 1
 
 
 def test_remembered_agents_are_limited() -> None:
-    agents = CutOffAgents(Clock())
+    agents = PartitionedAgents(Clock())
     for number in range(AGENTS_MAX + 10):
-        agents.note(str(number), "m1")
+        agents.record(str(number), "m1")
     assert agents.count("m1") == AGENTS_MAX
 
 
@@ -69,5 +74,5 @@ def test_other_masters_are_asked_with_the_certificate_of_this_one(
     }
     directory = SimpleNamespace(own_id="m1", masters=masters, identity="certificate")
     leader_check: Any = SimpleNamespace(directory=directory)
-    assert asyncio.run(cut_off_agents._better_placed(leader_check, 0)) == ""
+    assert asyncio.run(cut_off_agents._find_better_connected(leader_check, 0)) == ""
     assert seen == [("127.0.0.1:2", "certificate")]

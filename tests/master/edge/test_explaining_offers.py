@@ -13,7 +13,7 @@ from trimast.model.ids import AgentId
 
 
 def test_all_agents_are_counted_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(explaining_offers, "AGENTS_A_SLICE", 2)
+    monkeypatch.setattr(explaining_offers, "AGENTS_PER_BATCH", 2)
     pauses = []
 
     async def rest() -> None:

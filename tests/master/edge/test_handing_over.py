@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable
 
-from master.edge.handing_over import hand_over, hand_over_before_stop
+from master.edge.handing_over import transfer_before_shutdown, transfer_leadership
 from replication.replicated_log import TransferOutcome
 from tests.replication.in_memory import InMemoryLog
 from tests.replication.real_cluster import Recorder
@@ -20,10 +20,10 @@ def log_that_is_led(later: Callable[[Callable[[], None]], object]) -> InMemoryLo
 def test_the_outcome_is_awaited() -> None:
     async def story() -> None:
         log = log_that_is_led(asyncio.get_running_loop().call_soon)
-        assert await hand_over(log, to="m9") is TransferOutcome.UNKNOWN_REPLICA
-        assert await hand_over_before_stop(log, within_s=1.0) is TransferOutcome.UNREACHABLE
+        assert await transfer_leadership(log, to="m9") is TransferOutcome.UNKNOWN_REPLICA
+        assert await transfer_before_shutdown(log, within_s=1.0) is TransferOutcome.UNREACHABLE
         log.lose_leadership()
-        assert await hand_over_before_stop(log, within_s=1.0) is TransferOutcome.NOT_LEADING
+        assert await transfer_before_shutdown(log, within_s=1.0) is TransferOutcome.NOT_LEADING
 
     run_in_virtual_time(story())
 
@@ -31,6 +31,6 @@ def test_the_outcome_is_awaited() -> None:
 def test_handing_over_has_a_timeout() -> None:
     async def story() -> None:
         log = log_that_is_led(lambda turn: None)
-        assert await hand_over_before_stop(log, within_s=1.0) is TransferOutcome.TIMED_OUT
+        assert await transfer_before_shutdown(log, within_s=1.0) is TransferOutcome.TIMED_OUT
 
     run_in_virtual_time(story())

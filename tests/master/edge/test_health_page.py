@@ -2,7 +2,7 @@
 
 import pytest
 
-from master.edge.health_page import why_not_ready
+from master.edge.health_page import validate_ready
 from replication.replicated_log import LogStatus
 
 
@@ -26,4 +26,4 @@ def status(*, leader: str | None = "m2", reported: int = 5_000, applied: int = 5
 def test_a_master_is_ready_once_it_counts_for_the_quorum(
     seen: LogStatus, is_voter: bool, why: str | None
 ) -> None:
-    assert why_not_ready(seen, is_voter=is_voter) == why
+    assert validate_ready(seen, is_voter=is_voter) == why

@@ -4,7 +4,7 @@ import asyncio
 from pathlib import Path
 
 from master.edge.directory import Directory, MasterAddress
-from master.edge.last_members import MEMBERS_FILE, keep_last_members, last_members
+from master.edge.last_members import MEMBERS_FILE, persist_members, read_last_members
 from replication.config import PeerAddress
 from replication.membership import Configuration, Member
 from tests.virtual_time_loop import run_in_virtual_time
@@ -19,13 +19,13 @@ def test_members_are_remembered_as_they_change(tmp_path: Path) -> None:
     async def story() -> None:
         nonlocal configuration
         directory = Directory(MasterId("m1"), {MasterId("m1"): M1}, lambda: configuration)
-        keeping = asyncio.create_task(keep_last_members(tmp_path, directory))
+        keeping = asyncio.create_task(persist_members(tmp_path, directory))
         await asyncio.sleep(2)
-        assert last_members(tmp_path) == {"m1": M1}
+        assert read_last_members(tmp_path) == {"m1": M1}
         more = Member("b", PeerAddress("m2", 3), "m2:2/m2:0")
         configuration = Configuration(2, {**configuration.members, "m2": more})
         await asyncio.sleep(2)
-        assert last_members(tmp_path)[MasterId("m2")] == MasterAddress("m2:3", "m2:2", "m2:0")
+        assert read_last_members(tmp_path)[MasterId("m2")] == MasterAddress("m2:3", "m2:2", "m2:0")
         keeping.cancel()
 
     run_in_virtual_time(story())
@@ -34,4 +34,4 @@ def test_members_are_remembered_as_they_change(tmp_path: Path) -> None:
 def test_a_damaged_file_counts_as_none(tmp_path: Path) -> None:
     for text in ("", "[]", '{"m1": 3}', '{"m1": {"old": 1}}'):
         (tmp_path / MEMBERS_FILE).write_text(text)
-        assert last_members(tmp_path) == {}
+        assert read_last_members(tmp_path) == {}

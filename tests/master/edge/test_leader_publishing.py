@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from master.edge import leader_publishing as subject
-from master.edge.leader_publishing import LeaderPublishing
+from master.edge.leader_publishing import LeaderPublisher
 from master.registry.state import RegistryState
 from tests.master.edge.mesos.test_redirecting import M1, M2, Log, a_leader_check
 from trimast.edge.zookeeper.nodes import GROUP, Nodes
@@ -30,7 +30,7 @@ def test_each_leader_is_published_and_its_absence_too(monkeypatch: pytest.Monkey
     async def story() -> None:
         log, registry, server = Log(M2), RegistryState(epoch=1, leader_id=M2), Server()
         stand_in: Any = server
-        publishing = LeaderPublishing(a_leader_check(log), registry, stand_in)
+        publishing = LeaderPublisher(a_leader_check(log), registry, stand_in)
         keeping = asyncio.create_task(publishing.keep())
         try:
             for epoch, leader, ip in ((1, M2, "10.0.0.2"), (2, M1, "10.0.0.1")):

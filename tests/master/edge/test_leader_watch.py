@@ -18,13 +18,13 @@ class Registry:
         self.watch.epoch_begun()
 
     async def watching(self, count: int, *, epoch: int = 3) -> list["asyncio.Task[int]"]:
-        tasks = [asyncio.create_task(self.watch.later_than(epoch)) for _ in range(count)]
+        tasks = [asyncio.create_task(self.watch.wait_for_epoch_after(epoch)) for _ in range(count)]
         await asyncio.sleep(0)
         return tasks
 
 
 def test_clients_with_an_older_epoch_are_answered_at_once() -> None:
-    assert asyncio.run(Registry().watch.later_than(2)) == 3
+    assert asyncio.run(Registry().watch.wait_for_epoch_after(2)) == 3
 
 
 def test_waiting_clients_are_notified_in_portions() -> None:
@@ -64,7 +64,7 @@ def test_disconnected_clients_free_their_place(monkeypatch: pytest.MonkeyPatch) 
         registry = Registry()
         tasks = await registry.watching(2)
         with pytest.raises(TooManyWatchers):
-            await registry.watch.later_than(3)
+            await registry.watch.wait_for_epoch_after(3)
         tasks[0].cancel()
         await asyncio.wait([tasks[0]])
         [third] = await registry.watching(1)

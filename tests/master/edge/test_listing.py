@@ -8,7 +8,7 @@ import grpc
 import pytest
 
 from master.edge import listing
-from master.edge.listing import LISTINGS_MAX, PORTION_ROWS_MAX, Listing, Listings, message_of
+from master.edge.listing import LISTINGS_MAX, PORTION_ROWS_MAX, ListingSender, RowSource, message_of
 from master.views.rows import OfferRow, task_rows
 from protos.trimast.v1 import cluster_pb2
 from tests.master.edge.fake_context import Aborted, FakeContext
@@ -35,14 +35,14 @@ def numbered(rows: int) -> list[MaybeRow]:
     return [cluster_pb2.TaskRow(id=str(number)) for number in range(rows)]
 
 
-def listing_of(rows: Iterable[MaybeRow]) -> Listing[cluster_pb2.TaskRow]:
-    return Listing(
+def listing_of(rows: Iterable[MaybeRow]) -> RowSource[cluster_pb2.TaskRow]:
+    return RowSource(
         iter(rows),
         lambda tasks: cluster_pb2.ListTasksReply(tasks=tasks, leading=True, applied_index=7),
     )
 
 
-async def sent(context: Context, rows: Iterable[MaybeRow], listings: Listings) -> None:
+async def sent(context: Context, rows: Iterable[MaybeRow], listings: ListingSender) -> None:
     await listings.send(cast(Any, context), lambda: listing_of(rows))
 
 
@@ -53,7 +53,7 @@ def ids(context: Context) -> list[str]:
 def test_many_rows_are_sent_in_portions_with_the_same_header() -> None:
     async def story() -> None:
         context = Context()
-        await sent(context, numbered(MANY), Listings())
+        await sent(context, numbered(MANY), ListingSender())
         assert ids(context) == [str(number) for number in range(MANY)]
         assert len(context.sent) >= 4
         assert {(portion.leading, portion.applied_index) for portion in context.sent} == {(True, 7)}
@@ -66,7 +66,7 @@ def test_many_rows_are_sent_in_portions_with_the_same_header() -> None:
 def test_an_empty_listing_is_one_message(rows: list[MaybeRow]) -> None:
     async def story() -> None:
         context = Context()
-        await sent(context, rows, Listings())
+        await sent(context, rows, ListingSender())
         assert context.sent == [cluster_pb2.ListTasksReply(leading=True, applied_index=7)]
 
     asyncio.run(story())
@@ -76,7 +76,7 @@ def test_messages_stay_below_the_limit_of_grpc() -> None:
     async def story() -> None:
         context = Context()
         rows = [cluster_pb2.TaskRow(message="x" * (BATCH_BYTES_MAX // 2)) for _ in range(20)]
-        await sent(context, rows, Listings())
+        await sent(context, rows, ListingSender())
         assert len(ids(context)) == 20
         assert max(portion.ByteSize() for portion in context.sent) <= BATCH_BYTES_MAX + 100
 
@@ -88,7 +88,7 @@ def test_a_portion_ends_with_its_slice(monkeypatch: pytest.MonkeyPatch) -> None:
 
     async def story() -> None:
         context = Context()
-        await sent(context, numbered(3), Listings())
+        await sent(context, numbered(3), ListingSender())
         assert [len(portion.tasks) for portion in context.sent] == [1, 1, 1]
 
     asyncio.run(story())
@@ -110,7 +110,7 @@ def test_other_work_runs_between_slices_without_rows(
 
         loop = asyncio.get_running_loop()
         loop.call_soon(another)
-        await sent(Context(), rows, Listings())
+        await sent(Context(), rows, ListingSender())
         assert turns >= 3
 
     asyncio.run(story())
@@ -132,7 +132,7 @@ def test_concurrent_listings_take_turns(monkeypatch: pytest.MonkeyPatch) -> None
                 await super().write(message)
 
         rows = numbered(4 * PORTION_ROWS_MAX)
-        listings = Listings()
+        listings = ListingSender()
         await asyncio.gather(*(sent(Noted(name), rows, listings) for name in "ab"))
         assert sorted(order) == [*"aaaabbbb"]
         assert order[2:6] == [*"baba"]
@@ -162,13 +162,13 @@ def test_a_listing_is_consistent_while_the_registry_changes() -> None:
             put(MANY + len(self.sent))
             put(len(self.sent))  # The same id again, now the newest.
 
-    def begin() -> Listing[cluster_pb2.TaskRow]:
+    def begin() -> RowSource[cluster_pb2.TaskRow]:
         rows = task_rows(cluster.registry, None, completed=True)
         return listing_of(message_of(cluster_pb2.TaskRow, row) for row in rows)
 
     async def story() -> None:
         context = Changing()
-        await Listings().send(cast(Any, context), begin)
+        await ListingSender().send(cast(Any, context), begin)
         assert ids(context) == [f"t{number}" for number in range(MANY)]
 
     asyncio.run(story())
@@ -176,7 +176,7 @@ def test_a_listing_is_consistent_while_the_registry_changes() -> None:
 
 def test_concurrent_listings_are_limited() -> None:
     async def story() -> None:
-        listings = Listings()
+        listings = ListingSender()
         contexts = [Context() for _ in range(LISTINGS_MAX)]
         for context in contexts:
             context.may_go_on.clear()
@@ -196,7 +196,7 @@ def test_concurrent_listings_are_limited() -> None:
 
 def test_slow_readers_do_not_delay_others_and_time_out() -> None:
     async def story() -> None:
-        listings = Listings()
+        listings = ListingSender()
         silent, other = Context(), Context()
         silent.may_go_on.clear()
         stuck = asyncio.create_task(sent(silent, numbered(MANY), listings))

@@ -4,7 +4,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable
 
-from master.edge.pacing import AT_ONCE_MAX, PAUSE_MOST_S, Pacing
+from master.edge.pacing import DELAY_MAX_S, PER_ITERATION_MAX, ProposalBatcher
 from tests.virtual_time_loop import run_in_virtual_time
 
 
@@ -14,7 +14,7 @@ class Receiver:
     def __init__(self) -> None:
         self.loop = asyncio.get_running_loop()
         self.began_s = self.loop.time()
-        self.pacing: Pacing[int] = Pacing(self.hand_on)
+        self.pacing: ProposalBatcher[int] = ProposalBatcher(self.hand_on)
         self.went: list[tuple[int, int]] = []
 
     def hand_on(self, item: int) -> None:
@@ -62,25 +62,25 @@ def test_later_items_wait_and_keep_their_order() -> None:
 
 def test_the_pause_is_limited() -> None:
     async def tell(receiver: Receiver) -> None:
-        for number in range(AT_ONCE_MAX):
+        for number in range(PER_ITERATION_MAX):
             receiver.pacing.put(number)
         await asyncio.sleep(0)
         receiver.pacing.put(1_000)
-        await asyncio.sleep(PAUSE_MOST_S)
-        assert receiver.went[-1] == (round(PAUSE_MOST_S * 1000), 1_000)
+        await asyncio.sleep(DELAY_MAX_S)
+        assert receiver.went[-1] == (round(DELAY_MAX_S * 1000), 1_000)
 
     story(tell)
 
 
 def test_many_items_are_passed_on_in_batches() -> None:
     async def tell(receiver: Receiver) -> None:
-        for number in range(3 * AT_ONCE_MAX):
+        for number in range(3 * PER_ITERATION_MAX):
             receiver.pacing.put(number)
         await asyncio.sleep(1)
-        assert [item for _, item in receiver.went] == list(range(3 * AT_ONCE_MAX))
-        pause_ms = round(PAUSE_MOST_S * 1000)
+        assert [item for _, item in receiver.went] == list(range(3 * PER_ITERATION_MAX))
+        pause_ms = round(DELAY_MAX_S * 1000)
         parts = Counter(at_ms for at_ms, _ in receiver.went)
-        assert parts == dict.fromkeys((0, pause_ms, 2 * pause_ms), AT_ONCE_MAX)
+        assert parts == dict.fromkeys((0, pause_ms, 2 * pause_ms), PER_ITERATION_MAX)
 
     story(tell)
 
@@ -105,7 +105,7 @@ def test_items_added_during_a_batch_follow_it() -> None:
             if item == 1:
                 receiver.pacing.put(3)
 
-        receiver.pacing = Pacing(hand_on)
+        receiver.pacing = ProposalBatcher(hand_on)
         receiver.pacing.put(0)
         await asyncio.sleep(0)
         receiver.pacing.put(1)

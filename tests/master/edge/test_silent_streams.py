@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 import grpc
 import pytest
 
-from master.edge.silent_streams import SilentStream, SilentStreams
+from master.edge.silent_streams import IdleStreamError, IdleStreams
 
 
 async def _never() -> AsyncIterator[str]:
@@ -25,7 +25,7 @@ async def _all(messages: AsyncIterator[str]) -> list[str]:
 
 def test_messages_of_an_active_stream_are_passed_on() -> None:
     async def main() -> None:
-        streams = SilentStreams("hello")
+        streams = IdleStreams("hello")
         assert await _all(streams.with_deadline(_says("hello", "report"))) == ["hello", "report"]
         assert await _all(streams.with_deadline(_says())) == []
         assert len(streams) == 0
@@ -35,8 +35,8 @@ def test_messages_of_an_active_stream_are_passed_on() -> None:
 
 def test_a_silent_stream_times_out_with_a_reason() -> None:
     async def main() -> None:
-        streams = SilentStreams("hello", silence_max_s=0)
-        with pytest.raises(SilentStream, match="no hello arrived within 0 s") as ended:
+        streams = IdleStreams("hello", timeout_s=0)
+        with pytest.raises(IdleStreamError, match="no hello arrived within 0 s") as ended:
             await _all(streams.with_deadline(_never()))
         assert ended.value.code is grpc.StatusCode.DEADLINE_EXCEEDED
         assert len(streams) == 0
@@ -46,20 +46,20 @@ def test_a_silent_stream_times_out_with_a_reason() -> None:
 
 def test_the_longest_silent_stream_is_displaced_first() -> None:
     async def main() -> None:
-        streams = SilentStreams("hello")
-        assert not streams.displace_oldest()
+        streams = IdleStreams("hello")
+        assert not streams.evict_oldest()
         first, second = (
             asyncio.create_task(_all(streams.with_deadline(_never()))) for _ in range(2)
         )
         while len(streams) < 2:  # noqa: ASYNC110
             await asyncio.sleep(0)
-        assert streams.displace_oldest()
-        with pytest.raises(SilentStream, match="another client needed the connection") as ended:
+        assert streams.evict_oldest()
+        with pytest.raises(IdleStreamError, match="another client needed the connection") as ended:
             await first
         assert ended.value.code is grpc.StatusCode.RESOURCE_EXHAUSTED
         assert not second.done()
-        assert streams.displace_oldest()
-        assert not streams.displace_oldest()
+        assert streams.evict_oldest()
+        assert not streams.evict_oldest()
         await asyncio.wait([second])
 
     asyncio.run(main())
@@ -71,13 +71,13 @@ def test_active_streams_are_never_displaced() -> None:
             yield "hello"
             await asyncio.Event().wait()
 
-        streams = SilentStreams("hello", silence_max_s=0.001)
+        streams = IdleStreams("hello", timeout_s=0.001)
         messages = streams.with_deadline(hello_only())
         assert await anext(messages) == "hello"
         waiting = asyncio.ensure_future(anext(messages))
         done, _ = await asyncio.wait([waiting], timeout=0.05)
         assert not done
-        assert not streams.displace_oldest()
+        assert not streams.evict_oldest()
         waiting.cancel()
 
     asyncio.run(main())

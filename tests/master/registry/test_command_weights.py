@@ -1,6 +1,6 @@
 """Commands about many instances weigh more than small ones."""
 
-from master.edge.replication_settings import COMMANDS_A_TURN_MAX
+from master.edge.replication_settings import COMMANDS_PER_ITERATION_MAX
 from master.registry.epochs import BeginEpoch
 from master.registry.jobs.records import StopReason
 from master.registry.jobs.starting import AgentAssignment, StartInstances
@@ -21,4 +21,4 @@ def test_a_command_weighs_more_with_its_instances() -> None:
 
 
 def test_a_group_has_a_log_entry_of_its_own_and_so_a_fence() -> None:
-    assert LaunchGroup(FRAMEWORK, (a_task(),)).weight > COMMANDS_A_TURN_MAX
+    assert LaunchGroup(FRAMEWORK, (a_task(),)).weight > COMMANDS_PER_ITERATION_MAX

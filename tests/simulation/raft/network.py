@@ -159,7 +159,7 @@ class Network:
         self.dial(a, b)
 
     def cut(self, a: str, b: str, *, at_once: bool) -> None:
-        """Lose all frames. Both sides notice at once, or only after `SILENCE_MAX_S`."""
+        """Lose all frames. Both sides notice at once, or only after `FIRST_MESSAGE_TIMEOUT_S`."""
         self._cuts.add(frozenset((a, b)))
         for link in (self.links[a, b], self.links[b, a]):
             link.is_lossy = True
