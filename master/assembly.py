@@ -34,7 +34,7 @@ from master.edge.leader_publishing import LeaderPublisher
 from master.edge.leadership import Leadership
 from master.edge.mesos.cluster_watch import WATCHERS_MAX, ClusterWatch
 from master.edge.mesos.endpoints import MesosEndpoints
-from master.edge.mesos.forwarding import CallForwarding
+from master.edge.mesos.forwarding import CallForwarder
 from master.edge.mesos.master_description import MasterDescription
 from master.edge.metrics import MasterMetrics
 from master.edge.openapi.page import add_openapi_page
@@ -246,7 +246,7 @@ async def run_master(config: MasterConfig) -> None:
         local_dir=config.local_dir,
         identity=access.identity,
     ).mount(app)
-    forwarding = CallForwarding(leader_check, limits, throttle, prometheus)
+    forwarding = CallForwarder(leader_check, limits, throttle, prometheus)
     on_epoch.append(forwarding.leader_changed)
     MesosEndpoints(
         leader_check,

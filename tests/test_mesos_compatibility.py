@@ -15,7 +15,7 @@ from master.edge.health_page import add_health_routes
 from master.edge.leader_check import LeaderCheck
 from master.edge.mesos.cluster_watch import ClusterWatch
 from master.edge.mesos.endpoints import MesosEndpoints
-from master.edge.mesos.forwarding import CallForwarding
+from master.edge.mesos.forwarding import CallForwarder
 from master.edge.mesos.master_description import MasterDescription
 from master.edge.mesos.operator_api import SUPPORTED
 from master.edge.metrics import MasterMetrics
@@ -112,7 +112,7 @@ async def mounted() -> set[str]:
         prometheus,
         nobody,
         Throttle(),
-        CallForwarding(leader_check, nobody, Throttle(), prometheus),
+        CallForwarder(leader_check, nobody, Throttle(), prometheus),
     ).mount(app)
     add_health_routes(app, leader_check, nobody)
     paths = {resource.canonical for resource in app.router.resources()}

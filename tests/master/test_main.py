@@ -45,7 +45,10 @@ def test_invalid_origins_are_named(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("flag", "words"),
-    [("--raft-insecure", "leave out raft_insecure"), ("--open", "cannot be combined")],
+    [
+        ("--raft-insecure", "identity and raft_insecure cannot be combined"),
+        ("--open", "cannot be combined"),
+    ],
 )
 def test_contradictory_settings_are_refused(tmp_path: Path, flag: str, words: str) -> None:
     ended = started(tmp_path, FAR, flag, "--identity", "/nowhere")

@@ -85,13 +85,14 @@ def restore_command(
             f"{error.filename or data_dir}: {error.strerror}; empty {data_dir} before you try again"
         ) from error
     click.echo(
-        f"{data_dir}: {own_id} of cluster {cluster_id}, configuration {configuration.number} "
-        f"({', '.join(configuration.members)}), "
-        f"fingerprint {hashlib.sha256(encode(configuration)).hexdigest()[:12]}\n"
-        f"  after entry {info.header.index} of the lost cluster, which is entry "
-        f"{configuration.base_index} of this one: {format_counts(count_records(state).as_fields())}\n"
-        "The fingerprint must be the same on every master. Start the masters when all directories "
-        "are made, and restore each only once."
+        f"{data_dir}: {own_id} of cluster {cluster_id}, configuration "
+        f"{configuration.number} ({', '.join(configuration.members)}), fingerprint "
+        f"{hashlib.sha256(encode(configuration)).hexdigest()[:12]}\n  after entry "
+        f"{info.header.index} of the lost cluster, which is entry "
+        f"{configuration.base_index} of this one: "
+        f"{format_counts(count_records(state).as_fields())}\nThe fingerprint must be the "
+        "same on every master. Start the masters when all directories are made, and "
+        "restore each only once."
     )
 
 

@@ -1,1 +1,1 @@
-"""HTTP endpoints of a master for Mesos clients: the v1 API, and those that Mesos had before it."""
+"""The Mesos APIs of a master: the v1 scheduler and operator APIs, and the pre-v1 endpoints."""

@@ -18,13 +18,13 @@ AGENT_COMMANDS: Final = frozenset(
 def agent_command(
     registry: RegistryState, call: _Call, now_ms: int
 ) -> DrainAgent | RemoveAgent | None:
-    """None if the agent is in the wanted state already.
+    """Return the command for a call, or None if the agent is already in the requested state.
 
     Args:
-        now_ms: wall clock.
+        now_ms: The wall-clock time.
 
     Raises:
-        Refusal: with the status and text of Mesos, if it has one.
+        Refusal: The call is invalid. The status and message are those of Mesos, where it has one.
     """
     body = getattr(call, _Call.Type.Name(call.type).lower())
     agent_id = AgentId(body.agent_id.value)

@@ -1,4 +1,4 @@
-"""Carries out commands whose JSON is the body of the request, as before the v1 API."""
+"""Executes the commands of pre-v1 endpoints, whose request body is JSON."""
 
 import json
 from collections.abc import Mapping
@@ -22,27 +22,21 @@ _BODIES: Final[Mapping[str, tuple[str, type]]] = {
     "START_MAINTENANCE": ("machines", list),
     "STOP_MAINTENANCE": ("machines", list),
 }
-"""The field of each call that a request has as its body, and the type of that."""
+"""For each call, the field that the request body fills, and the type of that field."""
 
 
-async def carry_out_body(
+async def execute_body(
     request: web.Request, leader: ActiveLeader, commands: OperatorCommands, name: str
 ) -> web.Response:
-    """
-    Args:
-        name: of the call in the v1 API.
-
-    Raises:
-        Refusal
-    """
+    """Execute the v1 call `name` with the request's body. Raises `Refusal` if it fails."""
     body = await read_body(request)
-    call = await read_input(len(body), _call_in, body, name)
+    call = await read_input(len(body), _parse_call, body, name)
     log_command(request, name)
-    return await commands.carry_out(leader, call)
+    return await commands.execute(leader, call)
 
 
-def _call_in(body: bytes, name: str) -> _Call:
-    """Raises Refusal."""
+def _parse_call(body: bytes, name: str) -> _Call:
+    """Parse a request body as a v1 call. Raises `Refusal` if it is invalid."""
     field, kind = _BODIES[name]
     try:
         value = json.loads(body)

@@ -116,7 +116,7 @@ def fill_state(state: _Response.GetState, view: RegistryView) -> Steps:
 
 
 def _operations(response: _Response, view: RegistryView) -> Steps:
-    """Those that their frameworks have not acknowledged."""
+    """Add the operations that their frameworks have not acknowledged."""
     for number, record in enumerate(view.operations):
         response.get_operations.operations.append(operation_to_proto(record))
         if number % _STEP == 0:
@@ -153,4 +153,4 @@ CLUSTER_QUERIES: Final[Mapping["_Call.Type.ValueType", Fill]] = {
     _Call.GET_TASKS: _tasks,
     _Call.GET_OPERATIONS: _operations,
 }
-"""Queries that only the leader can answer."""
+"""The queries that only the leader can serve."""

@@ -27,10 +27,15 @@ from trimast.model.agent_link import Welcome
 log = structlog.get_logger()
 
 WATCHERS_MAX: Final = 1_000
-"""As in Mesos. One more watcher closes the oldest stream. Operators have a part for themselves."""
+"""The subscriber limit, as in Mesos. Another subscriber closes the oldest stream.
+
+Part of the limit is reserved for operators.
+"""
 BACKLOG_MAX: Final = 10_000
-"""Limit of unread events for each watcher. Events are shared, so a thousand watchers need little
-more memory than one."""
+"""The maximum number of unread events per watcher.
+
+Events are shared, so a thousand watchers need little more memory than one.
+"""
 
 
 class EncodedEvent:
@@ -52,10 +57,11 @@ HEARTBEAT: Final = EncodedEvent(master_pb2.Event(type=master_pb2.Event.HEARTBEAT
 
 
 class Watcher:
-    """
+    """One subscriber of the operator API.
+
     Attributes:
-        is_synced: receives events. False until its SUBSCRIBED event is created, which contains all
-            earlier changes.
+        is_synced: Whether it receives events. This is False until its SUBSCRIBED event, which
+            contains all earlier changes, is created.
     """
 
     def __init__(self, content_type: str) -> None:
@@ -65,9 +71,10 @@ class Watcher:
 
 
 class ClusterWatch:
-    """
+    """Publishes cluster events to all watchers.
+
     Args:
-        leader: returns None while this master does not lead.
+        leader: Returns the leader's state, or None while this master does not lead.
     """
 
     def __init__(
@@ -98,7 +105,7 @@ class ClusterWatch:
     # Watchers
 
     def join(self, content_type: str) -> tuple[int, Watcher]:
-        """Raises TooManyCalls."""
+        """Add a watcher. Raises `TooManyCalls` if there is no room."""
         principal, watching = current_principal(), len(self._watchers)
         if is_limited(principal) and watching >= usable_limit(principal, WATCHERS_MAX):
             raise TooManyCalls(f"{watching} clients watch this master; the other places are kept")
@@ -115,7 +122,7 @@ class ClusterWatch:
         self._cut_off.labels("slow").inc()
 
     def begin_sync(self, content_type: str) -> None:
-        """Start sending events: the state for these watchers is taken in this event loop turn."""
+        """Start sending events to the watchers whose state is captured in this loop iteration."""
         for watcher in self._watchers.values():
             if watcher.content_type == content_type:
                 watcher.is_synced = True
@@ -148,7 +155,7 @@ class ClusterWatch:
     # Events
 
     def decided(self, command: Command, outcome: Outcome) -> None:
-        """Call this right after the leader has handled the command."""
+        """Publish the events of a command. Call this right after the leader has handled it."""
         leader = self._leader()
         if not self._watchers or leader is None:
             return

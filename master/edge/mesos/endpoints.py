@@ -8,13 +8,13 @@ from prometheus_client import CollectorRegistry
 from master.edge.call_limits import CallLimits
 from master.edge.leader_check import LeaderCheck
 from master.edge.mesos.cluster_watch import ClusterWatch
-from master.edge.mesos.forwarding import CallForwarding
+from master.edge.mesos.forwarding import CallForwarder
 from master.edge.mesos.framework_metrics import named_metrics
 from master.edge.mesos.listings import Listings
 from master.edge.mesos.maintenance_endpoints import MaintenanceEndpoints
 from master.edge.mesos.master_description import MasterDescription
 from master.edge.mesos.metrics_names import Samples, mesos_metrics
-from master.edge.mesos.no_files import add_file_pages
+from master.edge.mesos.no_files import add_file_routes
 from master.edge.mesos.operator_api import OperatorApi
 from master.edge.mesos.operator_commands import OperatorCommands
 from master.edge.mesos.operator_forms import OperatorForms
@@ -44,7 +44,7 @@ class MesosEndpoints:
     prometheus: CollectorRegistry
     limits: CallLimits
     throttle: Throttle
-    forwarding: CallForwarding
+    forwarding: CallForwarder
 
     def mount(self, app: web.Application) -> None:
         leader_check, description = self.leader_check, self.description
@@ -75,7 +75,7 @@ class MesosEndpoints:
         RoleEndpoints(leader_check, commands).mount(app)
         MaintenanceEndpoints(leader_check, commands).mount(app)
         add_process_routes(app, MASTER, flags=description.flags, metrics=self._metrics)
-        add_file_pages(app)
+        add_file_routes(app)
 
     def _metrics(self) -> dict[str, float]:
         uptime_s = wall_ms() / 1000 - self.description.started_s

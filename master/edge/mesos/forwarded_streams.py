@@ -1,4 +1,4 @@
-"""Passes the events of a scheduler on, from the leader to a client of this follower."""
+"""Relays a scheduler's event stream from the leader to a client of this follower."""
 
 from typing import Final
 
@@ -17,21 +17,18 @@ log = structlog.get_logger()
 
 STREAM_ID: Final = "Mesos-Stream-Id"
 KNOWN_MAX: Final = 10_000
-PORTION: Final = 50
-"""Streams that are ended in one event loop turn."""
+CLOSE_BATCH_SIZE: Final = 50
+"""The number of streams that are closed in one event loop iteration."""
 
 
 class ForwardedStreams:
-    """
-    Args:
-        turns: shared with other streams.
-    """
+    """The scheduler streams that this follower relays. `throttle` is shared with other streams."""
 
     def __init__(self, throttle: Throttle, registry: CollectorRegistry) -> None:
         self._throttle = throttle
         self._leaders: dict[aiohttp.ClientResponse, str] = {}
         self._known: dict[str, None] = {}
-        """Ids of streams, oldest first."""
+        """The ids of recent streams, oldest first."""
         gauge = Gauge(
             "trimast_master_streams_forwarded",
             "Schedulers that are subscribed at the leader through this follower.",
@@ -43,7 +40,7 @@ class ForwardedStreams:
         return len(self._leaders)
 
     def knows(self, stream_id: str) -> bool:
-        """Whether a stream was forwarded here lately, or was lost with this master's leadership."""
+        """Return whether a stream was recently forwarded here, or was served here as leader."""
         return stream_id in self._known
 
     def remember(self, stream_id: str) -> None:
@@ -54,13 +51,13 @@ class ForwardedStreams:
     async def forward(
         self, request: web.Request, answer: aiohttp.ClientResponse, leader: str
     ) -> web.StreamResponse:
-        """Returns when the leader has ended the stream, or one side has disconnected.
+        """Relay a stream until the leader closes it or either side disconnects.
 
-        If the leader is lost, the client's connection ends without the end of the answer, as if
-        the client had been connected to the leader itself.
+        If the leader fails, the client's connection is cut in the middle of the response, as if the
+        client had been connected to the leader itself.
 
         Args:
-            leader: its HTTP address.
+            leader: The leader's HTTP address.
         """
         headers = {STREAM_ID: answer.headers[STREAM_ID]}
         self.remember(answer.headers[STREAM_ID])
@@ -83,10 +80,10 @@ class ForwardedStreams:
             answer.close()
         return stream.response
 
-    async def keep_only(self, leader: str) -> None:
-        """End all streams of earlier leaders. If a machine is lost, its connections stay open."""
+    async def close_other_leaders(self, leader: str) -> None:
+        """Close all streams of earlier leaders, whose connections may stay open after a crash."""
         outdated = [answer for answer, address in self._leaders.items() if address != leader]
         for number, answer in enumerate(outdated, 1):
             answer.close()
-            if number % PORTION == 0:
+            if number % CLOSE_BATCH_SIZE == 0:
                 await rest()

@@ -1,7 +1,8 @@
 """Forwards requests of schedulers from a follower to the leader.
 
-Many Mesos clients know one address. After a redirect, some forget it and know only the leader's. So
-a follower does not redirect them, and they can subscribe here again when that leader is lost.
+Many Mesos clients know only one address, and some replace it with the leader's after a redirect. So
+a follower forwards instead of redirecting, and such clients can subscribe here again when the
+leader fails.
 """
 
 import asyncio
@@ -28,21 +29,22 @@ from trimast.edge.turns import Throttle
 FORWARDED_BY: Final = "Trimast-Forwarded-By"
 IN_PROGRESS_MAX: Final = 100
 TIMEOUT_S: Final = 8.0
-"""Until the answer, or the beginning of a stream. Clients give up after 10 s."""
+"""The timeout for a response, or for the start of a stream. Clients give up after 10 s."""
 ELECTION_MAX_S: Final = 5.0
-TRY_AGAIN_S: Final = 1.0
+RETRY_INTERVAL_S: Final = 1.0
 HELD_BYTES_MAX: Final = 128 * 1024
-"""Longer subscriptions do not wait for a leader, so that they use no memory."""
-_OF_ANOTHER_LEADER: Final = ("Framework is not subscribed", "didn't match the stream ID")
-"""Answers to calls of a stream that ended with its leader."""
-_MADE_UP_FOR: Final = (Call.ACKNOWLEDGE, Call.DECLINE, Call.REVIVE, Call.MESSAGE, Call.REQUEST)
+"""The largest subscription that waits for a leader, which bounds the memory of waiting requests."""
+_STALE_STREAM_ERRORS: Final = ("Framework is not subscribed", "didn't match the stream ID")
+"""Parts of the responses to calls whose stream was closed with its leader."""
+_DROPPABLE_CALLS: Final = (Call.ACKNOWLEDGE, Call.DECLINE, Call.REVIVE, Call.MESSAGE, Call.REQUEST)
 _REQUEST_HEADERS: Final = ("Accept", "Authorization", "Content-Type", STREAM_ID)
-_ANSWER_HEADERS: Final = ("Allow", "Content-Type", "WWW-Authenticate")
+_RESPONSE_HEADERS: Final = ("Allow", "Content-Type", "WWW-Authenticate")
 
 
-class CallForwarding:
-    """
-    The follower has already checked the client's user and origin. Credentials are sent along, and
+class CallForwarder:
+    """Forwards scheduler calls to the leader.
+
+    The follower has already checked the client's user and origin. Credentials are passed on, and
     the leader checks them itself.
     """
 
@@ -70,16 +72,16 @@ class CallForwarding:
             self._forwarded.labels(result)
 
     async def forward(self, request: web.Request) -> web.StreamResponse:
-        """Returns when the leader has answered; for a subscription, when its stream has ended.
+        """Forward a request and return the response, or relay a subscription until it closes.
 
-        A subscription waits while the masters elect a leader: some clients do not try again after
-        503, and others do so at once.
+        A subscription waits while the masters elect a leader, since some clients never retry after
+        a 503 and others retry without a pause.
 
         Raises:
-            Refusal: no leader can answer.
+            Refusal: No leader is available.
         """
         if FORWARDED_BY in request.headers:
-            # Leadership is changing. The stream has ended, so the client has to subscribe again.
+            # Leadership is changing. The stream is closed, so the client has to subscribe again.
             raise Refusal(503, "Leadership has changed")
         body = await read_body(request)
         if STREAM_ID in request.headers:
@@ -101,11 +103,11 @@ class CallForwarding:
                 if time_s() > until_s:
                     raise
             with suppress(TimeoutError):
-                async with asyncio.timeout(TRY_AGAIN_S):
+                async with asyncio.timeout(RETRY_INTERVAL_S):
                     await leader_changed.wait()
 
     async def _forward_call(self, request: web.Request, body: bytes) -> web.StreamResponse:
-        """Raises Refusal."""
+        """Forward a call other than SUBSCRIBE. Raises `Refusal` if no leader is available."""
         try:
             answer = await self._forward(request, body)
         except Refusal:
@@ -113,33 +115,36 @@ class CallForwarding:
                 return web.Response(status=202)
             raise
         text = (isinstance(answer, web.Response) and answer.text) or ""
-        is_of_lost_stream = any(known in text for known in _OF_ANOTHER_LEADER)
+        is_of_lost_stream = any(known in text for known in _STALE_STREAM_ERRORS)
         if is_of_lost_stream and self._may_be_lost(request, body):
             return web.Response(status=202)
         return answer
 
     def _may_be_lost(self, request: web.Request, body: bytes) -> bool:
-        """Raises Refusal."""
+        """Parse the call and apply `may_be_lost`. Raises `Refusal` if it is invalid."""
         content_type = request.headers.get("Content-Type", "")
         return self.knows(request) and self.may_be_lost(
             request, parse_call(body, content_type, Call)
         )
 
     def may_be_lost(self, request: web.Request, call: Call) -> bool:
-        """Whether a new subscription makes up for the call. 202 promises no more, and some clients,
-        such as pymesos, give up if a call fails while leadership changes."""
-        return self.knows(request) and call.type in _MADE_UP_FOR
+        """Return whether a new subscription compensates for the loss of this call.
+
+        A 202 promises no more than that, and some clients, such as pymesos, give up if a call fails
+        during a failover.
+        """
+        return self.knows(request) and call.type in _DROPPABLE_CALLS
 
     def knows(self, request: web.Request) -> bool:
-        """Whether it belongs to a stream that a change of leadership may have ended."""
+        """Return whether the request belongs to a stream that a failover may have closed."""
         return self._streams.knows(request.headers.get(STREAM_ID, ""))
 
-    def note_lost(self, stream_id: str) -> None:
-        """This master has served the stream itself, and does not lead any more."""
+    def remember_lost_stream(self, stream_id: str) -> None:
+        """Remember a stream that this master served before it lost leadership."""
         self._streams.remember(stream_id)
 
     async def _forward(self, request: web.Request, body: bytes) -> web.StreamResponse:
-        """Raises Refusal."""
+        """Send a request to the leader. Raises `Refusal` if no leader is available."""
         address = leader_address(self._leader_check)
         if self._in_progress >= IN_PROGRESS_MAX:
             raise Refusal(503, f"{IN_PROGRESS_MAX} calls are being forwarded to the leader already")
@@ -160,16 +165,16 @@ class CallForwarding:
             return await self._streams.forward(request, answer, address)
         if answer.status == 503:
             raise Refusal(503, text.decode(errors="replace") or "Leadership has changed")
-        kept = {n: answer.headers[n] for n in _ANSWER_HEADERS if n in answer.headers}
+        kept = {n: answer.headers[n] for n in _RESPONSE_HEADERS if n in answer.headers}
         return web.Response(status=answer.status, body=text or None, headers=kept)
 
     def leader_changed(self) -> None:
-        """Call it when this master learns of another leader."""
+        """Handle the news that another master leads."""
         self._leader_changed.set()
         self._leader_changed = asyncio.Event()
         with suppress(Refusal):  # The next leader is not known yet.
             address = leader_address(self._leader_check)
-            self._ending = start_critical_task(self._streams.keep_only(address))
+            self._ending = start_critical_task(self._streams.close_other_leaders(address))
 
     async def close(self, _app: web.Application) -> None:
         if self._session is not None:
@@ -178,7 +183,7 @@ class CallForwarding:
     async def _send(
         self, request: web.Request, body: bytes, address: str
     ) -> aiohttp.ClientResponse:
-        """Returns when the headers of the answer are there."""
+        """Send a request, and return once the response headers have arrived."""
         leader = self._leader_check.directory.master_at(address)
         return await self._client().request(
             request.method,
@@ -194,7 +199,7 @@ class CallForwarding:
         headers[FORWARDED_BY] = self._leader_check.directory.own_id
         principal = current_principal()
         if principal.kind is not None:
-            # The leader checks passwords itself. A machine may have the name of a client.
+            # The leader checks passwords itself. A machine may have the same name as a user.
             headers |= on_behalf_of(principal.name if principal.is_enrolled else "")
         return headers
 
@@ -211,10 +216,11 @@ class CallForwarding:
 
 
 def refuse_if_gone(request: web.Request) -> None:
-    """Raises Refusal if the client of a SUBSCRIBE has disconnected.
+    """Raise `Refusal` if the client of a SUBSCRIBE has disconnected.
 
-    It may have subscribed elsewhere since, and would lose that stream. This asks the kernel: a
-    master that was frozen reads the request before its event loop notices the closed connection.
+    The client may have subscribed elsewhere since, and would lose that stream. This asks the
+    kernel, because a master that was frozen reads the request before its event loop notices the
+    closed connection.
     """
     transport = request.transport
     if transport is not None and not transport.is_closing():

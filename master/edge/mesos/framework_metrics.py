@@ -1,4 +1,4 @@
-"""The metrics of `/metrics/snapshot` that name a framework, a role, or why tasks have ended."""
+"""The metrics of `/metrics/snapshot` per framework, per role, and per task status reason."""
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
@@ -38,23 +38,20 @@ _ACTIVE: Final = tuple(state for state in TaskState if not state.is_terminal)
 
 
 def named_metrics(leader: LeaderState, counts: FrameworkCounts) -> Iterator[tuple[str, float]]:
-    """
-    Args:
-        counts: since this master leads.
-    """
+    """Yield these metrics. `counts` covers the time since this master became leader."""
     wanting = set(leader.allocator.order.wanting)
     completed = leader.registry.completed_frameworks.values()
     known = (each for each in completed if counts.of(each.framework_id))
     frameworks = (*leader.registry.frameworks.values(), *known)
     for framework in frameworks:
-        yield from _of_framework(leader, framework, counts, wanting)
-    yield from _of_principals(frameworks, counts)
-    yield from _of_roles(leader)
+        yield from _framework_metrics(leader, framework, counts, wanting)
+    yield from _principal_metrics(frameworks, counts)
+    yield from _role_metrics(leader)
     for name, number in counts.ends.items():
         yield f"master/{name}", float(number)
 
 
-def _of_framework(
+def _framework_metrics(
     leader: LeaderState,
     framework: FrameworkRecord,
     counts: FrameworkCounts,
@@ -78,10 +75,10 @@ def _of_framework(
         yield f"{prefix}/roles/{role}/suppressed", float(is_suppressed)
 
 
-def _of_principals(
+def _principal_metrics(
     frameworks: Iterable[FrameworkRecord], counts: FrameworkCounts
 ) -> Iterator[tuple[str, float]]:
-    """No call waits for a rate limit, so as many are processed as are received."""
+    """Yield the metrics per principal. Without rate limits, every received call is processed."""
     calls = Counter[str]()
     for framework in frameworks:
         if framework.info.principal:
@@ -92,7 +89,7 @@ def _of_principals(
             yield f"frameworks/{principal}/messages_{what}", float(number)
 
 
-def _of_roles(leader: LeaderState) -> Iterator[tuple[str, float]]:
+def _role_metrics(leader: LeaderState) -> Iterator[tuple[str, float]]:
     total = total_scalars(agent.info.resources for agent in leader.registry.agents.values())
     filters = leader.allocator.filters.by_role()
     for row in role_rows(leader.registry, leader):
@@ -111,6 +108,6 @@ def _of_roles(leader: LeaderState) -> Iterator[tuple[str, float]]:
 
 
 def _share(held: Resources, total: Resources) -> float:
-    """The largest part of any one resource."""
+    """Return the dominant share: the largest fraction of any one resource."""
     parts = ((milli, total.scalar_milli(name)) for name, milli in held.scalars)
     return max((milli / most for milli, most in parts if most), default=0.0)

@@ -10,12 +10,12 @@ from aiohttp import web
 from master.edge.leader_check import LeaderCheck
 from master.edge.leadership import ActiveLeader
 from master.edge.mesos.legacy.pages import (
-    agents_page,
-    frameworks_page,
-    roles_page,
-    state_page,
-    summary_page,
-    tasks_page,
+    render_agents,
+    render_frameworks,
+    render_roles,
+    render_state,
+    render_summary,
+    render_tasks,
 )
 from master.edge.mesos.legacy.tasks import LIMIT_DEFAULT, TaskQuery
 from master.edge.mesos.master_description import MasterDescription
@@ -32,7 +32,7 @@ from trimast.model.ids import AgentId, FrameworkId, TaskId
 _NUMBER: Final = re.compile(r"-?[0-9]{1,19}")
 
 _Listing = tuple[Hashable, Callable[[RegistryView], Pieces]]
-"""Its key, which requests for the same listing share, and what writes it."""
+"""A key that requests for the same listing share, and the function that writes the listing."""
 Page = Callable[[web.Request, ActiveLeader], _Listing]
 
 
@@ -54,51 +54,51 @@ class Listings:
             "/roles": _roles,
         }
         for path, page in pages.items():
-            add_endpoint(app, MASTER, path, self._answering(page))
+            add_endpoint(app, MASTER, path, self._make_handler(page))
 
-    def _answering(self, page: Page) -> Handler:
-        async def answer(request: web.Request) -> web.StreamResponse:
+    def _make_handler(self, page: Page) -> Handler:
+        async def handle(request: web.Request) -> web.StreamResponse:
             leader = await confirmed_leader(self._leader_check, request)
             key, pieces_of = page(request, leader)
 
             def pieces() -> Pieces:
-                # Taken when it is this listing's turn, so that later requests can share it.
+                # Capture the view only when rendering starts, so that later requests can share it.
                 if self._leader_check.leadership.leader is not leader:
                     raise Refusal(503, NO_LEADER)
                 return pieces_of(take_view(leader.state))
 
             return await listing_response(request, self._renderer, key, pieces)
 
-        return answer
+        return handle
 
     def _state(self, _request: web.Request, leader: ActiveLeader) -> _Listing:
-        return "state", lambda view: state_page(view, self._description.document(leader))
+        return "state", lambda view: render_state(view, self._description.document(leader))
 
     def _summary(self, _request: web.Request, leader: ActiveLeader) -> _Listing:
-        return "summary", lambda view: summary_page(view, self._description.document(leader))
+        return "summary", lambda view: render_summary(view, self._description.document(leader))
 
 
 def _agents(request: web.Request, _leader: ActiveLeader) -> _Listing:
     agent_id = AgentId(request.query.get("slave_id", "")) or None
-    return ("slaves", agent_id), lambda view: agents_page(view, agent_id)
+    return ("slaves", agent_id), lambda view: render_agents(view, agent_id)
 
 
 def _frameworks(request: web.Request, _leader: ActiveLeader) -> _Listing:
     framework_id = FrameworkId(request.query.get("framework_id", "")) or None
-    return ("frameworks", framework_id), lambda view: frameworks_page(view, framework_id)
+    return ("frameworks", framework_id), lambda view: render_frameworks(view, framework_id)
 
 
 def _roles(_request: web.Request, leader: ActiveLeader) -> _Listing:
-    return "roles", lambda view: roles_page(view, role_rows(leader.state.registry, leader.state))
+    return "roles", lambda view: render_roles(view, role_rows(leader.state.registry, leader.state))
 
 
 def _tasks(request: web.Request, _leader: ActiveLeader) -> _Listing:
     query = task_query(request.query)
-    return query, lambda view: tasks_page(view, query)
+    return query, lambda view: render_tasks(view, query)
 
 
 def task_query(query: Mapping[str, str]) -> TaskQuery:
-    """As in Mesos, an invalid value counts as none, and a negative number as a very large one."""
+    """Parse a query. As in Mesos, invalid values are ignored, and negative numbers are huge."""
     limit, offset = _number(query, "limit", LIMIT_DEFAULT), _number(query, "offset", 0)
     return TaskQuery(
         framework_id=FrameworkId(query.get("framework_id", "")) or None,

@@ -7,7 +7,7 @@ from google.protobuf.message import Message
 
 from master.edge.leader_check import LeaderCheck
 from master.edge.mesos import maintenance_queries
-from master.edge.mesos.body_commands import carry_out_body
+from master.edge.mesos.body_commands import execute_body
 from master.edge.mesos.operator_commands import OperatorCommands
 from master.edge.mesos.redirecting import confirmed_leader, leader_or_redirect
 from master.registry.state import RegistryState
@@ -26,20 +26,21 @@ class MaintenanceEndpoints:
     def mount(self, app: web.Application) -> None:
         plan = "UPDATE_MAINTENANCE_SCHEDULE"
         for path, handler in (
-            ("/maintenance/schedule", self._serving(maintenance_queries.schedule, plan)),
-            ("/maintenance/status", self._serving(maintenance_queries.status)),
-            ("/machine/down", self._serving(None, "START_MAINTENANCE")),
-            ("/machine/up", self._serving(None, "STOP_MAINTENANCE")),
+            ("/maintenance/schedule", self._make_handler(maintenance_queries.schedule, plan)),
+            ("/maintenance/status", self._make_handler(maintenance_queries.status)),
+            ("/machine/down", self._make_handler(None, "START_MAINTENANCE")),
+            ("/machine/up", self._make_handler(None, "STOP_MAINTENANCE")),
         ):
             add_endpoint(app, MASTER, path, handler)
 
-    def _serving(
+    def _make_handler(
         self, document: Callable[[RegistryState], Message] | None, command: str = ""
     ) -> Handler:
-        """
+        """Return the handler of one endpoint.
+
         Args:
-            document: the answer to GET; None if there is none.
-            command: what POST orders, as the v1 API calls it.
+            document: Builds the response to GET, or None if GET is not supported.
+            command: The v1 call that POST executes.
         """
         methods = [*(["GET"] if document else []), *(["POST"] if command else [])]
 
@@ -47,7 +48,7 @@ class MaintenanceEndpoints:
             leader = leader_or_redirect(self._leader_check, request)
             check_method(request, *methods)
             if document is None or request.method == "POST":
-                return await carry_out_body(request, leader, self._commands, command)
+                return await execute_body(request, leader, self._commands, command)
             leader = await confirmed_leader(self._leader_check, request)
             return await text_response(request, message_to_json(document(leader.state.registry)))
 

@@ -29,7 +29,7 @@ def schedule(registry: RegistryState) -> maintenance_pb2.Schedule:
 
 
 def status(registry: RegistryState) -> maintenance_pb2.ClusterStatus:
-    """Machines whose maintenance is only planned are called draining, as in Mesos."""
+    """Return the cluster's status. As in Mesos, "draining" means that maintenance is planned."""
     found = maintenance_pb2.ClusterStatus()
     for each in registry.machines.values():
         if each.is_down:

@@ -11,10 +11,7 @@ from trimast.edge.mesos.flags import flags_of
 
 
 class MasterDescription:
-    """
-    Args:
-        started_s: Unix time.
-    """
+    """The description of this master. `started_s` is its start as Unix time."""
 
     def __init__(self, config: MasterConfig, directory: Directory, started_s: float) -> None:
         # Settings contain no secrets, only the names of files that do.
@@ -24,7 +21,7 @@ class MasterDescription:
         self.directory: Final = directory
 
     def document(self, leader: ActiveLeader) -> dict[str, Any]:
-        """Fields of `/state` that describe the leader."""
+        """Return the fields of `/state` that describe the leader."""
         info = master_info(self.directory)
         return {
             **version_document(),

@@ -20,7 +20,7 @@ _QUANTILES: Final = (
     ("p9999", 0.9999),
 )
 _ALIVE: Final = ("staging", "starting", "running", "killing", "unreachable")
-_ENDED: Final = (
+_TERMINAL: Final = (
     "finished",
     "failed",
     "killed",
@@ -82,7 +82,7 @@ _NOT_MEASURED: Final = (
     "allocator/mesos/event_queue_dispatches",
     *(f"allocator/mesos/allocation_run_latency_ms{part}" for part in _SUMMARY),
 )
-"""Documented by Mesos, but without a counterpart here, like its event queues. Always 0."""
+"""Metrics that Mesos documents but that have no counterpart here. They are always 0."""
 _RESOURCE_METRICS: Final = {
     "cpus": ("trimast_master_cpus", 1),
     "gpus": ("trimast_master_gpus", 1),
@@ -107,11 +107,11 @@ class Samples:
                 self._values[sample.name, frozenset(sample.labels.items())] = sample.value
 
     def get(self, name: str, **labels: str) -> float:
-        """0 if it was never counted."""
+        """Return a sample's value, or 0 if it was never counted."""
         return self._values.get((name, frozenset(labels.items())), 0.0)
 
     def sum(self, name: str, **labels: str) -> float:
-        """Sum over all other labels."""
+        """Return the sum over all other labels."""
         wanted = labels.items()
         return sum(
             value
@@ -120,7 +120,7 @@ class Samples:
         )
 
     def buckets(self, name: str) -> list[tuple[float, float]]:
-        """Buckets of a histogram: upper bound and cumulative count."""
+        """Return a histogram's buckets as upper bound and cumulative count."""
         found = (
             (float(dict(labels)["le"]), value)
             for (known, labels), value in self._values.items()
@@ -142,7 +142,7 @@ def mesos_metrics(samples: Samples, *, uptime_s: float) -> dict[str, float]:
     return {name: float(number) for name, number in sorted(numbers.items())}
 
 
-_AWAY: Final = ("unreachable", "retired")
+_ABSENT: Final = ("unreachable", "retired")
 
 
 def _agents(samples: Samples) -> Iterator[tuple[str, float]]:
@@ -152,7 +152,7 @@ def _agents(samples: Samples) -> Iterator[tuple[str, float]]:
     yield "master/slaves_disconnected", known - connected
     yield "master/slaves_active", connected
     yield "master/slaves_inactive", known - connected
-    away = [samples.get("trimast_master_agents", state=state) for state in _AWAY]
+    away = [samples.get("trimast_master_agents", state=state) for state in _ABSENT]
     yield "master/slaves_unreachable", sum(away)
     admitted = _decided(samples, "AdmitAgent")
     marked = _decided(samples, "MarkAgentUnreachable")
@@ -183,7 +183,7 @@ def _frameworks(samples: Samples) -> Iterator[tuple[str, float]]:
 def _tasks(samples: Samples) -> Iterator[tuple[str, float]]:
     for state in _ALIVE:
         yield f"master/tasks_{state}", samples.get("trimast_master_tasks", state=state)
-    for state in _ENDED:
+    for state in _TERMINAL:
         yield f"master/tasks_{state}", samples.get("trimast_master_tasks_ended_total", state=state)
     for name, reason in _LOST.items():
         lost = samples.get("trimast_master_lost_updates_total", reason=reason.name.lower())
@@ -247,7 +247,7 @@ def _executor_messages(samples: Samples) -> Iterator[tuple[str, float]]:
 
 
 def _registrar(samples: Samples) -> Iterator[tuple[str, float]]:
-    """The replicated log takes the place of the registrar."""
+    """Yield the registrar's metrics from those of the replicated log."""
     yield from _timed(samples, "registrar/state_store_ms", "trimast_log_commit_latency_seconds")
     yield "registrar/registry_size_bytes", samples.get("trimast_log_snapshot_bytes")
     yield "registrar/log/recovered", 1.0
@@ -255,10 +255,7 @@ def _registrar(samples: Samples) -> Iterator[tuple[str, float]]:
 
 
 def _timed(samples: Samples, metric: str, name: str) -> Iterator[tuple[str, float]]:
-    """
-    Args:
-        name: of a histogram in seconds.
-    """
+    """Yield a timer's metrics from the histogram `name`, which is in seconds."""
     count = samples.get(f"{name}_count")
     yield metric, 1000 * samples.get(f"{name}_sum") / count if count else 0.0
     yield f"{metric}/count", count
@@ -272,7 +269,7 @@ def _decided(samples: Samples, command: str) -> float:
 
 
 def _quantile(buckets: list[tuple[float, float]], part: float) -> float:
-    """Upper bound of the bucket that contains it; the last bucket only has a lower one."""
+    """Return the upper bound of the quantile's bucket, or the lower bound of the last bucket."""
     wanted = part * buckets[-1][1] if buckets else 0.0
     below = 0.0
     for end, count in buckets:

@@ -1,4 +1,4 @@
-"""Answers requests for files, of which masters serve none."""
+"""Responds to requests for files, which masters do not serve."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -14,7 +14,7 @@ NO_FILES: Final = "Masters serve no files: they log to standard error"
 _NOTHING: Final[Mapping[str, Any]] = {}
 
 
-def add_file_pages(app: web.Application) -> None:
+def add_file_routes(app: web.Application) -> None:
     async def no_files(_request: web.Request) -> web.StreamResponse:
         raise Refusal(404, NO_FILES)
 

@@ -80,7 +80,7 @@ class OperatorApi:
         self._count("operator", name)
         if call.type in COMMANDS:
             log_command(request, name)
-            return await self._commands.carry_out(leader, call)
+            return await self._commands.execute(leader, call)
         if call.type == _Call.SET_LOGGING_LEVEL:
             log_command(request, name)
             return set_by_call(call)
@@ -100,7 +100,7 @@ class OperatorApi:
         leader = await confirmed_leader(self._leader_check, request)
 
         def begin() -> Iterator[bytes]:
-            # Taken when it is this listing's turn, so that later requests can share it.
+            # Capture the view only when rendering starts, so that later requests can share it.
             if self._leader_check.leadership.leader is not leader:
                 raise Refusal(503, NO_LEADER)
             response = empty_response(master_pb2.Response, name_of(call))
@@ -126,7 +126,7 @@ class OperatorApi:
 
 
 def check(call: _Call) -> None:
-    """Raises Refusal: the call is invalid or not supported."""
+    """Raise `Refusal` if the call is invalid or not supported."""
     check_call(call, MASTER)
     if call.type not in SUPPORTED:
         raise not_supported(name_of(call))

@@ -54,8 +54,8 @@ def agent_to_proto(
         pid=f"{AGENT}@{info.hostname}:{info.http_port}",
         registered_time=_time(agent.admitted_at_ms),
         total_resources=resources_to_proto(total),
-        allocated_resources=_of_roles(used),
-        offered_resources=_of_roles(offered),
+        allocated_resources=_resources_by_role(used),
+        offered_resources=_resources_by_role(offered),
     )
     message.agent_info.id.value = agent.agent_id
     fit_resources(message.agent_info.resources)
@@ -71,7 +71,7 @@ def agent_to_proto(
     return message
 
 
-def _of_roles(shares: RoleShares) -> Iterator[mesos_pb2.Resource]:
+def _resources_by_role(shares: RoleShares) -> Iterator[mesos_pb2.Resource]:
     for role, amount in shares.items():
         yield from allocated_to_proto(amount, role)
 
@@ -92,8 +92,8 @@ def framework_to_proto(
         recovered=framework.state is FrameworkState.ACTIVE and not connected,
         registered_time=_time(framework.admitted_at_ms),
         offers=map(offer_to_proto, offers),
-        allocated_resources=_of_roles(held),
-        offered_resources=_of_roles(shares_of_offers(offers)),
+        allocated_resources=_resources_by_role(held),
+        offered_resources=_resources_by_role(shares_of_offers(offers)),
     )
     message.offer_constraints.SetInParent()
     for offer in message.offers:
@@ -110,10 +110,11 @@ def framework_to_proto(
 
 
 def task_to_proto(task: TaskRecord, agent: AgentRecord | None, role: str) -> mesos_pb2.Task:
-    """
+    """Convert a task.
+
     Args:
-        agent: of the task; None if the registry has forgotten it.
-        role: see `role_of`.
+        agent: The task's agent, or None if the registry has removed it.
+        role: See `role_of`.
     """
     info = task.info
     message = mesos_pb2.Task(
@@ -137,7 +138,7 @@ def task_to_proto(task: TaskRecord, agent: AgentRecord | None, role: str) -> mes
 
 
 def executor_to_proto(task: TaskRecord, role: str) -> _Executor | None:
-    """None if the task has no executor of its own."""
+    """Convert a task's executor, or return None if the task has no custom executor."""
     if task.info.executor is None:
         return None
     message = _Executor(executor_info=listed_executor(task.info.executor))

@@ -1,4 +1,4 @@
-"""Carries out commands of operators, from the v1 API and from forms."""
+"""Executes the commands of operators, from the v1 API and from forms."""
 
 from collections.abc import Callable, Collection, Mapping
 from typing import Final
@@ -47,14 +47,14 @@ COMMANDS: Final = frozenset(
 )
 UNKNOWN_FRAMEWORK: Final = "No framework found with specified ID"
 UNKNOWN_AGENT: Final = "No agent found with specified ID"
-_TEXTS: Final = {
+_MESSAGES: Final = {
     RefusalReason.AGENT_UNKNOWN: UNKNOWN_AGENT,
     RefusalReason.FRAMEWORK_UNKNOWN: UNKNOWN_FRAMEWORK,
 }
 
 
 def log_command(request: web.Request, order: str) -> None:
-    """Log the client before the command is carried out."""
+    """Log the client before the command is executed."""
     log.info(
         "operator_orders", order=order, peer=request.remote, principal=request_principal() or ""
     )
@@ -64,11 +64,8 @@ class OperatorCommands:
     def __init__(self, operator_requests: OperatorRequests) -> None:
         self._operator_requests = operator_requests
 
-    async def carry_out(self, leader: ActiveLeader, call: master_pb2.Call) -> web.Response:
-        """
-        Raises:
-            Refusal: the command failed; the text gives the reason.
-        """
+    async def execute(self, leader: ActiveLeader, call: master_pb2.Call) -> web.Response:
+        """Execute a call. Raises `Refusal` with the reason if it fails."""
         if call.type == _Call.TEARDOWN:
             await self.tear_down(leader, call.teardown.framework_id.value)
             return web.Response(status=200)
@@ -80,7 +77,7 @@ class OperatorCommands:
         if call.type in MAINTENANCE_COMMANDS:
             return await self._maintain(leader, maintenance_command(call))
         agent_id, operation = _operation(call)
-        await self._ask(leader, lambda number: ConversionRequested(number, agent_id, operation))
+        await self._submit(leader, lambda number: ConversionRequested(number, agent_id, operation))
         return web.Response(status=202)
 
     async def _maintain(
@@ -90,38 +87,35 @@ class OperatorCommands:
         if fault is not None:
             raise Refusal(400, fault)
         if isinstance(command, SetMachineMode):
-            # Before the machines: if the leader is lost in between, the client can repeat it all.
+            # Do this before the machines, so that the client can retry everything after a failover.
             for change in changed_agents(leader.state, command, wall_ms()):
                 await self._change(leader, change)
         return await self._change(leader, command)
 
     async def _change(self, leader: ActiveLeader, command: Command | None) -> web.Response:
-        """
-        Args:
-            command: None if nothing has to change.
-        """
+        """Commit a command. None means that nothing has to change."""
         if command is not None:
-            await self._ask(leader, lambda number: CommandRequested(number, command))
+            await self._submit(leader, lambda number: CommandRequested(number, command))
         return web.Response(status=200)
 
     async def tear_down(self, leader: ActiveLeader, framework_id: str) -> None:
-        """Raises Refusal, too."""
+        """Remove a framework and kill its tasks. Raises `Refusal` if that fails."""
         command = RemoveFramework(FrameworkId(framework_id), None)
-        await self._ask(leader, lambda number: CommandRequested(number, command))
+        await self._submit(leader, lambda number: CommandRequested(number, command))
 
-    async def _ask(self, leader: ActiveLeader, event: Callable[[int], LeaderEvent]) -> None:
+    async def _submit(self, leader: ActiveLeader, event: Callable[[int], LeaderEvent]) -> None:
         try:
             answer = await self._operator_requests.ask(leader, event)
         except LeadershipLost as lost:
             raise Refusal(503, str(lost)) from None
         if isinstance(answer.outcome, Refused):
             reason, detail = answer.outcome.reason, answer.outcome.detail
-            text = _TEXTS.get(reason, f"{reason}: {detail}")
+            text = _MESSAGES.get(reason, f"{reason}: {detail}")
             raise Refusal(mesos_status_of(reason), text)
 
 
 def _operation(call: master_pb2.Call) -> tuple[AgentId, Operation]:
-    """Raises Refusal."""
+    """Return the agent and the operation of a call. Raises `Refusal` if it is invalid."""
     kind = _KINDS[call.type]
     agent, resources = _agent_and_resources(call)
     try:
@@ -148,7 +142,7 @@ def _agent_and_resources(
 
 
 def _check_principal(operation: Operation, principal: str) -> None:
-    """Operators may only reserve resources for their own principal."""
+    """Check that an operator reserves resources only for their own principal."""
     for kind in kinds_in(operation.resources):
         if kind.principal != principal:
             why = (

@@ -33,7 +33,7 @@ _Event = master_pb2.Event
 
 
 def event_of(leader: LeaderState, cluster_event: ClusterEvent) -> _Event | None:
-    """Returns None if the subject no longer exists."""
+    """Convert an event, or return None if its subject no longer exists."""
     match cluster_event:
         case TaskAdded():
             event = _Event(type=_Event.TASK_ADDED)

@@ -32,42 +32,42 @@ _ABOUT_RESOURCES: Final = {
 
 
 class OperatorForms:
-    def __init__(self, leader_check: LeaderCheck, orders: OperatorCommands) -> None:
+    def __init__(self, leader_check: LeaderCheck, commands: OperatorCommands) -> None:
         self._leader_check = leader_check
-        self._orders = orders
+        self._commands = commands
 
     def mount(self, app: web.Application) -> None:
         add_endpoint(app, MASTER, "/teardown", self._tear_down)
         for path, (call, listed) in _ABOUT_RESOURCES.items():
-            add_endpoint(app, MASTER, path, self._converting(call, listed))
+            add_endpoint(app, MASTER, path, self._make_handler(call, listed))
 
     async def _tear_down(self, request: web.Request) -> web.Response:
-        leader, form = await self._asked(request)
+        leader, form = await self._read_form(request)
         framework_id = _value(form, "frameworkId")
         log_command(request, "TEARDOWN")
-        await self._orders.tear_down(leader, framework_id)
+        await self._commands.tear_down(leader, framework_id)
         return web.Response(status=200)
 
-    def _converting(self, call_name: str, listed: str) -> Handler:
+    def _make_handler(self, call_name: str, listed: str) -> Handler:
         async def convert(request: web.Request) -> web.Response:
-            leader, form = await self._asked(request)
+            leader, form = await self._read_form(request)
             agent_id, resources = _value(form, "slaveId"), _value(form, listed)
             log_command(request, call_name)
             call = await read_input(len(resources), _call, call_name, agent_id, listed, resources)
-            return await self._orders.carry_out(leader, call)
+            return await self._commands.execute(leader, call)
 
         return convert
 
-    async def _asked(self, request: web.Request) -> tuple[ActiveLeader, Mapping[str, str]]:
-        """Raises Redirect, Refusal."""
+    async def _read_form(self, request: web.Request) -> tuple[ActiveLeader, Mapping[str, str]]:
+        """Return the leader and the form's fields. Raises `Redirect` or `Refusal`."""
         leader = leader_or_redirect(self._leader_check, request)
         check_method(request, "POST")
         body = await read_body(request)
-        return leader, await read_input(len(body), _form_in, body)
+        return leader, await read_input(len(body), _parse_form, body)
 
 
-def _form_in(body: bytes) -> dict[str, str]:
-    """Raises Refusal."""
+def _parse_form(body: bytes) -> dict[str, str]:
+    """Parse a form. Raises `Refusal` if it is invalid."""
     try:
         return dict(parse_qsl(body.decode("utf-8", "replace"), max_num_fields=FIELDS_MAX))
     except ValueError:
@@ -82,10 +82,7 @@ def _value(form: Mapping[str, str], name: str) -> str:
 
 
 def _call(name: str, agent_id: str, listed: str, resources: str) -> master_pb2.Call:
-    """
-    Args:
-        resources: a JSON list.
-    """
+    """Build a v1 call from a form. `resources` is a JSON list."""
     try:
         body = {"agent_id": {"value": agent_id}, listed: json.loads(resources)}
         text = json.dumps({"type": name, name.lower(): body}).encode()

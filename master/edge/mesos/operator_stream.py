@@ -24,8 +24,7 @@ from trimast.edge.turns import Throttle
 log = structlog.get_logger()
 
 STATES_WRITTEN_MAX: Final = 16
-"""Limit of clients that receive the state at the same time. A copy is in memory until the client
-has read it."""
+"""The maximum number of clients that receive the state at once, each from a copy in memory."""
 STATE_READ_TIMEOUT_S: Final = 30.0
 
 
@@ -71,7 +70,7 @@ class OperatorStream:
         return stream.response
 
     def _state(self, leader: ActiveLeader, content_type: str) -> Iterator[bytes]:
-        """The state for all watchers that wait for it. They receive later changes as events."""
+        """Yield the state for all waiting watchers, which receive later changes as events."""
         if self._leader_check.leadership.leader is not leader:
             raise Refusal(503, NO_LEADER)
         self._watch.begin_sync(content_type)

@@ -12,10 +12,7 @@ NO_LEADER: Final = "No leader elected"
 
 
 class Redirect(Refusal):
-    """
-    Attributes:
-        location: without a scheme, as in Mesos.
-    """
+    """A redirect to the leader. As in Mesos, `location` has no scheme."""
 
     def __init__(self, location: str) -> None:
         super().__init__(307, location)
@@ -26,11 +23,11 @@ class Redirect(Refusal):
 
 
 def leader_or_redirect(leader_check: LeaderCheck, request: web.Request) -> ActiveLeader:
-    """The active leader.
+    """Return the active leader.
 
     Raises:
-        Redirect: another master leads.
-        Refusal: no master leads, or this one has not finished its recovery.
+        Redirect: Another master leads.
+        Refusal: There is no leader, or this master has not finished its recovery.
     """
     leader = leader_check.leadership.leader
     if leader is not None:
@@ -45,7 +42,7 @@ def leader_or_redirect(leader_check: LeaderCheck, request: web.Request) -> Activ
 
 
 async def confirmed_leader(leader_check: LeaderCheck, request: web.Request) -> ActiveLeader:
-    """The active leader, after a quorum has confirmed it. Raises like `leader_or_redirect`."""
+    """Return the active leader once a quorum has confirmed it. See `leader_or_redirect`."""
     leader = leader_or_redirect(leader_check, request)
     if not await leader_check.is_confirmed() or leader_check.leadership.leader is not leader:
         raise Refusal(503, NO_LEADER)
@@ -66,11 +63,7 @@ def add_redirect(app: web.Application, leader_check: LeaderCheck) -> None:
 
 
 def leader_address(leader_check: LeaderCheck) -> str:
-    """`host:port` of the leader's HTTP server.
-
-    Raises:
-        Refusal: no leader is known.
-    """
+    """Return `host:port` of the leader's HTTP server. Raises `Refusal` if there is none."""
     leader_id = leader_check.replicated_log.status().leader_id
     leader = leader_check.directory.find(leader_id)
     if leader is None or not leader.http:

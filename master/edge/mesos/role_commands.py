@@ -20,7 +20,7 @@ _FORCE: Final = "(use 'force' flag to bypass this check)"
 
 
 def role_command(registry: RegistryState, call: _Call) -> SetRoles:
-    """Raises Refusal."""
+    """Return the command for a call. Raises `Refusal` if the call is invalid."""
     try:
         return ROLE_COMMANDS[call.type](registry, call)
     except (BadMessage, ValueError) as error:
@@ -28,7 +28,7 @@ def role_command(registry: RegistryState, call: _Call) -> SetRoles:
 
 
 def _update_quota(registry: RegistryState, call: _Call) -> SetRoles:
-    """What a configuration does not name has neither a limit nor a guarantee any more."""
+    """Replace quotas. A resource that a configuration omits loses its limit and guarantee."""
     check_few(call.update_quota.quota_configs)
     changes = []
     for config in call.update_quota.quota_configs:
@@ -43,7 +43,7 @@ def _update_quota(registry: RegistryState, call: _Call) -> SetRoles:
 
 
 def _set_quota(registry: RegistryState, call: _Call) -> SetRoles:
-    """The guarantee is also the limit."""
+    """Set a quota whose guarantee is also its limit."""
     request = call.set_quota.quota_request
     check_role(request.role)
     check_few(request.guarantee)
@@ -89,7 +89,7 @@ def _has_quota(registry: RegistryState, name: str) -> bool:
 
 
 def _quantities(amounts: Mapping[str, mesos_pb2.Value.Scalar]) -> Quantities:
-    """Raises BadMessage."""
+    """Convert scalar amounts. Raises `BadMessage` if one is invalid."""
     found = {name: scalar_milli(name, scalar.value) for name, scalar in amounts.items()}
     return Quantities(tuple(Quantity(name, milli) for name, milli in sorted(found.items())))
 

@@ -3,7 +3,7 @@
 from aiohttp import web
 
 from master.edge.leader_check import LeaderCheck
-from master.edge.mesos.body_commands import carry_out_body
+from master.edge.mesos.body_commands import execute_body
 from master.edge.mesos.operator_commands import OperatorCommands, log_command
 from master.edge.mesos.redirecting import confirmed_leader, leader_or_redirect
 from master.edge.mesos.role_queries import quota_status, weight_infos
@@ -30,12 +30,12 @@ class RoleEndpoints:
         leader = leader_or_redirect(self._leader_check, request)
         check_method(request, "GET", "POST", "DELETE")
         if request.method == "POST":
-            return await carry_out_body(request, leader, self._commands, "SET_QUOTA")
+            return await execute_body(request, leader, self._commands, "SET_QUOTA")
         if request.method == "DELETE":
             call = _Call(type=_Call.REMOVE_QUOTA)
             call.remove_quota.role = request.match_info.get("rest", "")
             log_command(request, "REMOVE_QUOTA")
-            return await self._commands.carry_out(leader, call)
+            return await self._commands.execute(leader, call)
         leader = await confirmed_leader(self._leader_check, request)
         return await text_response(request, message_to_json(quota_status(leader.state.registry)))
 
@@ -43,7 +43,7 @@ class RoleEndpoints:
         leader = leader_or_redirect(self._leader_check, request)
         check_method(request, "GET", "PUT")
         if request.method == "PUT":
-            return await carry_out_body(request, leader, self._commands, "UPDATE_WEIGHTS")
+            return await execute_body(request, leader, self._commands, "UPDATE_WEIGHTS")
         leader = await confirmed_leader(self._leader_check, request)
         infos = map(message_to_json, weight_infos(leader.state.registry))
         return await text_response(request, b"[" + b",".join(infos) + b"]")

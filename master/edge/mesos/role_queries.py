@@ -18,7 +18,7 @@ _Response = master_pb2.Response
 
 
 def quota_status(registry: RegistryState) -> quota_pb2.QuotaStatus:
-    """Roles with a guarantee or a limit."""
+    """Return the roles that have a guarantee or a limit."""
     status = quota_pb2.QuotaStatus()
     for role in registry.roles.values():
         if not (role.guarantee.each or role.limit.each):
@@ -61,7 +61,7 @@ def _fill_weights(response: _Response, leader: LeaderState) -> Steps:
 
 
 def _resources(scalars: Iterable[tuple[str, int]]) -> Iterator[mesos_pb2.Resource]:
-    """Without `role`, as Mesos sends sums over agents."""
+    """Yield resources without `role`, as Mesos does for sums over agents."""
     for name, milli in scalars:
         amount = mesos_pb2.Value.Scalar(value=milli / 1000)
         yield mesos_pb2.Resource(name=name, type=mesos_pb2.Value.SCALAR, scalar=amount)
@@ -76,4 +76,4 @@ ROLE_QUERIES: Final[Mapping["_Call.Type.ValueType", Callable[[_Response, LeaderS
     _Call.GET_QUOTA: _fill_quota,
     _Call.GET_WEIGHTS: _fill_weights,
 }
-"""Queries that only the leader can answer."""
+"""The queries that only the leader can serve."""

@@ -24,7 +24,7 @@ from master.edge.leader_check import LeaderCheck
 from master.edge.leadership import ActiveLeader
 from master.edge.master_info import master_info
 from master.edge.mesos.forwarded_streams import STREAM_ID
-from master.edge.mesos.forwarding import CallForwarding, refuse_if_gone
+from master.edge.mesos.forwarding import CallForwarder, refuse_if_gone
 from master.edge.mesos.live_stream import LiveStream
 from master.edge.mesos.redirecting import Redirect, leader_or_redirect
 from master.edge.operator_requests import LeadershipLost, OperatorRequests
@@ -76,7 +76,7 @@ class SchedulerApi:
         count: Callable[[str, str], None],
         throttle: Throttle,
         limits: CallLimits,
-        forwarding: CallForwarding,
+        forwarding: CallForwarder,
     ) -> None:
         self._forwarding = forwarding
         self._leader_check = leader_check
@@ -95,8 +95,9 @@ class SchedulerApi:
         try:
             leader = leader_or_redirect(self._leader_check, request)
         except Refusal as refusal:
-            if request.headers.get(STREAM_ID) in self._ids.values():  # It is about to end.
-                self._forwarding.note_lost(request.headers[STREAM_ID])
+            # The stream is about to close.
+            if request.headers.get(STREAM_ID) in self._ids.values():
+                self._forwarding.remember_lost_stream(request.headers[STREAM_ID])
             is_unknown_call = STREAM_ID in request.headers and not self._forwarding.knows(request)
             if is_unknown_call and not isinstance(refusal, Redirect):
                 raise
@@ -133,33 +134,34 @@ class SchedulerApi:
             raise Refusal(403, "Framework is not subscribed")
         self._check_stream(request, framework_id, number)
         if call.type == _Call.RECONCILE_OPERATIONS:
-            accepted_type(request)  # Mesos checks the header, although events answer the call.
+            # Mesos checks the header, although the result arrives as events.
+            accepted_type(request)
         self._count("scheduler", _Call.Type.Name(call.type))
         if isinstance(event, FrameworkUpdateRequested):
             return await self._update(leader, event)
         if isinstance(event, OffersAccepted | KillRequested | TeardownRequested):
-            # Whoever has this answer need not ask after a change of leader.
-            await self._ask(leader, event)
+            # A client that has this response need not query the outcome after a failover.
+            await self._submit(leader, event)
         elif event is not None:
             leader.submit(event)
         return web.Response(status=202)
 
     async def _update(self, leader: ActiveLeader, event: FrameworkUpdateRequested) -> web.Response:
-        await self._ask(leader, event)
+        await self._submit(leader, event)
         return web.Response(status=200)
 
-    async def _ask(
+    async def _submit(
         self,
         leader: ActiveLeader,
         event: FrameworkUpdateRequested | OffersAccepted | KillRequested | TeardownRequested,
     ) -> None:
-        """Wait until the log has decided about the call."""
+        """Submit a call, and wait until the log has committed or refused it."""
         try:
             answer = await self._operator_requests.ask(leader, lambda n: replace(event, request=n))
         except LeadershipLost as lost:
             raise Refusal(503, str(lost)) from None
         outcome = answer.outcome
-        # A task may end before it is killed, which is no fault of the KILL.
+        # A task may finish before it is killed, which does not make the KILL invalid.
         if isinstance(outcome, Refused) and outcome.reason is not RefusalReason.TASK_UNKNOWN:
             raise Refusal(mesos_status_of(outcome.reason), outcome.detail)
 
@@ -212,7 +214,7 @@ class SchedulerApi:
             stream.break_off()
         finally:
             if self._leader_check.leadership.leader is not leader:
-                self._forwarding.note_lost(stream_id)
+                self._forwarding.remember_lost_stream(stream_id)
             stream.end()
         return stream.response
 
@@ -258,7 +260,7 @@ class SchedulerApi:
                         continue  # Only frameworks on the SDK check states.
                     if not isinstance(effect, CloseFrameworkStream):
                         event = event_from_effect(effect, heartbeat_s=heartbeat_s, master=own_info)
-                        _fit_offers(event, leader)
+                        _adapt_offers(event, leader)
                         fit_resources(event.update.status.limitation.resources)
                         await stream.send(event)
                     elif effect.error:
@@ -266,8 +268,8 @@ class SchedulerApi:
                         await stream.send(error_event(effect.error))
 
 
-def _fit_offers(event: scheduler_pb2.Event, leader: ActiveLeader) -> None:
-    """Add the framework's executors, and write resources as it knows them."""
+def _adapt_offers(event: scheduler_pb2.Event, leader: ActiveLeader) -> None:
+    """Add the framework's executors, and write resources in the format that it supports."""
     offers, registry = event.offers.offers, leader.state.registry
     framework_id = FrameworkId(offers[0].framework_id.value) if offers else None
     framework = None if framework_id is None else registry.frameworks.get(framework_id)
@@ -286,7 +288,7 @@ def _fit_offers(event: scheduler_pb2.Event, leader: ActiveLeader) -> None:
 def _check_principal(
     call: scheduler_pb2.Call, claimed: str, refusal: Callable[[str], Refusal]
 ) -> None:
-    """Only clients with a framework's principal may act for it."""
+    """Check that the client has the principal of the framework that it acts for."""
     principal = request_principal()
     if principal is not None and claimed and claimed != principal:
         why = (
@@ -297,9 +299,9 @@ def _check_principal(
         raise refusal(why)
 
 
-def _bad_request(fault: str) -> Refusal:
-    return Refusal(400, fault)
+def _bad_request(problem: str) -> Refusal:
+    return Refusal(400, problem)
 
 
-def _invalid(fault: str) -> Refusal:
-    return Refusal(400, f"Failed to validate scheduler::Call: {fault}")
+def _invalid(problem: str) -> Refusal:
+    return Refusal(400, f"Failed to validate scheduler::Call: {problem}")

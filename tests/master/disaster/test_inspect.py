@@ -82,7 +82,7 @@ def test_an_unreadable_directory_is_not_reported_as_damaged(
     monkeypatch.setattr(OsDirectory, "read", refuse)
     done = run("inspect", path)
     assert done.code == 1
-    assert "as the user of the master" in done.out
+    assert "as the master's Unix user" in done.out
     assert "no master can start from it" not in done.out
 
 

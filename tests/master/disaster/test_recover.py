@@ -87,7 +87,7 @@ def test_a_recovery_can_be_repeated(tmp_path: Path, survivor: Path) -> None:
     after = contents(survivor)
     again = run("recover", "apply", *flags)
     assert again.code == 0
-    assert "applied already" in again.err
+    assert "already applied" in again.err
     assert contents(survivor) == after
 
 
@@ -119,7 +119,7 @@ def test_a_directory_that_is_not_as_planned_is_refused(tmp_path: Path, survivor:
     other = make_data_directory(tmp_path / "other", tasks=2)
     refused = run("recover", "apply", "--data-dir", other, "--plan", plan, "--yes")
     assert refused.code == 1
-    assert "last_index is 6, planned was 7. Make a new plan" in refused.err
+    assert "last_index is 6, but the plan has 7. Make a new plan" in refused.err
     wrong = make_data_directory(tmp_path / "m2", "m2", tasks=3)
     refused = run("recover", "apply", "--data-dir", wrong, "--plan", plan, "--yes")
     assert "replica_id is m2, planned was m1" in refused.err
@@ -187,4 +187,4 @@ def test_a_replica_that_is_no_member_cannot_recover_the_cluster(tmp_path: Path) 
     learner = make_data_directory(tmp_path / "m1", configuration=others)
     refused = run("recover", "plan", learner, "--out", tmp_path / "plan")
     assert refused.code == 1
-    assert "m1 is no member" in refused.err
+    assert "m1 is not a member" in refused.err

@@ -33,7 +33,7 @@ def agent_documents(view: RegistryView) -> Iterator[dict[str, Any]]:
 
 
 def full_agent_documents(view: RegistryView, tasks: TasksByAgent) -> Iterator[dict[str, Any]]:
-    """With all resources in the shape of the v1 API, too."""
+    """Yield the agents, additionally with all resources in the format of the v1 API."""
     offers = offers_by_agent(view)
     for agent, document in zip(view.known_agents, agent_documents(view), strict=True):
         total = view.total_on(agent)
@@ -43,13 +43,17 @@ def full_agent_documents(view: RegistryView, tasks: TasksByAgent) -> Iterator[di
             "unreserved_resources_full": resource_documents(
                 selected(total, lambda kind: not kind.role)
             ),
-            "used_resources_full": _of_roles(shares_of_tasks(view, tasks.get(agent.agent_id, ()))),
-            "offered_resources_full": _of_roles(shares_of_offers(offers.get(agent.agent_id, ()))),
+            "used_resources_full": _resources_by_role(
+                shares_of_tasks(view, tasks.get(agent.agent_id, ()))
+            ),
+            "offered_resources_full": _resources_by_role(
+                shares_of_offers(offers.get(agent.agent_id, ()))
+            ),
         }
 
 
 def drain_document(view: RegistryView, agent: AgentRecord) -> dict[str, Any]:
-    """Nothing for agents that were only deactivated: their tasks may run to their end."""
+    """Return the drain fields. A deactivated agent has none, since its tasks may finish."""
     if agent.drain is None or agent.drain.deadline_ms is None:
         return {}
     state = "DRAINED" if view.used_on(agent).is_empty else "DRAINING"
@@ -85,5 +89,5 @@ def _agent_document(view: RegistryView, agent: AgentRecord, offered: Resources) 
     return document
 
 
-def _of_roles(shares: RoleShares) -> list[dict[str, Any]]:
+def _resources_by_role(shares: RoleShares) -> list[dict[str, Any]]:
     return [row for role, amount in shares.items() for row in resource_documents(amount, role)]

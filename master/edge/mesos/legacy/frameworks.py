@@ -44,7 +44,7 @@ def is_connected(view: RegistryView, framework: FrameworkRecord) -> bool:
 
 
 def is_recovered(view: RegistryView, framework: FrameworkRecord) -> bool:
-    """Registered with an earlier leader, and not reconnected yet."""
+    """Return whether the framework registered with an earlier leader and has not reconnected."""
     return framework.state is FrameworkState.ACTIVE and not is_connected(view, framework)
 
 

@@ -31,11 +31,8 @@ from trimast.model.task_lifecycle import TaskState
 _COUNTED: Final = tuple(state for state in TaskState if state is not TaskState.UNKNOWN)
 
 
-def state_page(view: RegistryView, master: Mapping[str, object]) -> Pieces:
-    """
-    Args:
-        master: fields that describe the master itself.
-    """
+def render_state(view: RegistryView, master: Mapping[str, object]) -> Pieces:
+    """Yield `/state`. `master` has the fields that describe the master itself."""
     groups = yield from group(view)
     known = view.known_agents
     active = sum(agent.agent_id in view.linked for agent in known)
@@ -56,8 +53,8 @@ def state_page(view: RegistryView, master: Mapping[str, object]) -> Pieces:
     )
 
 
-def summary_page(view: RegistryView, master: Mapping[str, object]) -> Pieces:
-    """Number of tasks in each state, by agent and by framework."""
+def render_summary(view: RegistryView, master: Mapping[str, object]) -> Pieces:
+    """Yield `/state-summary`: the number of tasks in each state, by agent and by framework."""
     by_agent: dict[AgentId, Counter[TaskState]] = {}
     by_framework: dict[FrameworkId, Counter[TaskState]] = {}
     together: dict[tuple[AgentId, FrameworkId], None] = {}
@@ -112,7 +109,7 @@ def summary_page(view: RegistryView, master: Mapping[str, object]) -> Pieces:
     yield from json_pieces({**shown, "slaves": agents, "frameworks": frameworks})
 
 
-def agents_page(view: RegistryView, agent_id: AgentId | None) -> Pieces:
+def render_agents(view: RegistryView, agent_id: AgentId | None) -> Pieces:
     tasks = yield from tasks_by_agent(view)
     agents = (
         document
@@ -122,7 +119,7 @@ def agents_page(view: RegistryView, agent_id: AgentId | None) -> Pieces:
     yield from json_pieces({"slaves": agents, "recovered_slaves": []})
 
 
-def frameworks_page(view: RegistryView, framework_id: FrameworkId | None) -> Pieces:
+def render_frameworks(view: RegistryView, framework_id: FrameworkId | None) -> Pieces:
     groups = yield from group(view)
 
     def shown(records: Mapping[FrameworkId, Any]) -> list[Any]:
@@ -138,11 +135,11 @@ def frameworks_page(view: RegistryView, framework_id: FrameworkId | None) -> Pie
     )
 
 
-def tasks_page(view: RegistryView, query: TaskQuery) -> Pieces:
+def render_tasks(view: RegistryView, query: TaskQuery) -> Pieces:
     return json_pieces({"tasks": task_documents(view, selected_tasks(view, query))})
 
 
-def roles_page(view: RegistryView, rows: Iterable[RoleRow]) -> Pieces:
+def render_roles(view: RegistryView, rows: Iterable[RoleRow]) -> Pieces:
     ports = yield from ports_by_role(view)
     yield from json_pieces({"roles": (role_document(row, ports) for row in rows)})
 

@@ -9,7 +9,7 @@ from trimast.model.resources import Resources
 
 
 def role_document(row: RoleRow, ports: RolePorts) -> dict[str, Any]:
-    """As in Mesos, with `set_by` and `waiting_jobs` in addition."""
+    """Return a role as in Mesos, with the additional fields `set_by` and `waiting_jobs`."""
     settings = row.settings
     used, offered = ports.used[settings.name], ports.offered[settings.name]
     return {
@@ -17,8 +17,8 @@ def role_document(row: RoleRow, ports: RolePorts) -> dict[str, Any]:
         "weight": settings.weight_milli / 1000,
         "quota": {
             "role": settings.name,
-            "guarantee": _most(settings.guarantee),
-            "limit": _most(settings.limit),
+            "guarantee": _quota_amounts(settings.guarantee),
+            "limit": _quota_amounts(settings.limit),
             "consumed": _amounts(row.consumed, used + ports.idle[settings.name]),
         },
         "resources": _amounts(row.allocated + row.offered, used + offered),
@@ -36,5 +36,5 @@ def _amounts(amount: Resources, ports: int) -> dict[str, float]:
     return {**amounts, "ports": float(ports)} if ports else amounts
 
 
-def _most(amounts: Quantities) -> dict[str, float]:
+def _quota_amounts(amounts: Quantities) -> dict[str, float]:
     return {one.name: one.milli / 1000 for one in amounts.each}

@@ -17,10 +17,7 @@ LIMIT_DEFAULT = 100
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TaskQuery:
-    """
-    Attributes:
-        limit: None for all.
-    """
+    """The parameters of `/tasks`. A `limit` of None selects all tasks."""
 
     framework_id: FrameworkId | None = None
     task_id: TaskId | None = None
@@ -63,7 +60,7 @@ def task_document(view: RegistryView, task: TaskRecord) -> dict[str, Any]:
 
 
 def executor_documents(view: RegistryView, tasks: Iterable[TaskRecord]) -> list[dict[str, Any]]:
-    """Executors of these tasks, without duplicates."""
+    """Return the executors of these tasks, without duplicates."""
     found: dict[tuple[str, str], dict[str, Any]] = {}
     for task in tasks:
         executor = task.info.executor

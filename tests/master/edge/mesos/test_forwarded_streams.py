@@ -86,7 +86,7 @@ def test_a_client_loses_its_connection_when_another_master_leads() -> None:
     async def story(
         answer: aiohttp.ClientResponse, streams: ForwardedStreams, _ended: asyncio.Event
     ) -> None:
-        await streams.keep_only("10.0.0.9:5050")
+        await streams.close_other_leaders("10.0.0.9:5050")
         with pytest.raises(aiohttp.ClientPayloadError):
             await answer.read()
 

@@ -13,7 +13,7 @@ from master.edge.directory import Directory, MasterAddress
 from master.edge.leader_check import LeaderCheck
 from master.edge.mesos import forwarding as subject
 from master.edge.mesos.forwarded_streams import ForwardedStreams
-from master.edge.mesos.forwarding import FORWARDED_BY, CallForwarding
+from master.edge.mesos.forwarding import FORWARDED_BY, CallForwarder
 from replication.membership import BLANK
 from tests.master.edge.mesos.test_redirecting import M1, M2, Leadership, Log
 from trimast.edge.access.http_access import ON_BEHALF_OF
@@ -61,7 +61,7 @@ async def ask_follower(
     limits = CallLimits(
         M1, agents_max=1, frameworks_max=frameworks_max, operator_calls_max=1, registry=registry
     )
-    forwarding = CallForwarding(leader_check, limits, Throttle(), registry)
+    forwarding = CallForwarder(leader_check, limits, Throttle(), registry)
     app = new_application()
 
     def elect() -> None:
@@ -157,7 +157,7 @@ def test_other_requests_do_not_wait(headers: dict[str, str], body: str) -> None:
 
 def test_a_client_that_has_gone_is_not_subscribed(monkeypatch: pytest.MonkeyPatch) -> None:
     asked: list[str] = []
-    monkeypatch.setattr(CallForwarding, "_send", lambda *_: asked.append("the leader"))
+    monkeypatch.setattr(CallForwarder, "_send", lambda *_: asked.append("the leader"))
     with pytest.raises(aiohttp.ServerDisconnectedError):
         asyncio.run(ask_follower(headers={}, is_electing=True, hangs_up=True))
     assert asked == []

@@ -34,7 +34,7 @@ def ordered(outcome: Outcome | None) -> int:
 
     call = master_pb2.Call(type=master_pb2.Call.TEARDOWN)
     call.teardown.framework_id.value = "f"
-    response = asyncio.run(OperatorCommands(operator_requests).carry_out(reign_of(submit), call))
+    response = asyncio.run(OperatorCommands(operator_requests).execute(reign_of(submit), call))
     assert (response.body, "Content-Type" in response.headers) == (None, False)
     return response.status
 

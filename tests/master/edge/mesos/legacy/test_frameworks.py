@@ -5,7 +5,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from master.edge.mesos.legacy.pages import frameworks_page
+from master.edge.mesos.legacy.pages import render_frameworks
 from master.leader.events import FrameworkDisconnected, TeardownRequested
 from master.views.registry_view import take_view
 from tests.master.led_cluster import (
@@ -18,7 +18,7 @@ from tests.master.led_cluster import (
 
 def shown(cluster: LedCluster) -> dict[str, Any]:
     page: dict[str, Any] = json.loads(
-        "".join(frameworks_page(take_view(cluster.leader.state), None))
+        "".join(render_frameworks(take_view(cluster.leader.state), None))
     )
     return page
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from master.edge.mesos.legacy.pages import agents_page, state_page, summary_page, tasks_page
+from master.edge.mesos.legacy.pages import render_agents, render_state, render_summary, render_tasks
 from master.edge.mesos.legacy.tasks import TaskQuery
 from master.leader.events import AgentDisconnected
 from master.views.registry_view import RegistryView, take_view
@@ -27,7 +27,7 @@ def read(pieces: Pieces) -> dict[str, Any]:
 
 
 def test_the_state_has_the_cluster_and_the_master() -> None:
-    state = read(state_page(a_view(), {"leader": "master@h:1"}))
+    state = read(render_state(a_view(), {"leader": "master@h:1"}))
     assert state["leader"] == "master@h:1"
     assert (state["activated_slaves"], state["deactivated_slaves"]) == (1.0, 0.0)
     assert [agent["id"] for agent in state["slaves"]] == ["a1"]
@@ -42,7 +42,7 @@ def test_tasks_of_an_unreachable_agent_are_unreachable_in_the_state() -> None:
     cluster.running_task()
     cluster.feed(AgentDisconnected(LINK))
     cluster.wait(40_000)
-    state = read(state_page(take_view(cluster.leader.state), {}))
+    state = read(render_state(take_view(cluster.leader.state), {}))
     assert state["unreachable_slaves"] == 1.0
     [framework] = state["frameworks"]
     assert framework["tasks"] == []
@@ -50,7 +50,7 @@ def test_tasks_of_an_unreachable_agent_are_unreachable_in_the_state() -> None:
 
 
 def test_the_summary_counts_tasks_by_agent_and_framework() -> None:
-    summary = read(summary_page(a_view(), {"hostname": "h", "cluster": "c", "flags": {}}))
+    summary = read(render_summary(a_view(), {"hostname": "h", "cluster": "c", "flags": {}}))
     assert (summary["hostname"], summary["cluster"], "flags" in summary) == ("h", "c", False)
     [agent], [framework] = summary["slaves"], summary["frameworks"]
     assert (agent["TASK_RUNNING"], agent["TASK_FAILED"], agent["framework_ids"]) == (1, 0, ["f1"])
@@ -58,13 +58,13 @@ def test_the_summary_counts_tasks_by_agent_and_framework() -> None:
 
 
 def test_a_single_agent_can_be_requested() -> None:
-    assert [a["id"] for a in read(agents_page(a_view(), None))["slaves"]] == ["a1"]
-    assert [a["id"] for a in read(agents_page(a_view(), AGENT))["slaves"]] == ["a1"]
-    assert read(agents_page(a_view(), AgentId("a2"))) == {"slaves": [], "recovered_slaves": []}
+    assert [a["id"] for a in read(render_agents(a_view(), None))["slaves"]] == ["a1"]
+    assert [a["id"] for a in read(render_agents(a_view(), AGENT))["slaves"]] == ["a1"]
+    assert read(render_agents(a_view(), AgentId("a2"))) == {"slaves": [], "recovered_slaves": []}
 
 
 def test_tasks_are_a_list() -> None:
-    assert [t["id"] for t in read(tasks_page(a_view(), TaskQuery()))["tasks"]] == ["t1"]
+    assert [t["id"] for t in read(render_tasks(a_view(), TaskQuery()))["tasks"]] == ["t1"]
 
 
 def test_a_large_cluster_is_written_in_small_pieces() -> None:
@@ -78,12 +78,12 @@ def test_a_large_cluster_is_written_in_small_pieces() -> None:
         for n in range(5_000)
     ]
     large = dataclasses.replace(view, agents={a.agent_id: a for a in agents}, tasks=tasks)
-    pieces = list(state_page(large, {}))
+    pieces = list(render_state(large, {}))
     assert max(map(len, pieces)) < 4_000
     state = json.loads("".join(pieces))
     assert len(state["frameworks"][0]["tasks"]) == 5_000
 
 
 def test_the_summary_does_not_count_tasks_of_removed_frameworks() -> None:
-    [agent] = read(summary_page(dataclasses.replace(a_view(), frameworks={}), {}))["slaves"]
+    [agent] = read(render_summary(dataclasses.replace(a_view(), frameworks={}), {}))["slaves"]
     assert (agent["TASK_RUNNING"], agent["framework_ids"]) == (0, [])
