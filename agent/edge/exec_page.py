@@ -61,7 +61,7 @@ class ExecHandler:
         self._running = 0
         self._clients = ClientCalls(CONCURRENT_COMMANDS_MAX // 2)
 
-    def add_to(self, app: web.Application) -> None:
+    def mount(self, app: web.Application) -> None:
         handler = self._clients.limiting(self._exec)
         app.router.add_post("/exec/{framework_id}/{task_id}", handler)
 

@@ -93,7 +93,7 @@ def add_routes(
     add_usage_routes(app, state, renderer, containerizer.usage)
     add_task_usage_route(app, state, sandboxes, containerizer.usage)
     add_isolation_route(app, containerizer.isolation)
-    FilesApi(paths, logs.lock).add_to(app)
+    FilesApi(paths, logs.lock).mount(app)
     flags = flags_of(config, SECRET_SETTINGS)
     flags |= {"work_dir": str(work_dir), "port": str(config.http_port)}
     snapshot = MetricsSnapshot(
@@ -135,8 +135,8 @@ def add_routes(
         state, sandboxes, is_allowed=may_exec(config), in_container=containerizer.in_container
     )
     execs, count = containerizer.exec_processes, metrics.count_command
-    ExecHandler(checks, execs, count).add_to(app)
-    TerminalHandler(checks, containerizer.terminals, execs, count).add_to(app)
+    ExecHandler(checks, execs, count).mount(app)
+    TerminalHandler(checks, containerizer.terminals, execs, count).mount(app)
     return ExecutorApi(
         state,
         executors,

@@ -77,7 +77,7 @@ class TerminalHandler:
         self._attached = 0
         self._clients = ClientCalls(ATTACHED_MAX // 2)
 
-    def add_to(self, app: web.Application) -> None:
+    def mount(self, app: web.Application) -> None:
         for path, serve in (("attach", self._attach), ("exec", self._exec)):
             app.router.add_get(f"/{path}/{{framework_id}}/{{task_id}}", self._with_limit(serve))
 

@@ -147,7 +147,7 @@ class LauncherContainerizer:
             await self.link.close(msg.Detach())
             raise LauncherUnusable(
                 f"--isolation cgroup needs cgroups, and there are none: {self.link.isolation_why};"
-                " --isolation auto does without them"
+                " --isolation auto runs without them"
             )
 
     def start(self, order: StartProcess) -> None:

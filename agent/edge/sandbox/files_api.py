@@ -56,7 +56,7 @@ class FilesApi:
         self._places = places
         self._rotation = rotation
 
-    def add_to(self, app: web.Application) -> None:
+    def mount(self, app: web.Application) -> None:
         for name, handler in (
             ("browse", self._browse),
             ("read", self._read),

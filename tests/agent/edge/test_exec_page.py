@@ -27,7 +27,7 @@ def post(root: Path, path: str, *, is_allowed: bool, **headers: str) -> tuple[in
     state = agent_with_running_task().state
     boxes = Sandboxes(root, kept_max=9, age_max_ms=10**9)
     app = new_application()
-    ExecHandler(ExecChecks(state, boxes, is_allowed=is_allowed), NO_BESIDES, print).add_to(app)
+    ExecHandler(ExecChecks(state, boxes, is_allowed=is_allowed), NO_BESIDES, print).mount(app)
 
     async def main() -> tuple[int, str]:
         server = HttpServer(app, host="127.0.0.1", port=0)
@@ -75,7 +75,7 @@ def test_a_client_leaves_commands_for_others(tmp_path: Path) -> None:
 
     async def story() -> None:
         app = web.Application(middlewares=[identify])
-        ExecHandler(ExecChecks(state, boxes, is_allowed=True), NO_BESIDES, print).add_to(app)
+        ExecHandler(ExecChecks(state, boxes, is_allowed=True), NO_BESIDES, print).mount(app)
         path = f"/exec/{KEY.framework_id}/{KEY.task_id}"
         async with TestClient(TestServer(app)) as client, asyncio.TaskGroup() as held:
             is_over = asyncio.Event()

@@ -125,7 +125,7 @@ def test_with_isolation_cgroup_and_no_cgroups_the_agent_does_not_start(tmp_path:
         processes = LauncherContainerizer(
             tmp_path / "launcher", boxes, lambda event: None, isolation=isolation
         )
-        with pytest.raises(LauncherUnusable, match="--isolation auto does without"):
+        with pytest.raises(LauncherUnusable, match="--isolation auto runs without"):
             await processes.open()
         await until(lambda: "launcher_ended" in (tmp_path / "launcher/log").read_text())
         boxes.close()

@@ -28,7 +28,7 @@ def test_a_file_replaces_a_file_or_link_but_not_a_directory(
     os.close(tree.file("link"))
     assert (tmp_path / "link").read_bytes() == b""
     assert Path("/etc/passwd").stat().st_size > 0
-    with pytest.raises(FetchFailed, match="a directory already"):
+    with pytest.raises(FetchFailed, match="already exists as a directory"):
         tree.file("directory")
 
 

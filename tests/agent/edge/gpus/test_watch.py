@@ -58,7 +58,7 @@ def test_a_driver_that_hangs_is_asked_only_once(
 
     async def story() -> None:
         with monkeypatch.context() as impatient:
-            impatient.setattr("agent.edge.gpus.watch.ANSWER_MAX_S", 0)
+            impatient.setattr("agent.edge.gpus.watch.QUERY_TIMEOUT_S", 0)
             for _ in range(2):
                 assert await watched.check() == {"0": "its driver is unresponsive"}
         await asyncio.to_thread(answer.write_text, row(0))
