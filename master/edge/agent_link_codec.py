@@ -185,9 +185,9 @@ def _hello_from_proto(link_id: LinkId, hello: pb.Hello, ip_address: str) -> agen
     check_text(hello)
     check_few(hello.info.attributes)
     check_few(hello.info.resources)
-~    error = validate_id(hello.agent_id) if hello.agent_id else None
-    if fault is not None:
-        raise BadMessage(f"agent id: {fault}")
+    error = validate_id(hello.agent_id) if hello.agent_id else None
+    if error is not None:
+        raise BadMessage(f"agent id: {error}")
     return agent_link.Hello(
         link_id,
         AgentId(hello.agent_id) if hello.agent_id else None,
@@ -212,9 +212,9 @@ def _broken_gpus(messages: Sequence[pb.BrokenGpu]) -> tuple[BrokenGpu, ...]:
 
 def _executor(framework_id: str, executor_id: str) -> tuple[FrameworkId, ExecutorId]:
     for what, text in (("framework", framework_id), ("executor", executor_id)):
-        fault = validate_id(text)
-        if fault is not None:
-            raise BadMessage(f"{what} id: {fault}")
+        error = validate_id(text)
+        if error is not None:
+            raise BadMessage(f"{what} id: {error}")
     return FrameworkId(framework_id), ExecutorId(executor_id)
 
 

@@ -77,7 +77,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
         status = leader_check.replicated_log.status()
         agent = partitioned_agent(current_principal(), request.partitioned_agent)
         if agent:
-            self._partitioned_agents.note(agent, status.leader_id or "")
+            self._partitioned_agents.record(agent, status.leader_id or "")
         leader = leader_check.directory.find(status.leader_id)
         return cluster_pb2.GetLeaderReply(
             master_id=leader_check.directory.own_id,
