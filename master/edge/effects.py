@@ -71,7 +71,7 @@ class EffectPerformer:
                 self.streams.when_drained(stream_id, lambda: self.submit(StreamDrained(stream_id)))
             case fx.SendOperationUpdate() | fx.ConfirmStates():
                 self.streams.put(effect.stream_id, effect)
-            case fx.AnnounceAgentFailure() | fx.AnnounceExecutorEnd() | fx.SendExecutorMessage():
+            case fx.AnnounceAgentFailure() | fx.AnnounceExecutorExit() | fx.SendExecutorMessage():
                 self.streams.put(effect.stream_id, effect)
             case fx.ConfirmSubscription():
                 log.info("framework_subscribed", framework_id=effect.framework_id)

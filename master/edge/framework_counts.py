@@ -36,7 +36,7 @@ _EVENTS: Final[Mapping[type, str]] = {
     fx.SendUpdate: "update",
     fx.SendOperationUpdate: "update_operation_status",
     fx.AnnounceAgentFailure: "failure",
-    fx.AnnounceExecutorEnd: "failure",
+    fx.AnnounceExecutorExit: "failure",
     fx.SendExecutorMessage: "message",
     fx.SendHeartbeat: "heartbeat",
 }

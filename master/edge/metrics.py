@@ -278,7 +278,7 @@ class MasterMetrics:
                 self.messages.labels("to_executor").inc()
             case fx.SendExecutorMessage():
                 self.messages.labels("from_executor").inc()
-            case fx.AnnounceExecutorEnd():
+            case fx.AnnounceExecutorExit():
                 self.messages.labels("executor_ended").inc()
             case _:
                 pass

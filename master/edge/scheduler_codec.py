@@ -52,7 +52,7 @@ FrameworkEffect = (
     | fx.SendUpdate
     | fx.SendOperationUpdate
     | fx.AnnounceAgentFailure
-    | fx.AnnounceExecutorEnd
+    | fx.AnnounceExecutorExit
     | fx.SendExecutorMessage
     | fx.SendHeartbeat
 )
@@ -157,7 +157,7 @@ def event_from_effect(
         case fx.AnnounceAgentFailure():
             event.type = scheduler_pb2.Event.FAILURE
             event.failure.agent_id.value = effect.agent_id
-        case fx.AnnounceExecutorEnd():
+        case fx.AnnounceExecutorExit():
             event.type = scheduler_pb2.Event.FAILURE
             event.failure.agent_id.value = effect.agent_id
             event.failure.executor_id.value = effect.executor_id

@@ -13,11 +13,14 @@ from msgspec.structs import replace
 from master.leader.declining import add_filter
 from master.leader.effects import LeaderEffect, LogOperation, Propose, SendOrder
 from master.leader.events import CommandDecided
-from master.leader.limiting_reservations import why_not_reserved, why_too_many_kinds
+from master.leader.limiting_reservations import (
+    validate_reservation_kinds,
+    validate_reservation_share,
+)
 from master.leader.operation_feedback import report_failed_operation, send_operation_update
 from master.leader.proposing import propose
-from master.leader.proposing_launches import Launch, answer, ids_of, propose_launch
-from master.leader.requests import answer_request
+from master.leader.proposing_launches import Launch, ids_of, propose_launch, reject_task
+from master.leader.requests import respond_to_request
 from master.leader.state import Accept, LeaderState
 from master.leader.steps import InvalidOperation, Step
 from master.presence.agents import LinkStage
@@ -35,7 +38,7 @@ from trimast.model.task_lifecycle import TaskState
 from trimast.model.volume import VolumeRecord
 
 LAUNCHES_MAX: Final = 100
-"""Limit of launches proposed at once. The rest follow when the last of these is decided."""
+"""The most launches to propose at once. The rest follow when the last one is decided."""
 
 
 def run_steps(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEffect]:
@@ -55,20 +58,20 @@ def run_steps(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEff
             effects.append(LogOperation(framework_id, agent_id, step.kind, "", step.fault))
             effects += report_failed_operation(state, framework_id, agent_id, step, step.fault)
         elif isinstance(step, Operation):
-            fault = _fault_of(state, accept, step)
+            fault = _validate_step(state, accept, step)
             if fault is None:
                 command = ConvertResources(framework_id, agent_id, step)
                 accept.deciding = step
                 return [*effects, propose(state, command, now_ms, _wait(state, accept))]
-            effects.append(_noted(ConvertResources(framework_id, agent_id, step), fault))
+            effects.append(_log_operation(ConvertResources(framework_id, agent_id, step), fault))
             effects += report_failed_operation(state, framework_id, agent_id, step, fault)
         elif is_killed:
             reason, why = StatusReason.TASK_KILLED_DURING_LAUNCH, "Killed before it was launched"
             effects += [
-                answer(state, stream, task_id, TaskState.KILLED, why, now_ms, agent_id, reason)
+                reject_task(state, stream, task_id, TaskState.KILLED, why, now_ms, agent_id, reason)
                 for task_id in ids_of(step)
             ]
-        elif not _has_its_agent(state, accept):
+        elif not _is_agent_usable(state, accept):
             effects += _drop(state, stream, agent_id, step, now_ms)
         else:
             more = propose_launch(state, stream, accept, step, now_ms)
@@ -113,11 +116,11 @@ def _finish(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEffec
     if stream is not None and accept.ended_offer is None:
         add_filter(state, stream, accept.holder, agent_id, accept.left, accept.refuse_ms, now_ms)
     state.offer_soon((agent_id,), now_ms)
-    return effects + answer_request(accept.request)
+    return effects + respond_to_request(accept.request)
 
 
 def _note_waiting(state: LeaderState, accept: Accept) -> None:
-    """Note the tasks that wait: whether they run is not decided, so no answer is allowed."""
+    """Record the waiting tasks, so that reconciliation does not report their undecided state."""
     if not accept.is_noted:
         accept.is_noted = True
         for step in accept.steps:
@@ -127,7 +130,7 @@ def _note_waiting(state: LeaderState, accept: Accept) -> None:
 
 
 def _forget(state: LeaderState, framework_id: FrameworkId, step: Step) -> bool:
-    """The step does not wait any more. Returns whether one of its tasks is to be killed."""
+    """Stop tracking a waiting step, and return whether one of its tasks should be killed."""
     if not state.accepted or isinstance(step, Operation | InvalidOperation):
         return False
     killed = [state.accepted.pop(TaskKey(framework_id, task_id), False) for task_id in ids_of(step)]
@@ -139,7 +142,7 @@ def _drop(
 ) -> list[LeaderEffect]:
     reason, why = StatusReason.AGENT_DISCONNECTED, "Agent disconnected"
     return [
-        answer(state, stream, task_id, TaskState.DROPPED, why, now_ms, agent_id, reason)
+        reject_task(state, stream, task_id, TaskState.DROPPED, why, now_ms, agent_id, reason)
         for task_id in ids_of(step)
     ]
 
@@ -154,17 +157,17 @@ def on_conversion_decided(
         owner = (command.framework_id, command.agent_id)
         feedback = report_failed_operation(state, *owner, operation, outcome.detail)
         return [
-            _noted(command, outcome.detail),
+            _log_operation(command, outcome.detail),
             *feedback,
             *resume_steps(state, event.correlation_id, now_ms),
         ]
     state.ledger.convert(command.agent_id, operation.consumed, operation.converted)
     accept.left = accept.left - operation.consumed + operation.converted
-    effects: list[LeaderEffect] = [_noted(command, "")]
+    effects: list[LeaderEffect] = [_log_operation(command, "")]
     link = state.agents.link_of.get(command.agent_id)
     concerns_agent = operation.kind in {OperationKind.CREATE, OperationKind.DESTROY}
     if concerns_agent and link is not None and link.stage is not LinkStage.ADMITTING:
-        # An agent that is not registered yet receives its volumes when it is.
+        # An agent that is still registering receives its volumes afterwards.
         effects.append(
             SendOrder(link.link_id, KeepVolumes(state.registry.volumes[command.agent_id]))
         )
@@ -189,9 +192,9 @@ def on_volumes_destroyed(
     )
 
 
-def _fault_of(state: LeaderState, accept: Accept, operation: Operation) -> str | None:
+def _validate_step(state: LeaderState, accept: Accept, operation: Operation) -> str | None:
     framework = state.registry.frameworks[accept.framework_id].info
-    if not _has_its_agent(state, accept):
+    if not _is_agent_usable(state, accept):
         return "Agent disconnected"
     fault = validate_operation(operation) or fault_of_operation_id(
         state.registry, accept.framework_id, operation.operation_id
@@ -200,7 +203,7 @@ def _fault_of(state: LeaderState, accept: Accept, operation: Operation) -> str |
         return fault
     stream = state.frameworks.subscribed(accept.stream_id)
     if stream is not None and operation.kind in {OperationKind.RESERVE, OperationKind.CREATE}:
-        fault = why_too_many_kinds(state, stream, accept.agent_id, operation)
+        fault = validate_reservation_kinds(state, stream, accept.agent_id, operation)
         if fault is not None:
             return fault
     if operation.kind is OperationKind.RESERVE:
@@ -212,7 +215,7 @@ def _fault_of(state: LeaderState, accept: Accept, operation: Operation) -> str |
                     f"its principal is {kind.principal!r}, but the framework's is"
                     f" {framework.principal!r}"
                 )
-        fault = None if stream is None else why_not_reserved(state, stream, operation)
+        fault = None if stream is None else validate_reservation_share(state, stream, operation)
         if fault is not None:
             return fault
     if not accept.left.covers(operation.consumed):
@@ -221,23 +224,25 @@ def _fault_of(state: LeaderState, accept: Accept, operation: Operation) -> str |
     return fault_of_volumes(operation, accept.left, total)
 
 
-def takes_launches(state: LeaderState, agent_id: AgentId) -> bool:
-    """Whether tasks may be launched on this agent. It need not be connected, for example because
-    it has not found a new leader yet: what is committed is sent when it is."""
+def can_launch_on(state: LeaderState, agent_id: AgentId) -> bool:
+    """Return whether tasks may be launched on this agent.
+
+    The agent need not be connected: committed launches are sent when it reconnects.
+    """
     agent = state.registry.agents.get(agent_id)
     is_active = agent is not None and agent.state is AgentState.ACTIVE
     return is_active and agent_id in state.ledger.accounts and agent_id not in state.agents.marking
 
 
-def _has_its_agent(state: LeaderState, accept: Accept) -> bool:
-    """False also if the agent has returned with fewer resources, so that what is left is gone."""
+def _is_agent_usable(state: LeaderState, accept: Accept) -> bool:
+    """Return whether the agent accepts launches and still has the remaining resources."""
     agent_id = accept.agent_id
-    return takes_launches(state, agent_id) and state.ledger.accounts[agent_id].free.covers(
+    return can_launch_on(state, agent_id) and state.ledger.accounts[agent_id].free.covers(
         accept.left
     )
 
 
-def _noted(command: ConvertResources, fault: str) -> LogOperation:
+def _log_operation(command: ConvertResources, fault: str) -> LogOperation:
     operation = command.operation
     return LogOperation(
         command.framework_id,

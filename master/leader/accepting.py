@@ -10,10 +10,10 @@ from master.leader.declining import add_filter
 from master.leader.effects import CountOffers, LeaderEffect
 from master.leader.ended_offers import run_on_free_resources
 from master.leader.events import OffersAccepted
-from master.leader.limiting_tasks import why_no_more_tasks
+from master.leader.limiting_tasks import validate_task_memory
 from master.leader.operation_feedback import report_failed_operation
-from master.leader.proposing_launches import answer, ids_of, tasks_of
-from master.leader.requests import NOT_SUBSCRIBED, answer_request
+from master.leader.proposing_launches import ids_of, reject_task, tasks_of
+from master.leader.requests import NOT_SUBSCRIBED, respond_to_request
 from master.leader.state import Accept, LeaderState
 from master.leader.steps import InvalidOperation, TaskGroup
 from master.presence.frameworks import FrameworkStream
@@ -31,14 +31,14 @@ def on_offers_accepted(
 ) -> list[LeaderEffect]:
     stream = state.frameworks.subscribed(event.stream_id)
     if stream is None:
-        return answer_request(event.request, NOT_SUBSCRIBED)
+        return respond_to_request(event.request, NOT_SUBSCRIBED)
     ended = next((each for each in event.offer_ids if not _is_open_to(state, stream, each)), None)
-    why = _why_refused(state, stream, event)
-    offers = _spend(state, stream, event.offer_ids)
+    why = _validate_accept(state, stream, event)
+    offers = _close_offers(state, stream, event.offer_ids)
     if why is not None:
         for offer in offers:
             state.offer_soon((offer.agent_id,), now_ms)
-        return _answer_all(state, stream, event, why, now_ms) + answer_request(event.request)
+        return _reject_steps(state, stream, event, why, now_ms) + respond_to_request(event.request)
     agent_id = offers[0].agent_id if offers else _agent_named(event)
     assert agent_id is not None
     role = _role_of(state, stream, event.offer_ids[0], offers, agent_id)
@@ -48,7 +48,7 @@ def on_offers_accepted(
         holder = Participant(stream.framework_id, role)
         add_filter(state, stream, holder, agent_id, left, event.refuse_ms, now_ms)
         state.offer_next_round(agent_id, now_ms)
-        return effects + answer_request(event.request)
+        return effects + respond_to_request(event.request)
     accept = Accept(
         stream.stream_id,
         stream.framework_id,
@@ -72,7 +72,7 @@ def _role_of(
     offers: list[Offer],
     agent_id: AgentId,
 ) -> str:
-    """For which the offers were, whether they are still open or not."""
+    """Return the role that the offers were made to, whether or not they are still open."""
     if offers:
         return offers[0].role
     role = state.role_of_offer(offer_id, stream.framework_id, agent_id)
@@ -81,7 +81,7 @@ def _role_of(
 
 
 def _agent_named(event: OffersAccepted) -> AgentId | None:
-    """The agent that the first launch names."""
+    """Return the agent that the first launch names."""
     for step in event.launches:
         match step:
             case TaskInfo(agent_id=agent_id) | TaskGroup(tasks=(TaskInfo(agent_id=agent_id), *_)):
@@ -91,16 +91,18 @@ def _agent_named(event: OffersAccepted) -> AgentId | None:
     return None
 
 
-def _why_refused(state: LeaderState, stream: FrameworkStream, event: OffersAccepted) -> str | None:
-    """Why none of the steps is executed, as the end of a sentence."""
-    fault = _fault_of_offers(state, stream, event)
-    if fault is not None:
-        return f"with invalid offers: {fault}"
-    why = why_no_more_tasks(state, stream) if event.launches else None
+def _validate_accept(
+    state: LeaderState, stream: FrameworkStream, event: OffersAccepted
+) -> str | None:
+    """Return why no step can be executed, as the end of a sentence, or None."""
+    error = _fault_of_offers(state, stream, event)
+    if error is not None:
+        return f"with invalid offers: {error}"
+    why = validate_task_memory(state, stream) if event.launches else None
     return None if why is None else f"while {why}"
 
 
-def _answer_all(
+def _reject_steps(
     state: LeaderState, stream: FrameworkStream, event: OffersAccepted, why: str, now_ms: int
 ) -> list[LeaderEffect]:
     effects: list[LeaderEffect] = []
@@ -114,17 +116,16 @@ def _answer_all(
             message = f"Task launched {why}"
             agent_id = next((task.agent_id for task in tasks_of(step)), None)
             effects += [
-                answer(state, stream, task_id, TaskState.DROPPED, message, now_ms, agent_id)
+                reject_task(state, stream, task_id, TaskState.DROPPED, message, now_ms, agent_id)
                 for task_id in ids_of(step)
             ]
     return effects
 
 
-def _spend(
+def _close_offers(
     state: LeaderState, stream: FrameworkStream, offer_ids: tuple[OfferId, ...]
 ) -> list[Offer]:
-    """Close the offers, even if the call is invalid. Their resources are free until the steps take
-    what they need."""
+    """Close the offers, even if the call is invalid, and free their resources for the steps."""
     return [
         state.ledger.close(offer_id)
         for offer_id in dict.fromkeys(offer_ids)

@@ -1,4 +1,4 @@
-"""Tells agents who may use them, when they connect and when it changes."""
+"""Sends the access rules to agents when they connect and when the rules change."""
 
 from collections.abc import Iterable
 

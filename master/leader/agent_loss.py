@@ -1,6 +1,6 @@
-"""Handles agents that disconnect or fall silent.
+"""Handles agents that disconnect or become unresponsive.
 
-Their tasks are not given up: they are UNREACHABLE until the agent returns.
+Their tasks are not abandoned: they are UNREACHABLE until the agent returns.
 """
 
 from itertools import islice
@@ -48,8 +48,8 @@ def on_agent_disconnected(
     return _disconnect(state, link, "its connection was closed", now_ms) if link is not None else []
 
 
-def drop_silent_links(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Disconnect agents that have sent nothing for too long."""
+def drop_unresponsive_links(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Disconnect agents that have sent nothing within the timeout."""
     link_timeout_ms = state.settings.agent_silence_max_ms
     effects: list[LeaderEffect] = []
     for link in list(state.agents.links.values()):
@@ -57,13 +57,15 @@ def drop_silent_links(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
             why = f"no message for {now_ms - link.last_message_ms} ms"
             effects += _disconnect(state, link, why, now_ms)
             effects.append(CloseAgentLink(link.link_id, f"{link.agent_id}: {why}"))
-    state.do_again(Chore.DROP_SILENT_AGENTS, now_ms, is_more=False)
+    state.reschedule(Chore.DROP_UNRESPONSIVE_AGENTS, now_ms, is_more=False)
     return effects
 
 
 def mark_lost_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Mark a few agents at a time: each one causes a message to every framework, and one for each
-    of its tasks."""
+    """Mark a batch of agents as unreachable.
+
+    Each agent causes one message per framework and one per task, so the batch is limited.
+    """
     effects: list[LeaderEffect] = []
     for agent_id in list(islice(state.agents.uncounted, LOST_AT_ONCE_MAX)):
         stop_counting(state, agent_id)
@@ -78,7 +80,7 @@ def mark_lost_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         if agent_id in state.registry.agents:
             state.agents.marking.add(agent_id)
             effects.append(propose(state, MarkAgentUnreachable(agent_id), now_ms))
-    state.do_by(Chore.MARK_LOST_AGENTS, due_ms, now_ms)
+    state.schedule_by(Chore.MARK_LOST_AGENTS, due_ms, now_ms)
     return effects
 
 
@@ -113,8 +115,10 @@ def on_agent_marked_unreachable(
 
 
 def stop_counting(state: LeaderState, agent_id: AgentId) -> None:
-    """Lost tasks do not count for a role's share and limit. Otherwise a role at its limit could not
-    start others in their place."""
+    """Exclude the tasks of an unreachable agent from their roles' shares and quotas.
+
+    Otherwise a role at its limit could not start replacements.
+    """
     state.agents.uncounted.pop(agent_id, None)
     agent = state.registry.agents.get(agent_id)
     if agent is not None and agent.state is AgentState.UNREACHABLE:
@@ -143,9 +147,9 @@ def _note_loss(
 
 
 def forget_accounts(state: LeaderState) -> None:
-    """The registry forgets agents that never return; drop their accounts as well.
+    """Drop the accounts of agents that the registry has forgotten.
 
-    Those in use stay until all decisions about their last tasks have arrived here.
+    An account that is in use stays until the decisions about its last tasks have arrived.
     """
     accounts = state.ledger.accounts
     for agent_id in [a for a in accounts if a not in state.registry.agents]:

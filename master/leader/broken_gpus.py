@@ -1,4 +1,4 @@
-"""Follows what agents report about broken GPUs; `usable.py` keeps these from new tasks."""
+"""Records the broken GPUs that agents report. `usable.py` withholds them from new tasks."""
 
 from master.leader.effects import LeaderEffect
 from master.leader.offering import withdraw_offers_of_agent
@@ -22,8 +22,11 @@ def on_broken_gpus(state: LeaderState, event: BrokenGpus, now_ms: int) -> list[L
 
 
 def note_broken_gpus(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffect]:
-    """Bring the registry up to date. This is repeated whenever the agent answers a ping, since
-    the command is refused while the log is overloaded, or a master does not know it."""
+    """Propose the agent's broken GPUs if the registry is out of date.
+
+    This is retried on every pong, because the command is refused while the log is overloaded or a
+    master does not support it.
+    """
     record = state.registry.agents.get(link.agent_id)
     if record is None or record.broken_gpus == link.broken_gpus:
         return []

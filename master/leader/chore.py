@@ -1,16 +1,19 @@
-"""Periodic work of a leader."""
+"""The periodic tasks of a leader."""
 
 from enum import IntEnum, auto
 
 
 class Chore(IntEnum):
-    """Each runs in an event loop turn of its own, and does a limited amount of work. The rest
-    follows a moment later."""
+    """A periodic task of the leader.
+
+    Each runs in its own event loop iteration and does a bounded amount of work. Remaining work is
+    rescheduled shortly afterwards.
+    """
 
     MAKE_OFFERS = auto()
-    END_FILTERS = auto()
+    EXPIRE_FILTERS = auto()
     RESCIND_EXPIRED_OFFERS = auto()
-    DROP_SILENT_AGENTS = auto()
+    DROP_UNRESPONSIVE_AGENTS = auto()
     MARK_LOST_AGENTS = auto()
     PING_AGENTS = auto()
     REMOVE_ABSENT_FRAMEWORKS = auto()
@@ -21,14 +24,14 @@ class Chore(IntEnum):
     RETIRE_TASKS = auto()
     RETRY_INSTANCES = auto()
     START_GANGS = auto()
-    TAKE_OFFERS = auto()
-    REPLACE_OLD_VERSIONS = auto()
-    RUN_SCHEDULES = auto()
-    HELP_WAITING_JOBS = auto()
+    RECLAIM_OFFERS = auto()
+    ADVANCE_ROLLING_UPDATES = auto()
+    RUN_CRON_JOBS = auto()
+    UNBLOCK_WAITING_JOBS = auto()
     STOP_INSTANCES = auto()
     REPLACE_LOST_INSTANCES = auto()
     DRAIN_AGENTS = auto()
     ADOPT_RULES = auto()
     REMOVE_AGENTS = auto()
-    COUNT_PAST_USE = auto()
-    CALL_BACK_INSTANCES = auto()
+    COUNT_PAST_USAGE = auto()
+    REVOKE_PREFETCHES = auto()

@@ -24,7 +24,7 @@ from master.leader.proposing import propose
 from master.leader.registering import on_agent_admitted, on_agent_trusted
 from master.leader.removing_agents import on_agent_removal_decided
 from master.leader.reporting import on_acknowledgement_decided, on_report_decided, on_task_given_up
-from master.leader.role_settings import follow_roles, why_not_set
+from master.leader.role_settings import apply_role_changes, validate_role_limits
 from master.leader.state import LeaderState
 from master.leader.subscribing import on_framework_admitted
 from master.leader.tearing_down import on_framework_removed, on_tasks_retired
@@ -57,7 +57,7 @@ from master.registry.tasks import (
 from trimast.model.access import FULL_ACCESS
 from trimast.model.refusal import RefusalReason, Refused
 
-_REPEATED = (
+_RETRIED = (
     MarkAgentUnreachable,
     RemoveFramework,
     RetireTasks,
@@ -77,12 +77,15 @@ def on_command_requested(
     if isinstance(command, SubmitJob):
         access = state.registry.access
         budget = budget_for(state, access.grant_of(by) if is_enrolled else FULL_ACCESS)
-        fault = command.validate_capacity(state.registry, by, budget)
-        if fault is not None:  # It would only fill the log.
-            refusal = Refused(RefusalReason.OVERLOADED, fault)
+        error = command.validate_capacity(state.registry, by, budget)
+        if error is not None:  # It would only fill the log.
+            refusal = Refused(RefusalReason.OVERLOADED, error)
             return [AnswerOperator(event.request, refusal, 0)]
-    if isinstance(command, SetRoles) and (fault := why_not_set(state, command)) is not None:
-        return [AnswerOperator(event.request, Refused(RefusalReason.INVALID, fault), 0)]
+    if (
+        isinstance(command, SetRoles)
+        and (error := validate_role_limits(state, command)) is not None
+    ):
+        return [AnswerOperator(event.request, Refused(RefusalReason.INVALID, error), 0)]
     request = event.request
     return [propose(state, command, now_ms, request, by, is_enrolled=is_enrolled, budget=budget)]
 
@@ -91,7 +94,7 @@ def on_command_decided(
     state: LeaderState, event: CommandDecided, now_ms: int
 ) -> list[LeaderEffect]:
     outcome = event.outcome
-    if _is_to_be_repeated(event):
+    if _should_retry(event):
         state.postponed[event.command] = None
         return []
     match event.command:
@@ -102,8 +105,8 @@ def on_command_decided(
         case AdmitFramework() as command:
             return on_framework_admitted(state, command, event, now_ms)
         case RemoveFramework() as command:
-            answer = _answer_operator(event)
-            return answer + on_framework_removed(state, command, outcome, now_ms)
+            response = _respond_to_operator(event)
+            return response + on_framework_removed(state, command, outcome, now_ms)
         case RetireTasks() as command:
             return on_tasks_retired(state, command, outcome, now_ms)
         case LaunchTask() | LaunchGroup() as command:
@@ -117,7 +120,7 @@ def on_command_decided(
         case MarkTaskGone():
             return on_task_given_up(state, outcome, now_ms)
         case RequestKill() as command:
-            return _answer_operator(event) + on_kill_decided(state, command, outcome)
+            return _respond_to_operator(event) + on_kill_decided(state, command, outcome)
         case AcknowledgeStatusUpdate() as command:
             return on_acknowledgement_decided(state, command, outcome)
         case AcknowledgeOperation() as command:
@@ -125,12 +128,12 @@ def on_command_decided(
         case DrainAgent() as command:
             return on_drain_decided(state, command, event, now_ms)
         case TrustAgent() as command:
-            return _answer_operator(event) + on_agent_trusted(state, command, outcome, now_ms)
+            return _respond_to_operator(event) + on_agent_trusted(state, command, outcome, now_ms)
         case RemoveAgent() as command:
             return on_agent_removal_decided(state, command, event, now_ms)
         case SubmitJob() as command:
             on_job_submitted(state, command, event, now_ms)
-            return _answer_operator(event)
+            return _respond_to_operator(event)
         case StartInstances() as command:
             effects = on_instances_started(state, command, event, now_ms)
             started = () if isinstance(outcome, Refused) else outcome.tasks
@@ -140,35 +143,42 @@ def on_command_decided(
         case UpdateInstanceStatuses() as command:
             return on_instance_reports_decided(state, command, event, now_ms)
         case StopInstances() as command:
-            return _answer_operator(event) + on_instances_stopped(state, command, event, now_ms)
+            return _respond_to_operator(event) + on_instances_stopped(state, command, event, now_ms)
         case ControlJob() as command:
-            return _answer_operator(event) + on_job_action_decided(state, command, event, now_ms)
+            return _respond_to_operator(event) + on_job_action_decided(
+                state, command, event, now_ms
+            )
         case FinishUpdate() as command:
             update_jobs(state, (command.job,), now_ms)
             return []
         case RunCronJob() as command:
             return on_cron_run_decided(state, command, now_ms)
         case SetRoles() as command:
-            followed = [] if isinstance(outcome, Refused) else follow_roles(state, command, now_ms)
-            return _answer_operator(event) + followed
+            followed = (
+                [] if isinstance(outcome, Refused) else apply_role_changes(state, command, now_ms)
+            )
+            return _respond_to_operator(event) + followed
         case AccessCommand() as command:
-            return _answer_operator(event) + on_access_decided(state, command, outcome)
+            return _respond_to_operator(event) + on_access_decided(state, command, outcome)
         case _:
-            return _answer_operator(event)  # The leader has nothing to do: the registry has it.
+            # Applying the command to the registry was all there was to do.
+            return _respond_to_operator(event)
 
 
-def _is_to_be_repeated(event: CommandDecided) -> bool:
-    """Commands that must happen, but were refused because the log was overloaded, or because of a
-    bug. No client would send them again."""
+def _should_retry(event: CommandDecided) -> bool:
+    """Return whether the leader must retry a command that no client would send again.
+
+    This applies to required commands that were refused because of overload or a bug.
+    """
     return (
         isinstance(event.outcome, Refused)
         and event.outcome.reason in {RefusalReason.OVERLOADED, RefusalReason.INTERNAL_ERROR}
-        and isinstance(event.command, _REPEATED)
+        and isinstance(event.command, _RETRIED)
         and not event.correlation_id
     )
 
 
-def _answer_operator(event: CommandDecided) -> list[LeaderEffect]:
+def _respond_to_operator(event: CommandDecided) -> list[LeaderEffect]:
     if not event.correlation_id:
         return []
     return [AnswerOperator(event.correlation_id, event.outcome, event.index)]

@@ -4,7 +4,7 @@ from collections.abc import Collection
 
 from master.leader.effects import CountOffers, LeaderEffect
 from master.leader.events import OffersDeclined, OffersRevived, OffersSuppressed
-from master.leader.silence import end_filters_of, ended_offers, note_answer
+from master.leader.silence import clear_filters_of, ended_offers, reset_backoff
 from master.leader.state import LeaderState
 from master.offers.ledger import holder_of
 from master.presence.frameworks import FrameworkStream
@@ -22,7 +22,7 @@ def on_offers_declined(
     count = 0
     ended = ended_offers(state, stream.framework_id)
     for offer_id in dict.fromkeys(event.offer_ids):
-        if offer_id in ended:  # A late answer is an answer, too.
+        if offer_id in ended:  # A late response still counts.
             add_filter(state, stream, *ended[offer_id], event.refuse_ms, now_ms)
             continue
         opened = state.ledger.open_offers.get(offer_id)
@@ -47,7 +47,7 @@ def on_offers_revived(state: LeaderState, event: OffersRevived, now_ms: int) -> 
     stream = state.frameworks.subscribed(event.stream_id)
     revived = [] if stream is None else _participants(state, stream, event.roles)
     if stream is not None and revived:
-        end_filters_of(state, stream.framework_id, [each.role for each in revived])
+        clear_filters_of(state, stream.framework_id, [each.role for each in revived])
         state.allocator.add(revived)
         state.offer_soon((), now_ms)
     return []
@@ -56,8 +56,10 @@ def on_offers_revived(state: LeaderState, event: OffersRevived, now_ms: int) -> 
 def _participants(
     state: LeaderState, stream: FrameworkStream, roles: Collection[str]
 ) -> list[Participant]:
-    """The framework in these of its roles, or in all. A call that names a foreign role is
-    ignored."""
+    """Return the framework's participants for these roles, or for all if none is given.
+
+    Return [] if the call names a role that the framework does not have.
+    """
     known = state.registry.frameworks[stream.framework_id].info.roles
     if not set(roles) <= set(known):
         return []
@@ -73,8 +75,8 @@ def add_filter(
     refuse_ms: int,
     now_ms: int,
 ) -> None:
-    """The framework has answered an offer: do not offer it these resources for `refuse_ms`."""
-    note_answer(state, stream, now_ms)
+    """Record a response to an offer, and withhold these resources for `refuse_ms`."""
+    reset_backoff(state, stream, now_ms)
     if refuse_ms > 0 and not resources.is_empty:
         until_ms = now_ms + refuse_ms
         state.allocator.filters.add(holder, agent_id, resources, until_ms)

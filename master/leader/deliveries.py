@@ -8,10 +8,11 @@ from trimast.model.ids import TaskKey
 
 
 class Delivery(NamedTuple):
-    """
+    """A status update that awaits acknowledgement.
+
     Attributes:
-        attempts: number of times the report was sent.
-        again_ms: time of the next attempt.
+        attempts: The number of times that it was sent.
+        again_ms: The time of the next attempt.
     """
 
     key: TaskKey
@@ -22,8 +23,10 @@ class Delivery(NamedTuple):
 
 @dataclass(slots=True)
 class Deliveries:
-    """One queue for each number of attempts. All reports in a queue wait equally long, so the first
-    one is always due first."""
+    """The unacknowledged updates, in one queue per attempt count.
+
+    All updates in a queue have the same delay, so the first one is always due first.
+    """
 
     _queues: dict[int, dict[bytes, Delivery]] = field(default_factory=dict)
 

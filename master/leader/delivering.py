@@ -1,4 +1,4 @@
-"""Sends reports to frameworks, and repeats them until they are acknowledged."""
+"""Sends status updates to frameworks, and retries until they are acknowledged."""
 
 from functools import partial
 from typing import Final
@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from master.leader.chore import Chore
 from master.leader.deliveries import Delivery
 from master.leader.effects import LeaderEffect, SendUpdate
-from master.leader.long_answers import answer_each
+from master.leader.long_answers import respond_in_batches
 from master.leader.master_updates import state_known_to
 from master.leader.state import LeaderState
 from master.presence.frameworks import FrameworkStream
@@ -19,8 +19,7 @@ REPEATED_MAX: Final = 200
 
 
 def deliver(state: LeaderState, update: StatusUpdate, now_ms: int) -> list[LeaderEffect]:
-    """Send a committed report. If the framework is disconnected, it receives the report when it
-    returns."""
+    """Send a committed status update. A disconnected framework receives it on its return."""
     stream = state.frameworks.stream_of.get(update.framework_id)
     if stream is None or update.task_id in stream.undelivered:
         return []
@@ -31,7 +30,7 @@ def deliver_all(state: LeaderState, stream: FrameworkStream, now_ms: int) -> lis
     """Send all unacknowledged reports to a framework that has just subscribed."""
     task_ids = state.registry.task_ids_with_reports(stream.framework_id)
     stream.undelivered = dict.fromkeys(task_ids)
-    return answer_each(stream, task_ids, partial(_send_reports, state, stream), now_ms)
+    return respond_in_batches(stream, task_ids, partial(_send_reports, state, stream), now_ms)
 
 
 def _send_reports(
@@ -52,8 +51,8 @@ def _send(
     return SendUpdate(stream.stream_id, _as_known(state, update))
 
 
-def deliver_again(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Repeat overdue reports. The interval doubles with each attempt."""
+def retry_deliveries(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Resend overdue status updates with exponential backoff."""
     effects: list[LeaderEffect] = []
     due = state.deliveries.take_due(now_ms, REPEATED_MAX)
     for delivery in due:
@@ -65,7 +64,7 @@ def deliver_again(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         again_ms = now_ms + min(wait_ms, state.settings.report_retry_max_ms)
         state.deliveries.add(delivery._replace(attempts=delivery.attempts + 1, again_ms=again_ms))
         effects.append(SendUpdate(stream.stream_id, _as_known(state, report), is_repeat=True))
-    state.do_again(Chore.REPEAT_REPORTS, now_ms, is_more=len(due) == REPEATED_MAX)
+    state.reschedule(Chore.REPEAT_REPORTS, now_ms, is_more=len(due) == REPEATED_MAX)
     return effects
 
 

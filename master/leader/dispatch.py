@@ -1,4 +1,4 @@
-"""All events that a leading master handles, on one screen."""
+"""Dispatches each event of a leading master to its handler."""
 
 from dataclasses import dataclass
 from typing import assert_never
@@ -13,7 +13,7 @@ from master.leader.declining import on_offers_declined, on_offers_revived, on_of
 from master.leader.disk_pressure import on_disk_pressure_changed
 from master.leader.effects import LeaderEffect
 from master.leader.executor_messages import (
-    on_executor_ended,
+    on_executor_exited,
     on_executor_message,
     on_executor_shutdown_requested,
     on_framework_message,
@@ -90,7 +90,7 @@ class Leader:
             case agent_link.MessageFromExecutor():
                 return on_executor_message(state, event, now_ms)
             case agent_link.ExecutorExited():
-                return on_executor_ended(state, event, now_ms)
+                return on_executor_exited(state, event, now_ms)
             case ev.FrameworkMessageReceived():
                 return on_framework_message(state, event)
             case ev.ExecutorShutdownRequested():
@@ -113,5 +113,5 @@ class Leader:
                 assert_never(event)
 
     def next_deadline_ms(self) -> int | None:
-        """When to send `DeadlinePassed`, by the clock that `handle` receives."""
+        """Return when to send `DeadlinePassed`, on the clock that `handle` receives."""
         return next_deadline_ms(self.state)

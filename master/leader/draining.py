@@ -23,31 +23,30 @@ from trimast.model.job import JOBS
 from trimast.model.refusal import Refused
 
 MOVED_MAX: Final = 20
-"""Most instances of services that are moved at a time, in one interval of checks."""
+"""The most service instances to move in one check."""
 STOPPED_MAX: Final = 200
 
 
 def on_drain_decided(
     state: LeaderState, command: DrainAgent, event: CommandDecided, now_ms: int
 ) -> list[LeaderEffect]:
-    answer = AnswerOperator(event.correlation_id, event.outcome, event.index)
+    response = AnswerOperator(event.correlation_id, event.outcome, event.index)
     if isinstance(event.outcome, Refused):
-        return [answer]
+        return [response]
     if command.drain is None:
         link = state.agents.active_link(command.agent_id)
         if link is not None and not link.is_short_of_space:
             offer_resources_of(state, command.agent_id, now_ms)
-        return [answer]
+        return [response]
     state.allocator.remove_agent(command.agent_id)
-    state.do_by(Chore.DRAIN_AGENTS, now_ms, now_ms)
-    lined_up = revoke_prefetched(state, state.registry.tasks_of_agent(command.agent_id))
-    return [answer, *withdraw_offers_of_agent(state, command.agent_id), *lined_up]
+    state.schedule_by(Chore.DRAIN_AGENTS, now_ms, now_ms)
+    revocations = revoke_prefetched(state, state.registry.tasks_of_agent(command.agent_id))
+    return [response, *withdraw_offers_of_agent(state, command.agent_id), *revocations]
 
 
 def drain_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Stop what remains after the deadline. Before it, only services with room elsewhere move;
-    other tasks may run to their end."""
-    state.do_again(Chore.DRAIN_AGENTS, now_ms, is_more=False)
+    """Move services that fit elsewhere off draining agents, and stop all tasks at the deadline."""
+    state.reschedule(Chore.DRAIN_AGENTS, now_ms, is_more=False)
     effects: list[LeaderEffect] = []
     for agent in state.registry.agents.values():
         if agent.drain is not None:
@@ -59,7 +58,7 @@ def _drain(state: LeaderState, agent: AgentRecord, now_ms: int) -> list[LeaderEf
     assert agent.drain is not None
     deadline_ms = agent.drain.deadline_ms
     is_overdue = deadline_ms is not None and state.wall_ms(now_ms) >= deadline_ms
-    can_move = cache(partial(_can_move, state))  # It looks at all agents, so once for each job.
+    can_move = cache(partial(_can_move, state))  # This scans all agents, so cache it per job.
     moving: dict[JobName, list[int]] = {}
     effects: list[LeaderEffect] = []
     most = STOPPED_MAX if is_overdue else MOVED_MAX
@@ -84,8 +83,10 @@ def _drain(state: LeaderState, agent: AgentRecord, now_ms: int) -> list[LeaderEf
 
 
 def _may_move(state: LeaderState, name: JobName, number: int, attempt: int) -> bool:
-    """As in an update, so that the others can answer: some instances move at a time, and the next
-    ones when these are up again."""
+    """Return whether the instance may move now.
+
+    As in a rolling update, only a few move at a time, so that the service stays available.
+    """
     moved = state.jobs.moved.setdefault(name, {})
     for each, before in list(moved.items()):
         instance = state.registry.jobs.instance(name, each)

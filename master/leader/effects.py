@@ -1,4 +1,4 @@
-"""Effects: what a leading master orders. Each is named in the imperative."""
+"""The effects that a leading master emits. Each is named in the imperative."""
 
 from master.presence.frameworks import StreamId
 from master.registry.command import Entry
@@ -12,9 +12,10 @@ from trimast.model.value import Value
 
 
 class Propose(Value):
-    """
+    """Append an entry to the replicated log.
+
     Attributes:
-        correlation_id: returned in `CommandDecided`; 0 if nothing waits for the decision.
+        correlation_id: Returned in `CommandDecided`, or 0 if nothing waits for the decision.
     """
 
     entry: Entry
@@ -53,9 +54,10 @@ class RescindOffer(Value):
 
 
 class SendUpdate(Value):
-    """
+    """Send a task status update to a framework.
+
     Attributes:
-        is_repeat: sent before, but not acknowledged.
+        is_repeat: Whether it was sent before and not acknowledged.
     """
 
     stream_id: StreamId
@@ -64,9 +66,10 @@ class SendUpdate(Value):
 
 
 class SendOperationUpdate(Value):
-    """
+    """Send an operation status update to a framework.
+
     Attributes:
-        is_repeat: sent before, but not acknowledged.
+        is_repeat: Whether it was sent before and not acknowledged.
     """
 
     stream_id: StreamId
@@ -79,10 +82,11 @@ class AnnounceAgentFailure(Value):
     agent_id: AgentId
 
 
-class AnnounceExecutorEnd(Value):
-    """
+class AnnounceExecutorExit(Value):
+    """Tell a framework that an executor has exited.
+
     Attributes:
-        status: as returned by wait(2).
+        status: The exit status, as returned by wait(2).
     """
 
     stream_id: StreamId
@@ -92,7 +96,7 @@ class AnnounceExecutorEnd(Value):
 
 
 class SendExecutorMessage(Value):
-    """A message from an executor to its framework."""
+    """Forward a message from an executor to its framework."""
 
     stream_id: StreamId
     agent_id: AgentId
@@ -101,15 +105,14 @@ class SendExecutorMessage(Value):
 
 
 class ConfirmStates(Value):
-    """Answers a `StateCheckRequested`: updates were sent for all tasks that are in another
-    state."""
+    """Complete a `StateCheckRequested`, after the updates for all tasks in another state."""
 
     stream_id: StreamId
     number: int
 
 
 class NotifyWhenDrained(Value):
-    """Asks for a `StreamDrained` event once all earlier messages are written to the stream."""
+    """Request a `StreamDrained` event once all earlier messages are written to the stream."""
 
     stream_id: StreamId
 
@@ -119,10 +122,11 @@ class SendHeartbeat(Value):
 
 
 class CloseFrameworkStream(Value):
-    """
+    """Close a framework's event stream.
+
     Attributes:
-        error: sent to the framework before the stream ends; "" for none.
-        is_refusal: the client may not run this framework.
+        error: The error to send before closing, or "" for none.
+        is_refusal: Whether the user is not allowed to run this framework.
     """
 
     stream_id: StreamId
@@ -140,10 +144,10 @@ class AnswerOperator(Value):
 
 
 class LogOperation(Value):
-    """Log the result of an operation. Without an operation id the framework gets no other feedback.
+    """Log the result of an operation. Without an operation id, this is the only feedback.
 
     Attributes:
-        fault: reason for the failure; "" on success.
+        error: The reason for the failure, or "" on success.
     """
 
     framework_id: FrameworkId
@@ -188,7 +192,7 @@ LeaderEffect = (
     | SendUpdate
     | SendOperationUpdate
     | AnnounceAgentFailure
-    | AnnounceExecutorEnd
+    | AnnounceExecutorExit
     | SendExecutorMessage
     | SendHeartbeat
     | ConfirmStates

@@ -5,9 +5,9 @@ the framework may use. What is offered to others stays theirs.
 """
 
 from master.allocator.allowances import within
-from master.leader.accept_steps import run_steps, takes_launches
+from master.leader.accept_steps import can_launch_on, run_steps
 from master.leader.effects import LeaderEffect
-from master.leader.offering import count_use, withdraw_own_offers
+from master.leader.offering import update_shares, withdraw_own_offers
 from master.leader.proposing_launches import tasks_of
 from master.leader.state import Accept, LeaderState
 from master.leader.steps import InvalidOperation
@@ -18,9 +18,11 @@ from trimast.model.resources import Resources, total_of
 
 
 def run_on_free_resources(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEffect]:
-    """Execute the steps, also if the agent has not connected to this leader yet: what is committed
-    is sent when it does."""
-    if state.frameworks.subscribed(accept.stream_id) is None or not takes_launches(
+    """Execute the steps on the agent's free resources.
+
+    The agent need not be connected yet: committed launches are sent when it connects.
+    """
+    if state.frameworks.subscribed(accept.stream_id) is None or not can_launch_on(
         state, accept.agent_id
     ):
         return run_steps(state, accept, now_ms)
@@ -29,8 +31,10 @@ def run_on_free_resources(state: LeaderState, accept: Accept, now_ms: int) -> li
 
 
 def _make_room(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEffect]:
-    """Set what is left. If it is not enough, take back offers of this agent to the framework: a new
-    leader has offered it again before the launch came."""
+    """Set `accept.left`, rescinding the framework's own offers of this agent if it is short.
+
+    A new leader may have offered the agent again before the launch arrived.
+    """
     accept.left = _usable(state, accept)
     wanted = total_of(
         task.resources
@@ -46,13 +50,13 @@ def _make_room(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEf
 
 
 def _usable(state: LeaderState, accept: Accept) -> Resources:
-    """What could be offered to the framework now, with the offers that were still valid."""
+    """Return what the framework could be offered now, including its still valid offers."""
     agent_id = accept.agent_id
-    is_kept = agent_id in state.allocator.reserved_for
+    is_reserved = agent_id in state.allocator.reserved_for
     link = state.agents.link_of.get(agent_id)
     is_short_of_space = link is not None and link.is_short_of_space
-    if is_kept or is_short_of_space or state.registry.agents[agent_id].drain is not None:
+    if is_reserved or is_short_of_space or state.registry.agents[agent_id].drain is not None:
         return accept.left
-    count_use(state)
+    update_shares(state)
     allowed = state.allocator.order.allowed(accept.holder)
     return within(visible_to(usable_free(state, agent_id), accept.role), allowed)

@@ -1,4 +1,4 @@
-"""Events: what can happen to a leading master. Each is named in the past tense."""
+"""The events that a leading master handles. Each is named in the past tense."""
 
 from dataclasses import dataclass
 
@@ -25,12 +25,13 @@ class AgentDisconnected:
 
 @dataclass(frozen=True, slots=True)
 class FrameworkSubscribed:
-    """
+    """A SUBSCRIBE call.
+
     Attributes:
         framework_id: None if the framework is new.
-        suppressed: roles for which it gets no offers until it revives them.
-        by: the client, for the audit log; "" if it is not identified.
-        is_enrolled: see `Entry`.
+        suppressed: The roles for which it gets no offers until it revives them.
+        by: The user, for the audit log, or "" if unauthenticated.
+        is_enrolled: See `Entry`.
     """
 
     stream_id: StreamId
@@ -46,9 +47,8 @@ class FrameworkUpdateRequested:
     """An UPDATE_FRAMEWORK call.
 
     Attributes:
-        request: identifies the response; 0 if no client waits for one.
-        suppressed: roles for which it gets no offers until it revives them. It gets them again for
-            all others.
+        request: The request id, or 0 if no client waits for a response.
+        suppressed: The roles for which it gets no offers. All other roles are revived.
     """
 
     stream_id: StreamId
@@ -71,11 +71,12 @@ class StreamDrained:
 
 @dataclass(frozen=True, slots=True)
 class OffersAccepted:
-    """
+    """An ACCEPT call.
+
     Attributes:
-        launches: launches and operations, in order.
-        refuse_ms: do not offer the remaining resources again for this long.
-        request: to be answered once all launches are committed or refused; 0 if no client waits.
+        launches: The launches and operations, in order.
+        refuse_ms: How long to withhold the remaining resources from the framework.
+        request: The request to respond to once all launches are decided, or 0 for none.
     """
 
     stream_id: StreamId
@@ -94,10 +95,7 @@ class OffersDeclined:
 
 @dataclass(frozen=True, slots=True)
 class OffersRevived:
-    """
-    Attributes:
-        roles: roles of the framework to revive; empty: all of them.
-    """
+    """A REVIVE call for the given roles, or for all roles if `roles` is empty."""
 
     stream_id: StreamId
     roles: tuple[str, ...] = ()
@@ -105,7 +103,7 @@ class OffersRevived:
 
 @dataclass(frozen=True, slots=True)
 class OffersSuppressed:
-    """Attributes as in `OffersRevived`."""
+    """A SUPPRESS call for the given roles, or for all roles if `roles` is empty."""
 
     stream_id: StreamId
     roles: tuple[str, ...] = ()
@@ -113,11 +111,12 @@ class OffersSuppressed:
 
 @dataclass(frozen=True, slots=True)
 class KillRequested:
-    """
+    """A KILL call.
+
     Attributes:
-        agent_id: None if the framework does not name it.
-        grace_ms: None: as the task says.
-        request: identifies the response; 0 if no client waits for one.
+        agent_id: None if the framework does not name the agent.
+        grace_ms: The grace period, or None to use that of the task.
+        request: The request id, or 0 if no client waits for a response.
     """
 
     stream_id: StreamId
@@ -153,9 +152,10 @@ class ReportAcknowledged:
 
 @dataclass(frozen=True, slots=True)
 class ReconciliationRequested:
-    """
+    """A RECONCILE call.
+
     Attributes:
-        tasks: with the agent of each, if known; empty: all running tasks.
+        tasks: The tasks, each with its agent if known. Empty means all running tasks.
     """
 
     stream_id: StreamId
@@ -185,9 +185,11 @@ class OperationAcknowledged:
 
 @dataclass(frozen=True, slots=True)
 class OperationStatesRequested:
-    """
+    """A RECONCILE_OPERATIONS call.
+
     Attributes:
-        operations: with the agent of each, if known; empty: all unacknowledged ones.
+        operations: The operations, each with its agent if known. Empty means all
+            unacknowledged operations.
     """
 
     stream_id: StreamId
@@ -196,10 +198,7 @@ class OperationStatesRequested:
 
 @dataclass(frozen=True, slots=True)
 class TeardownRequested:
-    """
-    Attributes:
-        request: as in `KillRequested`.
-    """
+    """A TEARDOWN call. `request` is as in `KillRequested`."""
 
     stream_id: StreamId
     request: int = 0
@@ -210,12 +209,12 @@ class TeardownRequested:
 
 @dataclass(frozen=True, slots=True)
 class CommandRequested:
-    """
+    """A user asks the leader to propose a command.
+
     Attributes:
-        request: identifies the response.
-        command: to be proposed to the log.
-        by: the client that asks for it, for the audit log.
-        is_enrolled: see `Entry`.
+        request: The request id for the response.
+        by: The user, for the audit log.
+        is_enrolled: See `Entry`.
     """
 
     request: int
@@ -226,9 +225,10 @@ class CommandRequested:
 
 @dataclass(frozen=True, slots=True)
 class PauseRequested:
-    """
+    """An operator pauses or resumes a task.
+
     Attributes:
-        request: identifies the response.
+        request: The request id for the response.
         paused: False to resume the task.
     """
 
@@ -256,12 +256,11 @@ class ConversionRequested:
 
 @dataclass(frozen=True, slots=True)
 class CommandDecided:
-    """The log has committed a command, and the registry has applied or refused it. Or the log
-    itself has refused it, and will never commit it.
+    """A command was committed and then applied or refused, or the log refused to commit it.
 
     Attributes:
-        index: in the log; 0 if the log refused it.
-        correlation_id: as in `Propose`: the link, stream or request that caused it; 0 if none.
+        index: The log index, or 0 if the log refused the command.
+        correlation_id: The link, stream or request that caused it (see `Propose`), or 0.
     """
 
     command: Command
@@ -272,11 +271,11 @@ class CommandDecided:
 
 @dataclass(frozen=True, slots=True)
 class RequestRefused:
-    """A client repeats a request that has ended in an internal error of a leader.
+    """A client retries a request that previously caused an internal error in a leader.
 
     Attributes:
-        request: its event, which must not be handled again.
-        why: for the client.
+        request: The original event, which must not be handled again.
+        why: The error message for the client.
     """
 
     request: "LeaderEvent"

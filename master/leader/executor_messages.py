@@ -1,6 +1,6 @@
 """Forwards messages between frameworks and their executors. Delivery is not guaranteed."""
 
-from master.leader.effects import AnnounceExecutorEnd, LeaderEffect, SendExecutorMessage, SendOrder
+from master.leader.effects import AnnounceExecutorExit, LeaderEffect, SendExecutorMessage, SendOrder
 from master.leader.events import ExecutorShutdownRequested, FrameworkMessageReceived
 from master.leader.proposing import propose
 from master.leader.state import LeaderState
@@ -46,8 +46,11 @@ def on_executor_shutdown_requested(
 def _tasks_of_built_in_executor(
     state: LeaderState, framework_id: FrameworkId, event: ExecutorShutdownRequested
 ) -> list[TaskRecord]:
-    """In Mesos, groups and commands have an executor, too; that of a command is named after its
-    task. Here there is no such process, so its tasks are killed instead."""
+    """Return the tasks to kill in place of shutting down a built-in executor.
+
+    In Mesos, task groups and commands have an executor too, and a command's executor is named after
+    its task. Trimast has no such process.
+    """
     registry = state.registry
     keys = registry.tasks_of_executor.get(
         AgentExecutorKey(event.agent_id, framework_id, event.executor_id)
@@ -72,18 +75,20 @@ def on_executor_message(
     return [SendExecutorMessage(stream_id, agent_id, event.executor_id, event.data)]
 
 
-def on_executor_ended(state: LeaderState, event: ExecutorExited, now_ms: int) -> list[LeaderEffect]:
+def on_executor_exited(
+    state: LeaderState, event: ExecutorExited, now_ms: int
+) -> list[LeaderEffect]:
     route = _route(state, event, now_ms)
     if route is None:
         return []
     stream_id, agent_id = route
-    return [AnnounceExecutorEnd(stream_id, agent_id, event.executor_id, event.status)]
+    return [AnnounceExecutorExit(stream_id, agent_id, event.executor_id, event.status)]
 
 
 def _route(
     state: LeaderState, event: MessageFromExecutor | ExecutorExited, now_ms: int
 ) -> tuple[StreamId, AgentId] | None:
-    """Stream of the framework, and the agent of the executor; None if either is disconnected."""
+    """Return the framework's stream and the executor's agent, or None if either is gone."""
     link = state.agents.links.get(event.link_id)
     if link is None:
         return None

@@ -4,7 +4,7 @@ from master.leader.effects import LeaderEffect, SendOrder
 from master.leader.events import KillRequested, ReconciliationRequested
 from master.leader.proposing import propose
 from master.leader.reconciling import on_reconciliation_requested
-from master.leader.requests import NOT_SUBSCRIBED, answer_request
+from master.leader.requests import NOT_SUBSCRIBED, respond_to_request
 from master.leader.state import LeaderState
 from master.registry.outcome import Outcome
 from master.registry.tasks import RequestKill
@@ -16,18 +16,18 @@ from trimast.model.refusal import Refused
 def on_kill_requested(state: LeaderState, event: KillRequested, now_ms: int) -> list[LeaderEffect]:
     stream = state.frameworks.subscribed(event.stream_id)
     if stream is None:
-        return answer_request(event.request, NOT_SUBSCRIBED)
+        return respond_to_request(event.request, NOT_SUBSCRIBED)
     key = TaskKey(stream.framework_id, event.task_id)
     if key in state.accepted:
         state.accepted[key] = True
-        return answer_request(event.request)
+        return respond_to_request(event.request)
     task = state.registry.tasks.get(key)
     is_alive = task is not None and not task.state.is_terminal
     if not is_alive and key not in state.launching:
-        # No such task runs: answer with its last known state instead.
+        # No such task is running, so respond with its last known state.
         asked = ReconciliationRequested(event.stream_id, ((event.task_id, event.agent_id),))
         known = on_reconciliation_requested(state, asked, now_ms)
-        return known + answer_request(event.request)
+        return known + respond_to_request(event.request)
     # If its launch is still being decided, the log decides the launch first.
     return [propose(state, RequestKill(*key, event.grace_ms), now_ms, event.request)]
 
@@ -36,7 +36,7 @@ def on_kill_decided(
     state: LeaderState, command: RequestKill, outcome: Outcome
 ) -> list[LeaderEffect]:
     if isinstance(outcome, Refused):
-        return []  # It has ended by itself, as its report says.
+        return []  # The task has already terminated, and its status update says so.
     task = state.registry.tasks[TaskKey(command.framework_id, command.task_id)]
     link = state.agents.active_link(task.agent_id)
     if link is None:

@@ -47,7 +47,7 @@ def _finish_launch(
             free = state.ledger.accounts[agent_id].free
             add_filter(state, stream, holder, agent_id, free, RETRY_AFTER_MS, now_ms)
         state.offer_soon((agent_id,), now_ms)
-        return _answer_refusal(state, launch, outcome, now_ms)
+        return _report_refusal(state, launch, outcome, now_ms)
     state.ledger.keep_promise(agent_id, launch.takes)
     link = state.agents.active_link(agent_id)
     if link is None:
@@ -55,7 +55,7 @@ def _finish_launch(
     return [run_task(state, link.link_id, state.registry.tasks[key]) for key in keys]
 
 
-def _answer_refusal(
+def _report_refusal(
     state: LeaderState, launch: LaunchTask | LaunchGroup, refused: Refused, now_ms: int
 ) -> list[LeaderEffect]:
     stream = state.frameworks.stream_of.get(launch.framework_id)

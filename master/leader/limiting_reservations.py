@@ -1,5 +1,7 @@
-"""Limits what the frameworks of one client can reserve, since reservations outlive them and are
-offered to nobody else."""
+"""Limits what the frameworks of one user can reserve.
+
+Reservations outlive their frameworks and are offered to nobody else.
+"""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
@@ -13,15 +15,17 @@ from trimast.model.resource_kind import kind_of, names_in
 from trimast.model.resources import NOTHING, Resources, milli_text
 
 KINDS_MAX: Final = 200
-"""Of the reservations with different labels, and the volumes, of one client on one agent. Each
-takes time in every change of the agent's resources, however small it is."""
+"""The most distinct reservations and volumes of one user on one agent.
+
+Each one, however small, slows down every change to the agent's resources.
+"""
 KIND_CHARS_MAX: Final = 10_000
 
 
-def why_too_many_kinds(
+def validate_reservation_kinds(
     state: LeaderState, stream: FrameworkStream, agent_id: AgentId, operation: Operation
 ) -> str | None:
-    """Why a framework may not have this RESERVE or CREATE; None if it may."""
+    """Return an error if this RESERVE or CREATE exceeds the limits on kinds, or None."""
     client, names = stream.client, list(names_in(operation.resources))
     if not state.registry.access.is_limited(client, is_enrolled=stream.is_enrolled):
         return None
@@ -37,27 +41,27 @@ def why_too_many_kinds(
     )
 
 
-def why_not_reserved(
+def validate_reservation_share(
     state: LeaderState, stream: FrameworkStream, operation: Operation
 ) -> str | None:
-    """Why a framework may not have this RESERVE; None if it may."""
+    """Return an error if this RESERVE exceeds the user's share of the cluster, or None."""
     client, percent = stream.client, state.settings.client_reserved_percent_max
     is_limited = state.registry.access.is_limited(client, is_enrolled=stream.is_enrolled)
     if percent >= 100 or not is_limited:
         return None
-    # Those that the log has not decided yet count, too: a client can send many at once.
+    # Uncommitted reservations count too, since a client can send many at once.
     deciding = [each.deciding for each in state.accepts.values() if each.deciding is not None]
-    coming = [each.resources for each in deciding if each.kind is OperationKind.RESERVE]
-    has = _reserved_by(client, [*state.registry.reserved.values(), *coming])
-    there_is = Counter[str]()
+    pending = [each.resources for each in deciding if each.kind is OperationKind.RESERVE]
+    reserved_total = _reserved_by(client, [*state.registry.reserved.values(), *pending])
+    cluster_total = Counter[str]()
     for agent in state.registry.agents.values():
         for name, milli in _amounts(agent.info.resources):
-            there_is[name] += milli
+            cluster_total[name] += milli
     for name, milli in _reserved_by(client, [operation.resources]).items():
-        most = there_is[name] * percent // 100
-        if has[name] + milli > most:
+        most = cluster_total[name] * percent // 100
+        if reserved_total[name] + milli > most:
             return (
-                f"{client} has reserved {milli_text(has[name])} {name} on all agents, and"
+                f"{client} has reserved {milli_text(reserved_total[name])} {name} on all agents, and"
                 f" {milli_text(most)} are allowed, so {milli_text(milli)} more are too many"
             )
     return None
@@ -74,7 +78,7 @@ def _reserved_by(client: str, reserved: Iterable[Resources]) -> Counter[str]:
 
 
 def _amounts(resources: Resources) -> Iterator[tuple[str, int]]:
-    """Thousandths of each kind. Ports and items count as one each."""
+    """Yield the amount of each kind in thousandths. Each port or set item counts as one."""
     yield from resources.scalars
     for name, spans in resources.ranges:
         yield name, 1000 * sum(last - first + 1 for first, last in spans)

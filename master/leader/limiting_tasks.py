@@ -1,5 +1,7 @@
-"""Limits the memory of the masters that tasks of one client take: each has up to 1 MiB of
-description, and stays until its framework has acknowledged its end."""
+"""Limits the master memory that one user's tasks occupy.
+
+A task has up to 1 MiB of description, and stays until its terminal update is acknowledged.
+"""
 
 from master.leader.state import LeaderState
 from master.presence.frameworks import FrameworkStream
@@ -9,11 +11,11 @@ from master.registry.sizes import RECORD_BYTES
 _MIB = 1024 * 1024
 
 
-def why_no_more_tasks(state: LeaderState, stream: FrameworkStream) -> str | None:
-    """Why the frameworks of this client may not launch anything now; None if they may."""
+def validate_task_memory(state: LeaderState, stream: FrameworkStream) -> str | None:
+    """Return an error if the user's tasks exceed their memory limit, or None."""
     registry, client, most = state.registry, stream.client, state.settings.client_task_bytes_max
     if len(registry.tasks) * RECORD_BYTES + sum(registry.extra_bytes.values()) <= most:
-        return None  # Those of all clients together take less, which is the usual case.
+        return None  # In the usual case, even the tasks of all users are below the limit.
     if not registry.access.is_limited(client, is_enrolled=stream.is_enrolled):
         return None
     frameworks = {*registry.frameworks_with_tasks(), *registry.extra_bytes}

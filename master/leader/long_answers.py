@@ -1,7 +1,7 @@
-"""Sends long answers in portions, each after the framework has received the last.
+"""Sends long responses in batches, each after the framework has received the previous one.
 
-After a failover, frameworks reconcile all of their tasks. A hundred thousand answers in one event
-loop turn would take seconds. Followers would miss the leader's heartbeats, and elect another one.
+After a failover, frameworks reconcile all of their tasks. A hundred thousand updates in one event
+loop iteration would take seconds, so followers would miss heartbeats and elect another leader.
 """
 
 from collections.abc import Callable, Iterable
@@ -15,24 +15,24 @@ from master.presence.frameworks import BatchedResponse, FrameworkStream
 PORTION_EFFECTS_MAX: Final = 100
 PORTION_ITEMS_MAX: Final = 1_000
 WAITING_MAX: Final = 10_000
-"""Limit of pending answers for each framework."""
+"""The most pending responses per framework."""
 
 
-def answer_each(
+def respond_in_batches(
     stream: FrameworkStream,
     items: Iterable[Any],
     answer: Callable[[Any, int], list[LeaderEffect]],
     now_ms: int,
 ) -> list[LeaderEffect]:
-    """Call `answer` with each item and the time, and send the effects it returns.
+    """Call `answer` with each item and the time, and send the effects that it returns.
 
-    Short answers are sent at once. Since the state may change between portions, pass keys as items,
+    Short responses are sent at once. The state may change between batches, so pass keys as items
     and let `answer` look up the current records.
     """
     if len(stream.batched_responses) >= WAITING_MAX:
         return [
             CloseFrameworkStream(
-                stream.stream_id, "Framework sends requests faster than it reads the answers"
+                stream.stream_id, "Framework sends requests faster than it reads the responses"
             )
         ]
     is_first = not stream.batched_responses
@@ -47,13 +47,13 @@ def on_stream_drained(state: LeaderState, event: StreamDrained, now_ms: int) -> 
 
 def _next_portion(stream: FrameworkStream, now_ms: int) -> list[LeaderEffect]:
     effects: list[LeaderEffect] = []
-    looked_at = 0
+    examined = 0
     while stream.batched_responses:
-        long_answer = stream.batched_responses[0]
-        for item in long_answer.items:
-            effects += long_answer.answer(item, now_ms)
-            looked_at += 1
-            if len(effects) >= PORTION_EFFECTS_MAX or looked_at >= PORTION_ITEMS_MAX:
+        response = stream.batched_responses[0]
+        for item in response.items:
+            effects += response.answer(item, now_ms)
+            examined += 1
+            if len(effects) >= PORTION_EFFECTS_MAX or examined >= PORTION_ITEMS_MAX:
                 return [*effects, NotifyWhenDrained(stream.stream_id)]
         stream.batched_responses.popleft()
     return effects

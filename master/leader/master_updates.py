@@ -1,4 +1,4 @@
-"""Creates status updates of the master itself. They are never acknowledged."""
+"""Creates the status updates that originate in the master. They are never acknowledged."""
 
 from msgspec.structs import replace
 
@@ -20,8 +20,8 @@ def master_update(
     reason: StatusReason,
     message: str,
 ) -> StatusUpdate:
-    is_away = task_state is TaskState.UNREACHABLE
-    agent = state.registry.agents.get(agent_id) if agent_id and is_away else None
+    is_unreachable = task_state is TaskState.UNREACHABLE
+    agent = state.registry.agents.get(agent_id) if agent_id and is_unreachable else None
     return StatusUpdate(
         framework_id=framework_id,
         task_id=task_id,
@@ -63,7 +63,7 @@ def announce_tasks(
 def state_known_to(
     state: LeaderState, framework_id: FrameworkId, task_state: TaskState
 ) -> TaskState:
-    """Replaces newer task states by LOST, for frameworks without PARTITION_AWARE, as Mesos does."""
+    """Map newer task states to LOST for frameworks without PARTITION_AWARE, as Mesos does."""
     framework = state.registry.frameworks.get(framework_id)
     if framework is not None and framework.info.is_partition_aware:
         return task_state

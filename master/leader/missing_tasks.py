@@ -1,4 +1,4 @@
-"""Reports tasks as GONE that should run on an agent, but do not."""
+"""Reports tasks as GONE if they are missing from their agent."""
 
 import hashlib
 

@@ -7,7 +7,7 @@ from typing import Final
 from master.allocator.allocating import Allocation
 from master.leader.chore import Chore
 from master.leader.effects import CountOffers, LeaderEffect, RescindOffer, SendOffers
-from master.leader.silence import count_silence, let_others_first, offers_for_others
+from master.leader.silence import back_off_from_offer, defer_to_other_users, offers_for_others
 from master.leader.state import LeaderState
 from master.leader.usable import usable_free
 from master.registry.records import Participant
@@ -17,18 +17,18 @@ from trimast.model.offer import Offer
 from trimast.model.resources import NOTHING, Resources
 
 CHECKS_MAX: Final = 300
-"""Approximate limit of offers made in one event loop turn."""
+"""The approximate limit of offers made in one event loop iteration."""
 
 RESCINDED_MAX: Final = 200
-"""Limit of expired offers rescinded in one event loop turn."""
+"""The most expired offers to rescind in one event loop iteration."""
 
 
 def allocate_resources(state: LeaderState, now_ms: int) -> list[Allocation]:
-    """Divide what agents have free between frameworks and jobs."""
+    """Divide the free resources of agents among frameworks and jobs."""
     if now_ms >= state.next_round_ms:
         state.allocator.begin_round()
         state.round_began_ms, state.offers_in_round = now_ms, 0
-    count_use(state)
+    update_shares(state)
     rows = state.allocator.allocate(
         lambda agent_id: usable_free(state, agent_id),
         now_ms,
@@ -39,13 +39,13 @@ def allocate_resources(state: LeaderState, now_ms: int) -> list[Allocation]:
     state.allocation_runs += 1
     state.offers_in_round += len(rows)
     if state.allocator.candidates:
-        state.do_by(Chore.MAKE_OFFERS, now_ms, now_ms)
+        state.schedule_by(Chore.MAKE_OFFERS, now_ms, now_ms)
     elif state.allocator.declined:
-        state.do_by(Chore.MAKE_OFFERS, state.next_round_ms, now_ms)
+        state.schedule_by(Chore.MAKE_OFFERS, state.next_round_ms, now_ms)
     return rows
 
 
-def count_use(state: LeaderState) -> None:
+def update_shares(state: LeaderState) -> None:
     """Bring the shares up to date."""
     for holder in state.ledger.take_changed_holders():
         state.allocator.order.set_used(holder, state.ledger.held_by(holder))
@@ -86,15 +86,14 @@ def resume_offers_to(
         state.offer_soon((), now_ms)
 
 
-def end_filters(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Offer resources again whose filters have expired, or that limits and guarantees have kept
-    from somebody."""
+def expire_filters(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Offer resources again if their filters have expired or quotas had held them back."""
     for agent_id in state.allocator.filters.drop_expired(now_ms):
         state.offer_next_round(agent_id, now_ms)
     if state.allocator.is_held_back:
         state.allocator.is_held_back = False
         state.offer_soon(state.allocator.agents, now_ms)
-    state.do_again(Chore.END_FILTERS, now_ms, is_more=False)
+    state.reschedule(Chore.EXPIRE_FILTERS, now_ms, is_more=False)
     return []
 
 
@@ -103,7 +102,7 @@ def rescind_expired(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     timeout_ms = state.settings.offer_timeout_ms
     expired = state.ledger.expired_offers(now_ms, RESCINDED_MAX)
     is_more = len(expired) == RESCINDED_MAX
-    state.do_again(Chore.RESCIND_EXPIRED_OFFERS, now_ms, is_more=is_more)
+    state.reschedule(Chore.RESCIND_EXPIRED_OFFERS, now_ms, is_more=is_more)
     busy = _only_taker(state, now_ms)
     for offer in expired:
         if offer.framework_id == busy:
@@ -116,12 +115,12 @@ def rescind_expired(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 def rescind_unanswered(state: LeaderState, offers: list[Offer], now_ms: int) -> list[LeaderEffect]:
     """Rescind offers that were not answered for long, or while others need the resources."""
     for offer in offers:
-        count_silence(state, state.ledger.open_offers[offer.offer_id], now_ms)
+        back_off_from_offer(state, state.ledger.open_offers[offer.offer_id], now_ms)
     return rescind(state, offers, now_ms)
 
 
 def _only_taker(state: LeaderState, now_ms: int) -> FrameworkId | None:
-    """The framework that launches steadily, if nobody else wants resources."""
+    """Return the only framework that wants resources, if it is launching tasks steadily."""
     takers = list(islice(state.allocator.order.least_served(), 2))
     stream = state.frameworks.stream_of.get(takers[0].framework_id) if len(takers) == 1 else None
     if stream is None or stream.launched_ms is None:
@@ -142,7 +141,7 @@ def withdraw_lost_roles(
     roles = state.registry.frameworks[framework_id].info.roles
     offers = [each for each in state.ledger.offers_to(framework_id) if each.role not in roles]
     for offer in offers:
-        let_others_first(state, offer, now_ms)
+        defer_to_other_users(state, offer, now_ms)
     return rescind(state, offers, now_ms)
 
 
@@ -160,16 +159,17 @@ def discard_offers_to(
     """Close all offers to a framework that has disconnected, without sending RESCIND."""
     offers = state.ledger.offers_to(framework_id)
     for offer in offers:
-        let_others_first(state, offer, now_ms)
+        defer_to_other_users(state, offer, now_ms)
         state.ledger.close(offer.offer_id)
     state.offer_soon([offer.agent_id for offer in offers], now_ms)
     return [CountOffers("rescinded", len(offers))] if offers else []
 
 
 def rescind(state: LeaderState, offers: list[Offer], now_ms: int | None) -> list[LeaderEffect]:
-    """
+    """Rescind these offers.
+
     Args:
-        now_ms: to offer the resources to others soon; None: not at all.
+        now_ms: The current time, or None if the resources should not be offered again.
     """
     effects: list[LeaderEffect] = []
     for offer in offers:

@@ -1,4 +1,4 @@
-"""Sends the results of operations to frameworks, and repeats them until they are acknowledged."""
+"""Sends operation results to frameworks, and retries until they are acknowledged."""
 
 from master.leader.chore import Chore
 from master.leader.effects import LeaderEffect, SendOperationUpdate
@@ -18,8 +18,7 @@ from trimast.model.refusal import RefusalReason, Refused
 def send_operation_update(
     state: LeaderState, record: OperationRecord, now_ms: int
 ) -> list[LeaderEffect]:
-    """Send the result of a committed operation. If the framework is disconnected, it receives it
-    when it returns."""
+    """Send a committed operation's result. A disconnected framework gets it on its return."""
     stream = state.frameworks.stream_of.get(record.framework_id)
     operation_id = record.operation.operation_id
     if stream is None or operation_id is None:
@@ -55,7 +54,7 @@ def repeat_operation_updates(state: LeaderState, now_ms: int) -> list[LeaderEffe
         delivery.attempts += 1
         update = finished_update(record)
         effects.append(SendOperationUpdate(stream.stream_id, update, is_repeat=True))
-    state.do_again(Chore.REPEAT_OPERATION_UPDATES, now_ms, is_more=False)
+    state.reschedule(Chore.REPEAT_OPERATION_UPDATES, now_ms, is_more=False)
     return effects
 
 
@@ -66,8 +65,10 @@ def report_failed_operation(
     step: Operation | InvalidOperation,
     why: str,
 ) -> list[LeaderEffect]:
-    """Send an operation's failure, once. It is not committed: if the framework misses it and
-    reconciles, the operation is UNKNOWN."""
+    """Send an operation's failure once, without committing it.
+
+    If the framework misses the update and reconciles, the operation is UNKNOWN.
+    """
     stream = state.frameworks.stream_of.get(framework_id)
     if stream is None or step.operation_id is None:
         return []
@@ -91,7 +92,7 @@ def on_operation_acknowledged(
 def on_operation_acknowledgement_decided(
     state: LeaderState, command: AcknowledgeOperation, outcome: Outcome
 ) -> list[LeaderEffect]:
-    """If the log was overloaded, the result is sent, and acknowledged, once more."""
+    """Stop resending the result, unless an overloaded log refused the acknowledgement."""
     is_refused = isinstance(outcome, Refused) and outcome.reason is RefusalReason.OVERLOADED
     if not is_refused:
         state.operation_deliveries.pop((command.framework_id, command.operation_id), None)
@@ -99,7 +100,7 @@ def on_operation_acknowledgement_decided(
 
 
 def finished_update(record: OperationRecord) -> OperationUpdate:
-    """A committed operation is finished: the masters carry it out themselves."""
+    """Return the FINISHED update of a committed operation. Committing it completes it."""
     operation = record.operation
     assert operation.operation_id is not None
     return OperationUpdate(

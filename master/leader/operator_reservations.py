@@ -1,10 +1,10 @@
-"""Handles operators who reserve resources, or create or destroy volumes."""
+"""Handles operator requests to reserve resources and to create or destroy volumes."""
 
 from typing import Final
 
 from master.leader.effects import AnswerOperator, LeaderEffect, LogOperation, SendOrder
 from master.leader.events import CommandDecided, ConversionRequested
-from master.leader.offering import count_use, withdraw_offers_of_agent
+from master.leader.offering import update_shares, withdraw_offers_of_agent
 from master.leader.proposing import propose
 from master.leader.role_settings import limits_against
 from master.leader.state import LeaderState
@@ -20,7 +20,7 @@ from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.resource_kind import reserved_amounts
 
 NO_FRAMEWORK: Final = FrameworkId("")
-"""In place of a framework, for what operators do."""
+"""The framework id of operations that an operator requests."""
 _OPERATORS: Final = Participant(NO_FRAMEWORK, DEFAULT_ROLE)
 
 
@@ -28,15 +28,15 @@ def on_conversion_requested(
     state: LeaderState, event: ConversionRequested, now_ms: int
 ) -> list[LeaderEffect]:
     agent_id, operation = event.agent_id, event.operation
-    refusal = _refusal(state, event)
+    refusal = _validate_conversion(state, event)
     if refusal is not None:
         return [AnswerOperator(event.request, refusal, 0)]
     effects: list[LeaderEffect] = []
     if not state.ledger.accounts[agent_id].free.covers(operation.consumed):
-        # No launch uses these offers yet. A later ACCEPT is answered that they are gone.
+        # No launch uses these offers yet. A later ACCEPT is told that they are gone.
         effects += withdraw_offers_of_agent(state, agent_id)
         state.offer_soon((agent_id,), now_ms)
-    # Promised, so that it is not offered before the log has decided.
+    # Promise the resources, so that they are not offered before the log decides.
     state.ledger.promise(agent_id, _OPERATORS, operation.consumed)
     command = ConvertResources(NO_FRAMEWORK, agent_id, operation)
     return [*effects, propose(state, command, now_ms, event.request)]
@@ -52,26 +52,26 @@ def on_operators_conversion_decided(
     left = operation.consumed if is_refused else operation.converted
     state.ledger.break_promise(agent_id, _OPERATORS, left)
     state.offer_soon((agent_id,), now_ms)
-    fault = event.outcome.detail if isinstance(event.outcome, Refused) else ""
+    error = event.outcome.detail if isinstance(event.outcome, Refused) else ""
     effects: list[LeaderEffect] = [
-        LogOperation(NO_FRAMEWORK, agent_id, operation.kind.name, str(operation.resources), fault)
+        LogOperation(NO_FRAMEWORK, agent_id, operation.kind.name, str(operation.resources), error)
     ]
     link = state.agents.link_of.get(agent_id)
     concerns_agent = operation.kind in {OperationKind.CREATE, OperationKind.DESTROY}
     is_registered = link is not None and link.stage is not LinkStage.ADMITTING
     if link is not None and is_registered and concerns_agent and not is_refused:
-        # An agent that is not registered yet receives its volumes when it is.
+        # An agent that is still registering receives its volumes afterwards.
         effects.append(SendOrder(link.link_id, KeepVolumes(state.registry.volumes[agent_id])))
     return [*effects, AnswerOperator(event.correlation_id, event.outcome, event.index)]
 
 
-def _refusal(state: LeaderState, event: ConversionRequested) -> Refused | None:
+def _validate_conversion(state: LeaderState, event: ConversionRequested) -> Refused | None:
     agent_id, operation = event.agent_id, event.operation
     if state.agents.active_link(agent_id) is None:
         return refused(RefusalReason.AGENT_UNKNOWN, f"{agent_id} is not connected")
-    fault = validate_operation(operation)
-    if fault is not None:
-        return refused(RefusalReason.INVALID, fault)
+    error = validate_operation(operation)
+    if error is not None:
+        return refused(RefusalReason.INVALID, error)
     account = state.ledger.accounts[agent_id]
     unused = account.free + account.offered
     if not unused.covers(operation.consumed):
@@ -80,9 +80,9 @@ def _refusal(state: LeaderState, event: ConversionRequested) -> Refused | None:
         is_volume = operation.kind is OperationKind.DESTROY
         reason = RefusalReason.INVALID if is_volume else RefusalReason.NOT_ENOUGH_RESOURCES
         return refused(reason, detail)
-    fault = fault_of_volumes(operation, unused, state.registry.total_on(agent_id))
-    if fault is None and operation.kind is OperationKind.RESERVE:
-        count_use(state)
+    error = fault_of_volumes(operation, unused, state.registry.total_on(agent_id))
+    if error is None and operation.kind is OperationKind.RESERVE:
+        update_shares(state)
         for role, amounts in reserved_amounts(operation.converted):
-            fault = next(iter(limits_against(state, role, amounts)), fault)
-    return None if fault is None else refused(RefusalReason.INVALID, fault)
+            error = next(iter(limits_against(state, role, amounts)), error)
+    return None if error is None else refused(RefusalReason.INVALID, error)

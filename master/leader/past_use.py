@@ -1,7 +1,7 @@
-"""Lets clients and roles that have used the cluster lately come after those who have not.
+"""Ranks users and roles with recent usage behind those without.
 
-What was used is averaged over the time of a half-life, and counts like resources that are in use
-now. Source: the fair tree of Slurm, and its decay of past use.
+Past usage is averaged over one half-life and counts like current usage. Source: Slurm's Fair Tree
+algorithm and its usage decay.
 """
 
 from collections import Counter
@@ -16,11 +16,11 @@ from master.registry.usage import DAY_MS
 AGAIN_MS: Final = 300_000
 NEXT_DAY_MS: Final = 5
 HALF_LIVES: Final = 5
-"""Older use has hardly any weight."""
+"""Usage that is older than this many half-lives has negligible weight."""
 
 
-def count_past_use(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Add up one day in each event loop turn."""
+def count_past_usage(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Recompute past usage, adding one day per event loop iteration."""
     half_life_ms = state.settings.share_half_life_ms
     if not half_life_ms:
         return []
@@ -38,12 +38,12 @@ def count_past_use(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
             for name, milli in seconds.scalars:
                 past[name] += milli * weight
     if state.days_to_count:
-        state.do_by(Chore.COUNT_PAST_USE, now_ms + NEXT_DAY_MS, now_ms)
+        state.schedule_by(Chore.COUNT_PAST_USAGE, now_ms + NEXT_DAY_MS, now_ms)
         return []
     roles: dict[str, Counter[str]] = {}
     for (role, _), past in state.past_use.items():
         roles.setdefault(role, Counter()).update(past)
     state.allocator.order.set_past(roles)
     state.jobs.queue.set_past(state.past_use)
-    state.do_by(Chore.COUNT_PAST_USE, now_ms + AGAIN_MS, now_ms)
+    state.schedule_by(Chore.COUNT_PAST_USAGE, now_ms + AGAIN_MS, now_ms)
     return []

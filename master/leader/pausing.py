@@ -18,18 +18,18 @@ def on_pause_requested(state: LeaderState, event: PauseRequested) -> list[Leader
     task = state.registry.tasks.get(TaskKey(event.framework_id, event.task_id))
     if task is None or task.state.is_terminal:
         detail = f"framework {event.framework_id} has no running task {event.task_id}"
-        return _answer(event, refused(RefusalReason.TASK_UNKNOWN, detail))
+        return _respond(event, refused(RefusalReason.TASK_UNKNOWN, detail))
     if task.state is not TaskState.RUNNING or task.kill is not None:
         what = "being killed" if task.kill is not None else task.state.value
         detail = f"only running tasks can be paused; {event.task_id} is {what}"
-        return _answer(event, refused(RefusalReason.INVALID, detail))
+        return _respond(event, refused(RefusalReason.INVALID, detail))
     link = state.agents.active_link(task.agent_id)
     if link is None:
         detail = f"agent {task.agent_id} is not connected; try again when it is"
-        return _answer(event, refused(RefusalReason.INVALID, detail))
+        return _respond(event, refused(RefusalReason.INVALID, detail))
     order = SendOrder(link.link_id, PauseTask(event.framework_id, event.task_id, event.paused))
-    return [order, *_answer(event, APPLIED)]
+    return [order, *_respond(event, APPLIED)]
 
 
-def _answer(event: PauseRequested, outcome: Outcome) -> list[LeaderEffect]:
+def _respond(event: PauseRequested, outcome: Outcome) -> list[LeaderEffect]:
     return [AnswerOperator(event.request, outcome, 0)]

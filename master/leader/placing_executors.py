@@ -11,13 +11,15 @@ from trimast.model.task import TaskInfo
 
 
 def has_executor(state: LeaderState, stream: FrameworkStream, task: TaskInfo) -> bool:
-    """True if running tasks, or pending launches, already hold the executor's resources."""
+    """Return whether running tasks or pending launches hold the executor's resources."""
     return role_in_executor(state, stream.framework_id, task) is not None
 
 
 def role_in_executor(state: LeaderState, framework_id: FrameworkId, task: TaskInfo) -> str | None:
-    """Role of the first task of the executor. All others count for it too, as they share its
-    resources. None if the task is the first, or has no executor."""
+    """Return the role of the executor's first task, or None if there is no such task.
+
+    All later tasks are charged to that role too, because they share the executor's resources.
+    """
     key = executor_key(framework_id, task)
     if key is None:
         return None
@@ -49,7 +51,7 @@ def fault_of_executor(state: LeaderState, stream: FrameworkStream, task: TaskInf
 
 
 def _known(state: LeaderState, key: AgentExecutorKey) -> Iterator[ExecutorInfo]:
-    """The executor as running tasks and pending launches have it; all of them are identical."""
+    """Yield the executor's definition from a running task and from a pending launch."""
     for task_key in state.registry.tasks_of_executor.get(key, ()):
         held = state.registry.tasks[task_key].info.executor
         if held is not None:

@@ -16,10 +16,11 @@ def propose(
     is_enrolled: bool = False,
     budget: JobBudget | None = None,
 ) -> Propose:
-    """
+    """Return the effect that proposes a command.
+
     Args:
-        by: the client that has asked for it.
-        is_enrolled, budget: see `Entry`.
+        by: The user who requested the command.
+        is_enrolled, budget: See `Entry`.
     """
     entry = Entry(state.epoch, state.wall_ms(now_ms), command, by, is_enrolled, budget)
     return Propose(entry, correlation_id)

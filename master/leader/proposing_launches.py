@@ -4,7 +4,7 @@ from master.leader.effects import LeaderEffect, SendUpdate
 from master.leader.master_updates import master_update
 from master.leader.placing_executors import fault_of_executor, has_executor, role_in_executor
 from master.leader.proposing import propose
-from master.leader.silence import note_answer
+from master.leader.silence import reset_backoff
 from master.leader.state import Accept, LeaderState
 from master.leader.steps import InvalidGroup, InvalidTask, TaskGroup
 from master.presence.frameworks import FrameworkStream
@@ -25,32 +25,34 @@ Launch = TaskInfo | InvalidTask | TaskGroup | InvalidGroup
 def propose_launch(
     state: LeaderState, stream: FrameworkStream, accept: Accept, launch: Launch, now_ms: int
 ) -> list[LeaderEffect]:
-    """Takes the resources from `accept.left`, which are free."""
+    """Validate and propose a launch, taking its resources from `accept.left`."""
     agent_id = accept.agent_id
-    fault = _fault_of(state, stream, launch, agent_id)
+    fault = _validate_launch(state, stream, launch, agent_id)
     if fault is None:
-        lack = _fault_of_size(state, stream, tasks_of(launch), accept.left)
-        if lack is not None and accept.ended_offer is not None:
+        shortage = _fault_of_size(state, stream, tasks_of(launch), accept.left)
+        if shortage is not None and accept.ended_offer is not None:
             message = (
                 f"Task launched with invalid offers: Offer {accept.ended_offer} is no longer valid,"
-                f" and {agent_id} has not enough left. {lack}"
+                f" and {agent_id} has not enough left. {shortage}"
             )
             return [
-                answer(state, stream, task_id, TaskState.DROPPED, message, now_ms, agent_id)
+                reject_task(state, stream, task_id, TaskState.DROPPED, message, now_ms, agent_id)
                 for task_id in ids_of(launch)
             ]
-        fault = lack
+        fault = shortage
     command = None if fault is not None else _command(state, stream, launch, accept.role)
     if command is None:
         is_group = isinstance(launch, TaskGroup | InvalidGroup)
         reason = StatusReason.TASK_GROUP_INVALID if is_group else StatusReason.TASK_INVALID
         return [
-            answer(state, stream, task_id, TaskState.ERROR, fault or "", now_ms, agent_id, reason)
+            reject_task(
+                state, stream, task_id, TaskState.ERROR, fault or "", now_ms, agent_id, reason
+            )
             for task_id in ids_of(launch)
         ]
     accept.left -= command.takes
     stream.launched_ms = now_ms
-    note_answer(state, stream, now_ms)
+    reset_backoff(state, stream, now_ms)
     holder = Participant(stream.framework_id, command.role)
     state.ledger.promise(agent_id, holder, command.takes)
     for task in command.tasks:
@@ -94,10 +96,10 @@ def tasks_of(launch: Launch) -> tuple[TaskInfo, ...]:
             return ()
 
 
-def _fault_of(
+def _validate_launch(
     state: LeaderState, stream: FrameworkStream, launch: Launch, agent_id: AgentId
 ) -> str | None:
-    """Reason why the launch is invalid, whatever is left on the agent."""
+    """Return an error if the launch is invalid regardless of free resources, or None."""
     if isinstance(launch, InvalidTask | InvalidGroup):
         return launch.fault
     for task in tasks_of(launch):
@@ -125,26 +127,26 @@ def _fault_of_task(
 def _fault_of_size(
     state: LeaderState, stream: FrameworkStream, tasks: tuple[TaskInfo, ...], left: Resources
 ) -> str | None:
-    """Checks task by task: two tasks cannot use the same port or volume."""
+    """Return an error if the tasks do not fit. No two may use the same port or volume."""
     wanted = [task.resources for task in tasks]
     executor = tasks[0].executor
     if executor is not None and not has_executor(state, stream, tasks[0]):
         wanted.append(executor.resources)
-    still = left
+    remaining = left
     for each in wanted:
-        fault = fault_of_parts(each, still)
+        fault = fault_of_parts(each, remaining)
         if fault is not None:
             return fault
-        if not still.covers(each):
+        if not remaining.covers(each):
             return (
                 f"Total resources {total_of(wanted)} required by task and its executor is more "
                 f"than available {left}"
             )
-        still -= each
+        remaining -= each
     return None
 
 
-def answer(
+def reject_task(
     state: LeaderState,
     stream: FrameworkStream,
     task_id: TaskId,

@@ -1,4 +1,4 @@
-"""Answers RECONCILE calls about tasks from the registry."""
+"""Responds to RECONCILE calls from the registry."""
 
 from functools import partial
 
@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from master.leader.effects import ConfirmStates, LeaderEffect, SendUpdate
 from master.leader.events import ReconciliationRequested, StateCheckRequested
-from master.leader.long_answers import answer_each
+from master.leader.long_answers import respond_in_batches
 from master.leader.master_updates import master_update, state_known_to
 from master.leader.state import LeaderState
 from master.presence.frameworks import FrameworkStream
@@ -25,9 +25,9 @@ def on_reconciliation_requested(
     if stream is None:
         return []
     if event.tasks:
-        return answer_each(stream, event.tasks, partial(_explicit, state, stream), now_ms)
+        return respond_in_batches(stream, event.tasks, partial(_explicit, state, stream), now_ms)
     task_ids = state.registry.task_ids_of(stream.framework_id)
-    return answer_each(stream, task_ids, partial(_if_alive, state, stream), now_ms)
+    return respond_in_batches(stream, task_ids, partial(_if_alive, state, stream), now_ms)
 
 
 def on_state_check_requested(
@@ -38,7 +38,7 @@ def on_state_check_requested(
     if stream is None:
         return []
 
-    def answer(task_id: TaskId | None, now_ms: int) -> list[LeaderEffect]:
+    def respond(task_id: TaskId | None, now_ms: int) -> list[LeaderEffect]:
         if task_id is None:
             return [ConfirmStates(stream.stream_id, event.number)]
         task = state.registry.tasks.get(TaskKey(stream.framework_id, task_id))
@@ -47,7 +47,7 @@ def on_state_check_requested(
         known = state_known_to(state, stream.framework_id, state.registry.state_of(task))
         return [] if known is event.state else [_latest(state, stream, task, now_ms)]
 
-    return answer_each(stream, (*event.task_ids, None), answer, now_ms)
+    return respond_in_batches(stream, (*event.task_ids, None), respond, now_ms)
 
 
 def _if_alive(
@@ -70,7 +70,7 @@ def _explicit(
     if task is not None:
         return [_latest(state, stream, task, now_ms)]
     if key in state.launching or key in state.accepted:
-        return []  # Still being decided. No answer is allowed; the framework will ask again.
+        return []  # The launch is undecided, so send nothing. The framework will ask again.
     task_state, message = _state_of_unknown(state, agent_id)
     update = master_update(
         state,
@@ -109,10 +109,10 @@ def _latest(
 
 
 def _state_of_unknown(state: LeaderState, agent_id: AgentId | None) -> tuple[TaskState, str]:
-    """State of a task that is not in the registry. No agent has to be asked, since every launch is
-    in the registry.
+    """Return the state of a task that is not in the registry.
 
-    Source: explicit reconciliation in Mesos.
+    No agent has to be asked, since every launch is in the registry. Source: explicit reconciliation
+    in Mesos.
     """
     agent = state.registry.agents.get(agent_id) if agent_id is not None else None
     if agent is None:

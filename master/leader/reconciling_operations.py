@@ -1,4 +1,4 @@
-"""Answers RECONCILE_OPERATIONS calls from the registry."""
+"""Responds to RECONCILE_OPERATIONS calls from the registry."""
 
 from msgspec.structs import replace
 
@@ -21,18 +21,18 @@ def on_operation_states_requested(
     if not event.operations:
         updates = [_latest(record) for record in state.registry.operations_of(framework_id)]
     else:
-        updates = [_answer(state, framework_id, *asked) for asked in event.operations]
+        updates = [_reconcile(state, framework_id, *asked) for asked in event.operations]
     return [SendOperationUpdate(stream.stream_id, update) for update in updates]
 
 
 def _latest(record: OperationRecord) -> OperationUpdate:
-    """Without a uuid: frameworks do not acknowledge answers."""
+    """Return the latest status without a uuid, since reconciliation is not acknowledged."""
     return replace(
         finished_update(record), uuid=b"", message="Reconciliation: Latest operation status"
     )
 
 
-def _answer(
+def _reconcile(
     state: LeaderState,
     framework_id: FrameworkId,
     operation_id: OperationId,
@@ -61,7 +61,7 @@ def _answer(
 def _agent_of_pending(
     state: LeaderState, framework_id: FrameworkId, operation_id: OperationId
 ) -> AgentId | None:
-    """The agent of an operation that still waits for the log, or for earlier steps."""
+    """Return the agent of an operation that waits for the log or for earlier steps."""
     for accept in state.accepts.values():
         steps = (accept.deciding, *accept.steps)
         ids = (getattr(step, "operation_id", None) for step in steps)

@@ -1,11 +1,11 @@
-"""Answers requests that have ended in an internal error before, without handling them again."""
+"""Rejects requests that previously caused an internal error, without handling them again."""
 
 from dataclasses import replace
 
 from master.leader.accepting import on_offers_accepted
 from master.leader.effects import CloseFrameworkStream, LeaderEffect, SendOrder
 from master.leader.events import FrameworkSubscribed, OffersAccepted, RequestRefused
-from master.leader.requests import answer_request, request_number
+from master.leader.requests import request_number, respond_to_request
 from master.leader.state import LeaderState
 from master.leader.steps import InvalidGroup, InvalidOperation, InvalidTask, Step, TaskGroup
 from trimast.model.agent_link import AgentRejected, Hello
@@ -17,7 +17,7 @@ from trimast.model.task import TaskInfo
 def on_request_refused(
     state: LeaderState, event: RequestRefused, now_ms: int
 ) -> list[LeaderEffect]:
-    """Requests without an answer have no effect, as if they had been lost on the way."""
+    """Reject the request. One that expects no response is dropped, as if it had been lost."""
     request, why = event.request, event.why
     match request:
         case OffersAccepted():
@@ -29,7 +29,7 @@ def on_request_refused(
             return [SendOrder(request.link_id, AgentRejected(why))]
         case _:
             refused = Refused(RefusalReason.INTERNAL_ERROR, why)
-            return answer_request(request_number(request), refused)
+            return respond_to_request(request_number(request), refused)
 
 
 def _invalid(step: Step, why: str) -> Step:

@@ -86,7 +86,10 @@ def on_agent_admitted(
 def on_agent_trusted(
     state: LeaderState, command: TrustAgent, outcome: Outcome, now_ms: int
 ) -> list[LeaderEffect]:
-    """Let the agent connect again, so that frameworks and its log learn of it. Its tasks go on."""
+    """Make the agent reconnect, so that frameworks and its log see the change.
+
+    Its tasks keep running.
+    """
     agent_id = command.agent_id
     if isinstance(outcome, Refused) or agent_id not in state.registry.agents:
         return []
@@ -102,15 +105,17 @@ def on_agent_trusted(
 
 
 def on_inventory_received(state: LeaderState, event: Inventory, now_ms: int) -> list[LeaderEffect]:
-    """Compare the agent's tasks with the registry. Missing tasks are sent or reported as gone,
-    surplus tasks are killed."""
+    """Reconcile the agent's tasks with the registry.
+
+    Missing tasks are resent or reported as gone, and surplus tasks are killed.
+    """
     link = state.agents.links.get(event.link_id)
     if link is None or link.stage is not LinkStage.AWAITING_INVENTORY:
         return []
     link.last_message_ms = now_ms
     held = set(event.tasks)
     effects: list[LeaderEffect] = []
-    for task in _tasks_due(state, link.agent_id):
+    for task in _expected_tasks(state, link.agent_id):
         expected = _held_task(task)
         if expected in held:
             held.discard(expected)
@@ -121,14 +126,14 @@ def on_inventory_received(state: LeaderState, event: Inventory, now_ms: int) -> 
     effects += [
         SendOrder(link.link_id, KillTask(extra.framework_id, extra.task_id, grace_ms=None))
         for extra in sorted(held)
-        if not _has_ended(state, extra)
+        if not _has_terminated(state, extra)
     ]
     return effects + _activate(state, link, now_ms)
 
 
 def _welcome(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffect]:
-    expected = inventory_digest(_held_task(t) for t in _tasks_due(state, link.agent_id))
-    # A new agent sends its inventory once its id is on its disk. Before, it could crash and return
+    expected = inventory_digest(_held_task(t) for t in _expected_tasks(state, link.agent_id))
+    # A new agent sends its inventory once its id is on disk. Until then it could crash and return
     # with another id, and tasks that were sent to it would be lost.
     differs = link.is_new or link.digest != expected
     link.stage = LinkStage.AWAITING_INVENTORY
@@ -161,7 +166,7 @@ def _activate(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEf
         offer_resources_of(state, link.agent_id, now_ms)
     effects: list[LeaderEffect] = [
         SendOrder(link.link_id, KillTask(task.framework_id, task.info.task_id, task.kill.grace_ms))
-        for task in _tasks_due(state, link.agent_id)
+        for task in _expected_tasks(state, link.agent_id)
         if task.kill is not None
     ]
     if link.was_unreachable:
@@ -185,8 +190,8 @@ def _fit_account(state: LeaderState, agent_id: AgentId) -> list[LeaderEffect]:
     return effects
 
 
-def _tasks_due(state: LeaderState, agent_id: AgentId) -> list[TaskRecord]:
-    """Tasks that the agent should have."""
+def _expected_tasks(state: LeaderState, agent_id: AgentId) -> list[TaskRecord]:
+    """Return the tasks that the agent should have."""
     return [t for t in state.registry.tasks_of_agent(agent_id) if not t.state.is_terminal]
 
 
@@ -194,8 +199,8 @@ def _held_task(task: TaskRecord) -> HeldTask:
     return HeldTask(task.framework_id, task.info.task_id, task.fence)
 
 
-def _has_ended(state: LeaderState, held: HeldTask) -> bool:
-    """The registry knows that this task has ended, so it need not be killed."""
+def _has_terminated(state: LeaderState, held: HeldTask) -> bool:
+    """Return whether the registry knows that the task has terminated and needs no kill."""
     key = TaskKey(held.framework_id, held.task_id)
     task = state.registry.tasks.get(key)
     if task is not None and task.fence == held.fence:

@@ -1,6 +1,6 @@
-"""Removes agents that an operator has declared gone for good.
+"""Removes agents that an operator has declared permanently gone.
 
-Their tasks end first: frameworks learn that each of them is gone, and jobs start theirs elsewhere.
+Their tasks are reported as gone first, so that frameworks and jobs can reschedule them.
 """
 
 from collections import deque
@@ -17,7 +17,7 @@ from master.registry.agents import RemoveAgent
 from trimast.model.ids import AgentId
 
 REPORTED_MAX: Final = 100
-"""Tasks that one event loop turn reports as gone."""
+"""The most tasks to report as gone in one event loop iteration."""
 
 
 def on_agent_removal_decided(
@@ -31,16 +31,16 @@ def on_agent_removal_decided(
 
 
 def continue_removal(state: LeaderState, agent_id: AgentId, now_ms: int) -> None:
-    """Also called for removals that an earlier leader has begun."""
+    """Queue the tasks of a removed agent, even if an earlier leader began the removal."""
     agent = state.registry.agents.get(agent_id)
     if agent is not None and agent.is_removed:
         tasks = state.registry.tasks_of_agent(agent_id)
         state.removing[agent_id] = deque(task.key for task in tasks if not task.state.is_terminal)
-        state.do_again(Chore.REMOVE_AGENTS, now_ms, is_more=False)
+        state.reschedule(Chore.REMOVE_AGENTS, now_ms, is_more=False)
 
 
 def remove_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Report tasks of one agent. After the last one, its removal is proposed again."""
+    """Report a batch of one agent's tasks as gone. After the last, propose its removal again."""
     agent_id = next(iter(state.removing), None)
     if agent_id is None:
         return []
@@ -51,5 +51,5 @@ def remove_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     if not left:
         del state.removing[agent_id]
         effects.append(propose(state, RemoveAgent(agent_id), now_ms))
-    state.do_again(Chore.REMOVE_AGENTS, now_ms, is_more=True)
+    state.reschedule(Chore.REMOVE_AGENTS, now_ms, is_more=True)
     return effects

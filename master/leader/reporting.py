@@ -19,8 +19,8 @@ from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.status_update import StatusReason, StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 
-_NEWS_TO_NO_FRAMEWORK = {RefusalReason.NOTHING_TO_DO, RefusalReason.TASK_UNKNOWN}
-_OF_KILLS = {TaskState.KILLING, TaskState.KILLED}
+_OBSOLETE_REPORT_REASONS = {RefusalReason.NOTHING_TO_DO, RefusalReason.TASK_UNKNOWN}
+_KILL_STATES = {TaskState.KILLING, TaskState.KILLED}
 
 
 def on_agent_reported(state: LeaderState, event: StatusReports, now_ms: int) -> list[LeaderEffect]:
@@ -42,19 +42,19 @@ def on_agent_reported(state: LeaderState, event: StatusReports, now_ms: int) -> 
 
 def _with_drain_reason(state: LeaderState, update: StatusUpdate) -> StatusUpdate:
     """Tell a framework that a drain has killed its task, as Mesos does."""
-    if update.state in _OF_KILLS and update.framework_id != JOBS and _is_drained(state, update):
+    if update.state in _KILL_STATES and update.framework_id != JOBS and _is_drained(state, update):
         return replace(update, reason=StatusReason.AGENT_DRAINING)
     return update
 
 
 def _is_drained(state: LeaderState, update: StatusUpdate) -> bool:
-    """An agent that is only deactivated has no deadline."""
+    """Return whether the agent is being drained. A merely deactivated agent has no deadline."""
     agent = state.registry.agents.get(update.agent_id)
     return agent is not None and agent.drain is not None and agent.drain.deadline_ms is not None
 
 
 def _by_launch(updates: Iterable[StatusUpdate]) -> list[UpdateTaskStatus]:
-    """One command for all reports about a launch, which makes short tasks cheaper for the log."""
+    """Combine the reports of each launch into one command, which makes short tasks cheaper."""
     launches: dict[tuple[FrameworkId, TaskId, int], list[StatusUpdate]] = {}
     for update in updates:
         launch = update.framework_id, update.task_id, update.fence
@@ -66,7 +66,7 @@ def on_report_decided(
     state: LeaderState, command: UpdateTaskStatus, outcome: Outcome, now_ms: int
 ) -> list[LeaderEffect]:
     if isinstance(outcome, Refused):
-        is_done = outcome.reason in _NEWS_TO_NO_FRAMEWORK
+        is_done = outcome.reason in _OBSOLETE_REPORT_REASONS
         return _confirm(state, command.updates) if is_done else []
     assert outcome.task is not None
     known = outcome.task.sequence
@@ -81,8 +81,11 @@ def on_task_given_up(state: LeaderState, outcome: Outcome, now_ms: int) -> list[
 def on_report_acknowledged(
     state: LeaderState, event: ReportAcknowledged, now_ms: int
 ) -> list[LeaderEffect]:
-    """Frameworks acknowledge each report, but only the acknowledgement of the newest one is
-    committed: it covers the earlier ones. If the leader fails before that, they are sent again."""
+    """Handle a framework's acknowledgement of a status update.
+
+    Only the acknowledgement of the newest update is committed, because it covers the earlier ones.
+    If the leader fails before that, they are sent again.
+    """
     stream = state.frameworks.subscribed(event.stream_id)
     if stream is None or event.uuid not in state.deliveries:
         return []  # Acknowledged already, or never sent.
@@ -103,7 +106,7 @@ def on_report_acknowledged(
 def on_acknowledgement_decided(
     state: LeaderState, command: AcknowledgeStatusUpdate, outcome: Outcome
 ) -> list[LeaderEffect]:
-    """If the log was overloaded, the report is sent, and acknowledged, once more."""
+    """Stop resending the update, unless an overloaded log refused the acknowledgement."""
     is_refused = isinstance(outcome, Refused) and outcome.reason is RefusalReason.OVERLOADED
     if not is_refused:
         state.deliveries.remove(command.uuid)
@@ -117,7 +120,7 @@ def _confirm(state: LeaderState, updates: Sequence[StatusUpdate]) -> list[Leader
 
 
 def _on_new_state(state: LeaderState, applied: Applied, now_ms: int) -> list[LeaderEffect]:
-    """Release resources of a task that has ended, and deliver its reports."""
+    """Release the resources of a terminated task, and deliver its status updates."""
     task = applied.task
     assert task is not None
     if not task.holds_resources:

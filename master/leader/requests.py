@@ -1,4 +1,4 @@
-"""Recognises requests of clients: who waits for an answer, and whether a request is repeated."""
+"""Identifies client requests: who waits for a response, and whether a request is a retry."""
 
 from collections.abc import Iterable
 from dataclasses import is_dataclass
@@ -17,19 +17,19 @@ from master.registry.outcome import APPLIED, Outcome, refused
 from master.registry.reservations import ConvertResources
 from trimast.model.refusal import RefusalReason
 
-_NO_REQUESTS: Final = (
+_NON_REQUEST_EVENTS: Final = (
     ev.AgentDisconnected | ev.FrameworkDisconnected | ev.StreamDrained | ev.DeadlinePassed
 )
-_WITH_OTHER_NUMBERS: Final = (
+_NON_REQUEST_COMMANDS: Final = (
     AdmitAgent | AdmitFramework | LaunchTask | LaunchGroup | UpdateInstanceStatuses
 )
-"""Their correlation ids are those of links, streams and others, see `CommandDecided`."""
-_OF_ONE_TRY: Final = {"link_id", "stream_id", "request", "offer_ids", "by"}
-"""Fields that differ when a client repeats a request."""
+"""Commands whose correlation ids are not request ids. See `CommandDecided`."""
+_PER_ATTEMPT_FIELDS: Final = {"link_id", "stream_id", "request", "offer_ids", "by"}
+"""The fields that differ when a client retries a request."""
 
 
 def request_number(event: ev.LeaderEvent) -> int:
-    """The request whose client waits for an `AnswerOperator`; 0 if nobody does."""
+    """Return the id of the request that waits for an `AnswerOperator`, or 0 if none does."""
     match event:
         case (
             ev.CommandRequested()
@@ -42,27 +42,24 @@ def request_number(event: ev.LeaderEvent) -> int:
             return event.request
         case ev.CommandDecided(command=ConvertResources(framework_id=owner)) if owner:
             return 0
-        case ev.CommandDecided() if not isinstance(event.command, _WITH_OTHER_NUMBERS):
+        case ev.CommandDecided() if not isinstance(event.command, _NON_REQUEST_COMMANDS):
             return event.correlation_id
         case _:
             return 0
 
 
 NOT_SUBSCRIBED: Final = refused(RefusalReason.FRAMEWORK_UNKNOWN, "Framework is not subscribed")
-"""Answers a call on a stream that has ended meanwhile."""
+"""The response to a call whose stream has closed in the meantime."""
 
 
-def answer_request(request: int, outcome: Outcome = APPLIED) -> list[LeaderEffect]:
-    """
-    Args:
-        request: 0 if no client waits for an answer.
-    """
+def respond_to_request(request: int, outcome: Outcome = APPLIED) -> list[LeaderEffect]:
+    """Respond to a request. Do nothing if `request` is 0, which means that no client waits."""
     return [AnswerOperator(request, outcome, 0)] if request else []
 
 
 def request_digest(event: ev.LeaderEvent) -> bytes | None:
-    """The same for each repetition of a request, on every master; None if this is no request."""
-    if isinstance(event, _NO_REQUESTS):
+    """Return a digest that is equal for all retries on all masters, or None for a non-request."""
+    if isinstance(event, _NON_REQUEST_EVENTS):
         return None
     if isinstance(event, ev.CommandDecided) and not request_number(event):
         return None
@@ -71,10 +68,12 @@ def request_digest(event: ev.LeaderEvent) -> bytes | None:
 
 
 def _plain(value: Any) -> Any:
-    """The content of a value, without what is different in another process."""
+    """Return the content of a value without the parts that differ between processes."""
     if isinstance(value, Struct) or is_dataclass(value):
         names = type(value).__match_args__  # type: ignore[union-attr]
-        content = [_plain(getattr(value, name)) for name in names if name not in _OF_ONE_TRY]
+        content = [
+            _plain(getattr(value, name)) for name in names if name not in _PER_ATTEMPT_FIELDS
+        ]
         return type(value).__name__, content
     if isinstance(value, frozenset):
         return sorted(map(repr, value))

@@ -1,23 +1,23 @@
-"""Checks and follows changes of weights, limits and guarantees."""
+"""Validates and applies changes to role weights and quotas."""
 
 from collections.abc import Iterator
 
 from master.leader.effects import LeaderEffect
-from master.leader.offering import count_use, rescind
+from master.leader.offering import rescind, update_shares
 from master.leader.state import LeaderState
 from master.registry.roles import SetRoles
 from trimast.model.offer import Offer
 from trimast.model.resources import Resources, milli_text
 
 
-def why_not_set(state: LeaderState, command: SetRoles) -> str | None:
-    """A limit below what a role uses or has reserved; None if there is none, or if it is forced.
+def validate_role_limits(state: LeaderState, command: SetRoles) -> str | None:
+    """Return an error if an unforced limit is below what a role uses or reserves, or None.
 
-    Offers do not count: they are taken back.
+    Offers do not count, because they are rescinded.
     """
     if command.is_forced:
         return None
-    count_use(state)
+    update_shares(state)
     order = state.allocator.order
     for change in command.changes:
         for one in change.limit.each if change.limit is not None else ():
@@ -34,8 +34,8 @@ def why_not_set(state: LeaderState, command: SetRoles) -> str | None:
     return None
 
 
-def follow_roles(state: LeaderState, command: SetRoles, now_ms: int) -> list[LeaderEffect]:
-    """Take back the newest offers that exceed a limit, and divide again what is free."""
+def apply_role_changes(state: LeaderState, command: SetRoles, now_ms: int) -> list[LeaderEffect]:
+    """Rescind the newest offers that exceed a limit, and reallocate the free resources."""
     order = state.allocator.order
     order.set_up(change.name for change in command.changes)
     effects: list[LeaderEffect] = []
@@ -44,13 +44,13 @@ def follow_roles(state: LeaderState, command: SetRoles, now_ms: int) -> list[Lea
             if not order.is_exceeded(change.name):
                 break
             effects += rescind(state, [offer], now_ms)
-            count_use(state)
+            update_shares(state)
     state.offer_soon(state.allocator.agents, now_ms)
     return effects
 
 
 def limits_against(state: LeaderState, role: str, more: Resources) -> list[str]:
-    """The limits that keep a role from using so much more, and who has set them."""
+    """Describe the limits that keep a role from using `more`, and who set them."""
     return [
         f"role {record.name} uses {milli_text(used)} of {milli_text(limit)} {name} that it may"
         f" use{f'; {record.set_by} has set this limit' if record.set_by else ''}"
@@ -59,7 +59,7 @@ def limits_against(state: LeaderState, role: str, more: Resources) -> list[str]:
 
 
 def _offers_in(state: LeaderState, role: str) -> Iterator[Offer]:
-    """To a role and those below it, the newest first."""
+    """Yield the offers to a role and its descendants, newest first."""
     for opened in reversed(list(state.ledger.open_offers.values())):
         if f"{opened.offer.role}/".startswith(f"{role}/"):
             yield opened.offer

@@ -38,7 +38,7 @@ def run_task(state: LeaderState, link_id: LinkId, task: TaskRecord) -> SendOrder
 
 
 def _peers(state: LeaderState, job: JobRecord, task: TaskRecord) -> tuple[str, ...]:
-    """All tasks that start together have the same fence, so they are looked up once."""
+    """Return the addresses of a gang. Its tasks share a fence, so the result is cached by fence."""
     if not job.info.is_gang:
         return ()
     if state.jobs.peers[0] != task.fence:
@@ -49,7 +49,7 @@ def _peers(state: LeaderState, job: JobRecord, task: TaskRecord) -> tuple[str, .
 
 
 def _host_of(state: LeaderState, agent: AgentRecord) -> str:
-    """An IP address if possible: other machines may not know the name."""
+    """Return the agent's IP address if known, since other machines may not resolve its name."""
     link, hostname = state.agents.link_of.get(agent.agent_id), agent.info.hostname
     return address_in(hostname) or (link.ip_address if link is not None else "") or hostname
 

@@ -7,28 +7,29 @@ from master.jobs.queue import QueuePolicy
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeaderSettings:
-    """
+    """The configuration of a leader.
+
     Attributes:
-        offer_interval_ms: between two rounds of offers.
-        offer_timeout_ms: how long a framework may hold an offer without an answer.
-        agent_ping_ms: interval between pings to an agent.
-        agent_silence_max_ms: silence after which an agent becomes unreachable.
-        agent_return_ms: how long a new leader waits for agents to reconnect.
-        framework_return_ms: how long a new leader waits for frameworks with a shorter failover
-            timeout: they are not to blame for the failover.
-        heartbeat_ms: interval between heartbeats to a framework.
-        job_order: next job among those of the same priority.
-        place_jobs: whether instances of jobs are started.
-        jobs_max, job_bytes_max: limits for the open jobs of all clients, and for their memory.
-        client_jobs_max, client_job_bytes_max: the same for one client that is no operator.
-        client_frameworks_max: limit for the frameworks of one client that is no operator.
-        client_task_bytes_max: limit for the memory that their tasks take on each master.
-        client_reserved_percent_max: limit for what they reserve, of each resource of all agents.
-        preempt: whether instances are stopped for others of their role with a higher priority, and
-            for roles that use less than they are guaranteed.
-        share_half_life_ms: after this time, past use counts half as much for shares; 0: not at all.
-        report_retry_first_ms, report_retry_max_ms: first and longest interval before an
-            unacknowledged report is repeated.
+        offer_interval_ms: The interval between two rounds of offers.
+        offer_timeout_ms: How long a framework may hold an offer without responding.
+        agent_ping_ms: The interval between pings to an agent.
+        agent_silence_max_ms: The time without messages after which an agent is unreachable.
+        agent_return_ms: How long a new leader waits for agents to reconnect.
+        framework_return_ms: The minimum time that a new leader waits for frameworks, even if
+            their failover timeout is shorter.
+        heartbeat_ms: The interval between heartbeats to a framework.
+        job_order: The order of jobs with the same priority.
+        place_jobs: Whether instances of jobs are started.
+        jobs_max, job_bytes_max: The limits on the number and memory of all open jobs.
+        client_jobs_max, client_job_bytes_max: The same limits per user, except operators.
+        client_frameworks_max: The limit on frameworks per user, except operators.
+        client_task_bytes_max: The limit on the master memory that their tasks occupy.
+        client_reserved_percent_max: The percentage of each resource that they may reserve.
+        preempt: Whether instances are preempted for higher-priority jobs of their role, and for
+            roles that are below their guarantee.
+        share_half_life_ms: The half-life of past usage in shares, or 0 to ignore past usage.
+        report_retry_first_ms, report_retry_max_ms: The initial and maximum delay before an
+            unacknowledged status update is resent.
     """
 
     offer_interval_ms: int = 20
@@ -53,11 +54,11 @@ class LeaderSettings:
     report_retry_max_ms: int = 600_000
 
     def ping_interval_ms(self, agents: int) -> int:
-        """At most 500 pings a second, but at least three within `agent_silence_max_ms`."""
+        """Return an interval for at most 500 pings a second, but three per agent timeout."""
         spread_ms = min(agents * 2, self.agent_silence_max_ms // 3)
         return max(self.agent_ping_ms, spread_ms)
 
     @property
     def tick_ms(self) -> int:
-        """Interval of the periodic checks, and so the precision of these timeouts."""
+        """The interval of the periodic checks, and thus the precision of these timeouts."""
         return max(20, min(1_000, self.agent_silence_max_ms // 4, self.agent_ping_ms // 2))

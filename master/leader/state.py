@@ -1,4 +1,4 @@
-"""Memory of a leading master. None of it is replicated: a new leader rebuilds it."""
+"""The in-memory state of a leading master. It is not replicated; a new leader rebuilds it."""
 
 from collections import Counter, deque
 from collections.abc import Iterable
@@ -50,13 +50,13 @@ class Accept:
     """An ACCEPT whose steps are being executed.
 
     Attributes:
-        deciding: operation that waits for the log.
-        role: for which the offers were.
-        left: remaining resources of the offers; promised during the wait.
-        ended_offer: one that had ended before, so that the steps run on what the agent has free;
-            None if all were valid.
-        request: of a client that waits for the end of all steps; 0 for none.
-        is_noted: its tasks are in `LeaderState.accepted`.
+        deciding: The operation that waits for the log.
+        role: The role that the offers were made to.
+        left: The remaining resources of the offers, which are promised during a wait.
+        ended_offer: An offer that was no longer open, in which case the steps use the agent's
+            free resources. None if all offers were valid.
+        request: The request that waits for all steps to finish, or 0 for none.
+        is_noted: Whether its tasks are in `LeaderState.accepted`.
     """
 
     stream_id: StreamId
@@ -78,27 +78,27 @@ class Accept:
 
 @dataclass(slots=True)
 class LeaderState:
-    """
+    """Everything that the leader's event handlers read and change.
+
     Attributes:
-        registry: the replicated state; only `apply` changes it.
-        id_prefix: first part of all ids that this leader generates. The epoch follows, which makes
-            them unique.
-        wall_offset_ms: wall clock minus monotonic clock when this leader began. So its times never
-            go backwards.
-        calendar_offset_ms: the same now, after corrections of the clock; for schedules.
-        launching: launches that the log has not decided yet.
-        accepts: those that wait for the log, by correlation id.
-        accepted: tasks of launches that wait for their turn; whether they are to be killed instead.
-        deliveries: unacknowledged reports.
-        operation_deliveries: unacknowledged results of operations.
-        retiring: tasks of removed frameworks that must still be killed or forgotten.
-        removing: tasks of removed agents that must still be reported as gone.
-        postponed: refused because the log was overloaded; to be proposed again.
-        due_ms: next time of each chore.
-        past_use: what clients have used in roles, so far as it is added up again.
-        days_to_count: those that are missing in it.
-        round_began_ms, offers_in_round: declined resources are offered again in the next round. The
-            more offers a round has, the later the next one starts.
+        registry: The replicated state. Only `apply` changes it.
+        id_prefix: The prefix of all generated ids. The epoch follows and makes them unique.
+        wall_offset_ms: The wall clock minus the monotonic clock at election. It is fixed, so the
+            leader's timestamps never go backwards.
+        calendar_offset_ms: The current offset, including clock adjustments, for cron jobs.
+        launching: The launches that the log has not decided yet.
+        accepts: The ACCEPT calls that wait for the log, by correlation id.
+        accepted: The tasks of queued launches, and whether each should be killed instead.
+        deliveries: The unacknowledged status updates.
+        operation_deliveries: The unacknowledged operation results.
+        retiring: The tasks of removed frameworks that must still be killed or forgotten.
+        removing: The tasks of removed agents that must still be reported as gone.
+        postponed: The commands to propose again because the log was overloaded.
+        due_ms: The next run of each periodic task.
+        past_use: The past usage by role and user, as far as it has been recomputed.
+        days_to_count: The days that are still missing from `past_use`.
+        round_began_ms, offers_in_round: The current offer round. Declined resources are offered
+            again in the next one, which starts later the more offers this one has.
     """
 
     registry: RegistryState
@@ -143,27 +143,30 @@ class LeaderState:
         """Offer resources of these agents that have become free, or may be wanted now."""
         self.allocator.reconsider(agent_ids)
         due_ms = self.last_offers_ms + self.settings.offer_interval_ms
-        self.do_by(Chore.MAKE_OFFERS, due_ms, now_ms)
+        self.schedule_by(Chore.MAKE_OFFERS, due_ms, now_ms)
 
     def offer_next_round(self, agent_id: AgentId, now_ms: int) -> None:
         """Offer resources of this agent again that a framework has declined."""
         self.allocator.reconsider_next_round(agent_id)
-        self.do_by(Chore.MAKE_OFFERS, self.next_round_ms, now_ms)
+        self.schedule_by(Chore.MAKE_OFFERS, self.next_round_ms, now_ms)
 
-    def do_by(self, chore: Chore, due_ms: int, now_ms: int) -> None:
-        """Schedule the chore for `due_ms` or earlier, but not for this event loop turn."""
+    def schedule_by(self, periodic_task: Chore, due_ms: int, now_ms: int) -> None:
+        """Schedule a periodic task for `due_ms` or earlier, but not for this iteration."""
         due_ms = max(now_ms + 1, due_ms)
-        self.due_ms[chore] = min(due_ms, self.due_ms.get(chore, due_ms))
+        self.due_ms[periodic_task] = min(due_ms, self.due_ms.get(periodic_task, due_ms))
 
-    def do_again(self, chore: Chore, now_ms: int, *, is_more: bool) -> None:
-        """Schedule the chore for the next tick, or at once if work is left."""
+    def reschedule(self, periodic_task: Chore, now_ms: int, *, is_more: bool) -> None:
+        """Schedule a periodic task for the next tick, or almost at once if work is left."""
         wait_ms = MORE_AFTER_MS if is_more else self.settings.tick_ms
-        self.do_by(chore, now_ms + wait_ms, now_ms)
+        self.schedule_by(periodic_task, now_ms + wait_ms, now_ms)
 
     @property
     def next_round_ms(self) -> int:
-        """Limits unwanted offers to 1,000 a second, in rounds at most a second apart. Otherwise
-        they would be most of a leader's work in a cluster with many idle frameworks."""
+        """The start of the next offer round.
+
+        This limits unwanted offers to 1,000 a second, in rounds at most a second apart. Otherwise
+        they would be most of a leader's work in a cluster with many idle frameworks.
+        """
         pace_ms = min(ROUND_MS_MAX, self.offers_in_round)
         return self.round_began_ms + max(self.settings.offer_interval_ms, pace_ms)
 
@@ -174,7 +177,7 @@ class LeaderState:
         return FrameworkId(self._new_id("F"))
 
     def wait_for_decision(self, accept: Accept) -> int:
-        """Returns the correlation id for the proposal."""
+        """Remember a waiting ACCEPT, and return the correlation id for its proposal."""
         self._accepts_begun += 1
         self.accepts[self._accepts_begun] = accept
         return self._accepts_begun
@@ -185,8 +188,7 @@ class LeaderState:
     def role_of_offer(
         self, offer_id: OfferId, framework_id: FrameworkId, agent_id: AgentId
     ) -> str | None:
-        """For which role this or an earlier leader has offered the agent to the framework; None if
-        no leader has."""
+        """Return the role for which any leader made this offer, or None if none did."""
         for role in self.registry.frameworks[framework_id].info.roles:
             taker = Participant(framework_id, role)
             if was_offered(offer_id, taker, agent_id, self._offer_secrets):
@@ -195,7 +197,7 @@ class LeaderState:
 
     @property
     def _offer_secrets(self) -> tuple[bytes, ...]:
-        """The encrypted keys of the authority: nobody but masters ever sees them."""
+        """The encrypted keys of the certificate authority, which only masters ever see."""
         return tuple(each.sealed_key for each in self.registry.access.authorities) or (b"",)
 
     def _new_id(self, kind: str) -> str:

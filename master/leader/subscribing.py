@@ -11,7 +11,7 @@ from master.leader.events import CommandDecided, FrameworkDisconnected, Framewor
 from master.leader.offering import discard_offers_to, resume_offers_to
 from master.leader.operation_feedback import send_operation_updates
 from master.leader.proposing import propose
-from master.leader.silence import end_filters_of, share_silence
+from master.leader.silence import clear_filters_of, share_backoff
 from master.leader.state import LeaderState
 from master.leader.updating import abandon_updates, on_framework_updated
 from master.presence.frameworks import FrameworkStream, StreamId
@@ -35,8 +35,12 @@ def on_framework_subscribed(
     if framework_id in state.registry.completed_frameworks:
         return [CloseFrameworkStream(event.stream_id, "Framework has been removed")]
     known = state.registry.frameworks.get(framework_id)
-    is_of_another = known is not None and known.info.principal != event.info.principal
-    why = PRINCIPAL_CHANGED if is_of_another else _why_no_more(state, event, framework_id)
+    has_other_principal = known is not None and known.info.principal != event.info.principal
+    why = (
+        PRINCIPAL_CHANGED
+        if has_other_principal
+        else _validate_framework_count(state, event, framework_id)
+    )
     if why is not None:
         return [CloseFrameworkStream(event.stream_id, why, is_refusal=True)]
     state.frameworks.streams[event.stream_id] = FrameworkStream(
@@ -51,22 +55,24 @@ def on_framework_subscribed(
     return [propose(state, admission, now_ms, event.stream_id, event.by)]
 
 
-def _why_no_more(
+def _validate_framework_count(
     state: LeaderState, event: FrameworkSubscribed, framework_id: FrameworkId
 ) -> str | None:
-    """Why the client may not have another framework; None if it may, or if this is a known one."""
+    """Return an error if a new framework would exceed the user's limit, or None."""
     frameworks, client = state.registry.frameworks, event.by
     is_limited = state.registry.access.is_limited(client, is_enrolled=event.is_enrolled)
     if framework_id in frameworks or not is_limited:
         return None
-    has = {each.framework_id for each in frameworks.values() if each.info.principal == client}
+    owned = {each.framework_id for each in frameworks.values() if each.info.principal == client}
     for stream in state.frameworks.streams.values():  # The log may not have admitted them yet.
         if stream.client == client and stream.framework_id != framework_id:
-            has.add(stream.framework_id)
+            owned.add(stream.framework_id)
     most = state.settings.client_frameworks_max
-    if len(has) < most:
+    if len(owned) < most:
         return None
-    return f"{client} has {len(has)} frameworks, and {most} are allowed; remove some of them first"
+    return (
+        f"{client} has {len(owned)} frameworks, and {most} are allowed; remove some of them first"
+    )
 
 
 def on_framework_admitted(
@@ -89,13 +95,13 @@ def on_framework_admitted(
         if current is not None:
             current.subscription = subscription
             return []
-        return _note_away(state, framework_id, subscription, now_ms)
+        return _start_failover_timeout(state, framework_id, subscription, now_ms)
     stream.subscription = subscription
     effects = _replace_former(state, stream, now_ms)
     stream.heartbeat_ms = now_ms + state.settings.heartbeat_ms
     roles = state.registry.frameworks[framework_id].info.roles
-    end_filters_of(state, framework_id, roles)
-    share_silence(state, stream)
+    clear_filters_of(state, framework_id, roles)
+    share_backoff(state, stream)
     resume_offers_to(state, framework_id, stream.suppressed, now_ms)
     effects += [
         ConfirmSubscription(stream.stream_id, framework_id),
@@ -117,7 +123,9 @@ def on_framework_disconnected(
     effects = [*abandon_updates(stream), *discard_offers_to(state, stream.framework_id, now_ms)]
     if stream.is_leaving:
         return effects  # Its removal is proposed already.
-    return effects + _note_away(state, stream.framework_id, stream.subscription, now_ms)
+    return effects + _start_failover_timeout(
+        state, stream.framework_id, stream.subscription, now_ms
+    )
 
 
 def _replace_former(state: LeaderState, stream: FrameworkStream, now_ms: int) -> list[LeaderEffect]:
@@ -129,7 +137,7 @@ def _replace_former(state: LeaderState, stream: FrameworkStream, now_ms: int) ->
     return [*effects, CloseFrameworkStream(former.stream_id, "Framework failed over")]
 
 
-def _note_away(
+def _start_failover_timeout(
     state: LeaderState, framework_id: FrameworkId, subscription: int, now_ms: int
 ) -> list[LeaderEffect]:
     timeout_ms = state.registry.frameworks[framework_id].info.failover_timeout_ms

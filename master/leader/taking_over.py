@@ -1,4 +1,4 @@
-"""Builds the memory of a new leader from the registry."""
+"""Builds the in-memory state of a new leader from the registry."""
 
 from collections import deque
 
@@ -22,14 +22,14 @@ def take_over(
     now_ms: int,
     resumes_jobs: bool = True,
 ) -> LeaderState:
-    """Call this once the leader's own `BeginEpoch` is applied. No command of an earlier leader can
-    take effect after that, so the registry is complete.
+    """Return the state of a new leader. Call this once its `BeginEpoch` is applied.
 
-    No agent or framework is connected yet, so nothing is sent. Launches, kills and reports that the
-    earlier leader has not delivered are in the registry, and are sent when their receivers connect.
+    No command of an earlier leader can take effect after that, so the registry is complete. Nothing
+    is sent yet: undelivered launches, kills and status updates are in the registry, and are sent
+    when their receivers connect.
 
     Args:
-        resumes_jobs: False to leave jobs alone, because a leader has failed over them.
+        resumes_jobs: False to leave jobs alone, because they made a previous leader fail.
     """
     state = LeaderState(
         registry,
@@ -38,8 +38,8 @@ def take_over(
         id_prefix=id_prefix,
         wall_offset_ms=wall_offset_ms,
     )
-    for chore in Chore:
-        state.do_by(chore, now_ms + settings.tick_ms, now_ms)
+    for periodic_task in Chore:
+        state.schedule_by(periodic_task, now_ms + settings.tick_ms, now_ms)
     _resume_shares(state)
     for agent in registry.agents.values():
         used = registry.used_on(agent.agent_id)
@@ -61,7 +61,7 @@ def take_over(
 
 
 def _resume_shares(state: LeaderState) -> None:
-    """Copied, not counted: a loop over a million tasks would take too long for an election."""
+    """Copy the shares from the registry. Counting a million tasks would delay the takeover."""
     for framework_id, held in state.registry.held.items():
         for role, amounts in held.items():
             state.ledger.resume(Participant(framework_id, role), amounts)

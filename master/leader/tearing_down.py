@@ -7,7 +7,7 @@ from master.leader.effects import CloseFrameworkStream, LeaderEffect, SendOrder
 from master.leader.events import TeardownRequested
 from master.leader.offering import discard_offers_to
 from master.leader.proposing import propose
-from master.leader.requests import NOT_SUBSCRIBED, answer_request
+from master.leader.requests import NOT_SUBSCRIBED, respond_to_request
 from master.leader.state import LeaderState
 from master.leader.updating import abandon_updates
 from master.registry.frameworks import RemoveFramework, RetireTasks
@@ -25,7 +25,7 @@ def on_teardown_requested(
 ) -> list[LeaderEffect]:
     stream = state.frameworks.subscribed(event.stream_id)
     if stream is None:
-        return answer_request(event.request, NOT_SUBSCRIBED)
+        return respond_to_request(event.request, NOT_SUBSCRIBED)
     stream.is_leaving = True
     return [propose(state, RemoveFramework(stream.framework_id, None), now_ms, event.request)]
 
@@ -74,7 +74,7 @@ def on_tasks_retired(
         task = state.registry.tasks.get(TaskKey(framework_id, task_id))
         link = None if task is None else state.agents.active_link(task.agent_id)
         if task is None or link is None:
-            continue  # It has ended, or is killed when its agent reconnects.
+            continue  # The task has terminated, or will be killed when its agent reconnects.
         effects.append(SendOrder(link.link_id, KillTask(framework_id, task_id, grace_ms=None)))
         if task.info.executor is not None:
             executor_id = task.info.executor.executor_id

@@ -1,13 +1,13 @@
-"""Runs the periodic work that is due, one chore in each event loop turn."""
+"""Runs the periodic tasks that are due, one per event loop iteration."""
 
 from collections.abc import Callable, Mapping
 from itertools import islice
 from operator import itemgetter
 from typing import Final
 
-from master.leader.agent_loss import drop_silent_links, mark_lost_agents
+from master.leader.agent_loss import drop_unresponsive_links, mark_lost_agents
 from master.leader.chore import Chore
-from master.leader.delivering import deliver_again
+from master.leader.delivering import retry_deliveries
 from master.leader.draining import drain_agents
 from master.leader.effects import LeaderEffect, SendHeartbeat, SendOrder
 from master.leader.jobs.lining_up import revoke_overdue_prefetches
@@ -18,9 +18,9 @@ from master.leader.jobs.taking_offers import reclaim_offers
 from master.leader.jobs.together import start_gangs
 from master.leader.jobs.updating import advance_rolling_updates
 from master.leader.jobs.waiting import unblock_waiting_jobs
-from master.leader.offering import allocate_resources, end_filters, rescind_expired, send_offers
+from master.leader.offering import allocate_resources, expire_filters, rescind_expired, send_offers
 from master.leader.operation_feedback import repeat_operation_updates
-from master.leader.past_use import count_past_use
+from master.leader.past_use import count_past_usage
 from master.leader.proposing import propose
 from master.leader.removing_agents import remove_agents
 from master.leader.state import LeaderState
@@ -38,13 +38,12 @@ RULES_AGAIN_MS: Final = 3_000
 
 
 def on_deadline_passed(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Run the most overdue chore. Others follow in turns of their own, so that events are handled
-    in between."""
-    chore, due_ms = min(state.due_ms.items(), key=itemgetter(1))
+    """Run the most overdue periodic task. Others wait, so that events are handled in between."""
+    periodic_task, due_ms = min(state.due_ms.items(), key=itemgetter(1))
     if due_ms > now_ms:
         return []
-    del state.due_ms[chore]
-    effects = _CHORES[chore](state, now_ms)
+    del state.due_ms[periodic_task]
+    effects = _PERIODIC_TASKS[periodic_task](state, now_ms)
     for other, due_ms in state.due_ms.items():
         if due_ms <= now_ms:
             state.due_ms[other] = now_ms + 1
@@ -56,7 +55,7 @@ def next_deadline_ms(state: LeaderState) -> int:
 
 
 def ping_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Ping agents that are due, a few in each event loop turn."""
+    """Ping a batch of the agents that are due."""
     interval_ms = state.settings.ping_interval_ms(len(state.agents.links))
     effects: list[LeaderEffect] = []
     for link in list(islice(state.agents.links.values(), PINGS_MAX)):
@@ -69,7 +68,7 @@ def ping_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     due_ms = now_ms + interval_ms // 2
     if first is not None:
         due_ms = min(due_ms, first.pinged_ms + first.ping_after_ms)
-    state.do_by(Chore.PING_AGENTS, max(due_ms, now_ms + PINGS_APART_MS), now_ms)
+    state.schedule_by(Chore.PING_AGENTS, max(due_ms, now_ms + PINGS_APART_MS), now_ms)
     return effects
 
 
@@ -79,7 +78,7 @@ def send_heartbeats(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         if stream.heartbeat_ms <= now_ms:
             stream.heartbeat_ms = now_ms + state.settings.heartbeat_ms
             effects.append(SendHeartbeat(stream.stream_id))
-    state.do_again(Chore.SEND_HEARTBEATS, now_ms, is_more=False)
+    state.reschedule(Chore.SEND_HEARTBEATS, now_ms, is_more=False)
     return effects
 
 
@@ -87,7 +86,7 @@ def propose_postponed(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     commands = list(islice(state.postponed, PROPOSED_AGAIN_MAX))
     for command in commands:
         del state.postponed[command]
-    state.do_again(Chore.PROPOSE_POSTPONED, now_ms, is_more=False)
+    state.reschedule(Chore.PROPOSE_POSTPONED, now_ms, is_more=False)
     return [propose(state, command, now_ms) for command in commands]
 
 
@@ -101,7 +100,7 @@ def remove_absent_frameworks(state: LeaderState, now_ms: int) -> list[LeaderEffe
         if framework is not None:
             removal = RemoveFramework(framework_id, framework.subscription)
             effects.append(propose(state, removal, now_ms))
-    state.do_again(Chore.REMOVE_ABSENT_FRAMEWORKS, now_ms, is_more=False)
+    state.reschedule(Chore.REMOVE_ABSENT_FRAMEWORKS, now_ms, is_more=False)
     return effects
 
 
@@ -109,7 +108,7 @@ def adopt_rules(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Propose this release's rules, until every master supports them and they are adopted."""
     if state.registry.rules_version >= COMMAND_VERSION:
         return []
-    state.do_by(Chore.ADOPT_RULES, now_ms + RULES_AGAIN_MS, now_ms)
+    state.schedule_by(Chore.ADOPT_RULES, now_ms + RULES_AGAIN_MS, now_ms)
     return [propose(state, AdoptRules(COMMAND_VERSION), now_ms)]
 
 
@@ -126,30 +125,30 @@ def allocate(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     return effects
 
 
-_CHORES: Final[Mapping[Chore, Callable[[LeaderState, int], list[LeaderEffect]]]] = {
+_PERIODIC_TASKS: Final[Mapping[Chore, Callable[[LeaderState, int], list[LeaderEffect]]]] = {
     Chore.MAKE_OFFERS: allocate,
-    Chore.END_FILTERS: end_filters,
+    Chore.EXPIRE_FILTERS: expire_filters,
     Chore.RESCIND_EXPIRED_OFFERS: rescind_expired,
-    Chore.DROP_SILENT_AGENTS: drop_silent_links,
+    Chore.DROP_UNRESPONSIVE_AGENTS: drop_unresponsive_links,
     Chore.MARK_LOST_AGENTS: mark_lost_agents,
     Chore.PING_AGENTS: ping_agents,
     Chore.REMOVE_ABSENT_FRAMEWORKS: remove_absent_frameworks,
     Chore.SEND_HEARTBEATS: send_heartbeats,
-    Chore.REPEAT_REPORTS: deliver_again,
+    Chore.REPEAT_REPORTS: retry_deliveries,
     Chore.REPEAT_OPERATION_UPDATES: repeat_operation_updates,
     Chore.PROPOSE_POSTPONED: propose_postponed,
     Chore.RETIRE_TASKS: retire_tasks_of_removed,
     Chore.RETRY_INSTANCES: retry_instances,
     Chore.START_GANGS: start_gangs,
-    Chore.TAKE_OFFERS: reclaim_offers,
-    Chore.REPLACE_OLD_VERSIONS: advance_rolling_updates,
-    Chore.RUN_SCHEDULES: run_cron_jobs,
-    Chore.HELP_WAITING_JOBS: unblock_waiting_jobs,
+    Chore.RECLAIM_OFFERS: reclaim_offers,
+    Chore.ADVANCE_ROLLING_UPDATES: advance_rolling_updates,
+    Chore.RUN_CRON_JOBS: run_cron_jobs,
+    Chore.UNBLOCK_WAITING_JOBS: unblock_waiting_jobs,
     Chore.STOP_INSTANCES: stop_instances,
     Chore.REPLACE_LOST_INSTANCES: replace_lost_instances,
     Chore.DRAIN_AGENTS: drain_agents,
     Chore.ADOPT_RULES: adopt_rules,
     Chore.REMOVE_AGENTS: remove_agents,
-    Chore.COUNT_PAST_USE: count_past_use,
-    Chore.CALL_BACK_INSTANCES: revoke_overdue_prefetches,
+    Chore.COUNT_PAST_USAGE: count_past_usage,
+    Chore.REVOKE_PREFETCHES: revoke_overdue_prefetches,
 }

@@ -54,7 +54,7 @@ def test_a_broken_gpu_takes_no_task_also_from_the_next_leader(
     until(lambda: BROKEN in trimast(cluster, "agents").stdout)
     assert gpus_given(cluster, count=3, each=1) == {b"1"}
     large = trimast(cluster, "submit", "--name", "large", "--resources", "gpus:2", "--", "true")
-    assert "gpus:1 in all; broken GPUs: 0" in large.stderr
+    assert "gpus:1 total; broken GPUs: 0" in large.stderr
     kill_member(cluster_in(cluster.folder), asyncio.run(leader_of(cluster, 20)).id)
     assert gpus_given(cluster, count=3, each=1) == {b"1"}
     assert "dropped" not in (cluster.folder / "logs/a1.log").read_text()

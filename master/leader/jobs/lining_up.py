@@ -69,7 +69,7 @@ def revoke_prefetched(state: LeaderState, tasks: Iterable[TaskRecord]) -> list[L
 
 def revoke_overdue_prefetches(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Revoke instances that are stuck behind a slow one, so that they can start elsewhere."""
-    state.do_again(Chore.CALL_BACK_INSTANCES, now_ms, is_more=False)
+    state.reschedule(Chore.REVOKE_PREFETCHES, now_ms, is_more=False)
     registry, since_ms = state.registry, state.wall_ms(now_ms) - WAIT_MAX_MS
     prefetched = (registry.tasks[TaskKey(JOBS, task_id)] for task_id in registry.next_of.values())
     return revoke_prefetched(

@@ -64,14 +64,14 @@ def update_jobs(state: LeaderState, names: Iterable[JobName], now_ms: int) -> No
     if is_new or any(jobs_of(role) not in state.allocator.order for role in state.jobs.queue.roles):
         request_agents(state, now_ms)
     if is_new:
-        state.do_by(Chore.TAKE_OFFERS, now_ms + TAKE_OFFERS_AFTER_MS, now_ms)
+        state.schedule_by(Chore.RECLAIM_OFFERS, now_ms + TAKE_OFFERS_AFTER_MS, now_ms)
     if is_new and state.jobs.gangs:
-        state.do_by(Chore.START_GANGS, now_ms, now_ms)
+        state.schedule_by(Chore.START_GANGS, now_ms, now_ms)
 
 
 def retry_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Requeue the jobs whose retry delay has elapsed."""
-    state.do_again(Chore.RETRY_INSTANCES, now_ms, is_more=False)
+    state.reschedule(Chore.RETRY_INSTANCES, now_ms, is_more=False)
     wall_ms = state.wall_ms(now_ms)
     due = [name for name, wake_at_ms in state.jobs.wake_at_ms.items() if wake_at_ms <= wall_ms]
     if due:

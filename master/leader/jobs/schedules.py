@@ -22,7 +22,7 @@ CHECKED_EVERY_MS: Final = 60_000
 def run_cron_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     calendar_ms = now_ms + state.calendar_offset_ms
     due = [name for name, check_ms in state.jobs.schedules.items() if check_ms <= now_ms]
-    state.do_again(Chore.RUN_SCHEDULES, now_ms, is_more=len(due) > CHECKED_MAX)
+    state.reschedule(Chore.RUN_CRON_JOBS, now_ms, is_more=len(due) > CHECKED_MAX)
     effects: list[LeaderEffect] = []
     for name in due[:CHECKED_MAX]:
         job = state.registry.jobs.records.get(name)

@@ -21,7 +21,7 @@ def start_gangs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     jobs, records = state.jobs, state.registry.jobs.records
     if any(len(start.numbers) > STARTED_MAX for start in jobs.needed):
         # Start one at a time, since the log may apply several commands in one iteration.
-        state.do_again(Chore.START_GANGS, now_ms, is_more=True)
+        state.reschedule(Chore.START_GANGS, now_ms, is_more=True)
         return []
     if not jobs.untried:
         found = [records[name] for name in jobs.gangs if name in records]
@@ -30,7 +30,7 @@ def start_gangs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         found.sort(key=lambda job: (-rank.get(job.info.role, 0), job.info.priority, -job.index))
         jobs.untried = [job.info.name for job in found]
     job = records.get(jobs.untried.pop()) if jobs.untried else None
-    state.do_again(Chore.START_GANGS, now_ms, is_more=bool(jobs.untried))
+    state.reschedule(Chore.START_GANGS, now_ms, is_more=bool(jobs.untried))
     start = _start_of(state, job, now_ms) if job is not None else None
     return [propose(state, start, now_ms)] if start is not None else []
 

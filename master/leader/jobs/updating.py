@@ -46,7 +46,7 @@ def advance_rolling_updates(state: LeaderState, now_ms: int) -> list[LeaderEffec
     if not jobs.unchecked:
         jobs.unchecked = list(jobs.updating)
     name = jobs.unchecked.pop() if jobs.unchecked else None
-    state.do_again(Chore.REPLACE_OLD_VERSIONS, now_ms, is_more=bool(jobs.unchecked))
+    state.reschedule(Chore.ADVANCE_ROLLING_UPDATES, now_ms, is_more=bool(jobs.unchecked))
     job = state.registry.jobs.records.get(name) if name in jobs.updating else None
     if job is None or job.held or job.cancelled or not state.settings.place_jobs:
         return []

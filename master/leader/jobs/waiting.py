@@ -36,7 +36,7 @@ PRIORITY_DISTANCE: Final = 10
 
 
 def unblock_waiting_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    state.do_again(Chore.HELP_WAITING_JOBS, now_ms, is_more=False)
+    state.reschedule(Chore.UNBLOCK_WAITING_JOBS, now_ms, is_more=False)
     effects = _check_dependencies(state, now_ms)
     _reserve_agents(state, now_ms)
     if state.settings.preempt:

@@ -5,7 +5,7 @@ import dataclasses
 import pytest
 from msgspec.structs import replace
 
-from master.leader.effects import AnnounceExecutorEnd, SendExecutorMessage, SendOrder
+from master.leader.effects import AnnounceExecutorExit, SendExecutorMessage, SendOrder
 from master.leader.events import ExecutorShutdownRequested, FrameworkMessageReceived
 from tests.master.led_cluster import (
     AGENT,
@@ -50,7 +50,7 @@ def test_a_framework_receives_messages_and_the_end_of_its_executor() -> None:
     said = MessageFromExecutor(LINK, FRAMEWORK, NAME, b"hi")
     assert cluster.feed(said) == [SendExecutorMessage(STREAM, AGENT, NAME, b"hi")]
     ended = ExecutorExited(LINK, FRAMEWORK, NAME, 9)
-    assert cluster.feed(ended) == [AnnounceExecutorEnd(STREAM, AGENT, NAME, 9)]
+    assert cluster.feed(ended) == [AnnounceExecutorExit(STREAM, AGENT, NAME, 9)]
 
 
 def test_messages_to_disconnected_frameworks_are_dropped() -> None:

@@ -21,7 +21,7 @@ def test_an_offer_is_named_with_its_framework_and_client() -> None:
     cluster.submit(count=1)
     lines = explanation(cluster.leader.state, cluster.job())
     assert lines[1] == (
-        "  1 agents could run it but have too little free: a1 (cpus:0, mem:0 free;"
+        "  1 agent lacks free resources: a1 (cpus:0, mem:0 free;"
         " offered to framework spark (f1) of ann since 00:16:42 UTC)"
     )
 

@@ -48,7 +48,7 @@ def test_instances_on_unreachable_agents_do_not_count_as_running() -> None:
     cluster.wait(40_000)
     assert shown() == (3, 2, 0)
     [line, *_] = explanation(cluster.leader.state, cluster.job())
-    assert line.startswith("job: 3 of 5 instances run, 2 are unreachable, 0 wait")
+    assert line.startswith("job: 3 of 5 instances running, 2 unreachable, 0 waiting")
     cluster.wait(60_000)
     assert shown() == (3, 0, 2)  # They are to be replaced, and wait for room.
 

@@ -129,13 +129,13 @@ def test_a_job_that_can_never_start_is_submitted_with_a_warning() -> None:
     async def story() -> None:
         master = FakeMaster()
         master.jobs = jobs = leader()
-        jobs.warnings = ["no agent can ever run it", "1 agents are too small: a1"]
+        jobs.warnings = ["no agent can ever run it", "1 agent is too small: a1"]
         async with master:
             to = ("--master", master.address)
             result = await trimast("submit", "--name", "big", *to, "--", "true")
         assert (result.code, result.out) == (0, "big\n")
         assert result.err == (
-            "trimast: big: no agent can ever run it\n  1 agents are too small: a1\n"
+            "trimast: big: no agent can ever run it\n  1 agent is too small: a1\n"
         )
 
     run(story())

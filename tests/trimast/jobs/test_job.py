@@ -34,9 +34,9 @@ def test_a_job_that_can_never_start_is_submitted_with_a_warning() -> None:
     async def story() -> None:
         master = FakeMaster()
         master.jobs = jobs = leader()
-        jobs.warnings = ["no agent can ever run it", "1 agents are too small: a1"]
+        jobs.warnings = ["no agent can ever run it", "1 agent is too small: a1"]
         async with master:
-            with pytest.warns(NeverStarts, match="big: no agent can ever run it; 1 agents are"):
+            with pytest.warns(NeverStarts, match="big: no agent can ever run it; 1 agent is"):
                 await asyncio.to_thread(submit, "true", name="big", masters=master.address)
         assert jobs.received == ["submit big"]
 

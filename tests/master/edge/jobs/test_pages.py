@@ -46,7 +46,7 @@ def test_a_job_can_be_submitted_shown_held_and_cancelled() -> None:
         assert (await answer(client, "PUT", "/jobs/job?order=hold"))[0] == 200
         assert edge.cluster.job().held == "by an operator"
         _, explained = await answer(client, "GET", "/jobs/job/explain")
-        assert "3 of 3 instances run" in explained["lines"][0]
+        assert "3 of 3 instances running" in explained["lines"][0]
         assert await answer(client, "DELETE", "/jobs/job") == (200, {"order": "cancel"})
         _, again = await answer(client, "POST", "/jobs", json=JOB)
         assert again["has_ended"]
@@ -59,7 +59,7 @@ def test_a_job_that_fits_nowhere_is_accepted_with_a_warning() -> None:
         _, submitted = await answer(client, "POST", "/jobs", json={**JOB, "cpus": 99})
         assert submitted["warnings"] == [
             "no agent can ever run it, unless a larger or matching one is added",
-            "1 agents are too small: a1 (cpus:2 in all)",
+            "1 agent is too small: a1 (cpus:2 total)",
         ]
         _, busy = await answer(client, "POST", "/jobs", json={**JOB, "name": "b", "count": 99})
         assert busy["warnings"] == []

@@ -175,11 +175,11 @@ def test_instances_on_unreachable_agents_do_not_count_as_running() -> None:
     cluster.disconnect(AgentId("a1"))
     cluster.wait(LOST_MS)
     lines = explanation(cluster.leader.state, cluster.job())
-    assert lines[0].startswith("job: 2 of 3 instances run, 1 are unreachable, 0 wait")
-    assert lines[1].startswith("  unreachable instances are replaced from 00:")
+    assert lines[0].startswith("job: 2 of 3 instances running, 1 unreachable, 0 waiting")
+    assert lines[1].startswith("  unreachable instances will be replaced after 00:")
     cluster.wait(180_000)
     assert (
-        "job: 3 of 3 instances run, 0 wait" in explanation(cluster.leader.state, cluster.job())[0]
+        "job: 3 of 3 instances running, 0 waiting" in explanation(cluster.leader.state, cluster.job())[0]
     )
 
 
@@ -307,7 +307,7 @@ def test_12_a_job_that_fits_nowhere_does_not_block_others() -> None:
     assert cluster.all_running == ["small.0.0"]
     [_, line, named, *_] = explanation(cluster.leader.state, cluster.job("huge"))
     assert "no agent can ever run it" in line
-    assert named == "  1 agents are too small: a1 (cpus:2 in all)"
+    assert named == "  1 agent is too small: a1 (cpus:2 total)"
     cluster.connect("large", an_agent(cpus=64))
     cluster.wait(1_000)
     assert cluster.running[AgentId("large")].keys() == {"huge.0.0"}

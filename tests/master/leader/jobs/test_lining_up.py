@@ -49,8 +49,8 @@ def test_an_explanation_counts_those_that_wait_on_agents() -> None:
     cluster.submit(count=4)
     cluster.end("job.0.0")
     first, second = explanation(cluster.leader.state, cluster.registry.jobs.records[JobName("job")])
-    assert "1 of 4 instances run, 2 wait" in first
-    assert "they wait on agents" in second
+    assert "1 of 4 instances running, 2 waiting" in first
+    assert "are prefetched on agents" in second
 
 
 def test_all_instances_run_once() -> None:

@@ -51,7 +51,7 @@ def test_an_instance_that_waits_for_its_retry_does_not_start_in_a_moment() -> No
     cluster.submit(retries=1)
     cluster.end("job.0.0", state=TaskState.FAILED)
     [_, line] = explanation(cluster.leader.state, cluster.job())
-    assert line == "  1 instances have ended, and start again from 00:16:42 UTC on"
+    assert line == "  1 instance exited and will restart after 00:16:42 UTC"
     cluster.wait(3_000)
     assert cluster.all_running == ["job.0.1"]
 

@@ -50,7 +50,7 @@ def test_a_schedule_runs_its_job_each_time() -> None:
     assert len(cluster.started) == 4
     assert cluster.state("nightly@1970-01-01T01:10Z") is JobState.DONE
     assert explanation(cluster.leader.state, cluster.job("nightly")) == [
-        "nightly: is a schedule, and runs its job at */10 * * * * (UTC)",
+        "nightly: cron job with schedule */10 * * * * (UTC)",
         "  next run: 1970-01-01T01:30Z",
         "  last run: nightly@1970-01-01T01:20Z",
     ]

@@ -57,7 +57,7 @@ def test_nothing_starts_without_room_for_all() -> None:
     submit_gang(cluster)
     assert cluster.all_running == ["other.0.0"]
     lines = explanation(cluster.leader.state, cluster.job("gang"))
-    assert lines[1] == "  all instances start together: there is room for 3 of 4"
+    assert lines[1] == "  gang scheduling: there is room for 3 of 4 instances"
     cluster.end("other.0.0", wait_ms=TICK_MS)
     assert len(of_gang(cluster)) == 4
 
@@ -69,7 +69,7 @@ def test_after_some_time_agents_are_kept_free_on_a_busy_cluster() -> None:
     for _ in range(RESERVE_AFTER_MS // 10_000 + 3):
         cluster.end(cluster.all_running[0], wait_ms=10_000)
     lines = explanation(cluster.leader.state, cluster.job("gang"))
-    assert "  2 agents are kept free for it: a1, a2" in lines
+    assert "  2 agents are reserved for it: a1, a2" in lines
     assert set(cluster.leader.state.allocator.reserved_for) == {"a1", "a2"}, "also of frameworks"
     cluster.end(*cluster.all_running, wait_ms=TICK_MS)
     assert len(of_gang(cluster)) == 4

@@ -297,7 +297,7 @@ def test_a_service_is_restarted_one_instance_after_the_other() -> None:
     cluster.settle(1_000)
     assert (restarted(cluster), len(cluster.all_running)) == (1, 5)
     [_, progress, *_] = explanation(cluster.leader.state, cluster.job("web"))
-    assert progress.startswith("  4 are still to be restarted: at most 1 instances at a time")
+    assert progress.startswith("  4 instances left to restart: at most 1 instance at a time")
     counts = []
     for _ in range(5):
         cluster.settle(HEALTHY_MS + 1_500)

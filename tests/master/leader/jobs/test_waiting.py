@@ -26,7 +26,7 @@ def test_a_job_starts_after_the_one_it_waits_for() -> None:
     cluster.submit(name="second", after=["first"])
     assert cluster.all_running == ["first.0.0"]
     assert (
-        "waits for other jobs: first" in explanation(cluster.leader.state, cluster.job("second"))[1]
+        "waiting for dependencies: first" in explanation(cluster.leader.state, cluster.job("second"))[1]
     )
     cluster.elect("m2")
     cluster.connect("a1")
@@ -50,7 +50,7 @@ def test_19_a_job_that_waits_in_vain_ends_with_the_reason(end: str) -> None:
         cluster.order(first, JobAction.FORGET)
     cluster.wait(2_000)
     assert cluster.state("second") is JobState.CANCELLED
-    assert cluster.job("second").cancelled.startswith("it waits for first, which ")
+    assert cluster.job("second").cancelled.startswith("its dependency first ")
     assert cluster.all_running == ["anyway.0.0"]
 
 
