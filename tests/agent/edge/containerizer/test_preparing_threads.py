@@ -20,7 +20,7 @@ from tests.agent.one_agent import AGENT, KEY, OTHER, task_info
     ],
 )
 def test_a_task_that_cannot_be_prepared_fails_alone(error: Exception, why: str) -> None:
-    class Preparing:
+    class FakePreparer:
         def prepare(self, order: StartProcess) -> str:
             if order.key == KEY:
                 raise error
@@ -28,7 +28,7 @@ def test_a_task_that_cannot_be_prepared_fails_alone(error: Exception, why: str) 
 
     async def main() -> None:
         outcomes: asyncio.Queue[Any] = asyncio.Queue()
-        preparing: Any = Preparing()
+        preparing: Any = FakePreparer()
         threads = LaunchPreparerPool(
             preparing, lambda _order, outcome: outcomes.put_nowait(outcome)
         )

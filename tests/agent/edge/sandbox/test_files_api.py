@@ -50,7 +50,7 @@ def get(box: Path, what: str, **query: str | int) -> Answer:
     text = "&".join(f"{name}={quote(str(value), safe='')}" for name, value in query.items())
 
     async def main() -> Answer:
-        async with showing(api.add_to) as get, get(f"{what}?{text}") as answer:
+        async with showing(api.mount) as get, get(f"{what}?{text}") as answer:
             return Answer(answer.status, await answer.read(), answer.headers)
 
     return asyncio.run(main())
