@@ -45,14 +45,14 @@ class EffectPerformer:
             case fx.SendOrder():
                 self._send(effect)
             case fx.LogOperation():
-                write_log = log.warning if effect.fault else log.info
+                write_log = log.warning if effect.error else log.info
                 write_log(
-                    "operation_refused" if effect.fault else "operation_done",
+                    "operation_refused" if effect.error else "operation_done",
                     framework_id=effect.framework_id,
                     agent_id=effect.agent_id,
                     kind=effect.kind,
                     resources=effect.resources,
-                    why=effect.fault,
+                    why=effect.error,
                 )
             case fx.LogAgentLoss():
                 log.warning(

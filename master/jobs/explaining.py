@@ -147,7 +147,8 @@ def _explain_update(job: JobRecord, to_restart: int) -> Iterator[str]:
     if job.is_updating:
         yield f"  rolling update to version {job.version}: {_pace_text(job.info.update)}"
     elif to_restart:
-        yield f"  {pluralize(to_restart, 'instance')} left to restart: {_pace_text(job.info.update)}"
+        instances = pluralize(to_restart, "instance")
+        yield f"  {instances} left to restart: {_pace_text(job.info.update)}"
 
 
 def _pace_text(pace: UpdatePace) -> str:
@@ -167,10 +168,8 @@ def _explain_gang(job: JobInfo, running: int, rooms: list[Room]) -> str:
         for room in rooms
         if unschedulable_reason(job, room) is None
     )
-    return f"  gang scheduling: there is room for {sum(fitting)} of "
-
-
-f"{pluralize(job.count, 'instance')}"
+    instances = pluralize(job.count, "instance")
+    return f"  gang scheduling: there is room for {sum(fitting)} of {instances}"
 
 
 def _explain_agents(
@@ -212,17 +211,21 @@ def _explain_distrust(rooms: list[Room]) -> Iterator[str]:
 _ARE = ("is", "are")
 _HAVE = ("has", "have")
 _TEXTS = {
-    UnschedulableReason.UNREACHABLE: '(_ARE, "unreachable")',
-    UnschedulableReason.DRAINING: '(_ARE, "draining")',
-    UnschedulableReason.CONSTRAINT: '(("does", "do"), "not match `constraints`")',
+    UnschedulableReason.UNREACHABLE: (_ARE, "unreachable"),
+    UnschedulableReason.DRAINING: (_ARE, "draining"),
+    UnschedulableReason.CONSTRAINT: (("does", "do"), "not match `constraints`"),
     UnschedulableReason.NO_BRIDGE: (
-        '_HAVE, "no `bridge` network, which needs root and the Debian package containernetworking-plugins"'
+        _HAVE,
+        "no `bridge` network, which needs root and the Debian package containernetworking-plugins",
     ),
-    UnschedulableReason.TOO_SMALL: '(_ARE, "too small")',
-    UnschedulableReason.MAX_PER_AGENT: '(_HAVE, "reached `max_per_agent`")',
-    UnschedulableReason.FAILING: '(("fails", "fail"), "every instance of it, so attempts there are backing off")',
-    UnschedulableReason.RESERVED: '(_ARE, "reserved for a job that has waited longer")',
-    UnschedulableReason.BUSY: '(("lacks", "lack"), "free resources")',
+    UnschedulableReason.TOO_SMALL: (_ARE, "too small"),
+    UnschedulableReason.MAX_PER_AGENT: (_HAVE, "reached `max_per_agent`"),
+    UnschedulableReason.FAILING: (
+        ("fails", "fail"),
+        "every instance of it, so attempts there are backing off",
+    ),
+    UnschedulableReason.RESERVED: (_ARE, "reserved for a job that has waited longer"),
+    UnschedulableReason.BUSY: (("lacks", "lack"), "free resources"),
 }
 
 

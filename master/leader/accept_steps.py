@@ -55,16 +55,16 @@ def run_steps(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEff
         step = accept.steps.popleft()
         is_killed = _forget(state, framework_id, step)
         if isinstance(step, InvalidOperation):
-            effects.append(LogOperation(framework_id, agent_id, step.kind, "", step.fault))
-            effects += report_failed_operation(state, framework_id, agent_id, step, step.fault)
+            effects.append(LogOperation(framework_id, agent_id, step.kind, "", step.error))
+            effects += report_failed_operation(state, framework_id, agent_id, step, step.error)
         elif isinstance(step, Operation):
-            fault = _validate_step(state, accept, step)
-            if fault is None:
+            error = _validate_step(state, accept, step)
+            if error is None:
                 command = ConvertResources(framework_id, agent_id, step)
                 accept.deciding = step
                 return [*effects, propose(state, command, now_ms, _wait(state, accept))]
-            effects.append(_log_operation(ConvertResources(framework_id, agent_id, step), fault))
-            effects += report_failed_operation(state, framework_id, agent_id, step, fault)
+            effects.append(_log_operation(ConvertResources(framework_id, agent_id, step), error))
+            effects += report_failed_operation(state, framework_id, agent_id, step, error)
         elif is_killed:
             reason, why = StatusReason.TASK_KILLED_DURING_LAUNCH, "Killed before it was launched"
             effects += [
@@ -196,16 +196,16 @@ def _validate_step(state: LeaderState, accept: Accept, operation: Operation) -> 
     framework = state.registry.frameworks[accept.framework_id].info
     if not _is_agent_usable(state, accept):
         return "Agent disconnected"
-    fault = validate_operation(operation) or fault_of_operation_id(
+    error = validate_operation(operation) or fault_of_operation_id(
         state.registry, accept.framework_id, operation.operation_id
     )
-    if fault is not None:
-        return fault
+    if error is not None:
+        return error
     stream = state.frameworks.subscribed(accept.stream_id)
     if stream is not None and operation.kind in {OperationKind.RESERVE, OperationKind.CREATE}:
-        fault = validate_reservation_kinds(state, stream, accept.agent_id, operation)
-        if fault is not None:
-            return fault
+        error = validate_reservation_kinds(state, stream, accept.agent_id, operation)
+        if error is not None:
+            return error
     if operation.kind is OperationKind.RESERVE:
         for kind in kinds_in(operation.resources):
             if kind.role != accept.role:
@@ -215,9 +215,9 @@ def _validate_step(state: LeaderState, accept: Accept, operation: Operation) -> 
                     f"its principal is {kind.principal!r}, but the framework's is"
                     f" {framework.principal!r}"
                 )
-        fault = None if stream is None else validate_reservation_share(state, stream, operation)
-        if fault is not None:
-            return fault
+        error = None if stream is None else validate_reservation_share(state, stream, operation)
+        if error is not None:
+            return error
     if not accept.left.covers(operation.consumed):
         return f"it needs {operation.consumed}, but only {accept.left} of the offers is left"
     total = state.registry.total_on(accept.agent_id)
@@ -242,12 +242,12 @@ def _is_agent_usable(state: LeaderState, accept: Accept) -> bool:
     )
 
 
-def _log_operation(command: ConvertResources, fault: str) -> LogOperation:
+def _log_operation(command: ConvertResources, error: str) -> LogOperation:
     operation = command.operation
     return LogOperation(
         command.framework_id,
         command.agent_id,
         operation.kind.name,
         str(operation.resources),
-        fault,
+        error,
     )

@@ -154,7 +154,7 @@ class LogOperation(Value):
     agent_id: AgentId
     kind: str
     resources: str
-    fault: str = ""
+    error: str = ""
 
 
 class LogAgentLoss(Value):

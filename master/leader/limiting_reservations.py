@@ -52,16 +52,16 @@ def validate_reservation_share(
     # Uncommitted reservations count too, since a client can send many at once.
     deciding = [each.deciding for each in state.accepts.values() if each.deciding is not None]
     pending = [each.resources for each in deciding if each.kind is OperationKind.RESERVE]
-    reserved_total = _reserved_by(client, [*state.registry.reserved.values(), *pending])
+    held = _reserved_by(client, [*state.registry.reserved.values(), *pending])
     cluster_total = Counter[str]()
     for agent in state.registry.agents.values():
         for name, milli in _amounts(agent.info.resources):
             cluster_total[name] += milli
     for name, milli in _reserved_by(client, [operation.resources]).items():
         most = cluster_total[name] * percent // 100
-        if reserved_total[name] + milli > most:
+        if held[name] + milli > most:
             return (
-                f"{client} has reserved {milli_text(reserved_total[name])} {name} on all agents, and"
+                f"{client} has reserved {milli_text(held[name])} {name} on all agents, and"
                 f" {milli_text(most)} are allowed, so {milli_text(milli)} more are too many"
             )
     return None

@@ -27,8 +27,8 @@ def propose_launch(
 ) -> list[LeaderEffect]:
     """Validate and propose a launch, taking its resources from `accept.left`."""
     agent_id = accept.agent_id
-    fault = _validate_launch(state, stream, launch, agent_id)
-    if fault is None:
+    error = _validate_launch(state, stream, launch, agent_id)
+    if error is None:
         shortage = _fault_of_size(state, stream, tasks_of(launch), accept.left)
         if shortage is not None and accept.ended_offer is not None:
             message = (
@@ -39,14 +39,14 @@ def propose_launch(
                 reject_task(state, stream, task_id, TaskState.DROPPED, message, now_ms, agent_id)
                 for task_id in ids_of(launch)
             ]
-        fault = shortage
-    command = None if fault is not None else _command(state, stream, launch, accept.role)
+        error = shortage
+    command = None if error is not None else _command(state, stream, launch, accept.role)
     if command is None:
         is_group = isinstance(launch, TaskGroup | InvalidGroup)
         reason = StatusReason.TASK_GROUP_INVALID if is_group else StatusReason.TASK_INVALID
         return [
             reject_task(
-                state, stream, task_id, TaskState.ERROR, fault or "", now_ms, agent_id, reason
+                state, stream, task_id, TaskState.ERROR, error or "", now_ms, agent_id, reason
             )
             for task_id in ids_of(launch)
         ]
@@ -101,11 +101,11 @@ def _validate_launch(
 ) -> str | None:
     """Return an error if the launch is invalid regardless of free resources, or None."""
     if isinstance(launch, InvalidTask | InvalidGroup):
-        return launch.fault
+        return launch.error
     for task in tasks_of(launch):
-        fault = _fault_of_task(state, stream, task, agent_id)
-        if fault is not None:
-            return fault
+        error = _fault_of_task(state, stream, task, agent_id)
+        if error is not None:
+            return error
     return None
 
 
@@ -134,9 +134,9 @@ def _fault_of_size(
         wanted.append(executor.resources)
     remaining = left
     for each in wanted:
-        fault = fault_of_parts(each, remaining)
-        if fault is not None:
-            return fault
+        error = fault_of_parts(each, remaining)
+        if error is not None:
+            return error
         if not remaining.covers(each):
             return (
                 f"Total resources {total_of(wanted)} required by task and its executor is more "

@@ -12,7 +12,7 @@ class InvalidTask:
     """An invalid task. Its framework is notified; other tasks of the call are launched."""
 
     task_id: TaskId
-    fault: str
+    error: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +27,7 @@ class InvalidGroup:
     """An invalid group. Its framework is notified about each task."""
 
     task_ids: tuple[TaskId, ...]
-    fault: str
+    error: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,7 @@ class InvalidOperation:
     """An invalid operation. Its framework is notified if it has an id."""
 
     kind: str
-    fault: str
+    error: str
     operation_id: OperationId | None = None
 
 

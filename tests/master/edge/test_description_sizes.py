@@ -46,7 +46,7 @@ def test_tasks_with_large_descriptions_are_refused() -> None:
     assert isinstance(event, ev.OffersAccepted)
     accepted, *refused = event.launches
     assert not isinstance(accepted, InvalidTask)
-    faults = [each.fault for each in refused if isinstance(each, InvalidTask | InvalidGroup)]
+    faults = [each.error for each in refused if isinstance(each, InvalidTask | InvalidGroup)]
     assert ["'TaskInfo' has" in fault for fault in faults] == [True, False, False, True]
     assert faults[1].startswith("'TaskInfo.labels' has 6")
     assert faults[2] == "'HealthCheck.http' has 1001 statuses, and 1000 are allowed"

@@ -64,7 +64,7 @@ def test_invalid_groups_have_a_reason(change: Callable[[Group], object], fault: 
     change(message)
     group = group_from_proto(message)
     assert isinstance(group, InvalidGroup)
-    assert fault in group.fault
+    assert fault in group.error
     assert len(group.task_ids) == 2
 
 

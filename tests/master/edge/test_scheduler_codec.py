@@ -65,7 +65,7 @@ def test_contradictory_task_settings_are_refused() -> None:
     assert isinstance(event, ev.OffersAccepted)
     [launch] = event.launches
     assert isinstance(launch, InvalidTask)
-    assert "cannot be checked by HTTP or TCP" in launch.fault
+    assert "cannot be checked by HTTP or TCP" in launch.error
 
 
 def test_an_accept_without_operations_is_a_decline() -> None:
@@ -239,9 +239,9 @@ def test_too_many_resources_are_refused_before_they_are_summed() -> None:
     assert isinstance(event, ev.OffersAccepted)
     [launch, operation] = event.launches
     assert isinstance(launch, InvalidTask)
-    assert launch.fault == "1002 resources or attributes are too many; 1000 are allowed"
+    assert launch.error == "1002 resources or attributes are too many; 1000 are allowed"
     assert isinstance(operation, InvalidOperation)
-    assert operation.fault == "1001 resources or attributes are too many; 1000 are allowed"
+    assert operation.error == "1001 resources or attributes are too many; 1000 are allowed"
 
 
 def test_a_task_outside_of_a_group_cannot_have_a_command_and_an_executor() -> None:
@@ -252,4 +252,4 @@ def test_a_task_outside_of_a_group_cannot_have_a_command_and_an_executor() -> No
     assert isinstance(event, ev.OffersAccepted)
     [launch] = event.launches
     assert isinstance(launch, InvalidTask)
-    assert "but not both" in launch.fault
+    assert "but not both" in launch.error

@@ -81,9 +81,9 @@ def test_steps_after_an_invalid_operation_are_executed() -> None:
     }
     effects = cluster.feed(accepted(cluster, *faults.values(), RESERVE, a_task(resources=SMALL)))
     notes = [effect for effect in effects if isinstance(effect, LogOperation)]
-    assert [note.fault == "" for note in notes] == [False] * 4 + [True]
+    assert [note.error == "" for note in notes] == [False] * 4 + [True]
     for part, note in zip(faults, notes, strict=False):
-        assert part in note.fault
+        assert part in note.error
     assert (FRAMEWORK, TASK) in cluster.registry.tasks
 
 

@@ -49,7 +49,7 @@ def faults_of_reserving(
             OffersAccepted(stream.stream_id, (offer.offer_id,), (step,), refuse_ms=60_000)
         )
     effects += cluster.release_log()
-    return [each.fault for each in effects if isinstance(each, LogOperation) and each.fault]
+    return [each.error for each in effects if isinstance(each, LogOperation) and each.error]
 
 
 @pytest.mark.parametrize("holds_log", [False, True])
@@ -80,7 +80,7 @@ def faults_of_labels(*labels: str) -> list[str]:
         Operation(OperationKind.RESERVE, Resources.of({kind.text: 1_000})) for kind in kinds
     )
     effects = cluster.feed(OffersAccepted(STREAM, (cluster.next_offer().offer_id,), steps, 0))
-    return [each.fault for each in effects if isinstance(each, LogOperation) and each.fault]
+    return [each.error for each in effects if isinstance(each, LogOperation) and each.error]
 
 
 def test_a_client_cannot_cut_an_agent_into_thousands_of_pieces() -> None:

@@ -179,7 +179,8 @@ def test_instances_on_unreachable_agents_do_not_count_as_running() -> None:
     assert lines[1].startswith("  unreachable instances will be replaced after 00:")
     cluster.wait(180_000)
     assert (
-        "job: 3 of 3 instances running, 0 waiting" in explanation(cluster.leader.state, cluster.job())[0]
+        "job: 3 of 3 instances running, 0 waiting"
+        in explanation(cluster.leader.state, cluster.job())[0]
     )
 
 

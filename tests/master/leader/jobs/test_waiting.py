@@ -26,7 +26,8 @@ def test_a_job_starts_after_the_one_it_waits_for() -> None:
     cluster.submit(name="second", after=["first"])
     assert cluster.all_running == ["first.0.0"]
     assert (
-        "waiting for dependencies: first" in explanation(cluster.leader.state, cluster.job("second"))[1]
+        "waiting for dependencies: first"
+        in explanation(cluster.leader.state, cluster.job("second"))[1]
     )
     cluster.elect("m2")
     cluster.connect("a1")
