@@ -25,5 +25,5 @@ def validate_task_memory(state: LeaderState, stream: FrameworkStream) -> str | N
         return None
     return (
         f"tasks of {client} take {taken // _MIB} MiB on each master, and {most // _MIB} are"
-        " allowed: end some, or acknowledge their status updates"
+        " allowed: kill some, or acknowledge their status updates"
     )

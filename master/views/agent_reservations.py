@@ -1,4 +1,4 @@
-"""Rows of what is reserved on one agent: resources by role, and persistent volumes."""
+"""Rows for the reservations and persistent volumes of one agent."""
 
 from dataclasses import dataclass
 
@@ -10,10 +10,7 @@ from trimast.model.resources import NOTHING, Resources
 
 @dataclass(frozen=True, slots=True)
 class ReservationRow:
-    """
-    Attributes:
-        resources: without volumes.
-    """
+    """The resources that are reserved for one role, excluding volumes."""
 
     role: str
     resources: str
@@ -21,10 +18,11 @@ class ReservationRow:
 
 @dataclass(frozen=True, slots=True)
 class VolumeRow:
-    """
+    """One persistent volume.
+
     Attributes:
-        disk_milli: its size in thousandths of a MiB; 0 once it was destroyed.
-        state: "kept", or "removing" until the agent has confirmed the removal.
+        disk_milli: The size in thousandths of a MiB, or 0 once the volume is destroyed.
+        state: "kept", or "removing" until the agent confirms the removal.
     """
 
     id: str

@@ -1,4 +1,4 @@
-"""Sums over the whole cluster: agents, tasks and jobs by state, and resources."""
+"""Cluster-wide totals of resources, and of agents, tasks and jobs by state."""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -12,12 +12,13 @@ from trimast.model.resources import Resources
 
 @dataclass(frozen=True, slots=True)
 class ClusterCounts:
-    """
+    """The totals of a cluster.
+
     Attributes:
-        tasks: running, or ended and not yet acknowledged.
-        jobs: that have not ended.
-        total, used, offered: resources of active agents, in thousandths by name. Only a leader
-            knows its offers; None on followers.
+        tasks: The tasks that are running, or terminated but not yet acknowledged.
+        jobs: The jobs that have not finished.
+        total, used, offered: The resources of active agents, in thousandths by name.
+            `offered` is None on followers, because only the leader knows its offers.
     """
 
     agents: dict[str, int]
@@ -46,7 +47,7 @@ def cluster_counts(registry: RegistryState, leader: LeaderState | None) -> Clust
 
 
 def agent_state(agent: AgentRecord) -> str:
-    """Also tells whether the agent is being drained."""
+    """Return the agent's state, or "draining" for an active agent that is being drained."""
     is_draining = agent.drain is not None and agent.state is AgentState.ACTIVE
     return "draining" if is_draining else agent.state.value
 

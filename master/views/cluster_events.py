@@ -1,4 +1,4 @@
-"""Derives events for operators who watch the cluster from committed commands."""
+"""Derives the events of the operator API from committed commands."""
 
 from dataclasses import dataclass
 
@@ -27,17 +27,14 @@ class TaskAdded:
 
 @dataclass(frozen=True, slots=True)
 class TaskUpdated:
-    """
-    Attributes:
-        update: from the agent, or from the master itself.
-    """
+    """A task has a new status, reported by its agent or by the master."""
 
     update: StatusUpdate
 
 
 @dataclass(frozen=True, slots=True)
 class AgentAdded:
-    """Also sent for agents that have reconnected or changed."""
+    """An agent has registered, reconnected or changed."""
 
     agent_id: AgentId
 
@@ -49,7 +46,7 @@ class AgentRemoved:
 
 @dataclass(frozen=True, slots=True)
 class FrameworkAdded:
-    """Tasks of jobs have a framework, too, as long as there are any."""
+    """A framework was added. The tasks of jobs also have a framework while any exist."""
 
     framework_id: FrameworkId
 
@@ -78,9 +75,9 @@ ClusterEvent = (
 def cluster_events(
     registry: RegistryState, command: Command, outcome: Outcome, wall_ms: int
 ) -> list[ClusterEvent]:
-    """Events that follow from a command. Call this right after it was applied.
+    """Return the events that a command causes. Call this right after applying it.
 
-    Connections of agents are not committed, so they are reported by the caller.
+    Agent connections are not committed, so the caller reports them.
     """
     if isinstance(outcome, Refused):
         return []
@@ -101,7 +98,7 @@ def cluster_events(
             are_last = outcome.freed_on and not registry.number_holding_of(JOBS)
             return [*updates, FrameworkRemoved(JOBS)] if are_last else [*updates]
         case AdmitAgent():
-            # They may have been shown as unreachable.
+            # The agent's tasks may have been shown as unreachable.
             return _all_updated(registry, command.agent_id, wall_ms)
         case MarkAgentUnreachable():
             tasks = _all_updated(registry, command.agent_id, wall_ms)

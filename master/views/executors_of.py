@@ -9,9 +9,10 @@ ExecutorIds = Mapping[AgentId, list[ExecutorId]]
 
 
 def executors_of(framework_id: FrameworkId, live: Iterable[AgentExecutorKey]) -> ExecutorIds:
-    """
+    """Return a framework's executor ids by agent.
+
     Args:
-        live: of all frameworks, each once.
+        live: The executors of all frameworks, without duplicates.
     """
     found: dict[AgentId, list[ExecutorId]] = {}
     for agent_id, owner, executor_id in live:

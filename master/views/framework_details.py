@@ -14,10 +14,10 @@ ROWS_MAX: Final = 100
 
 @dataclass(frozen=True, slots=True)
 class HeldOffer:
-    """An offer that the framework has not answered, or resources that it has declined.
+    """An outstanding offer, or resources that the framework has declined.
 
     Attributes:
-        left_ms: time until the offer is rescinded, or until the filter expires.
+        left_ms: The time until the offer is rescinded or the filter expires.
     """
 
     agent_id: AgentId
@@ -27,11 +27,12 @@ class HeldOffer:
 
 @dataclass(frozen=True, slots=True)
 class FrameworkDetails:
-    """
+    """The allocation state of one framework.
+
     Attributes:
-        share_milli: dominant share of the cluster, in thousandths; includes offers.
-        offers, filters: up to ROWS_MAX of them.
-        offers_count, filters_count: all of them.
+        share_milli: The dominant share of the cluster in thousandths, including offers.
+        offers, filters: At most `ROWS_MAX` of each.
+        offers_count, filters_count: The total number of each.
     """
 
     framework: FrameworkRow

@@ -1,13 +1,13 @@
-"""Which task has which GPUs, and which are broken, as their agent has reported it."""
+"""Formats the GPU assignments and broken GPUs that agents have reported."""
 
 from master.registry.records import AgentRecord
 from master.registry.state import RegistryState
 
 
 def gpus_in_use(registry: RegistryState, agent: AgentRecord) -> str:
-    """Like `0: train.0, 1: train.1`, in the order of the numbers."""
+    """Return the GPUs in use in numerical order, such as `0: train.0, 1: train.1`."""
     if not agent.info.resources.scalar_milli("gpus"):
-        return ""  # Most agents; others need not look at all of their tasks.
+        return ""  # Most agents have no GPUs, so skip scanning their tasks.
     tasks = registry.tasks_of_agent(agent.agent_id)
     found = [
         (gpu, task.info.task_id)
@@ -20,5 +20,5 @@ def gpus_in_use(registry: RegistryState, agent: AgentRecord) -> str:
 
 
 def broken_gpus(agent: AgentRecord) -> str:
-    """Like `1: it has disappeared`."""
+    """Return the broken GPUs with their reasons, such as `1: it has disappeared`."""
     return "; ".join(f"{each.gpu}: {each.why}" for each in agent.broken_gpus)

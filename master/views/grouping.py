@@ -1,4 +1,4 @@
-"""Groups tasks by framework, and by whether they run, are unreachable or have ended."""
+"""Groups tasks by framework, and into active, unreachable and completed."""
 
 from collections import defaultdict
 from collections.abc import Generator
@@ -23,9 +23,10 @@ def _lists() -> Tasks:
 
 @dataclass(slots=True)
 class Groups:
-    """
+    """Tasks and offers by framework.
+
     Attributes:
-        active: includes ended tasks whose framework has not acknowledged the end.
+        active: Includes terminated tasks whose terminal update is not acknowledged yet.
     """
 
     active: Tasks = field(default_factory=_lists)
@@ -35,11 +36,11 @@ class Groups:
 
 
 def group(view: RegistryView) -> Generator[Any, None, Groups]:
-    """Yields empty strings, between which other work may run."""
+    """Group the tasks and offers of a view. Yield "" periodically to let other work run."""
     groups = Groups()
     for number, task in enumerate(view.tasks, 1):
-        is_away = view.state_of(task) is TaskState.UNREACHABLE
-        (groups.unreachable if is_away else groups.active)[task.framework_id].append(task)
+        is_unreachable = view.state_of(task) is TaskState.UNREACHABLE
+        (groups.unreachable if is_unreachable else groups.active)[task.framework_id].append(task)
         if number % STEP == 0:
             yield ""
     for number, task in enumerate(view.completed_tasks, 1):

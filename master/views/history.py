@@ -1,7 +1,7 @@
-"""Keeps the newest events and reports about failovers.
+"""Keeps the most recent events and failover reports.
 
-Each master builds this from the log that it applies. It is not part of the registry, since nothing
-is decided by it: a restarted master has again what its log still holds.
+Each master builds the history from the log that it applies. It is not part of the registry, since
+no decision depends on it. A restarted master recovers only what its log still holds.
 """
 
 from collections import deque
@@ -20,12 +20,12 @@ FAILOVERS_MAX: Final = 50
 
 
 class EventRing:
-    """The newest events, with which clients continue the event stream at any master.
+    """The most recent events, from which clients can resume the event stream at any master.
 
     Attributes:
-        complete_after: the ring has all events of later entries. Clients that have seen fewer
-            have missed some.
-        newest: index of the newest entry that has been applied.
+        complete_after: The ring has all events after this index. A client with an earlier cursor
+            has missed some.
+        newest: The index of the latest applied entry.
     """
 
     def __init__(self, events_max: int = EVENTS_MAX) -> None:
@@ -41,33 +41,34 @@ class EventRing:
         self._events.extend(events)
         while len(self._events) > self._events_max:
             self.complete_after = self._events.popleft().index
-        # A cursor lies between two entries, so the rest of this one is of no use.
+        # A cursor points between entries, so the remaining events of this entry are useless.
         while self._events and self._events[0].index <= self.complete_after:
             self._events.popleft()
 
     def restart_at(self, index: int) -> None:
-        """A snapshot has replaced the state, and the events up to `index` are unknown here."""
+        """Discard all events because a snapshot at `index` has replaced the state."""
         self._events.clear()
         self.complete_after = self.newest = index
 
     def after(self, index: int) -> list[LogEvent]:
-        """Events of later entries, oldest first."""
+        """Return the events of entries after `index`, oldest first."""
         found = list(takewhile(lambda event: event.index > index, reversed(self._events)))
         found.reverse()
         return found
 
     def before_last(self, count: int) -> int:
-        """The cursor before the newest `count` events, or more if they share an entry."""
+        """Return the cursor before the last `count` events, or more if they share an entry."""
         if count >= len(self._events):
             return self.complete_after
         return self._events[-count - 1].index if count else self.newest
 
 
 class ClusterHistory:
-    """
+    """The recent events and failovers of the cluster.
+
     Attributes:
-        failovers: newest report about each, by epoch, oldest first.
-        failovers_changed: counts changes of `failovers`.
+        failovers: The latest report of each failover, by epoch, oldest first.
+        failovers_changed: The number of changes to `failovers`.
     """
 
     def __init__(self) -> None:
@@ -76,7 +77,7 @@ class ClusterHistory:
         self.failovers_changed = 0
 
     def applied(self, registry: RegistryState, index: int, entry: Entry, outcome: Outcome) -> None:
-        """Call this right after each command was applied."""
+        """Record a command. Call this right after applying it."""
         self.ring.add(index, log_events(registry, index, entry, outcome))
         if isinstance(entry.command, RecordFailover) and isinstance(outcome, Applied):
             self._keep(entry.command)

@@ -1,4 +1,4 @@
-"""Says who has the resources of an agent, for the explanation why a job waits."""
+"""Describes who holds an agent's resources, to explain why a job is waiting."""
 
 from collections import Counter
 
@@ -13,8 +13,10 @@ from trimast.model.task import TaskInfo
 
 
 def holder_of(state: LeaderState, agent_id: AgentId, resource: str) -> str:
-    """The framework or job that has most of a resource of an agent, its client, and since when.
-    Empty if nobody has any."""
+    """Describe the largest holder of a resource on an agent, or return "" if there is none.
+
+    The description names the framework or job, its owner, and since when it holds the resource.
+    """
     held: Counter[str] = Counter()
     since_ms: dict[str, int] = {}
 
@@ -24,11 +26,11 @@ def holder_of(state: LeaderState, agent_id: AgentId, resource: str) -> str:
             since_ms[holder] = min(from_ms, since_ms.get(holder, from_ms))
 
     for opened in state.ledger.opened_on(agent_id):
-        name = _framework(state.registry, opened.offer.framework_id)
+        name = _describe_framework(state.registry, opened.offer.framework_id)
         add(f"offered to {name}", opened.offer.resources, state.wall_ms(opened.made_ms))
     for task in state.registry.tasks_of_agent(agent_id):
         if not task.state.is_terminal:
-            name = _user(state.registry, task.framework_id, task.info)
+            name = _describe_task_owner(state.registry, task.framework_id, task.info)
             add(f"used by {name}", task.info.resources, task.launched_at_ms)
     if not held:
         return ""
@@ -37,18 +39,18 @@ def holder_of(state: LeaderState, agent_id: AgentId, resource: str) -> str:
     return f"{most} since {clock_text(since_ms[most])}{others}"
 
 
-def _user(registry: RegistryState, framework_id: FrameworkId, task: TaskInfo) -> str:
+def _describe_task_owner(registry: RegistryState, framework_id: FrameworkId, task: TaskInfo) -> str:
     if framework_id != JOBS:
-        return _framework(registry, framework_id)
+        return _describe_framework(registry, framework_id)
     job = InstanceId.parse(task.task_id).job
-    return f"job {job}{_of(owner_of_job(registry, job))}"
+    return f"job {job}{_owner_suffix(owner_of_job(registry, job))}"
 
 
-def _framework(registry: RegistryState, framework_id: FrameworkId) -> str:
+def _describe_framework(registry: RegistryState, framework_id: FrameworkId) -> str:
     known = registry.frameworks.get(framework_id)
     name = framework_id if known is None else f"{known.info.name} ({framework_id})"
-    return f"framework {name}{_of(owner_of_framework(registry, framework_id))}"
+    return f"framework {name}{_owner_suffix(owner_of_framework(registry, framework_id))}"
 
 
-def _of(client: str) -> str:
-    return f" of {client}" if client else ""
+def _owner_suffix(owner: str) -> str:
+    return f" of {owner}" if owner else ""

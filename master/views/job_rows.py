@@ -1,4 +1,4 @@
-"""Rows of the listings of jobs."""
+"""Rows for job listings."""
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -27,14 +27,14 @@ INSTANCES_SHOWN: Final = 100
 
 @dataclass(frozen=True, slots=True)
 class JobRow:
-    """
+    """One job in a listing.
+
     Attributes:
-        running: without those that are unreachable.
-        unreachable: instances on agents that the masters cannot reach. They may be running.
-        waiting: instances that have no result and do not run.
-        why: why it is held or was cancelled, or why its last update has failed; or when a schedule
-            runs.
-        outdated: instances that run another version.
+        running: The number of running instances, excluding unreachable ones.
+        unreachable: The number of instances on unreachable agents. They may still be running.
+        waiting: The number of instances that have no result and are not running.
+        why: The reason for a hold, a cancellation or a failed update, or a cron job's schedule.
+        outdated: The number of instances that run another version.
     """
 
     name: JobName
@@ -59,11 +59,12 @@ class JobRow:
 
 @dataclass(frozen=True, slots=True)
 class InstanceRow:
-    """
+    """One instance of a job.
+
     Attributes:
-        exit_code: of one that has ended.
-        agent_http: `host:port`, or "" without an HTTP server.
-        gpus: the numbers of its GPUs.
+        exit_code: The exit code, once the instance has exited.
+        agent_http: The agent's `host:port`, or "" if it has no HTTP server.
+        gpus: The numbers of the instance's GPUs.
     """
 
     number: int
@@ -98,7 +99,7 @@ def job_row(registry: RegistryState, job: JobRecord) -> JobRow:
         failed=job.number_failed,
         priority=info.priority,
         role=info.role,
-        why=job.cancelled or job.held or job.update_error or _times_of(info),
+        why=job.cancelled or job.held or job.update_error or _describe_schedule(info),
         index=job.index,
         owner=job.owner,
         submitted_at_ms=job.submitted_at_ms,
@@ -109,7 +110,7 @@ def job_row(registry: RegistryState, job: JobRecord) -> JobRow:
     )
 
 
-def _times_of(job: JobInfo) -> str:
+def _describe_schedule(job: JobInfo) -> str:
     return f"runs at {job.cron.schedule} ({job.cron.time_zone})" if job.cron is not None else ""
 
 
@@ -121,10 +122,10 @@ def _number_outdated(registry: RegistryState, job: JobRecord) -> int:
 def open_instances(
     registry: RegistryState, job: JobRecord, only: int | None = None
 ) -> list[InstanceRow]:
-    """Those with the lowest numbers.
+    """Return the unfinished instances with the lowest numbers.
 
     Args:
-        only: number of the single instance to show, also if it still waits for its first start.
+        only: The number of a single instance to show, even if it has never started.
     """
     found = registry.jobs.instances.get(job.info.name, {})
     if only is None:
@@ -168,8 +169,7 @@ def successful_instances(registry: RegistryState, job: JobRecord) -> list[Instan
 
 @dataclass(frozen=True, slots=True)
 class JobDetails:
-    """One job with its open instances, its newest failures and its newest successes, and the
-    addresses at which it can be reached."""
+    """A job with its unfinished instances, its latest results and its addresses."""
 
     job: JobRow
     instances: list[InstanceRow]
@@ -184,10 +184,11 @@ def job_details(
     only: int | None = None,
     addresses: Iterable[InstanceAddress] = (),
 ) -> JobDetails:
-    """
+    """Return the details of a job.
+
     Args:
-        only: number of the single instance to show.
-        addresses: of all instances that can answer. It would take long to find them here.
+        only: The number of a single instance to show.
+        addresses: The addresses of all serving instances, which are too slow to compute here.
     """
     failures, successes = failed_instances(registry, job), successful_instances(registry, job)
     return JobDetails(
@@ -211,13 +212,13 @@ def explanation(state: LeaderState, job: JobRecord) -> list[str]:
 
 
 def has_ended(state: LeaderState, name: JobName) -> bool:
-    """Whether a submitted job is an earlier one that is not run again."""
+    """Return whether the job has finished or was cancelled, and so will not run again."""
     job = state.registry.jobs.records.get(name)
     return job is not None and (job.ended_at_ms is not None or bool(job.cancelled))
 
 
 def warnings_about(state: LeaderState, name: JobName) -> list[str]:
-    """Why no agent can ever run this job, as `explanation` says it. Empty if one could."""
+    """Explain why no agent can ever run this job, or return [] if one can."""
     job = state.registry.jobs.records.get(name)
     if job is None or job.ended_at_ms is not None:
         return []
@@ -233,12 +234,14 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         and other.info.role == job.info.role
         and (-other.info.priority, other.index) < (-job.info.priority, job.index)
     ]
-    kept = state.jobs.reservation
+    reservation = state.jobs.reservation
     return Queue(
         len(ahead),
         sum(other.unstarted for other in ahead),
         _waits_for(state, job),
-        tuple(sorted(kept.agent_ids)) if kept is not None and kept.job == job.info.name else (),
+        tuple(sorted(reservation.agent_ids))
+        if reservation is not None and reservation.job == job.info.name
+        else (),
         None if job.info.name in state.jobs.queue else state.jobs.wake_at_ms.get(job.info.name),
         job.info.name in state.jobs.without_room,
         state.registry.number_unreachable(job.info.name),
@@ -250,7 +253,7 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
 
 
 def _replaced_at_ms(state: LeaderState, job: JobRecord) -> int | None:
-    """When the first instance on an unreachable agent is replaced. Wall clock."""
+    """Return the wall-clock time at which the first unreachable instance is replaced."""
     registry, lost = state.registry, state.jobs.lost_since_ms
     since_ms = [
         lost[agent_id]
@@ -303,7 +306,7 @@ def _open_row(
 
 
 def _health_of(task: TaskRecord) -> str:
-    """Before the first result of its check, a task counts as starting."""
+    """Return the task's health. It counts as starting until its first check has a result."""
     healthy = None if task.latest is None else task.latest.healthy
     return {None: "starting", True: "running", False: "unhealthy"}[healthy]
 

@@ -42,7 +42,7 @@ from trimast.model.value import Value
 
 DETAIL_MAX: Final = 300
 LAUNCHED: Final = "staging"
-"""The state of a task at its launch. The index of this event is its fence."""
+"""The state of a newly launched task. The index of this event is the task's fence."""
 
 
 class Subject(StrEnum):
@@ -54,14 +54,14 @@ class Subject(StrEnum):
 
 
 class LogEvent(Value):
-    """A change of one agent, framework, job or task, or of the leader.
+    """A change to one agent, framework, job or task, or to the leader.
 
     Attributes:
-        index: of the log entry. Several events may share it.
-        at_ms: wall clock of the leader; for display only.
-        state: the subject's new state, in one word.
-        detail: may be empty, and is untrusted text of a client.
-        agent_id, framework_id: of a task; else "".
+        index: The log index. Several events may share it.
+        at_ms: The leader's wall-clock time, for display only.
+        state: The subject's new state.
+        detail: Untrusted text from a client. It may be empty.
+        agent_id, framework_id: Set for tasks, and "" otherwise.
     """
 
     index: int
@@ -77,7 +77,7 @@ class LogEvent(Value):
 def log_events(
     registry: RegistryState, index: int, entry: Entry, outcome: Outcome
 ) -> Sequence[LogEvent]:
-    """Call this right after the command was applied. Refused commands change nothing."""
+    """Return the events that a command causes. Call this right after applying it."""
     if isinstance(outcome, Refused):
         return ()
     command, at = entry.command, (index, entry.at_ms)
@@ -91,34 +91,34 @@ def log_events(
             return [_launched(at, task) for task in outcome.tasks]
         case RequestKill():
             assert outcome.task is not None
-            return [_killing(at, outcome.task, "kill ordered")]
+            return [_killing(at, outcome.task, "kill requested")]
         case StopInstances():
             return [_killing(at, task, command.why) for task in outcome.tasks]
         case BeginEpoch():
             epoch = f"epoch {registry.epoch}"
             return [LogEvent(*at, Subject.LEADER, command.leader_id, "leading", epoch)]
         case RecordInternalError():
-            detail = f"its log has the details under {command.request.hex()[:8]}"
+            detail = f"search its log for {command.request.hex()[:8]}"
             return [LogEvent(*at, Subject.LEADER, command.master_id, "internal error", detail)]
         case SubmitJob() | ControlJob() | FinishUpdate() | RunCronJob():
-            return [_of_job(at, command)]
+            return [_job_event(at, command)]
         case AdmitAgent():
             return [_admitted(at, registry.agents[command.agent_id])]
         case TrustAgent():
             trusted = str(command.trusted.resources)
             return [LogEvent(*at, Subject.AGENT, command.agent_id, "trusted", trusted[:DETAIL_MAX])]
         case MarkAgentUnreachable() | DrainAgent() | ConvertResources() | RecordBrokenGpus():
-            return [_of_agent(at, command)]
+            return [_agent_event(at, command)]
         case RemoveAgent():
             return [LogEvent(*at, Subject.AGENT, command.agent_id, "removed")]
         case AdmitFramework() | MarkFrameworkDisconnected() | RemoveFramework():
-            return [_of_framework(at, command)]
+            return [_framework_event(at, command)]
         case _:
-            return ()  # The audit log has what clients have changed about access.
+            return ()  # Changes to access control appear in the audit log instead.
 
 
 _At = tuple[int, int]
-"""Log index, and wall clock."""
+"""The log index and the wall-clock time."""
 
 
 def _launched(at: _At, task: TaskRecord) -> LogEvent:
@@ -142,7 +142,7 @@ def _killing(at: _At, task: TaskRecord, why: str) -> LogEvent:
     return replace(_launched(at, task), state="killing", detail=str(why))
 
 
-def _of_job(at: _At, command: SubmitJob | ControlJob | FinishUpdate | RunCronJob) -> LogEvent:
+def _job_event(at: _At, command: SubmitJob | ControlJob | FinishUpdate | RunCronJob) -> LogEvent:
     if isinstance(command, RunCronJob):
         return LogEvent(*at, Subject.JOB, command.job, "due", time_text(command.due_ms))
     if isinstance(command, FinishUpdate):
@@ -162,7 +162,7 @@ def _admitted(at: _At, agent: AgentRecord) -> LogEvent:
     return LogEvent(*at, Subject.AGENT, agent.agent_id, "active", detail[:DETAIL_MAX])
 
 
-def _of_agent(
+def _agent_event(
     at: _At, command: MarkAgentUnreachable | DrainAgent | ConvertResources | RecordBrokenGpus
 ) -> LogEvent:
     match command:
@@ -180,7 +180,7 @@ def _of_agent(
     return LogEvent(*at, Subject.AGENT, command.agent_id, state, detail[:DETAIL_MAX])
 
 
-def _of_framework(
+def _framework_event(
     at: _At, command: AdmitFramework | MarkFrameworkDisconnected | RemoveFramework
 ) -> LogEvent:
     match command:

@@ -6,6 +6,7 @@ from typing import Final
 
 from master.allocator.allocating import CPUS_MILLI_MIN, MEM_MILLI_MIN, is_worth_offering
 from master.allocator.allowances import within
+from master.jobs.explaining import pluralize
 from master.leader.role_settings import limits_against
 from master.leader.state import LeaderState
 from master.leader.usable import usable_free
@@ -18,22 +19,24 @@ SMALLEST_OFFER: Final = Resources.of({"cpus": CPUS_MILLI_MIN, "mem": MEM_MILLI_M
 
 
 class Verdict(Enum):
-    """The reason why an agent is not offered to a framework; the text follows the number of agents
-    in an explanation."""
+    """The reason why an agent is not offered to a framework.
+
+    The value follows the number of agents in an explanation.
+    """
 
     CLOSED = "no new tasks: disconnected, drained or short of disk space"
-    LIMITED = "not offered because of a limit, or of guarantees of other roles"
-    FULL = "nothing free that is worth an offer"
-    KEPT = "kept free for a job that has waited for long"
+    LIMITED = "withheld by a quota limit or by the guarantees of other roles"
+    FULL = "too few free resources for an offer"
+    RESERVED_FOR_JOB = "reserved for a job that has waited a long time"
     RESERVED = "the free resources are reserved for other roles"
-    DECLINED = "it has declined what is free there, and its filter has not expired"
-    SILENT = "it has not answered the last offer of it, and so has to wait for the next one"
-    SHARED = "another new framework of its client has not answered an offer of it"
-    OPEN = "offered to it when its turn comes"
+    DECLINED = "declined by the framework, and the filter has not expired"
+    IGNORED = "backing off because the framework ignored the last offer"
+    SHARED = "backing off because another new framework of the same user ignored an offer"
+    OPEN = "will be offered when the framework is next in line"
 
 
 def verdicts(state: LeaderState, framework_id: FrameworkId, now_ms: int) -> Iterator[Verdict]:
-    """One for each agent, computed one by one, so that the caller can pause."""
+    """Yield one verdict per agent, lazily, so that the caller can pause."""
     for agent_id in list(state.registry.agents):
         yield _verdict(state, framework_id, agent_id, now_ms)
 
@@ -41,7 +44,7 @@ def verdicts(state: LeaderState, framework_id: FrameworkId, now_ms: int) -> Iter
 def _verdict(
     state: LeaderState, framework_id: FrameworkId, agent_id: AgentId, now_ms: int
 ) -> Verdict:
-    """Of its role that comes closest to an offer."""
+    """Return the verdict for the framework's role that is closest to getting an offer."""
     found = {
         _verdict_for(state, Participant(framework_id, role), agent_id, now_ms)
         for role in state.registry.frameworks[framework_id].info.roles
@@ -54,7 +57,7 @@ def _verdict_for(state: LeaderState, taker: Participant, agent_id: AgentId, now_
     if agent_id not in allocator.agents:
         return Verdict.CLOSED
     if agent_id in allocator.reserved_for:
-        return Verdict.KEPT
+        return Verdict.RESERVED_FOR_JOB
     free = usable_free(state, agent_id)
     if not is_worth_offering(free):
         return Verdict.FULL
@@ -65,10 +68,10 @@ def _verdict_for(state: LeaderState, taker: Participant, agent_id: AgentId, now_
     if not is_worth_offering(seen):
         return Verdict.LIMITED
     if not allocator.filters.allows(taker, agent_id, seen, now_ms):
-        silence = state.frameworks.backoffs.get(taker.framework_id)
-        is_silent = silence is not None and (taker.role, agent_id) in silence.ended
-        if is_silent:
-            return Verdict.SILENT
+        backoff = state.frameworks.backoffs.get(taker.framework_id)
+        was_ignored = backoff is not None and (taker.role, agent_id) in backoff.ended
+        if was_ignored:
+            return Verdict.IGNORED
         has_declined = agent_id in allocator.filters.of(taker)
         return Verdict.DECLINED if has_declined else Verdict.SHARED
     return Verdict.OPEN
@@ -77,10 +80,11 @@ def _verdict_for(state: LeaderState, taker: Participant, agent_id: AgentId, now_
 def reasons(
     state: LeaderState, framework_id: FrameworkId, agents: Mapping[Verdict, int], now_ms: int
 ) -> list[str]:
-    """
+    """Return the lines that explain a framework's offers.
+
     Args:
-        framework_id: of a framework that is registered.
-        agents: number of agents with each verdict.
+        framework_id: The id of a registered framework.
+        agents: The number of agents with each verdict.
     """
     if framework_id not in state.frameworks.stream_of:
         due_ms = state.frameworks.removed_at_ms.get(framework_id)
@@ -92,13 +96,13 @@ def reasons(
         return ["It has suppressed offers, and gets none until it revives them."]
     if not agents:
         return ["There are no agents."]
-    total = sum(agents.values())
-    lines = [f"{agents[v]} of {total} agents: {v.value}" for v in Verdict if agents.get(v)]
+    total = pluralize(sum(agents.values()), "agent")
+    lines = [f"{agents[v]} of {total}: {v.value}" for v in Verdict if agents.get(v)]
     for role in state.registry.frameworks[framework_id].info.roles:
         lines += [f"The {why}" for why in limits_against(state, role, SMALLEST_OFFER)]
     ahead = _frameworks_before(state, framework_id)
     if ahead:
-        lines.append(f"Others with a smaller share come first: {ahead}")
+        lines.append(f"Ahead of it with a smaller share: {ahead}")
     return lines
 
 

@@ -23,19 +23,20 @@ from trimast.model.resource_kind import plain
 from trimast.model.resources import NOTHING, Resources
 from trimast.model.task_lifecycle import TaskState
 
-OF_JOBS: Final = FrameworkRecord(
+JOBS_FRAMEWORK: Final = FrameworkRecord(
     JOBS, FrameworkInfo("Trimast jobs", checkpoint=True), FrameworkState.ACTIVE, 1, 0, 0
 )
-"""The framework of all tasks of jobs, while there are any."""
+"""The framework that owns the tasks of jobs, while there are any."""
 
 
 @dataclass(frozen=True, slots=True)
 class RegistryView:
-    """
+    """A snapshot of the registry and the leader's connections.
+
     Attributes:
-        held: scalar resources of the tasks and executors of each framework, by role.
-        linked: agents that are connected and registered.
-        subscribed: frameworks that are connected.
+        held: The scalar resources of each framework's tasks and executors, by role.
+        linked: The agents that are connected and registered.
+        subscribed: The frameworks that are connected.
     """
 
     agents: dict[AgentId, AgentRecord]
@@ -57,7 +58,7 @@ class RegistryView:
         return [a for a in self.agents.values() if a.state is AgentState.ACTIVE]
 
     def total_on(self, agent: AgentRecord) -> Resources:
-        """All resources of the agent, with its reservations."""
+        """Return all resources of the agent, including its reservations."""
         reserved = self.reserved.get(agent.agent_id)
         total = agent.info.resources
         return total if reserved is None else total - plain(reserved) + reserved
@@ -73,10 +74,10 @@ class RegistryView:
 
 
 def _frameworks(registry: RegistryState) -> dict[FrameworkId, FrameworkRecord]:
-    """With a constant framework for the tasks of jobs, if there are any."""
+    """Return all frameworks, including that of jobs if they have tasks."""
     frameworks = dict(registry.frameworks)
     if registry.number_holding_of(JOBS):
-        frameworks[JOBS] = OF_JOBS
+        frameworks[JOBS] = JOBS_FRAMEWORK
     return frameworks
 
 

@@ -1,6 +1,6 @@
-"""Finds settings of roles that are probably mistakes, so that operators have to force them.
+"""Detects role settings that are probably mistakes and must be forced.
 
-The leader itself checks limits against what is used.
+The leader itself checks limits against current usage.
 """
 
 from collections import Counter, defaultdict
@@ -14,24 +14,24 @@ from trimast.model.resources import Resources, total_scalars
 
 
 def fault_of_names(registry: RegistryState, command: SetRoles) -> str | None:
-    """A limit for something that no agent has, probably misspelled; None if there is none."""
+    """Return an error if a limit names a resource that no agent has, or None."""
     limits = [change.limit for change in command.changes if change.limit is not None]
     known = [name for name, _ in _total_of_agents(registry).scalars]
-    strange = [one.name for limit in limits for one in limit.each if one.name not in known]
-    if command.is_forced or not known or not strange:
+    unknown = [one.name for limit in limits for one in limit.each if one.name not in known]
+    if command.is_forced or not known or not unknown:
         return None
-    return f"no agent has {strange[0]}, only {', '.join(known)}"
+    return f"no agent has {unknown[0]}, only {', '.join(known)}"
 
 
 def fault_of_guarantees(registry: RegistryState, command: SetRoles) -> str | None:
-    """Guarantees that are more than the cluster has, all together; None if there are none."""
+    """Return an error if the guarantees add up to more than the cluster has, or None."""
     if command.is_forced or not any(c.guarantee and c.guarantee.each for c in command.changes):
         return None
     total = _total_of_agents(registry)
-    kept = _guaranteed(command.applied_to(registry.roles))
-    if total.covers(kept):
+    guaranteed = _guaranteed(command.applied_to(registry.roles))
+    if total.covers(guaranteed):
         return None
-    return f"the guarantees of all roles are {kept} together, and the agents have {total}"
+    return f"the guarantees of all roles add up to {guaranteed}, but the agents have only {total}"
 
 
 def _total_of_agents(registry: RegistryState) -> Resources:
@@ -40,7 +40,7 @@ def _total_of_agents(registry: RegistryState) -> Resources:
 
 
 def _guaranteed(roles: Mapping[str, RoleRecord]) -> Resources:
-    """What a role is sure to get includes what those below it are."""
+    """Return the total of all guarantees. A role's guarantee includes its descendants'."""
     below: defaultdict[str, Counter[str]] = defaultdict(Counter)
     names = {each for name in roles for each in (name, *ancestor_roles(name))}
     for name in sorted(names, key=lambda name: name.count("/"), reverse=True):

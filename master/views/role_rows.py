@@ -1,4 +1,4 @@
-"""Roles as a tree, with their settings and what they use, for all who list them."""
+"""Rows for listings of the role tree, with settings and usage."""
 
 from collections import Counter
 from collections.abc import Mapping
@@ -16,17 +16,17 @@ from trimast.model.resources import NOTHING, Resources, total_scalars
 
 @dataclass(slots=True)
 class RoleRow:
-    """One role. Its amounts and its waiting jobs include those of the roles below it.
+    """One role. Its amounts and waiting jobs include those of its descendants.
 
     Attributes:
-        allocated: what tasks and executors hold, reserved or not. Only followers count those on
-            unreachable agents.
-        offered: unknown to followers, and empty there.
-        reserved: used or not.
-        idle: the part of `reserved` that no task uses.
-        frameworks: those that have subscribed with this role itself.
-        all_frameworks: also those with roles below it.
-        waiting_jobs: with instances that wait to be started.
+        allocated: The resources that tasks and executors hold, reserved or not. Only followers
+            include unreachable agents.
+        offered: The offered resources. This is empty on followers.
+        reserved: The reserved resources, whether used or not.
+        idle: The part of `reserved` that no task uses.
+        frameworks: The frameworks that subscribed with exactly this role.
+        all_frameworks: The frameworks of this role and its descendants.
+        waiting_jobs: The number of jobs with instances that wait to start.
     """
 
     settings: RoleRecord
@@ -40,14 +40,14 @@ class RoleRow:
 
     @property
     def consumed(self) -> Resources:
-        """What counts for its limit, without offers."""
+        """The resources that count toward the role's limit, excluding offers."""
         return self.allocated + self.idle
 
 
 def role_rows(registry: RegistryState, leader: LeaderState | None) -> list[RoleRow]:
-    """All roles that are set up or in use, each before those below it.
+    """Return all roles that are configured or in use, parents first.
 
-    Does not look at single tasks: there may be a million.
+    This does not scan tasks, of which there may be a million.
 
     Args:
         leader: None on followers.
@@ -86,7 +86,7 @@ class _Rows:
             self.path(name)
 
     def path(self, name: str) -> tuple[RoleRow, ...]:
-        """This role and all above it."""
+        """Return the rows of this role and its ancestors."""
         path = self._paths.get(name)
         if path is None:
             path = tuple(map(self._row, (name, *ancestor_roles(name))))
@@ -103,7 +103,7 @@ class _Rows:
 
 
 def _used(registry: RegistryState, leader: LeaderState | None) -> Mapping[Participant, Resources]:
-    """Without tasks on unreachable agents, which only the leader counts apart."""
+    """Return each participant's usage. Only the leader can exclude unreachable tasks."""
     used = {
         Participant(framework_id, role): amount
         for framework_id, held in registry.held.items()
@@ -111,13 +111,13 @@ def _used(registry: RegistryState, leader: LeaderState | None) -> Mapping[Partic
     }
     for account in leader.ledger.accounts.values() if leader is not None else ():
         for holder, lost in account.lost.items() if account.lost else ():
-            # They may have ended, and the leader is about to learn it.
+            # The tasks may have terminated without the leader having handled it yet.
             used[holder] = (before := used.get(holder, NOTHING)) - before.common(lost)
     return used
 
 
 def _offered(leader: LeaderState | None) -> Mapping[str, list[Resources]]:
-    """By role."""
+    """Return the offered resources by role."""
     found: dict[str, list[Resources]] = {}
     for opened in leader.ledger.open_offers.values() if leader is not None else ():
         found.setdefault(opened.offer.role, []).append(opened.offer.resources)

@@ -1,4 +1,4 @@
-"""Sums up by role what tasks and executors use, with ports and others that are no numbers."""
+"""Sums the usage of tasks and executors by role, including non-scalar resources."""
 
 from collections import Counter
 from collections.abc import Generator, Iterable, Mapping
@@ -22,7 +22,7 @@ TasksByAgent = Mapping[AgentId, list[TaskRecord]]
 def shares_of_tasks(
     registry: RegistryState | RegistryView, tasks: Iterable[TaskRecord]
 ) -> RoleShares:
-    """Counts each executor once. Ended tasks use nothing."""
+    """Return the usage by role. Each executor counts once, and terminated tasks do not count."""
     counts: dict[str, Counter[Resources]] = {}
     executors: set[AgentExecutorKey] = set()
     for task in tasks:
@@ -39,7 +39,7 @@ def shares_of_offers(offers: Iterable[Offer]) -> RoleShares:
 
 
 def tasks_by_agent(view: RegistryView) -> Generator[Any, None, TasksByAgent]:
-    """Yields empty strings, between which other work may run."""
+    """Group tasks by agent. Yield "" periodically to let other work run."""
     found: dict[AgentId, list[TaskRecord]] = {}
     for number, task in enumerate(view.tasks, 1):
         found.setdefault(task.agent_id, []).append(task)
@@ -57,11 +57,11 @@ def offers_by_agent(view: RegistryView) -> Mapping[AgentId, list[Offer]]:
 
 @dataclass(slots=True)
 class RolePorts:
-    """Numbers of ports, by role. Roles include those below them.
+    """Port counts by role. Each role includes its descendants.
 
     Attributes:
-        used: by tasks and executors.
-        idle: the part of `reserved` that none of them uses.
+        used: The ports that tasks and executors use.
+        idle: The part of `reserved` that is not in use.
     """
 
     used: Counter[str] = field(default_factory=Counter)
@@ -71,7 +71,7 @@ class RolePorts:
 
 
 def ports_by_role(view: RegistryView) -> Generator[Any, None, RolePorts]:
-    """Yields like `tasks_by_agent`."""
+    """Count ports by role. Yield "" periodically to let other work run."""
     ports, reserved_in_use = RolePorts(), Counter[str]()
     executors: set[AgentExecutorKey] = set()
     for number, task in enumerate(view.tasks, 1):
@@ -90,7 +90,7 @@ def ports_by_role(view: RegistryView) -> Generator[Any, None, RolePorts]:
 
 
 def _count_ports(ports: Counter[str], resources: Resources, role: str = "") -> None:
-    """Without a role, each counts for the role for which it is reserved, if any."""
+    """Add the ports to `role` or, if it is "", to the role that each is reserved for."""
     for name, spans in resources.ranges:
         owner = role or kind_of(name).role
         for each in (owner, *ancestor_roles(owner)) if owner else ():
@@ -98,7 +98,10 @@ def _count_ports(ports: Counter[str], resources: Resources, role: str = "") -> N
 
 
 def _held_by(task: TaskRecord, counted: set[AgentExecutorKey]) -> tuple[Resources, ...]:
-    """The task's resources, and its executor's if that is not yet in `counted`. Adds it there."""
+    """Return the task's resources, and its executor's unless it is in `counted`.
+
+    The executor is then added to `counted`.
+    """
     if not task.holds_resources:
         return ()
     key, executor = task.executor_key, task.info.executor
@@ -109,7 +112,7 @@ def _held_by(task: TaskRecord, counted: set[AgentExecutorKey]) -> tuple[Resource
 
 
 def _sum(count: Counter[Resources]) -> Resources:
-    """Most tasks ask for the same, so this is much faster than to add them one by one."""
+    """Sum resources by their counts, which is fast because most tasks are identical."""
     scalars = total_scalars(Resources(each.scalars).times(n) for each, n in count.items())
     others = total_of(Resources((), each.ranges, each.sets) for each in count)
     return Resources(scalars.scalars, others.ranges, others.sets)

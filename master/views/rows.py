@@ -31,14 +31,15 @@ DISCONNECTED: Final = "disconnected"
 
 @dataclass(frozen=True, slots=True)
 class AgentRow:
-    """
+    """One agent in a listing.
+
     Attributes:
-        http: `host:port`, or "" without an HTTP server.
-        tasks: number of tasks that hold resources there.
-        changed_at_ms: when it last became active or unreachable.
-        distrusted: what it claims that it is not trusted with.
-        gpus: those in use, each with its task.
-        broken_gpus: those that take no new task, each with the reason.
+        http: The agent's `host:port`, or "" if it has no HTTP server.
+        tasks: The number of tasks that hold resources there.
+        changed_at_ms: When the agent last became active or unreachable.
+        distrusted: The claims of the agent that are not trusted.
+        gpus: The GPUs in use, each with its task.
+        broken_gpus: The GPUs that take no new tasks, each with the reason.
     """
 
     id: AgentId
@@ -58,11 +59,12 @@ class AgentRow:
 
 @dataclass(frozen=True, slots=True)
 class FrameworkRow:
-    """
+    """One framework in a listing.
+
     Attributes:
-        tasks: number of tasks that hold resources.
-        used: scalar resources of its tasks and executors.
-        owner: the client that has started it; "" if unknown.
+        tasks: The number of tasks that hold resources.
+        used: The scalar resources of its tasks and executors.
+        owner: The user who started it, or "" if unknown.
     """
 
     id: FrameworkId
@@ -77,13 +79,14 @@ class FrameworkRow:
 
 @dataclass(frozen=True, slots=True)
 class TaskRow:
-    """
+    """One task in a listing.
+
     Attributes:
-        exit_code: None while it runs, or if a signal ended it.
-        message: of its latest report.
-        paused: as last reported by its agent.
-        unacknowledged: number of reports that its framework has not acknowledged.
-        gpus: the numbers of its GPUs.
+        exit_code: None while the task runs, or if a signal killed it.
+        message: The message of its latest status update.
+        paused: Whether its agent last reported it as paused.
+        unacknowledged: The number of status updates that its framework has not acknowledged.
+        gpus: The numbers of its GPUs.
     """
 
     id: TaskId
@@ -117,13 +120,13 @@ def agent_rows(
     *,
     agent_id: AgentId | None = None,
 ) -> Iterator[AgentRow]:
-    """Rows of all agents that are registered at the time of the call, created one by one.
+    """Return a lazy iterator over the agents that are registered at the time of the call.
 
     Args:
-        short_of_space: agents that take no new tasks, shown as SHORT_OF_SPACE.
-        connected: other active agents are shown as DISCONNECTED; None on a follower, which has no
-            connected agents.
-        agent_id: only this one.
+        short_of_space: The agents to show as SHORT_OF_SPACE.
+        connected: The connected agents. Other active agents are shown as DISCONNECTED. None on a
+            follower, which has no connected agents.
+        agent_id: The only agent to show.
     """
 
     def state_of(agent: AgentRecord) -> str:
@@ -135,7 +138,7 @@ def agent_rows(
         return agent_state(agent)
 
     if agent_id is None:
-        agents = _one_by_one([*registry.agents.values()])
+        agents = _consume([*registry.agents.values()])
     else:
         agents = filter(None, [registry.agents.get(agent_id)])
     return (_agent_row(registry, agent, state_of(agent)) for agent in agents)
@@ -144,12 +147,9 @@ def agent_rows(
 def framework_rows(
     registry: RegistryState, connected: Container[FrameworkId] | None = None, *, completed: bool
 ) -> Iterator[FrameworkRow]:
-    """
-    Args:
-        connected: see `framework_row`.
-    """
+    """Return a lazy iterator over the frameworks. For `connected`, see `framework_row`."""
     kept = registry.completed_frameworks.values() if completed else ()
-    frameworks = _one_by_one([*kept, *registry.frameworks.values()])
+    frameworks = _consume([*kept, *registry.frameworks.values()])
     return (framework_row(registry, framework, connected) for framework in frameworks)
 
 
@@ -160,18 +160,16 @@ def task_rows(
     completed: bool,
     task_id: TaskId | None = None,
 ) -> Iterator[TaskRow | None]:
-    """Ended tasks count as completed once their framework has acknowledged the end. Of each job,
-    only the newest ones are known.
+    """Return a lazy iterator over the tasks that match `framework_id` and `task_id`.
 
-    Args:
-        framework_id, task_id: only tasks with these ids.
+    A terminated task counts as completed once its framework acknowledges the terminal update. For
+    jobs, only the latest completed tasks are known.
 
-    Returns:
-        None for other tasks, so that the caller can pause while a million of them are skipped.
+    The iterator yields None for each task that does not match, so that the caller can pause.
     """
     kept = registry.completed_tasks.values() if completed else ()
-    live = registry.tasks.values() if task_id is None else _called(registry, task_id)
-    tasks = _one_by_one([*kept, *live])
+    live = registry.tasks.values() if task_id is None else _tasks_with_id(registry, task_id)
+    tasks = _consume([*kept, *live])
     rows = (
         task_row(registry, task)
         if framework_id in (None, task.framework_id) and task_id in (None, task.info.task_id)
@@ -181,21 +179,21 @@ def task_rows(
     if not completed or framework_id not in {None, JOBS}:
         return rows
     records = registry.jobs.records.items()
-    jobs = _one_by_one(
+    jobs = _consume(
         [job for name, job in records if task_id is None or task_id.startswith(f"{name}.")]
     )
-    ended = chain.from_iterable(map(_ended_rows, jobs))
+    ended = chain.from_iterable(map(_finished_rows, jobs))
     return chain((row if task_id in (None, row.id) else None for row in ended), rows)
 
 
-def _called(registry: RegistryState, task_id: TaskId) -> list[TaskRecord]:
-    """Found by their keys: the registry may have a million other tasks."""
+def _tasks_with_id(registry: RegistryState, task_id: TaskId) -> list[TaskRecord]:
+    """Look up tasks with this id by key, since the registry may hold a million others."""
     keys = [(owner, task_id) for owner in registry.frameworks_with_tasks()]
     return [registry.tasks[key] for key in keys if key in registry.tasks]
 
 
-def _ended_rows(job: JobRecord) -> Iterator[TaskRow]:
-    """The registry has no tasks of them any more."""
+def _finished_rows(job: JobRecord) -> Iterator[TaskRow]:
+    """Yield rows for finished instances, whose tasks are no longer in the registry."""
     ends: tuple[Success | Failure, ...] = (*job.successes, *job.failures)
     for end in ends:
         has_failed = isinstance(end, Failure)
@@ -215,8 +213,8 @@ def _ended_rows(job: JobRecord) -> Iterator[TaskRow]:
         )
 
 
-def _one_by_one(records: list[RecordT]) -> Iterator[RecordT]:
-    """Releases each record after use, so that replaced ones can be freed."""
+def _consume(records: list[RecordT]) -> Iterator[RecordT]:
+    """Yield and release each record in turn, so that replaced records can be freed."""
     records.reverse()
     while records:
         yield records.pop()
@@ -254,7 +252,7 @@ def _agent_row(registry: RegistryState, agent: AgentRecord, state: str) -> Agent
 
 
 def _total_on(registry: RegistryState, agent: AgentRecord) -> Resources:
-    """An agent that was removed in the meantime has no reservations."""
+    """Return the agent's resources. One that was removed meanwhile has no reservations."""
     is_known = agent.agent_id in registry.agents
     return registry.total_on(agent.agent_id) if is_known else agent.info.resources
 
@@ -262,16 +260,17 @@ def _total_on(registry: RegistryState, agent: AgentRecord) -> Resources:
 def framework_row(
     registry: RegistryState, framework: FrameworkRecord, connected: Container[FrameworkId] | None
 ) -> FrameworkRow:
-    """
+    """Return the row of one framework.
+
     Args:
-        connected: the others are away, also if the registry says active, as it does of those that
-            have not come back after a failover. None on a follower, which does not know.
+        connected: The connected frameworks. Others are shown as disconnected even if the registry
+            says active, as it does after a failover. None on a follower, which cannot know.
     """
     is_missing = connected is not None and framework.framework_id not in connected
-    is_away = is_missing and framework.state is FrameworkState.ACTIVE
+    is_disconnected = is_missing and framework.state is FrameworkState.ACTIVE
     return FrameworkRow(
         id=framework.framework_id,
-        state=(FrameworkState.DISCONNECTED if is_away else framework.state).value,
+        state=(FrameworkState.DISCONNECTED if is_disconnected else framework.state).value,
         name=framework.info.name,
         user=framework.info.user,
         tasks=registry.number_holding_of(framework.framework_id),

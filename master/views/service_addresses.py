@@ -12,11 +12,12 @@ from trimast.model.task_lifecycle import TaskState
 
 
 class InstanceAddress(NamedTuple):
-    """
+    """The address of one instance.
+
     Attributes:
-        number: of the instance.
-        host: as its agent calls itself.
-        ports: as in the variables PORT, PORT1, ... of the instance; never empty.
+        number: The instance number.
+        host: The hostname that its agent reports.
+        ports: The values of PORT, PORT1, ... in the instance. There is at least one.
     """
 
     number: int
@@ -27,21 +28,23 @@ class InstanceAddress(NamedTuple):
 
     @property
     def first(self) -> str:
-        """`HOST:PORT`."""
+        """The address with the first port, as `HOST:PORT`."""
         host = f"[{self.host}]" if ":" in self.host else self.host
         return f"{host}:{self.ports[0]}"
 
 
 def numbers_of(registry: RegistryState, name: JobName) -> list[int]:
-    """Instances that may have an address, in their order."""
+    """Return the sorted numbers of the instances that may have an address."""
     job = registry.jobs.records.get(name)
     has_ports = job is not None and job.info.ports
     return sorted(registry.jobs.instances.get(name, ())) if has_ports else []
 
 
 def address_of(registry: RegistryState, name: JobName, number: int) -> InstanceAddress | None:
-    """Only if the instance runs, is not paused or being stopped, is healthy if that is checked, and
-    is on a reachable agent."""
+    """Return the address of an instance, or None if it cannot serve requests.
+
+    It must be running on a reachable agent, not paused or stopping, and healthy if it has a check.
+    """
     instance = registry.jobs.instance(name, number)
     if instance is None or not instance.is_running or instance.stopping is not None:
         return None
@@ -62,7 +65,7 @@ def address_of(registry: RegistryState, name: JobName, number: int) -> InstanceA
 
 
 def services_of(registry: RegistryState) -> list[JobRecord]:
-    """Services with ports that have not ended."""
+    """Return the unfinished services that have ports."""
     records = registry.jobs.records.values()
     return [
         job for job in records if job.info.is_service and job.info.ports and job.ended_at_ms is None

@@ -1,4 +1,4 @@
-"""Follows the course of one failover on the new leader, until its clients have reconnected."""
+"""Tracks a failover on the new leader until agents and frameworks have reconnected."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -27,7 +27,7 @@ NAMED_MAX: Final = 12
 
 @dataclass(slots=True)
 class ExpectedClients:
-    """Agents or frameworks that were connected to the old leader, by id, with their names."""
+    """The agents or frameworks that were connected to the old leader, with their names by id."""
 
     names: dict[str, str]
     returned: dict[str, int] = field(default_factory=dict)
@@ -51,10 +51,11 @@ class ExpectedClients:
 
 
 class Takeover:
-    """
+    """Builds the report of one failover.
+
     Args:
-        registry: of the new leader, right after its first command was applied.
-        begun: what is known at that moment.
+        registry: The new leader's registry, right after its first command was applied.
+        begun: The report as far as it is known at that moment.
     """
 
     def __init__(self, registry: RegistryState, begun: RecordFailover) -> None:
@@ -96,7 +97,7 @@ class Takeover:
             case SendOrder(order=KillTask() as kill):
                 task = self._registry.tasks.get(kill.key)
                 if task is None or task.kill is None:
-                    # No kill was ordered: the agent has a task that it should not have.
+                    # No kill was requested, so the agent has a task that it should not have.
                     self._record = replace(self._record, doubled=self._record.doubled + 1)
             case _:
                 pass
@@ -105,7 +106,7 @@ class Takeover:
         if isinstance(outcome, Refused):
             return
         if isinstance(command, MarkTaskGone | UpdateInstanceStatuses):
-            # Masters report the end of a task themselves if its agent does not have it.
+            # The master itself reports a task as terminated if its agent does not have it.
             lost = sum(
                 update.source is StatusSource.MASTER and update.state in TERMINAL_STATES
                 for update in outcome.reports

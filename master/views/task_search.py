@@ -1,4 +1,4 @@
-"""Searches tasks for the web page."""
+"""Searches tasks for the web UI."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -13,10 +13,10 @@ STEP: Final = 1_000
 
 @dataclass(frozen=True, slots=True)
 class TaskFilter:
-    """Empty fields match all tasks.
+    """The criteria of a task search. Empty fields match all tasks.
 
     Attributes:
-        text: part of the id or the name.
+        text: A substring of the id or the name.
     """
 
     text: str = ""
@@ -35,9 +35,9 @@ class TaskFilter:
 
 
 def search_tasks(registry: RegistryState, wanted: TaskFilter) -> Iterator[TaskRecord | None]:
-    """Matching tasks, newest first, then those that have completed.
+    """Yield the matching tasks, newest first, followed by the completed ones.
 
-    Yields None now and then, so that the caller can pause.
+    Yield None periodically, so that the caller can pause.
     """
     inspected = 0
     for tasks in (list(registry.tasks.values()), list(registry.completed_tasks.values())):

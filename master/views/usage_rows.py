@@ -1,4 +1,4 @@
-"""Adds up what clients have used, with the tasks that still run."""
+"""Sums the resource usage of users, including running tasks."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -16,15 +16,15 @@ class UsageBy(StrEnum):
     ROLE = "role"
     USER = "user"
     JOB = "job"
-    """Also the name of a framework."""
+    """Groups by job name or framework name."""
 
 
 @dataclass(frozen=True, slots=True)
 class UsageRow:
-    """
+    """The usage of one role, user, job or framework.
+
     Attributes:
-        name: of the role, client, job or framework.
-        cpu_hours: one core for an hour, and so on.
+        cpu_hours: The usage in core-hours. The other amounts are analogous.
     """
 
     name: str
@@ -36,14 +36,11 @@ class UsageRow:
 def usage_rows(
     registry: RegistryState, since_ms: int, now_ms: int, by: UsageBy
 ) -> Iterator[UsageRow | None]:
-    """The largest use first.
+    """Yield the usage rows, largest first. Yield None while summing, to let the caller pause.
 
     Args:
-        since_ms, now_ms: wall clock. Of ended tasks, only the day (UTC) is known, so the first one
-            counts as a whole.
-
-    Returns:
-        None while it adds up, so that the caller can pause.
+        since_ms, now_ms: Wall-clock times. Usage of finished tasks is stored per UTC day, so the
+            first day counts in full.
     """
     sums: dict[str, dict[str, float]] = {}
 

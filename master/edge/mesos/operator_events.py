@@ -21,7 +21,7 @@ from master.views.cluster_events import (
     TaskUpdated,
 )
 from master.views.executors_of import executors_of
-from master.views.registry_view import OF_JOBS
+from master.views.registry_view import JOBS_FRAMEWORK
 from master.views.role_shares import shares_of_offers, shares_of_tasks
 from protos.mesos.v1.master import master_pb2
 from trimast.edge.mesos.listed import listed_status
@@ -55,7 +55,7 @@ def event_of(leader: LeaderState, cluster_event: ClusterEvent) -> _Event | None:
             return _framework_event(leader, cluster_event)
         case FrameworkRemoved():
             framework_id = cluster_event.framework_id
-            of_jobs = OF_JOBS if framework_id == JOBS else None
+            of_jobs = JOBS_FRAMEWORK if framework_id == JOBS else None
             record = leader.registry.completed_frameworks.get(framework_id, of_jobs)
             if record is None:
                 return None
@@ -88,7 +88,7 @@ def _framework_event(
     leader: LeaderState, cluster_event: FrameworkAdded | FrameworkUpdated
 ) -> _Event | None:
     framework_id: FrameworkId = cluster_event.framework_id
-    of_jobs = OF_JOBS if framework_id == JOBS else None
+    of_jobs = JOBS_FRAMEWORK if framework_id == JOBS else None
     record = leader.registry.frameworks.get(framework_id, of_jobs)
     if record is None:
         return None

@@ -25,5 +25,5 @@ def test_all_agents_are_counted_in_slices(monkeypatch: pytest.MonkeyPatch) -> No
         info = replace(AGENT_INFO, hostname=f"host-{number}")
         cluster.agent_connects(AgentId(f"a{number}"), link_id=LinkId(number), info=info)
     lines = asyncio.run(explain_offers(cluster.leader.state, FRAMEWORK))
-    assert lines == ["5 of 5 agents: offered to it when its turn comes"]
+    assert lines == ["5 of 5 agents: will be offered when the framework is next in line"]
     assert len(pauses) == 2

@@ -31,15 +31,17 @@ def explained(cluster: LedCluster) -> list[str]:
 
 def test_each_agent_is_counted_with_the_reason() -> None:
     cluster = a_cluster_with_agent_and_framework()
-    assert explained(cluster) == ["1 of 1 agents: offered to it when its turn comes"]
+    assert explained(cluster) == [
+        "1 of 1 agent: will be offered when the framework is next in line"
+    ]
     offer = cluster.next_offer()
-    assert explained(cluster) == ["1 of 1 agents: nothing free that is worth an offer"]
+    assert explained(cluster) == ["1 of 1 agent: too few free resources for an offer"]
     cluster.feed(OffersDeclined(STREAM, (offer.offer_id,), refuse_ms=5_000))
     [declined] = explained(cluster)
-    assert declined.startswith("1 of 1 agents: it has declined")
+    assert declined.startswith("1 of 1 agent: declined by the framework")
     cluster.feed(CommandRequested(1, DrainAgent(AGENT, Drain(None))))
     [drained] = explained(cluster)
-    assert drained.startswith("1 of 1 agents: no new tasks")
+    assert drained.startswith("1 of 1 agent: no new tasks")
 
 
 def test_a_framework_that_answers_nothing_is_told_so() -> None:
@@ -47,14 +49,14 @@ def test_a_framework_that_answers_nothing_is_told_so() -> None:
     cluster.leader.state.agents.link_of[AGENT].last_message_ms += 60_000
     cluster.wait(cluster.settings.offer_timeout_ms + 1_500)
     [silent] = explained(cluster)
-    assert silent.startswith("1 of 1 agents: it has not answered")
+    assert silent.startswith("1 of 1 agent: backing off because the framework ignored")
 
 
 def test_resources_that_are_reserved_for_others_are_not_offered() -> None:
     cluster = a_cluster_with_agent_and_framework()
     ask(cluster, OperationKind.RESERVE, Resources.of({"cpus(db)": 2_000, "mem(db)": 1_024_000}))
     [reserved] = explained(cluster)
-    assert reserved.startswith("1 of 1 agents: the free resources are reserved")
+    assert reserved.startswith("1 of 1 agent: the free resources are reserved")
 
 
 def test_a_framework_that_wants_no_offers_is_told_so() -> None:

@@ -25,5 +25,5 @@ def test_a_guarantee_of_a_role_includes_those_below_it() -> None:
     assert fault_of_guarantees(registry, change_from_fields("ops", {"guarantee": "cpus:1"})) is None
     more = change_from_fields("eng/web", {"guarantee": "cpus:1.5"})
     assert fault_of_guarantees(registry, more) == (
-        "the guarantees of all roles are cpus:2.5 together, and the agents have cpus:2;mem:1024"
+        "the guarantees of all roles add up to cpus:2.5, but the agents have only cpus:2;mem:1024"
     )
