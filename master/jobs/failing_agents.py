@@ -15,8 +15,8 @@ from trimast.model.ids import AgentId, JobName
 
 FAILURES_MAX: Final = 5
 """The number of consecutive failures after which an agent counts as failing."""
-TRY_FIRST_MS: Final = 1_000
-TRY_LAST_MS: Final = 60_000
+BACKOFF_INITIAL_MS: Final = 1_000
+BACKOFF_MAX_MS: Final = 60_000
 
 
 @dataclass(slots=True)
@@ -62,7 +62,7 @@ class FailingAgents:
 
     def delay_next_try(self, streak: Streak, now_ms: int) -> None:
         doublings = min(max(streak.failures - FAILURES_MAX, 0), 16)
-        streak.next_try_ms = now_ms + min(TRY_LAST_MS, TRY_FIRST_MS << doublings)
+        streak.next_try_ms = now_ms + min(BACKOFF_MAX_MS, BACKOFF_INITIAL_MS << doublings)
 
     def of(self, job: JobName) -> Mapping[AgentId, Streak]:
         """Return the agents that fail the job, or {} if the job itself is broken."""

@@ -68,7 +68,7 @@ def mark_lost_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """
     effects: list[LeaderEffect] = []
     for agent_id in list(islice(state.agents.uncounted, LOST_AT_ONCE_MAX)):
-        stop_counting(state, agent_id)
+        exclude_from_shares(state, agent_id)
     messages = 0
     due_ms = now_ms + (MARKED_AGAIN_MS if state.agents.uncounted else state.settings.tick_ms)
     for agent_id in state.agents.lost_by(now_ms):
@@ -94,7 +94,7 @@ def on_agent_marked_unreachable(
     effects: list[LeaderEffect] = []
     agent = state.registry.agents.get(agent_id)
     state.jobs.lost_since_ms.setdefault(agent_id, now_ms)
-    stop_counting(state, agent_id)
+    exclude_from_shares(state, agent_id)
     if agent is not None:
         why = "it has not reconnected in time"
         effects.append(_note_loss(state, agent_id, agent.info, why, is_unreachable=True))
@@ -114,7 +114,7 @@ def on_agent_marked_unreachable(
     return effects
 
 
-def stop_counting(state: LeaderState, agent_id: AgentId) -> None:
+def exclude_from_shares(state: LeaderState, agent_id: AgentId) -> None:
     """Exclude the tasks of an unreachable agent from their roles' shares and quotas.
 
     Otherwise a role at its limit could not start replacements.

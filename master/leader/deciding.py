@@ -23,7 +23,11 @@ from master.leader.operator_reservations import on_operators_conversion_decided
 from master.leader.proposing import propose
 from master.leader.registering import on_agent_admitted, on_agent_trusted
 from master.leader.removing_agents import on_agent_removal_decided
-from master.leader.reporting import on_acknowledgement_decided, on_report_decided, on_task_given_up
+from master.leader.reporting import (
+    on_acknowledgement_decided,
+    on_report_decided,
+    on_task_marked_gone,
+)
 from master.leader.role_settings import apply_role_changes, validate_role_limits
 from master.leader.state import LeaderState
 from master.leader.subscribing import on_framework_admitted
@@ -118,7 +122,7 @@ def on_command_decided(
         case UpdateTaskStatus() as command:
             return on_report_decided(state, command, outcome, now_ms)
         case MarkTaskGone():
-            return on_task_given_up(state, outcome, now_ms)
+            return on_task_marked_gone(state, outcome, now_ms)
         case RequestKill() as command:
             return _respond_to_operator(event) + on_kill_decided(state, command, outcome)
         case AcknowledgeStatusUpdate() as command:

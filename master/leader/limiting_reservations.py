@@ -62,7 +62,7 @@ def validate_reservation_share(
         if held[name] + milli > most:
             return (
                 f"{client} has reserved {milli_text(held[name])} {name} on all agents, and"
-                f" {milli_text(most)} are allowed, so {milli_text(milli)} more are too many"
+                f" the limit is {milli_text(most)}, so it cannot reserve {milli_text(milli)} more"
             )
     return None
 

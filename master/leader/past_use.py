@@ -13,7 +13,7 @@ from master.leader.effects import LeaderEffect
 from master.leader.state import LeaderState
 from master.registry.usage import DAY_MS
 
-AGAIN_MS: Final = 300_000
+RECOUNT_INTERVAL_MS: Final = 300_000
 NEXT_DAY_MS: Final = 5
 HALF_LIVES: Final = 5
 """Usage that is older than this many half-lives has negligible weight."""
@@ -45,5 +45,5 @@ def count_past_usage(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         roles.setdefault(role, Counter()).update(past)
     state.allocator.order.set_past(roles)
     state.jobs.queue.set_past(state.past_use)
-    state.schedule_by(Chore.COUNT_PAST_USAGE, now_ms + AGAIN_MS, now_ms)
+    state.schedule_by(Chore.COUNT_PAST_USAGE, now_ms + RECOUNT_INTERVAL_MS, now_ms)
     return []

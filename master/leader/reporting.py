@@ -74,7 +74,7 @@ def on_report_decided(
     return _confirm(state, taken) + _on_new_state(state, outcome, now_ms)
 
 
-def on_task_given_up(state: LeaderState, outcome: Outcome, now_ms: int) -> list[LeaderEffect]:
+def on_task_marked_gone(state: LeaderState, outcome: Outcome, now_ms: int) -> list[LeaderEffect]:
     return [] if isinstance(outcome, Refused) else _on_new_state(state, outcome, now_ms)
 
 

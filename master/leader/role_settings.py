@@ -52,8 +52,8 @@ def apply_role_changes(state: LeaderState, command: SetRoles, now_ms: int) -> li
 def limits_against(state: LeaderState, role: str, more: Resources) -> list[str]:
     """Describe the limits that keep a role from using `more`, and who set them."""
     return [
-        f"role {record.name} uses {milli_text(used)} of {milli_text(limit)} {name} that it may"
-        f" use{f'; {record.set_by} has set this limit' if record.set_by else ''}"
+        f"role {record.name} uses {milli_text(used)} of {milli_text(limit)} {name} in its"
+        f" quota{f'; {record.set_by} set this limit' if record.set_by else ''}"
         for record, name, used, limit in state.allocator.order.limits_against(role, more)
     ]
 

@@ -9,7 +9,7 @@ from master.jobs.dependencies import NeverStarts, pending_dependencies
 from master.jobs.explaining import Queue, explain, explain_unschedulable
 from master.jobs.explaining_schedules import explain_cron_job
 from master.leader.jobs.rooms import rooms_for
-from master.leader.jobs.stopping import are_too_many_lost, number_to_restart
+from master.leader.jobs.stopping import is_partition_likely, number_to_restart
 from master.leader.role_settings import limits_against
 from master.leader.state import LeaderState
 from master.registry.jobs.records import Instance, JobRecord
@@ -266,7 +266,7 @@ def _replaced_at_ms(state: LeaderState, job: JobRecord) -> int | None:
         )
     ]
     patience_ms = job.info.lost_after_ms
-    if not since_ms or patience_ms is None or are_too_many_lost(state):
+    if not since_ms or patience_ms is None or is_partition_likely(state):
         return None
     return state.wall_ms(min(since_ms) + patience_ms)
 

@@ -34,7 +34,7 @@ CHECKS_MAX: Final = 1_000
 """The approximate limit of job-to-agent comparisons in one event loop iteration."""
 CHECKS_PER_START: Final = 7
 """The cost of starting one instance, in comparisons."""
-TAKE_OFFERS_AFTER_MS: Final = 100
+RECLAIM_OFFERS_AFTER_MS: Final = 100
 """The interval at which jobs are compared with open offers.
 
 Allocation may find room earlier. With thousands of unschedulable jobs, this takes a few percent of
@@ -64,7 +64,7 @@ def update_jobs(state: LeaderState, names: Iterable[JobName], now_ms: int) -> No
     if is_new or any(jobs_of(role) not in state.allocator.order for role in state.jobs.queue.roles):
         request_agents(state, now_ms)
     if is_new:
-        state.schedule_by(Chore.RECLAIM_OFFERS, now_ms + TAKE_OFFERS_AFTER_MS, now_ms)
+        state.schedule_by(Chore.RECLAIM_OFFERS, now_ms + RECLAIM_OFFERS_AFTER_MS, now_ms)
     if is_new and state.jobs.gangs:
         state.schedule_by(Chore.START_GANGS, now_ms, now_ms)
 

@@ -116,7 +116,7 @@ def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect
     lost = state.jobs.lost_since_ms
     _track_unresponsive(state, now_ms)
     _note_given_up(state)
-    if are_too_many_lost(state):
+    if is_partition_likely(state):
         return []
     numbers: dict[JobName, list[int]] = {}
     for agent_id, since_ms in lost.items():
@@ -150,7 +150,7 @@ def _track_unresponsive(state: LeaderState, now_ms: int) -> None:
         state.jobs.clear_lost_agent(agent_id)
 
 
-def are_too_many_lost(state: LeaderState) -> bool:
+def is_partition_likely(state: LeaderState) -> bool:
     """Return whether unresponsive agents with tasks outnumber the connected agents.
 
     That indicates a network partition. The tasks are probably running, so none is replaced.

@@ -8,8 +8,8 @@ from master.leader.chore import Chore
 from master.leader.effects import LeaderEffect
 from master.leader.jobs.placing import (
     CHECKS_MAX,
+    RECLAIM_OFFERS_AFTER_MS,
     STARTED_MAX,
-    TAKE_OFFERS_AFTER_MS,
     place_instances,
     startable,
 )
@@ -60,7 +60,7 @@ def reclaim_offers(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
             count = len(startable(state, job, STARTED_MAX, now_ms))
             found = Placer(job.info, rooms, jobs.ports).place(count)
         chosen.setdefault(job.info.role, {}).update(dict.fromkeys(found))
-    wait_ms = TAKE_OFFERS_AFTER_MS if jobs.uncompared else state.settings.tick_ms
+    wait_ms = RECLAIM_OFFERS_AFTER_MS if jobs.uncompared else state.settings.tick_ms
     state.schedule_by(Chore.RECLAIM_OFFERS, now_ms + wait_ms, now_ms)
     agent_ids = dict.fromkeys(agent_id for found in chosen.values() for agent_id in found)
     taken = [offer for agent_id in agent_ids for offer in offers.get(agent_id, ())]

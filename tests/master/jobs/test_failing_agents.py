@@ -1,6 +1,11 @@
 """Agents on which a job always fails are found, and tried again at growing intervals."""
 
-from master.jobs.failing_agents import FAILURES_MAX, TRY_FIRST_MS, TRY_LAST_MS, FailingAgents
+from master.jobs.failing_agents import (
+    BACKOFF_INITIAL_MS,
+    BACKOFF_MAX_MS,
+    FAILURES_MAX,
+    FailingAgents,
+)
 from trimast.model.ids import AgentId, JobName
 
 JOB = JobName("job")
@@ -33,15 +38,20 @@ def test_the_intervals_double_up_to_a_minute() -> None:
     next_tries_ms = [
         failing(FAILURES_MAX + more).of(JOB)[AGENT].next_try_ms for more in (0, 1, 2, 30)
     ]
-    assert next_tries_ms == [TRY_FIRST_MS, 2 * TRY_FIRST_MS, 4 * TRY_FIRST_MS, TRY_LAST_MS]
+    assert next_tries_ms == [
+        BACKOFF_INITIAL_MS,
+        2 * BACKOFF_INITIAL_MS,
+        4 * BACKOFF_INITIAL_MS,
+        BACKOFF_MAX_MS,
+    ]
 
 
 def test_a_try_is_due_unless_the_job_is_at_fault() -> None:
     agents = failing(FAILURES_MAX)
-    assert not agents.is_try_due(TRY_FIRST_MS - 1)
-    assert agents.is_try_due(TRY_FIRST_MS)
+    assert not agents.is_try_due(BACKOFF_INITIAL_MS - 1)
+    assert agents.is_try_due(BACKOFF_INITIAL_MS)
     agents.faulty_jobs.add(JOB)
-    assert not agents.is_try_due(TRY_FIRST_MS)
+    assert not agents.is_try_due(BACKOFF_INITIAL_MS)
     assert agents.of(JOB) == {}
 
 

@@ -1,4 +1,4 @@
-"""The agents that are kept free for a job that has waited for long."""
+"""The agents that are reserved for a job that has waited a long time."""
 
 from master.jobs.keeping_free import choose_agents_to_reserve
 from tests.master.jobs.test_placing import a_job, a_room

@@ -57,7 +57,7 @@ def test_a_client_can_reserve_half_of_what_all_agents_have(holds_log: bool) -> N
     assert faults_of_reserving(Level.DEVELOPER, 1, 1, holds_log=holds_log) == []
     [fault] = faults_of_reserving(Level.DEVELOPER, 1.5, 1, holds_log=holds_log)
     assert fault == (
-        "c2 has reserved 1.5 cpus on all agents, and 2 are allowed, so 1 more are too many"
+        "c2 has reserved 1.5 cpus on all agents, and the limit is 2, so it cannot reserve 1 more"
     )
 
 

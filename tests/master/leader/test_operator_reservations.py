@@ -79,7 +79,7 @@ def test_a_reservation_must_not_exceed_the_limit_of_its_role() -> None:
     [answer] = ask(cluster, OperationKind.RESERVE)
     assert isinstance(answer, AnswerOperator)
     assert isinstance(answer.outcome, Refused)
-    assert answer.outcome.detail == "role db uses 0 of 0.999 cpus that it may use"
+    assert answer.outcome.detail == "role db uses 0 of 0.999 cpus in its quota"
     assert answer_in(ask(cluster, OperationKind.RESERVE, Resources.of({"mem(db)": 9_000}))) is None
 
 

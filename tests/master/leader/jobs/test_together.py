@@ -62,7 +62,7 @@ def test_nothing_starts_without_room_for_all() -> None:
     assert len(of_gang(cluster)) == 4
 
 
-def test_after_some_time_agents_are_kept_free_on_a_busy_cluster() -> None:
+def test_after_some_time_agents_are_reserved_on_a_busy_cluster() -> None:
     cluster = two_agents()
     cluster.submit(name="small", count=1_000)
     submit_gang(cluster)
@@ -78,7 +78,7 @@ def test_after_some_time_agents_are_kept_free_on_a_busy_cluster() -> None:
     assert cluster.leader.state.allocator.reserved_for == {}
 
 
-def test_agents_with_services_are_not_kept_free_in_vain() -> None:
+def test_agents_with_services_are_not_reserved_in_vain() -> None:
     cluster = two_agents()
     cluster.submit(name="web", count=2, service=True)
     submit_gang(cluster)

@@ -110,7 +110,7 @@ def test_19_a_job_cannot_wait_for_one_that_does_not_exist() -> None:
     assert cluster.registry.jobs.records == {}
 
 
-def test_an_agent_is_kept_free_for_an_instance_that_never_fits() -> None:
+def test_an_agent_is_reserved_for_an_instance_that_never_fits() -> None:
     cluster = JobCluster()
     cluster.connect("a1", an_agent(cpus=2))
     cluster.submit(name="small", count=1_000)
@@ -135,7 +135,7 @@ def test_a_job_that_fits_nowhere_does_not_keep_others_from_being_helped() -> Non
     assert cluster.all_running == ["large.0.0"]
 
 
-def test_an_agent_that_is_drained_is_not_kept_free_any_more() -> None:
+def test_an_agent_that_is_drained_is_not_reserved_any_more() -> None:
     cluster = JobCluster()
     cluster.connect("a1", an_agent(cpus=2))
     cluster.submit(name="small", count=1_000)
