@@ -15,7 +15,7 @@ from master.edge.agent_service import AgentService
 from master.edge.backup_sender import BackupSender, LogPosition
 from master.edge.call_limits import CallLimits, check_open_files
 from master.edge.cluster_service import ClusterService
-from master.edge.content.keeping import keep_content
+from master.edge.content.keeping import sync_content_periodically
 from master.edge.content.service import ContentService
 from master.edge.content.store import ContentStore
 from master.edge.cut_off_agents import transfer_when_partitioned
@@ -24,10 +24,10 @@ from master.edge.effects import EffectPerformer
 from master.edge.failover_recorder import FailoverRecorder
 from master.edge.handing_over import transfer_before_shutdown
 from master.edge.health_page import add_health_routes
-from master.edge.jobs.pages import JobPages
+from master.edge.jobs.pages import JobRoutes
 from master.edge.jobs.requests import JobRequests
 from master.edge.jobs.service import JobService
-from master.edge.jobs.waiting import JobWaits
+from master.edge.jobs.waiting import JobWaiters
 from master.edge.last_members import persist_members
 from master.edge.leader_check import LeaderCheck
 from master.edge.leader_publishing import LeaderPublisher
@@ -43,7 +43,7 @@ from master.edge.registry_log import RegistryLog
 from master.edge.replication_settings import named_masters, replication_config
 from master.edge.scheduler_codec import StreamEffect
 from master.edge.scheduler_service import SchedulerService
-from master.edge.services.pages import ServicePages
+from master.edge.services.pages import ServiceRoutes
 from master.edge.services.reading import AddressReader
 from master.edge.state_metrics import StateCollector
 from master.edge.streams import Streams
@@ -200,7 +200,7 @@ async def run_master(config: MasterConfig) -> None:
     access_pb2_grpc.add_AccessServicer_to_server(
         AccessService(leader_check, operator_requests, access), server
     )
-    job_requests, waits = JobRequests(operator_requests), JobWaits(registry_log.state)
+    job_requests, waits = JobRequests(operator_requests), JobWaiters(registry_log.state)
     registry_log.jobs_changed = waits.changed
     content = ContentStore(
         config.data_dir / "content",
@@ -210,10 +210,10 @@ async def run_master(config: MasterConfig) -> None:
     content_pb2_grpc.add_ContentServicer_to_server(ContentService(content, prometheus), server)
     jobs_pb2_grpc.add_JobsServicer_to_server(JobService(leader_check, job_requests, waits), server)
     agent_link_pb2_grpc.add_AgentLinkServicer_to_server(
-        AgentService(leader_check, links, limits.silent_agents), server
+        AgentService(leader_check, links, limits.idle_agents), server
     )
     scheduler_link_pb2_grpc.add_SchedulerLinkServicer_to_server(
-        SchedulerService(leader_check, streams, metrics.called, limits.silent_frameworks), server
+        SchedulerService(leader_check, streams, metrics.called, limits.idle_frameworks), server
     )
     app = new_application()
     access.guard(app)
@@ -223,16 +223,16 @@ async def run_master(config: MasterConfig) -> None:
     ).mount(app)
     add_metrics_route(app, prometheus)
     if access.identity is not None:
-        from master.edge.access.joining import JoinPages  # See `access/guarding.py`.
+        from master.edge.access.joining import JoinRoutes  # See `access/guarding.py`.
 
-        JoinPages(
+        JoinRoutes(
             leader_check, operator_requests, access.signer, lambda: registry_log.state.access
         ).mount(app)
     add_health_routes(app, leader_check, registry_log)
     add_openapi_page(app)
-    JobPages(leader_check, job_requests, waits).mount(app)
+    JobRoutes(leader_check, job_requests, waits).mount(app)
     addresses = AddressReader(registry_log.state, replicated_log)
-    ServicePages(addresses).mount(app)
+    ServiceRoutes(addresses).mount(app)
     WebEndpoints(
         config.cluster,
         leader_check,
@@ -292,7 +292,9 @@ async def run_master(config: MasterConfig) -> None:
             start_critical_task(transfer_when_partitioned(leader_check)),
             start_critical_task(access.keep(leadership.submit)),
             start_critical_task(
-                keep_content(content, lambda: registry_log.state.jobs.records, directory)
+                sync_content_periodically(
+                    content, lambda: registry_log.state.jobs.records, directory
+                )
             ),
         ]
         if config.identity is not None:

@@ -21,8 +21,8 @@ import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from master.edge.aborting import abort
-from master.edge.access.methods import why_not_called
-from master.edge.access.refused_calls import words_of_call
+from master.edge.access.methods import validate_method_access
+from master.edge.access.refused_calls import describe_call
 from master.edge.call_counts import CallCounts
 from master.edge.grpc_users import ip_address_of
 from master.edge.silent_streams import IdleStreams
@@ -188,14 +188,14 @@ class CallLimits(grpc.aio.ServerInterceptor):
     async def _check_principal(self, method: str, context: _Context, request: Any) -> None:
         try:
             principal = self._identify(context)
-            error = why_not_called(method, principal)
+            error = validate_method_access(method, principal)
         except Unidentified as unidentified:
             error = str(unidentified)
         else:
             set_current_principal(principal)
             self._begin_access_log(ip_address_of(context.peer()))
             if error is not None:
-                note_refused(await words_of_call(method, request), error)
+                note_refused(await describe_call(method, request), error)
         if error is not None:
             await _refuse(context, request, grpc.StatusCode.PERMISSION_DENIED, error)
 
@@ -217,7 +217,7 @@ class CallLimits(grpc.aio.ServerInterceptor):
                 finally:
                     self._open[caller] -= 1
         except TooManyCalls as too_many:
-            note_refused(await words_of_call(method, request), str(too_many))
+            note_refused(await describe_call(method, request), str(too_many))
             self._count_refusal(caller, context.peer())
             await _refuse(context, request, grpc.StatusCode.RESOURCE_EXHAUSTED, str(too_many))
 

@@ -5,7 +5,7 @@ import itertools
 from collections.abc import Callable
 from dataclasses import replace
 
-from master.edge.access.permissions import why_not_done
+from master.edge.access.permissions import validate_event_access
 from master.edge.leadership import ActiveLeader
 from master.leader.effects import AnswerOperator
 from master.leader.events import CommandRequested, ConversionRequested, LeaderEvent, PauseRequested
@@ -112,7 +112,7 @@ def _validate_permission(
     """Return why the principal may not make the request, or None. Local users may do everything."""
     if principal.kind is None:
         return None
-    return why_not_done(principal, event, leader.state.registry)
+    return validate_event_access(principal, event, leader.state.registry)
 
 
 def _action_of(event: LeaderEvent) -> str:

@@ -8,10 +8,10 @@ from typing import Any
 import grpc.aio
 
 from master.edge.access.framework_checks import (
+    attach_owner,
     check_framework,
     note_if_refused,
     note_refused_call,
-    of_client,
 )
 from master.edge.leader_check import LeaderCheck
 from master.edge.leadership import ActiveLeader
@@ -136,7 +136,7 @@ def _event_of(request: _Request, stream_id: StreamId) -> LeaderEvent | None:
         return event_from_check(stream_id, request)
     check_text(request)
     check_framework(current_principal(), request)
-    return of_client(event_from_call(stream_id, request))
+    return attach_owner(event_from_call(stream_id, request))
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,1 +1,1 @@
-"""Identifies clients, checks their permissions, and issues certificates."""
+"""Authentication, authorization, auditing and certificate issuance."""

@@ -1,4 +1,4 @@
-"""Writes what clients have done to `audit.jsonl` in the data directory, the same on all masters."""
+"""Records user actions in `audit.jsonl` in the data directory, identically on all masters."""
 
 import re
 from collections.abc import Callable, Iterator, Mapping
@@ -17,19 +17,20 @@ NAME: Final = "audit.jsonl"
 REASON_MAX: Final = 300
 ACTION_MAX: Final = 1_000
 _WHOLE_ENTRY: Final = 1 << 32
-"""A place behind all commands of a log entry."""
+"""A position after all commands of a log entry."""
 _INDEX: Final = re.compile(rb', "index": (\d+), "place": (\d+), "by": ')
 
 
 @dataclass(frozen=True, slots=True)
 class AuditCheck:
-    """
+    """The result of an integrity check of the audit log.
+
     Attributes:
-        faults: how it shows that the file was changed; empty if it was not.
-        lines: in the range.
-        first_index, last_index: log indexes of the oldest and the newest line in the range, without
-            what is older than a gap; 0 if there is none.
-        digest: of the lines in the range. All masters have the same.
+        faults: The evidence that the file was modified. It is empty if the file is intact.
+        lines: The number of lines in the range.
+        first_index, last_index: The log indexes of the oldest and newest line in the range, or 0 if
+            there is none. Lines before a gap are excluded.
+        digest: The hash of the lines in the range, which is the same on all masters.
     """
 
     faults: tuple[str, ...]
@@ -40,22 +41,24 @@ class AuditCheck:
 
 
 class AuditLog:
-    """
+    """The audit log of this master.
+
     Args:
-        folder: may not exist yet: it does when the first command is applied.
+        folder: The data directory. It need not exist until the first command is applied.
     """
 
     def __init__(self, folder: Path, bytes_max: int = BYTES_MAX, *, name: str = NAME) -> None:
         self._file = ChainedFile(folder / name, bytes_max)
-        self._last = _place_of(self._file.newest() or {})
+        self._last = _position_of(self._file.newest() or {})
 
     def note(self, at: tuple[int, int], entry: Entry, outcome: Outcome) -> None:
-        """Call it for each command that a client has asked for, once it is applied. After a restart
-        commands are applied again, but each is written once.
+        """Record an applied command that a user requested.
+
+        Commands are applied again after a restart, but each is written only once.
 
         Args:
-            at: index of its log entry, and its place in that. The index alone is not enough: under
-                load, one entry holds the commands of many clients.
+            at: The index of the log entry and the command's position in it. The index alone is not
+                unique, because one entry holds the commands of many users under load.
         """
         if at <= self._last:
             return
@@ -64,7 +67,7 @@ class AuditLog:
         self._write(at, entry.at_ms, entry.by, action, refusal)
 
     def note_snapshot(self, index: int, at_ms: int) -> None:
-        """Call it when the snapshot of another master has replaced the entries up to `index`."""
+        """Record that another master's snapshot has replaced the entries up to `index`."""
         if index > self._last[0]:
             action = "receive a snapshot from another master, which has the entries before this one"
             self._write((index, _WHOLE_ENTRY), at_ms, "", action, None)
@@ -81,8 +84,10 @@ class AuditLog:
         self._last = at
 
     def sync(self) -> None:
-        """Call it before a snapshot is written, in any thread: the log entries before a snapshot
-        are not applied again after a power failure."""
+        """Sync the file to disk. Call this from any thread before a snapshot is written.
+
+        Log entries before a snapshot are not applied again after a power failure.
+        """
         self._file.sync()
 
     def lines(self, by: str, last: int) -> Iterator[bytes]:
@@ -90,13 +95,13 @@ class AuditLog:
         return self._file.lines(by, last)
 
     def check(self, first_index: int = 0, last_index: int = 0) -> Callable[[], AuditCheck]:
-        """Return a function that looks for changes of the file, to be called in another thread.
+        """Return a function that checks the file for tampering, to be called in another thread.
 
         Args:
-            first_index, last_index: the range that is compared with other masters; 0: no limit.
+            first_index, last_index: The range to compare with other masters. 0 means no limit.
 
         Raises:
-            OSError: the file cannot be read.
+            OSError: The file cannot be read.
         """
         lines = _Range(first_index, last_index or _WHOLE_ENTRY)
         check = self._file.check(lines.add)
@@ -109,13 +114,13 @@ class AuditLog:
 
 
 class _Range:
-    """Lines in a range of log indexes, behind the last gap."""
+    """The lines in a range of log indexes, after the last gap."""
 
     def __init__(self, first: int, last: int) -> None:
         self._bounds = range(first, last + 1)
-        self._begin()
+        self._reset()
 
-    def _begin(self) -> None:
+    def _reset(self) -> None:
         self.count = self.first = self.last = 0
         self.digest = sha256()
 
@@ -125,13 +130,13 @@ class _Range:
             return
         index = int(found[1])
         if int(found[2]) == _WHOLE_ENTRY:
-            self._begin()
+            self._reset()
         elif index in self._bounds:
             self.count += 1
             self.first, self.last = self.first or index, index
             self.digest.update(line)
 
 
-def _place_of(record: Mapping[str, Any]) -> tuple[int, int]:
+def _position_of(record: Mapping[str, Any]) -> tuple[int, int]:
     index, place = record.get("index"), record.get("place")
     return (index, place) if isinstance(index, int) and isinstance(place, int) else (0, 0)

@@ -1,4 +1,6 @@
-"""Has the registry of a new cluster accept the authority that its masters were created with."""
+"""Bootstraps a new cluster's registry with the certificate authority that its masters were
+given.
+"""
 
 import asyncio
 from collections.abc import Callable
@@ -19,27 +21,29 @@ log = structlog.get_logger()
 RETRY_S = 0.1
 
 
-async def found_once(
+async def bootstrap_authority(
     folder: Path, access: Callable[[], AccessState], submit: Callable[[LeaderEvent], None]
 ) -> None:
-    """Runs until the registry has an authority. Every master has the file; only a leader proposes.
+    """Propose the initial authority until the registry has one.
+
+    Every master has the file, but only the leader proposes.
 
     Args:
-        submit: does nothing while this master does not lead.
+        submit: Passes an event to the leader. It does nothing while this master is not the leader.
     """
-    wanted = _read(folder / FOUNDING_FILE)
-    if wanted is None:
+    initial = _read(folder / FOUNDING_FILE)
+    if initial is None:
         return
-    admin = wanted.admin
+    admin = initial.admin
     command = CreateAuthority(
-        wanted.authority, wanted.identities, admin, wanted.tokens, wanted.viewers
+        initial.authority, initial.identities, admin, initial.tokens, initial.viewers
     )
     while not access().has_authority:
         submit(CommandRequested(0, command, by=admin))
         await asyncio.sleep(RETRY_S)
-    with suppress(OSError):  # The folder may be read-only, as in a container.
+    with suppress(OSError):  # The directory may be read-only, as in a container.
         (folder / FOUNDING_FILE).unlink()
-    log.info("authority_founded", administrator=admin)
+    log.info("authority_bootstrapped", administrator=admin)
 
 
 def _read(path: Path) -> InitialAccess | None:
@@ -48,5 +52,5 @@ def _read(path: Path) -> InitialAccess | None:
     except FileNotFoundError:
         return None
     except (OSError, ValueError) as error:
-        log.error("founding_file_unreadable", path=str(path), error=str(error))
+        log.error("bootstrap_file_unreadable", path=str(path), error=str(error))
         return None

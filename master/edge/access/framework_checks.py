@@ -1,4 +1,4 @@
-"""Checks which roles and users a framework may use, by the permissions of its client."""
+"""Checks that a framework uses only the roles and Unix users that its owner is granted."""
 
 import dataclasses
 from collections.abc import Iterator
@@ -21,12 +21,13 @@ _MULTI_ROLE: Final = mesos_pb2.FrameworkInfo.Capability.MULTI_ROLE
 
 
 def check_framework(principal: Principal, call: scheduler_pb2.Call) -> None:
-    """Call it for each call of a framework. Raises BadMessage: a role or user is not allowed."""
+    """Raise BadMessage if a framework's call uses a role or Unix user that is not allowed."""
     grant = principal.grant
     if grant is None or not (grant.roles or grant.users):
         return
-    # Allowed ones, for calls that name no role: its own were checked when it subscribed.
-    roles, users = list(grant.roles) or [DEFAULT_ROLE], list(_users(call))
+    # Calls that name no role use the granted ones. The framework's own roles were checked when it
+    # subscribed.
+    roles, users = list(grant.roles) or [DEFAULT_ROLE], list(_unix_users(call))
     if call.type in {_Call.SUBSCRIBE, _Call.UPDATE_FRAMEWORK}:
         info = _info(call)
         may_have_none = any(each.type == _MULTI_ROLE for each in info.capabilities)
@@ -36,29 +37,28 @@ def check_framework(principal: Principal, call: scheduler_pb2.Call) -> None:
     elif not users:
         return
     for role in roles:
-        why = validate_run(principal.name, grant, role, users)
-        if why is not None:
-            note_refused_call(call, why)
-            raise BadMessage(why)
+        error = validate_run(principal.name, grant, role, users)
+        if error is not None:
+            note_refused_call(call, error)
+            raise BadMessage(error)
 
 
-def note_refused_call(call: scheduler_pb2.Call, why: str) -> None:
-    """The current client may not do this with this framework."""
+def note_refused_call(call: scheduler_pb2.Call, error: str) -> None:
+    """Record in the access log that the current user may not make this call."""
     framework = call.framework_id.value or _info(call).name
-    note_refused(f"{_Call.Type.Name(call.type)} of framework {framework}", why)
+    note_refused(f"{_Call.Type.Name(call.type)} of framework {framework}", error)
 
 
 def note_if_refused(closing: CloseFrameworkStream) -> None:
-    """Call it for each stream that the leader closes with an error."""
+    """Record in the access log that the leader closed a stream, if the cause was a refusal."""
     if closing.is_refusal:
         note_refused("run a framework", closing.error)
 
 
-def of_client(event: LeaderEvent | None) -> LeaderEvent | None:
-    """The event with the name of the current client, if it subscribes a framework.
+def attach_owner(event: LeaderEvent | None) -> LeaderEvent | None:
+    """Return the event, with the current user as the owner if it subscribes a framework.
 
-    The id of a framework belongs to the client that first had it, if clients have certificates or
-    passwords.
+    If users have certificates or passwords, a framework id belongs to the user who used it first.
     """
     if not isinstance(event, FrameworkSubscribed):
         return event
@@ -75,8 +75,11 @@ def _info(call: scheduler_pb2.Call) -> mesos_pb2.FrameworkInfo:
     return call.update_framework.framework_info
 
 
-def _users(call: scheduler_pb2.Call) -> Iterator[str]:
-    """Users that tasks of an ACCEPT name, also for their checks; others run as the framework's."""
+def _unix_users(call: scheduler_pb2.Call) -> Iterator[str]:
+    """Yield the Unix users that the tasks and checks of an ACCEPT name.
+
+    Tasks that name none run as the framework's Unix user.
+    """
     for operation in call.accept.operations if call.type == _Call.ACCEPT else ():
         if operation.launch_group.executor.command.user:
             yield operation.launch_group.executor.command.user

@@ -1,4 +1,4 @@
-"""Identifies the clients of a master: by their certificates, or as users of this machine."""
+"""Authenticates the clients of a master by certificate, or as local users."""
 
 import asyncio
 from collections.abc import Callable
@@ -14,7 +14,7 @@ from prometheus_client import CollectorRegistry
 
 from master.config import MasterConfig
 from master.edge.access.audit_log import AuditLog
-from master.edge.access.founding import found_once
+from master.edge.access.founding import bootstrap_authority
 from master.edge.access.launch_log import LaunchLog
 from master.edge.access.routes import MASTER_ROUTES
 from master.edge.authenticating import Authentication, authenticate
@@ -56,22 +56,23 @@ _Context = grpc.aio.ServicerContext[Any, Any]
 
 
 class MasterAccess:
-    """
+    """The authentication and audit state of a master.
+
     Args:
-        access: returns the present state of the registry.
+        access: Returns the current access state of the registry.
 
     Attributes:
-        identity: None if clients are identified as users of this machine.
-        signer: None without a key for the authority in the registry.
-        audit_log: what clients have done, the same on all masters.
-        launch_log: what their frameworks have launched, the same on all masters.
-        access_log: what clients have tried and read at this master.
-        client_calls: how many calls each of them has open.
-        users: those of this machine who may connect.
-        revoked: called when an identity was revoked.
+        identity: None if clients are authenticated as local users.
+        signer: None if this master has no key for the authority in the registry.
+        audit_log: The actions of users, identical on all masters.
+        launch_log: The launches of frameworks, identical on all masters.
+        access_log: The refused requests and the reads at this master.
+        client_calls: The number of open calls of each user.
+        users: The local users who may connect.
+        revoked: Called when an identity is revoked.
 
     Raises:
-        TlsFilesRefused, CredentialsRefused, UnknownUser
+        TlsFilesRefused, CredentialsRefused, UnknownUser: The settings or their files are invalid.
     """
 
     def __init__(
@@ -112,35 +113,39 @@ class MasterAccess:
             unpack_identity(self._config.join, folder)
         self.identity = OwnIdentity(folder)
         self._identifier = Identifier(
-            self.cluster, _Known(self._access), now=lambda: datetime.now(UTC)
+            self.cluster, _RegistryIdentities(self._access), now=lambda: datetime.now(UTC)
         )
         if (folder / SEAL_FILE).exists():
             self._seal = Seal.in_folder(folder)
             self.signer = Signer(self.cluster, self._seal)
-        self.keep_certificate()
+        self.refresh_certificate()
 
-    def keep_certificate(self) -> None:
-        """Call it from time to time, and when the authority has changed."""
+    def refresh_certificate(self) -> None:
+        """Renew or reload the certificate. Call this periodically, and when the authority
+        changes.
+        """
         if self.identity is not None and self._seal is not None:
-            from master.edge.access.own_certificate import keep_certificate
+            from master.edge.access.own_certificate import refresh_certificate
 
-            keep_certificate(self.identity, self._seal, self._access().authorities)
+            refresh_certificate(self.identity, self._seal, self._access().authorities)
         elif self.identity is not None:
             self.identity.refresh()
 
     async def keep(self, submit: Callable[[LeaderEvent], None]) -> None:
-        """
+        """Bootstrap the authority, and then keep the certificate current until cancelled.
+
         Args:
-            submit: passes an event to the leader; does nothing while this master does not lead.
+            submit: Passes an event to the leader. It does nothing while this master is not the
+                leader.
         """
         if self.identity is None:
             return
         from trimast.edge.tls.renewing import CHECK_EVERY_S
 
-        await found_once(self.identity.folder, self._access, submit)
+        await bootstrap_authority(self.identity.folder, self._access, submit)
         while True:
             await asyncio.sleep(CHECK_EVERY_S)
-            self.keep_certificate()
+            self.refresh_certificate()
 
     def note_snapshot(self, index: int, at_ms: int) -> None:
         """See `AuditLog.note_snapshot`."""
@@ -158,27 +163,25 @@ class MasterAccess:
         return sync
 
     def on_applied(self, at: tuple[int, int], entry: Entry, outcome: Outcome) -> None:
-        """Called for each command that a client has asked for.
+        """Audit an applied command that a user requested, and enforce any change of access.
 
         Args:
-            at: index of its log entry, and its place in that.
+            at: The index of the log entry and the command's position in it.
         """
         self.audit_log.note(at, entry, outcome)
         if isinstance(outcome, Refused):
             return
         if isinstance(entry.command, RevokeIdentity | GrantAccess):
-            self._end_outdated_calls()
+            self._cancel_outdated_calls()
         if isinstance(entry.command, RevokeIdentity):
             self.revoked()
         if isinstance(entry.command, _CHANGES_OF_AUTHORITY):
-            # Not now: it writes files, and this may be one of many commands after a restart.
-            asyncio.get_running_loop().call_soon(self.keep_certificate)
+            # Defer this, because it writes files and many such commands may be replayed after a
+            # restart.
+            asyncio.get_running_loop().call_soon(self.refresh_certificate)
 
     def is_revoked_master(self, certificate: bytes) -> bool:
-        """
-        Args:
-            certificate: in DER format.
-        """
+        """Return whether a master's DER-encoded certificate has been revoked."""
         from trimast.edge.tls.reading import key_digest_in
 
         return key_digest_in(certificate) in self._access().revoked_masters
@@ -186,7 +189,8 @@ class MasterAccess:
     async def start_grpc(self, server: grpc.aio.Server) -> int:
         """Start the server with this master's certificate, and return its port.
 
-        Raises CannotListen.
+        Raises:
+            CannotListen: The address is unavailable.
         """
         host, port = self._config.host, self._config.grpc_port
         credentials = None if self.identity is None else self.identity.server_credentials()
@@ -195,25 +199,25 @@ class MasterAccess:
         return port
 
     def principal_of(self, context: _Context) -> Principal:
-        """The client that has made this call. Raises Unidentified."""
+        """Return the principal that made this call, or raise Unidentified."""
         if self.identity is None:
             return self._grpc_users.principal(context.peer())
         assert self._identifier is not None
         [certificate] = context.auth_context().get("x509_pem_cert", [b""])
         if not certificate:
-            raise Unidentified("the client has shown no certificate")
+            raise Unidentified("the client presented no certificate")
         principal = self._identifier.principal(certificate)
         task = asyncio.current_task()
         assert task is not None
         self._open[task] = certificate, principal
-        context.add_done_callback(partial(self._ended, task))  # type: ignore[arg-type]
+        context.add_done_callback(partial(self._on_call_done, task))  # type: ignore[arg-type]
         return principal
 
-    def _ended(self, task: asyncio.Task[Any], _context: _Context) -> None:
+    def _on_call_done(self, task: asyncio.Task[Any], _context: _Context) -> None:
         self._open.pop(task, None)
 
     def guard(self, app: web.Application) -> None:
-        """Add the checks to the HTTP server."""
+        """Add the authentication and authorization middleware to the HTTP server."""
         app.on_startup.append(MASTER_ROUTES.check)
         self.access_log.mount(app)
         if self._identifier is None:
@@ -233,20 +237,23 @@ class MasterAccess:
         app.middlewares.append(self._http.middleware)
         app.middlewares.append(self.client_calls.middleware)
 
-    def _end_outdated_calls(self) -> None:
-        """TLS checks a certificate only once, and streams may be open for months."""
-        for task, shown in list(self._open.items()):
+    def _cancel_outdated_calls(self) -> None:
+        """Cancel calls whose credentials are no longer valid.
+
+        TLS checks a certificate only once, and streams may stay open for months.
+        """
+        for task, presented in list(self._open.items()):
             assert self._identifier is not None
-            why = self._identifier.validate_connection(*shown)
+            why = self._identifier.validate_connection(*presented)
             if why is not None:
-                log.warning("call_ended", why=why)
+                log.warning("call_cancelled", reason=why)
                 task.cancel()
         if self._http is not None:
             self._http.close_outdated_connections()
 
 
-class _Known:
-    """Implements `KnownIdentities`: `AccessState` is replaced when a snapshot is restored."""
+class _RegistryIdentities:
+    """A `KnownIdentities` that follows `AccessState`, which a snapshot restore replaces."""
 
     def __init__(self, access: Callable[[], AccessState]) -> None:
         self._access = access

@@ -1,7 +1,8 @@
-"""HTTPS pages with which machines and people join the cluster, and renew their certificates.
+"""HTTPS endpoints through which machines and users join the cluster and renew their certificates.
 
-They need no certificate: the token, or the signature of a known key, is the proof. Strangers reach
-these pages, so nothing is proposed to the other masters before the leader has checked the proof.
+They require no client certificate: the proof is a token, or a signature by a known key.
+Unauthenticated clients can reach them, so the leader verifies the proof before it proposes
+anything.
 """
 
 import json
@@ -38,26 +39,27 @@ log = structlog.get_logger()
 
 BODY_BYTES_MAX = 64 * 1024
 ADDRESSES_CHARS_MAX = 1_000
-"""Three names of 253 characters, with their ports."""
+"""This allows three host names of 253 characters, with their ports."""
 
-_FAULTS_OF_SENDER: Final = frozenset({400, 403, 413})
+_CLIENT_ERRORS: Final = frozenset({400, 403, 413})
 
 
 class _Refusal(Exception):
-    """The text names reason and remedy."""
+    """A request was refused. The message names the reason and the remedy."""
 
     def __init__(self, status: int, why: str) -> None:
         super().__init__(why)
         self.status = status
 
 
-class JoinPages:
-    """
+class JoinRoutes:
+    """The routes for joining the cluster and for renewing certificates.
+
     Args:
         signer: None if this master has no key for the authority in the registry.
-        access: returns the present state.
-        now_ms: wall clock, by which tokens end.
-        now_s: monotonic clock, for the limit of failed attempts.
+        access: Returns the current access state.
+        now_ms: A wall clock, used for token expiry.
+        now_s: A monotonic clock, used to rate-limit failed attempts.
     """
 
     def __init__(
@@ -79,32 +81,35 @@ class JoinPages:
 
     def mount(self, app: web.Application) -> None:
         app.router.add_get(AUTHORITY_PATH, self._authority)
-        app.router.add_post(JOIN_PATH, self._answering(self._join))
-        app.router.add_post(RENEW_PATH, self._answering(self._renew))
+        app.router.add_post(JOIN_PATH, self._wrap(self._join))
+        app.router.add_post(RENEW_PATH, self._wrap(self._renew))
 
     async def _authority(self, _request: web.Request) -> web.Response:
-        """Every master answers. The authority is public; the client compares it with its token."""
+        """Serve the public authority certificates, which the client verifies against its token.
+
+        Every master serves this route.
+        """
         return web.Response(body=self._access().authorities_pem, content_type="text/plain")
 
-    def _answering(
+    def _wrap(
         self, handler: Callable[[ActiveLeader, Mapping[str, Any]], Awaitable[IdentityKey]]
     ) -> Callable[[web.Request], Awaitable[web.Response]]:
-        async def answer(request: web.Request) -> web.Response:
+        async def response(request: web.Request) -> web.Response:
             leader = self._leader_check.leadership.leader
             if leader is None:
                 return self._redirect(request)
             try:
-                question = await _question(request)
+                payload = await _read_json(request)
                 wait_s = self._failed.wait_s(request.remote)
                 if wait_s:
-                    return _too_many(wait_s)
-                signing = SigningRequest(str(question.get("request", "")))
-                kind, name = await handler(leader, question | {"key": signing.key_digest})
+                    return _too_many_attempts(wait_s)
+                signing = SigningRequest(str(payload.get("request", "")))
+                kind, name = await handler(leader, payload | {"key": signing.key_digest})
                 return self._certificate(kind, name, signing)
             except _Refusal as refusal:
-                if refusal.status in _FAULTS_OF_SENDER:
+                if refusal.status in _CLIENT_ERRORS:
                     self._failed.note(request.remote)
-                log.warning("enrolling_refused", peer=request.remote, why=str(refusal))
+                log.warning("enrollment_refused", peer=request.remote, reason=str(refusal))
                 return json_error(refusal.status, str(refusal))
             except BadSigningRequest as error:
                 self._failed.note(request.remote)
@@ -112,7 +117,7 @@ class JoinPages:
             except LeadershipLost as lost:
                 return json_error(503, str(lost))
 
-        return answer
+        return response
 
     def _redirect(self, request: web.Request) -> web.Response:
         status = self._leader_check.replicated_log.status()
@@ -123,36 +128,38 @@ class JoinPages:
             status=307, headers={"Location": f"https://{leader.http}{request.path}"}
         )
 
-    async def _join(self, leader: ActiveLeader, question: Mapping[str, Any]) -> IdentityKey:
+    async def _join(self, leader: ActiveLeader, payload: Mapping[str, Any]) -> IdentityKey:
         try:
-            kind = IdentityKind(question["kind"])
-            secret = bytes.fromhex(question["secret"])
-            addresses = str(question.get("addresses", ""))
-            name = str(question.get("name", ""))
+            kind = IdentityKind(payload["kind"])
+            secret = bytes.fromhex(payload["secret"])
+            addresses = str(payload.get("addresses", ""))
+            name = str(payload.get("name", ""))
         except (KeyError, ValueError, TypeError) as error:
-            raise _Refusal(400, f"not a request to join: {error!r}") from None
-        key: bytes = question["key"]
+            raise _Refusal(400, f"invalid join request: {error!r}") from None
+        key: bytes = payload["key"]
         digest = JoinToken(kind, b"", secret, ()).digest
         token = self._access().tokens.get(digest)
         if kind is IdentityKind.USER and token is not None:
             name = name or token.name
         if name and not is_name(name):
-            raise _Refusal(400, f"{name!r} is no valid name: use letters, digits, '.', '_' and '-'")
+            raise _Refusal(
+                400, f"{name!r} is not a valid name: use letters, digits, '.', '_' and '-'"
+            )
         if len(addresses) > ADDRESSES_CHARS_MAX:
             raise _Refusal(400, f"addresses are longer than {ADDRESSES_CHARS_MAX} characters")
         identity = IdentityRecord(kind, name, (key,), addresses)
         _check(EnrollIdentity(digest, identity).validate(self._access(), self._now_ms()))
         if token is None or key in self._access().names_of_keys:
-            return self._access().names_of_keys[key]  # Of the first try, if its answer was lost.
+            return self._access().names_of_keys[key]  # A retry after a lost response.
         enroll = EnrollIdentity(
             digest, replace(identity, name=name or self._new_name(leader, kind))
         )
-        # Not the name that the sender wishes, which may be that of somebody else.
+        # Do not attribute this to the requested name, which may belong to somebody else.
         by = token.name or f"a token for {kind}s"
-        answer = await self._operator_requests.ask(
+        response = await self._operator_requests.ask(
             leader, lambda number: CommandRequested(number, enroll, by=by)
         )
-        _check(answer.outcome)
+        _check(response.outcome)
         log.info("identity_enrolled", kind=kind, name=enroll.identity.name)
         return self._access().names_of_keys[key]
 
@@ -162,10 +169,12 @@ class JoinPages:
         taken = {name for known, name in self._access().identities if known is kind}
         return next(name for n in range(1, len(taken) + 2) if (name := f"m{n}") not in taken)
 
-    async def _renew(self, _leader: ActiveLeader, question: Mapping[str, Any]) -> IdentityKey:
-        known = self._access().names_of_keys.get(question["key"])
+    async def _renew(self, _leader: ActiveLeader, payload: Mapping[str, Any]) -> IdentityKey:
+        known = self._access().names_of_keys.get(payload["key"])
         if known is None:
-            raise _Refusal(403, "this cluster does not know the key: it was revoked, or never was")
+            raise _Refusal(
+                403, "this cluster does not know the key: it was revoked or never enrolled"
+            )
         return known
 
     def _certificate(self, kind: IdentityKind, name: str, signing: SigningRequest) -> web.Response:
@@ -185,32 +194,32 @@ class JoinPages:
         if kind is IdentityKind.MASTER:
             document["registry_key"] = self._signer.registry_key.hex()
             record = access.authorities[0]
-            kept = authority_to_json(record.certificate_pem, record.sealed_key)
-            document["authority"] = kept.decode("ascii")
+            stored = authority_to_json(record.certificate_pem, record.sealed_key)
+            document["authority"] = stored.decode("ascii")
         return web.json_response(document)
 
 
 def _check(outcome: Outcome | None) -> None:
-    """Raises _Refusal, unless the key has an identity already: its owner asks again."""
+    """Raise _Refusal for a refused outcome, unless it is a retry with an already enrolled key."""
     if isinstance(outcome, Refused) and outcome.reason is not RefusalReason.NOTHING_TO_DO:
         status = http_status_of(outcome.reason)
         raise _Refusal(403 if status == 400 else status, outcome.detail)
 
 
-def _too_many(wait_s: float) -> web.Response:
-    answer = json_error(429, f"too many failed attempts; try again in {math.ceil(wait_s)} s")
-    answer.headers["Retry-After"] = str(math.ceil(wait_s))
-    return answer
+def _too_many_attempts(wait_s: float) -> web.Response:
+    response = json_error(429, f"too many failed attempts; try again in {math.ceil(wait_s)} s")
+    response.headers["Retry-After"] = str(math.ceil(wait_s))
+    return response
 
 
-async def _question(request: web.Request) -> dict[str, Any]:
+async def _read_json(request: web.Request) -> dict[str, Any]:
     body = await read_body(request)
     if len(body) > BODY_BYTES_MAX:
         raise _Refusal(413, "the request is too large")
     try:
-        question = json.loads(body)
+        payload = json.loads(body)
     except (ValueError, RecursionError) as error:
         raise _Refusal(400, f"not JSON: {error}") from None
-    if not isinstance(question, dict):
+    if not isinstance(payload, dict):
         raise _Refusal(400, "the body must be a JSON object")
-    return question
+    return payload

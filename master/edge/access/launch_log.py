@@ -1,8 +1,8 @@
-"""Writes to `launches.jsonl` which tasks frameworks have launched, and which resources and volumes
-they have changed. It is the same on all masters.
+"""Records the launches and resource changes of frameworks in `launches.jsonl`.
 
-There may be thousands of launches a second. So a framework has one line for all of them in an entry
-of the log. They have a file of their own, where they do not push out the entries of people.
+The file is identical on all masters. There may be thousands of launches a second, so each framework
+gets one line per log entry. A separate file keeps launches from displacing the audit records of
+users.
 """
 
 import asyncio
@@ -21,9 +21,9 @@ from trimast.model.refusal import Refused
 
 LAUNCHES: Final = "launches.jsonl"
 TEXT_MAX: Final = 8_000
-"""How many characters a line has. What does not fit gets another one."""
-OfFramework = LaunchTask | LaunchGroup | ConvertResources
-"""Commands that are written here."""
+"""The maximum number of characters in a line. Any excess starts another line."""
+FrameworkCommand = LaunchTask | LaunchGroup | ConvertResources
+"""The commands that this log records."""
 
 
 def _soon(action: Callable[[], None]) -> None:
@@ -40,9 +40,10 @@ class _Line:
 
 
 class LaunchLog(AuditLog):
-    """
+    """The audit log for the commands of frameworks.
+
     Args:
-        soon: calls a function when the present entry of the log is applied.
+        soon: Schedules a function to run after the current log entry has been applied.
     """
 
     def __init__(
@@ -59,31 +60,31 @@ class LaunchLog(AuditLog):
         self._full: list[_Line] = []
 
     def note_launch(self, at: tuple[int, int], entry: Entry, outcome: Outcome, by: str) -> None:
-        """Call it for each such command of a framework, once it is applied.
+        """Record an applied launch or resource change of a framework.
 
         Args:
-            at: see `AuditLog.note`.
-            by: the client that runs the framework.
+            at: See `AuditLog.note`.
+            by: The user who runs the framework.
         """
-        assert isinstance(entry.command, OfFramework)
+        assert isinstance(entry.command, FrameworkCommand)
         if at[0] != self._index:
             self.flush()
             self._index = at[0]
         if not self._open:
             self._soon(self.flush)
-        begin, detail = _words_of(entry.command)
+        prefix, detail = _describe(entry.command)
         refusal = outcome.detail[:REASON_MAX] if isinstance(outcome, Refused) else None
-        line = self._open.get((begin, refusal))
+        line = self._open.get((prefix, refusal))
         if line is not None and len(line.action) + len(detail) < TEXT_MAX:
             line.at, line.action = at, f"{line.action}, {detail}"
             return
         if line is not None:
             self._full.append(line)
-        action = f"{begin}: {detail}"[:TEXT_MAX]
-        self._open[begin, refusal] = _Line(at, entry.at_ms, by, refusal, action)
+        action = f"{prefix}: {detail}"[:TEXT_MAX]
+        self._open[prefix, refusal] = _Line(at, entry.at_ms, by, refusal, action)
 
     def flush(self) -> None:
-        """Write the lines of an entry, in the order that all masters have."""
+        """Write the lines of the current entry, in the same order on all masters."""
         lines = sorted([*self._full, *self._open.values()], key=lambda line: line.at)
         self._full.clear()
         self._open.clear()
@@ -96,8 +97,8 @@ class LaunchLog(AuditLog):
         super().note_snapshot(index, at_ms)
 
 
-def _words_of(command: OfFramework) -> tuple[str, str]:
-    """What the framework does, and with what."""
+def _describe(command: FrameworkCommand) -> tuple[str, str]:
+    """Return the action of a command and its details."""
     if isinstance(command, ConvertResources):
         return f"change resources for {command.framework_id}", str(command)
     tasks = ", ".join(task.task_id for task in command.tasks)

@@ -1,7 +1,7 @@
-"""The permission that each gRPC method needs.
+"""The permission that each gRPC method requires.
 
-A method that is missing here is refused to everybody, and fails a test. The table decides who may
-call at all. What a call may change, and whose, is decided by `permissions.py`.
+A method that is not listed here is denied to everybody, and fails a test. This module decides who
+may call a method at all. `permissions.py` decides which objects a call may change.
 """
 
 from collections.abc import Mapping
@@ -17,11 +17,11 @@ _FRAMEWORKS: Final = "/trimast.v1.SchedulerLink/"
 _ACCESS: Final = "/trimast.v1.Access/"
 
 FOR_ALL: Final = frozenset({_CLUSTER + "GetLeader", _CLUSTER + "WatchLeader"})
-"""Also for agents, which have no permissions."""
+"""Methods that everybody may call, including agents, which have no permissions."""
 FOR_AGENTS: Final = frozenset({"/trimast.v1.AgentLink/Connect"})
 _CONTENT: Final = "/trimast.v1.Content/"
 FOR_MACHINES: Final = frozenset({_CONTENT + "Get"})
-"""For agents and masters. Only who knows the hash of a file can ask for it."""
+"""Methods for agents and masters. Requesting a file requires knowing its hash."""
 
 VERBS: Final[Mapping[str, Verb]] = {
     **dict.fromkeys(
@@ -64,21 +64,22 @@ VERBS: Final[Mapping[str, Verb]] = {
 }
 
 
-def why_not_called(method: str, principal: Principal) -> str | None:
-    """
+def validate_method_access(method: str, principal: Principal) -> str | None:
+    """Return why the principal may not call a method, or None if it may.
+
     Args:
-        method: full name, as in /trimast.v1.Cluster/GetLeader.
+        method: The full method name, such as /trimast.v1.Cluster/GetLeader.
     """
     if method in FOR_ALL:
         return None
     if method in FOR_AGENTS:
         if principal.kind in {None, IdentityKind.AGENT}:
             return None
-        return f"{principal.kind} {principal.name} is no agent"
+        return f"{principal.kind} {principal.name} is not an agent"
     if method in FOR_MACHINES:
         if principal.kind is not IdentityKind.USER:
             return None
-        return f"{principal.name} is no agent or master"
+        return f"{principal.name} is not an agent or master"
     verb = VERBS.get(method)
     return (
         "no permission allows this method"

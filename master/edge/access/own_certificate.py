@@ -1,7 +1,7 @@
 """Renews the certificate of a master.
 
-A master signs its own certificate, with the copy of the authority that it keeps beside it. So
-masters that were all switched off for months find their way back together.
+A master signs its own certificate with the copy of the authority that is stored next to it. Masters
+that were all switched off for months can therefore still reconnect.
 """
 
 from datetime import UTC, datetime
@@ -20,13 +20,14 @@ from trimast.model.identity import IdentityKind
 log = structlog.get_logger()
 
 
-def keep_certificate(
+def refresh_certificate(
     own: OwnIdentity, seal: Seal, authorities: tuple[AuthorityRecord, ...]
 ) -> None:
-    """Renew the certificate if it is due, or if the cluster signs with another authority.
+    """Renew the certificate if it is due, or if the cluster now signs with another authority.
 
     Args:
-        authorities: in the registry; empty if this master does not know them yet.
+        authorities: The authorities in the registry. It is empty if this master does not know them
+            yet.
     """
     own.refresh()
     known = _read_authority(own.folder)
@@ -42,14 +43,14 @@ def keep_certificate(
         now = datetime.now(UTC)
         certificate = authority.certify(own.identity, own.public_key, now=now, days=days)
         write_identity(own.folder, authorities_pem=trusted, certificate_pem=certificate)
-        kept = authority_to_json(signing.certificate_pem, signing.sealed_key)
-        write_private(own.folder / AUTHORITY_FILE, kept)
+        stored = authority_to_json(signing.certificate_pem, signing.sealed_key)
+        write_private(own.folder / AUTHORITY_FILE, stored)
     except (TlsFilesRefused, NoAuthority, OSError) as error:
-        log.error("certificate_not_renewed", identity=str(own.identity), why=str(error))
+        log.error("certificate_not_renewed", identity=str(own.identity), error=str(error))
         return
     own.refresh()
 
 
 def _read_authority(folder: Path) -> AuthorityRecord | None:
-    kept = read_authority(folder)
-    return None if kept is None else AuthorityRecord(*kept)
+    stored = read_authority(folder)
+    return None if stored is None else AuthorityRecord(*stored)

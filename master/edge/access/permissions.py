@@ -1,4 +1,4 @@
-"""Decides whether a client may have the leader do something, by what it changes and whose it is."""
+"""Authorizes requests to the leader, based on what they change and who owns it."""
 
 from typing import Final
 
@@ -23,16 +23,16 @@ from trimast.edge.access.principal import Principal
 from trimast.model.access import Verb
 from trimast.model.job import JOBS
 
-_OF_THE_CLUSTER: Final = (
+_CLUSTER_COMMANDS: Final = (
     *(DrainAgent, RemoveAgent, TrustAgent, ConfirmQuorum),
     *(ScheduleMaintenance, SetMachineMode),
 )
 
 
-def why_not_done(
+def validate_event_access(
     principal: Principal, event: ev.LeaderEvent, registry: RegistryState
 ) -> str | None:
-    """Why the client may not ask for this; None if it may."""
+    """Return why the principal may not make this request, or None if it may."""
     match event:
         case (
             ev.FrameworkUpdateRequested()
@@ -40,29 +40,29 @@ def why_not_done(
             | ev.KillRequested()
             | ev.TeardownRequested()
         ):
-            return None  # It came with a call of the framework itself.
+            return None  # The event comes from a call of the framework itself.
         case ev.CommandRequested(command=EnrollIdentity()):
             return None  # A token is the proof, and the registry checks it.
         case ev.CommandRequested() if isinstance(event.command, OWNED_COMMANDS):
             name, grant = principal.name, principal.grant
-            why = validate_access(registry, event.command, name, grant)
-            if why is None and grant is not None and isinstance(event.command, SubmitJob):
+            error = validate_access(registry, event.command, name, grant)
+            if error is None and grant is not None and isinstance(event.command, SubmitJob):
                 return grant.validate_priority(event.command.info.priority)
             job = _job_killed_in(event.command, registry)
-            return why if why is not None or job is None else validate_start(name, grant, job)
+            return error if error is not None or job is None else validate_start(name, grant, job)
         case ev.PauseRequested():
             owner = owner_of_task(registry, event.framework_id, event.task_id)
             return principal.validate_permission(Verb.CONTROL, owner)
         case ev.ConversionRequested():
             return principal.validate_permission(Verb.CONTROL)
-        case ev.CommandRequested() if isinstance(event.command, _OF_THE_CLUSTER):
+        case ev.CommandRequested() if isinstance(event.command, _CLUSTER_COMMANDS):
             return principal.validate_permission(Verb.OPERATE)
         case _:
             return principal.validate_permission(Verb.ADMIN)
 
 
 def _job_killed_in(command: Command, registry: RegistryState) -> JobRecord | None:
-    """The job whose instance this kills: another one may start in its place."""
+    """Return the job whose instance the command kills, since a replacement instance may start."""
     if not isinstance(command, RequestKill) or command.framework_id != JOBS:
         return None
     return registry.jobs.records.get(name_of_job(command.task_id))

@@ -1,4 +1,4 @@
-"""Says in the access log what a refused gRPC call has asked for."""
+"""Describes refused gRPC calls for the access log."""
 
 import json
 from typing import Any, Final
@@ -18,19 +18,19 @@ _STREAMS: Final = {
 }
 
 
-async def words_of_call(method: str, request: Any) -> str:
-    """Without secrets, which only descriptions of jobs have.
+async def describe_call(method: str, request: Any) -> str:
+    """Describe a call without revealing secrets, which only job descriptions contain.
 
     Args:
-        method: full name, as in /trimast.v1.Cluster/GetLeader.
-        request: a message; or a stream, of which nothing is read.
+        method: The full method name, such as /trimast.v1.Cluster/GetLeader.
+        request: A message, or a stream, which is not read.
     """
     if not isinstance(request, Message):
         return _STREAMS.get(method, method)
-    return await read_input(size_of(request), _words_of, method, request)
+    return await read_input(size_of(request), _describe_request, method, request)
 
 
-def _words_of(method: str, request: Message) -> str:
+def _describe_request(method: str, request: Message) -> str:
     try:
         if isinstance(request, access_pb2.ChangeAccessRequest):
             return str(access_command_from_proto(request.command))

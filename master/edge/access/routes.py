@@ -26,7 +26,7 @@ MASTER_ROUTES: Final = Routes(
         ("/(maintenance|machine|logging)(/.*)?", "", Verb.OPERATE),
         ("/(state|state-summary|slaves|frameworks|tasks|roles)(/.*)?", "", Verb.VIEW),
         ("/(flags|help|metrics|files|system)(/.*)?", "", Verb.VIEW),
-        # The web page. What it asks for is checked where it is answered.
+        # The web UI. Its queries are authorized by their handlers.
         ("/|/page/.*|/watch|/download", "GET HEAD", Verb.VIEW),
     ]
 )

@@ -22,7 +22,7 @@ from trimast.model.refusal import Refused
 
 _Context = grpc.aio.ServicerContext[Any, Any]
 
-LINES_A_REPLY = 500
+LINES_PER_REPLY = 500
 
 
 class AccessService(access_pb2_grpc.AccessServicer):
@@ -39,17 +39,17 @@ class AccessService(access_pb2_grpc.AccessServicer):
         leader = await self._leader_check.leader_or_redirect(context)
         try:
             command = self._command(request)
-            answer = await self._requests.ask(leader, lambda n: CommandRequested(n, command))
+            response = await self._requests.ask(leader, lambda n: CommandRequested(n, command))
         except (BadMessage, ValueError) as error:
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, str(error))
         except LeadershipLost as lost:
             await abort(context, grpc.StatusCode.UNAVAILABLE, str(lost))
-        if isinstance(answer.outcome, Refused):
-            await abort(context, status_of(answer.outcome.reason), answer.outcome.detail)
+        if isinstance(response.outcome, Refused):
+            await abort(context, status_of(response.outcome.reason), response.outcome.detail)
         return access_pb2.ChangeAccessReply()
 
     def _command(self, request: access_pb2.ChangeAccessRequest) -> AccessCommand:
-        """Raises BadMessage, ValueError."""
+        """Decode the requested command, or raise BadMessage or ValueError if it is invalid."""
         command = access_command_from_proto(request.command)
         if not isinstance(command, RotateAuthority):
             return command
@@ -72,8 +72,8 @@ class AccessService(access_pb2_grpc.AccessServicer):
         if request.launches:
             lines_of = access.launch_log.lines
         found = await asyncio.to_thread(lambda: list(lines_of(request.by, request.last)))
-        for start in range(0, len(found), LINES_A_REPLY):
-            lines = found[start : start + LINES_A_REPLY]
+        for start in range(0, len(found), LINES_PER_REPLY):
+            lines = found[start : start + LINES_PER_REPLY]
             yield access_pb2.AuditReply(lines=b"".join(lines))
 
     async def CheckAudit(  # noqa: N802 - gRPC's name

@@ -13,14 +13,11 @@ from trimast.model.identity import Identity, IdentityKind
 
 
 class BadSigningRequest(ValueError):
-    """The text says what is wrong."""
+    """A certificate signing request is invalid. The message gives the reason."""
 
 
 class Signer:
-    """
-    Args:
-        cluster: name of the cluster.
-    """
+    """A signer of certificates for the cluster with the given name."""
 
     def __init__(self, cluster: str, seal: Seal) -> None:
         self._cluster = cluster
@@ -29,7 +26,7 @@ class Signer:
 
     @property
     def registry_key(self) -> bytes:
-        """For new masters."""
+        """The key that seals secrets in the registry, which new masters receive."""
         return self._seal.key
 
     def new_authority(self) -> AuthorityRecord:
@@ -40,7 +37,10 @@ class Signer:
     def certify(
         self, record: AuthorityRecord, kind: IdentityKind, name: str, request: "SigningRequest"
     ) -> bytes:
-        """Raises TlsFilesRefused, NoAuthority."""
+        """Return a signed certificate.
+
+        Raise TlsFilesRefused or NoAuthority if the authority is unusable.
+        """
         identity = Identity(self._cluster, kind, name)
         authority = self._authority(record)
         return authority.certify(identity, request.key, now=datetime.now(UTC), days=DAYS[kind])
@@ -53,19 +53,20 @@ class Signer:
 
 
 class SigningRequest:
-    """
+    """A verified certificate signing request.
+
     Args:
-        pem: its signature proves that the sender has the key. Its names are ignored.
+        pem: The request. Its signature proves that the sender has the key. Its names are ignored.
 
     Raises:
-        BadSigningRequest
+        BadSigningRequest: The request is malformed or not signed with its own key.
     """
 
     def __init__(self, pem: str) -> None:
         try:
             request = x509.load_pem_x509_csr(pem.encode())
             is_signed = request.is_signature_valid
-        except Exception as error:  # The library documents no complete list.
+        except Exception as error:  # The library does not document all of its exceptions.
             raise BadSigningRequest(f"the signing request is unreadable: {error}") from None
         if not is_signed:
             raise BadSigningRequest("the signing request is not signed with its own key")

@@ -1,1 +1,1 @@
-"""Files that jobs bring along: stored beside the log, and served to agents."""
+"""Files that are uploaded with jobs. They are stored next to the log and served to agents."""

@@ -1,4 +1,4 @@
-"""Limits how much of the store the files of a client may take."""
+"""Limits the space that each user's files may take in the content store."""
 
 from dataclasses import dataclass
 from typing import Final
@@ -12,11 +12,12 @@ CLIENT_BYTES_MAX: Final = ALL_BYTES_MAX // 4
 
 @dataclass(frozen=True, slots=True)
 class ContentBudget:
-    """
+    """The storage limits that apply to an upload.
+
     Attributes:
-        client: the owner of the jobs that the files are for.
-        client_bytes: limit for its files.
-        bytes: limit for the files of all clients together, as far as this client may use them.
+        client: The user who owns the jobs that the files are for.
+        client_bytes: The limit for that user's files.
+        bytes: The limit for the files of all users together, as it applies to this user.
     """
 
     client: str
@@ -24,8 +25,8 @@ class ContentBudget:
     bytes: int
 
 
-OF_MASTERS: Final = ContentBudget("", ALL_BYTES_MAX, ALL_BYTES_MAX)
-"""For copies of files that another master has accepted."""
+REPLICA_BUDGET: Final = ContentBudget("", ALL_BYTES_MAX, ALL_BYTES_MAX)
+"""The budget for copies of files that another master has accepted."""
 
 
 def budget_for(principal: Principal) -> ContentBudget:

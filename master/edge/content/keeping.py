@@ -1,4 +1,6 @@
-"""Keeps the files that open jobs need on this master, and removes all others after a while."""
+"""Replicates the files that unfinished jobs need to this master, and eventually removes the
+rest.
+"""
 
 import asyncio
 from collections.abc import Callable, Mapping
@@ -7,7 +9,7 @@ from typing import Final
 import grpc.aio
 import structlog
 
-from master.edge.content.needs import needs_of
+from master.edge.content.needs import find_references
 from master.edge.content.store import ContentStore, NoSpace
 from master.edge.directory import Directory
 from master.registry.jobs.records import JobRecord
@@ -17,26 +19,29 @@ from trimast.model.ids import JobName
 
 log = structlog.get_logger()
 
-EVERY_S: Final = 60.0
+SYNC_INTERVAL_S: Final = 60.0
 
 
-async def keep_content(
+async def sync_content_periodically(
     store: ContentStore, jobs: Callable[[], Mapping[JobName, JobRecord]], directory: Directory
 ) -> None:
-    """Runs until it is cancelled."""
+    """Synchronize the content store periodically until cancelled."""
     while True:
-        await asyncio.sleep(EVERY_S)
+        await asyncio.sleep(SYNC_INTERVAL_S)
         try:
-            await keep_once(store, jobs(), directory)
+            await sync_content(store, jobs(), directory)
         except OSError as error:
-            log.warning("content_not_kept", error=str(error))
+            log.warning("content_sync_failed", error=str(error))
 
 
-async def keep_once(
+async def sync_content(
     store: ContentStore, jobs: Mapping[JobName, JobRecord], directory: Directory
 ) -> None:
-    """A master that was away when a file was sent, or is new, copies it from the others."""
-    needed = (await needs_of(jobs)).owners
+    """Copy missing files from other masters, and remove unused files.
+
+    A file is missing if this master is new, or was down during the upload.
+    """
+    needed = (await find_references(jobs)).owners
     for sha256 in await asyncio.to_thread(store.missing, needed):
         await _copy(store, sha256, directory)
     await asyncio.to_thread(store.collect, needed)
@@ -51,7 +56,7 @@ async def _copy(store: ContentStore, sha256: str, directory: Directory) -> None:
     try:
         await store.put(read_content(others, sha256, rounds=1))
     except (ContentMissing, NoSpace, OSError) as error:
-        log.warning("content_not_copied", sha256=sha256, error=str(error))
+        log.warning("content_copy_failed", sha256=sha256, error=str(error))
     finally:
         for channel in others.values():
             await channel.close()

@@ -1,4 +1,4 @@
-"""Finds the files that jobs need, and the clients whose jobs these are."""
+"""Finds the files that jobs refer to, and the users who own those jobs."""
 
 import asyncio
 from collections.abc import Iterator, Mapping
@@ -9,30 +9,31 @@ from master.registry.jobs.records import JobRecord
 from trimast.model.ids import JobName
 from trimast.model.uri import STORED_FILE_URI
 
-JOBS_A_TURN: Final = 1_000
+JOBS_PER_BATCH: Final = 1_000
 
 
 @dataclass(frozen=True, slots=True)
-class Needs:
-    """
+class ContentReferences:
+    """The references from jobs to stored files, keyed by SHA-256.
+
     Attributes:
-        owners: of the open jobs that need a file, by its SHA-256.
-        submitted_ms: when the newest job with this file was submitted, also if it has ended.
+        owners: The owners of the unfinished jobs that need each file.
+        submitted_ms: The submission time of the latest job with each file, finished or not.
     """
 
     owners: dict[str, set[str]] = field(default_factory=dict)
     submitted_ms: dict[str, int] = field(default_factory=dict)
 
 
-async def needs_of(jobs: Mapping[JobName, JobRecord]) -> Needs:
-    needs = Needs()
+async def find_references(jobs: Mapping[JobName, JobRecord]) -> ContentReferences:
+    needs = ContentReferences()
     for number, job in enumerate(list(jobs.values())):
         for sha256 in _content_of(job):
             latest_ms = needs.submitted_ms.get(sha256, 0)
             needs.submitted_ms[sha256] = max(latest_ms, job.submitted_at_ms)
             if job.ended_at_ms is None:
                 needs.owners.setdefault(sha256, set()).add(job.owner)
-        if number % JOBS_A_TURN == 0:
+        if number % JOBS_PER_BATCH == 0:
             await asyncio.sleep(0)
     return needs
 

@@ -1,4 +1,4 @@
-"""gRPC service for the files of jobs. Every master answers."""
+"""The gRPC service for the files of jobs, which every master serves."""
 
 from collections.abc import AsyncIterator
 from typing import Any
@@ -21,7 +21,8 @@ class ContentService(content_pb2_grpc.ContentServicer):
         self._store = store
         Gauge(
             "trimast_master_content_bytes",
-            "Files that jobs have brought along. At 1 GiB, unneeded ones make room for new ones.",
+            "Size of the files uploaded with jobs. At 1 GiB, unused files are evicted "
+            "for new ones.",
             registry=registry,
         ).set_function(lambda: store.held_bytes)
 
@@ -30,7 +31,7 @@ class ContentService(content_pb2_grpc.ContentServicer):
     ) -> content_pb2.PutContentReply:
         try:
             sha256 = await self._store.put(
-                (piece.data async for piece in request_iterator), budget_for(current_principal())
+                (chunk.data async for chunk in request_iterator), budget_for(current_principal())
             )
         except NoSpace as error:
             note_refused("files of a job", str(error))
@@ -46,4 +47,6 @@ class ContentService(content_pb2_grpc.ContentServicer):
             async for data in self._store.read(request.sha256, request.offset):
                 yield content_pb2.ContentChunk(data=data)
         except FileNotFoundError:
-            await context.abort(grpc.StatusCode.NOT_FOUND, "removed after the end of its job")
+            await context.abort(
+                grpc.StatusCode.NOT_FOUND, "the file was removed after its job finished"
+            )

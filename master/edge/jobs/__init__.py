@@ -1,1 +1,1 @@
-"""Jobs over gRPC and HTTP, and their messages in the log."""
+"""The gRPC and HTTP APIs for jobs."""

@@ -25,18 +25,18 @@ def check_launchable(job: JobInfo) -> None:
     if error is not None:
         raise ValueError(error)
     task = _largest_task(job)
-    _compare(task, task_info_from_proto(task_info_to_proto(task)))
+    _check_round_trip(task, task_info_from_proto(task_info_to_proto(task)))
 
 
 def _largest_task(job: JobInfo) -> TaskInfo:
-    """The task of the instance with the longest item, with all that masters add to it."""
+    """Return the task of the instance with the longest item, with everything that masters add."""
     number = max(range(len(job.items)), key=lambda n: len(job.items[n]), default=job.count - 1)
     ports = tuple(range(PORT_MAX - job.ports + 1, PORT_MAX + 1))
     task = task_of(job, number, ATTEMPT_MAX, AgentId("x" * ID_CHARS_MAX), ports)
     return run_info(job, number, ATTEMPT_MAX, task)
 
 
-def _compare(sent: TaskInfo, received: TaskInfo) -> None:
+def _check_round_trip(sent: TaskInfo, received: TaskInfo) -> None:
     for each in fields(sent):
         before: Any = getattr(sent, each.name)
         after: Any = getattr(received, each.name)

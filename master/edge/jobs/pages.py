@@ -1,4 +1,4 @@
-"""HTTP API for jobs, and for the share of each role. Followers redirect to the leader."""
+"""The HTTP API for jobs and role settings. Followers redirect to the leader."""
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -7,8 +7,13 @@ from typing import Any
 
 from aiohttp import web
 
-from master.edge.jobs.requests import DESCRIPTION_BYTES_MAX, JobRefused, JobRequests, fields_in
-from master.edge.jobs.waiting import JobWaits
+from master.edge.jobs.requests import (
+    DESCRIPTION_BYTES_MAX,
+    JobRefused,
+    JobRequests,
+    parse_description,
+)
+from master.edge.jobs.waiting import JobWaiters
 from master.edge.leader_check import LeaderCheck
 from master.edge.leadership import ActiveLeader
 from master.edge.operator_requests import LeadershipLost
@@ -24,25 +29,25 @@ from trimast.model.refusal import RefusalReason
 _Handler = Callable[[web.Request, ActiveLeader], Awaitable[Any]]
 
 
-class JobPages:
-    def __init__(self, leader_check: LeaderCheck, requests: JobRequests, waits: JobWaits) -> None:
+class JobRoutes:
+    def __init__(self, leader_check: LeaderCheck, requests: JobRequests, waits: JobWaiters) -> None:
         self._leader_check = leader_check
         self._requests = requests
         self._waits = waits
 
     def mount(self, app: web.Application) -> None:
-        app.router.add_get("/jobs", self._answering(self._list))
-        app.router.add_post("/jobs", self._answering(self._submit))
-        app.router.add_get("/jobs/{name}", self._answering(self._show))
-        app.router.add_put("/jobs/{name}", self._answering(self._order))
-        app.router.add_delete("/jobs/{name}", self._answering(self._delete))
-        app.router.add_get("/jobs/{name}/explain", self._answering(self._explain))
-        # GET is the listing of Mesos. Names of roles may have slashes.
-        app.router.add_put("/roles/{name:.+}", self._answering(self._set_role))
-        app.router.add_delete("/roles/{name:.+}", self._answering(self._reset_role))
+        app.router.add_get("/jobs", self._wrap(self._list))
+        app.router.add_post("/jobs", self._wrap(self._submit))
+        app.router.add_get("/jobs/{name}", self._wrap(self._show))
+        app.router.add_put("/jobs/{name}", self._wrap(self._control))
+        app.router.add_delete("/jobs/{name}", self._wrap(self._delete))
+        app.router.add_get("/jobs/{name}/explain", self._wrap(self._explain))
+        # GET /roles is the Mesos endpoint. Role names may contain slashes.
+        app.router.add_put("/roles/{name:.+}", self._wrap(self._set_role))
+        app.router.add_delete("/roles/{name:.+}", self._wrap(self._reset_role))
 
-    def _answering(self, handler: _Handler) -> Callable[[web.Request], Awaitable[web.Response]]:
-        async def answer(request: web.Request) -> web.Response:
+    def _wrap(self, handler: _Handler) -> Callable[[web.Request], Awaitable[web.Response]]:
+        async def handle(request: web.Request) -> web.Response:
             await self._wait(request)
             leader = self._leader_check.leadership.leader
             if leader is None:
@@ -56,23 +61,23 @@ class JobPages:
             except LeadershipLost as lost:
                 return json_error(503, str(lost))
 
-        return answer
+        return handle
 
     async def _wait(self, request: web.Request) -> None:
-        """`GET /jobs/NAME?wait_ms=500` is answered when the job has ended, or after that time."""
+        """Delay `GET /jobs/NAME?wait_ms=500` until the job has finished or the time has passed."""
         wait_ms, leader = request.query.get("wait_ms", ""), self._leader_check.leadership.leader
         if wait_ms.isdecimal() and leader is not None:
             with suppress(JobRefused):
                 job = self._requests.find(leader, request.match_info["name"])
-                await self._waits.until_ended(job.info.name, int(wait_ms))
+                await self._waits.wait_until_finished(job.info.name, int(wait_ms))
 
     def _redirect(self, request: web.Request) -> web.Response:
         status = self._leader_check.replicated_log.status()
         leader = self._leader_check.directory.find(status.leader_id)
         if leader is None or status.leader_id == self._leader_check.directory.own_id:
-            answer = json_error(503, "no master leads; try again")
-            answer.headers["Retry-After"] = "1"  # Nothing was done, as opposed to `LeadershipLost`.
-            return answer
+            response = json_error(503, "no master leads; try again")
+            response.headers["Retry-After"] = "1"  # Unlike after `LeadershipLost`, a retry is safe.
+            return response
         location = self._leader_check.directory.master_at(leader.http).url(request.path_qs)
         return web.Response(status=307, headers={"Location": str(location)})
 
@@ -82,7 +87,7 @@ class JobPages:
         return {"jobs": [asdict(row) for row in rows]}
 
     async def _submit(self, request: web.Request, leader: ActiveLeader) -> Any:
-        name = await self._requests.submit(leader, await _description(request))
+        name = await self._requests.submit(leader, await _read_description(request))
         return {
             "name": name,
             "has_ended": has_ended(leader.state, name),
@@ -95,15 +100,15 @@ class JobPages:
         addresses = await read_addresses(registry, job.info.name)
         return asdict(job_details(registry, job, addresses=addresses))
 
-    async def _order(self, request: web.Request, leader: ActiveLeader) -> Any:
-        """The query names the order: `PUT /jobs/NAME?order=hold`."""
+    async def _control(self, request: web.Request, leader: ActiveLeader) -> Any:
+        """Perform the action that the query names, as in `PUT /jobs/NAME?order=hold`."""
         job = self._requests.find(leader, request.match_info["name"])
         order, why = request.query.get("order", ""), request.query.get("why", "")
         await self._requests.order(leader, job.info.name, order, why)
         return {}
 
     async def _delete(self, request: web.Request, leader: ActiveLeader) -> Any:
-        """Cancels a job, or forgets one that has ended."""
+        """Cancel a job, or forget it if it has finished."""
         job = self._requests.find(leader, request.match_info["name"])
         order = JobAction.CANCEL if job.ended_at_ms is None else JobAction.FORGET
         await self._requests.order(leader, job.info.name, order, "")
@@ -114,7 +119,7 @@ class JobPages:
         return {"lines": explanation(leader.state, job)}
 
     async def _set_role(self, request: web.Request, leader: ActiveLeader) -> Any:
-        settings = fields_in(await _description(request))
+        settings = parse_description(await _read_description(request))
         await self._requests.set_role(leader, request.match_info["name"], settings)
         return {}
 
@@ -123,7 +128,7 @@ class JobPages:
         return {}
 
 
-async def _description(request: web.Request) -> str:
+async def _read_description(request: web.Request) -> str:
     body = await read_body(request)
     if len(body) > DESCRIPTION_BYTES_MAX:
         raise JobRefused(RefusalReason.INVALID, "the description is too large")

@@ -1,4 +1,4 @@
-"""Requests about jobs, shared by the gRPC service and the HTTP pages. Only leaders serve them."""
+"""Job requests, shared by the gRPC service and the HTTP routes. Only the leader serves them."""
 
 import json
 from collections.abc import Callable, Iterable, Mapping
@@ -37,26 +37,29 @@ from trimast.model.resources_text import resources_from_text
 log = structlog.get_logger()
 
 DESCRIPTION_BYTES_MAX: Final = 1024 * 1024
-WHY_CHARS_MAX: Final = 1_000
-"""The reason for an order is kept with the job."""
+REASON_CHARS_MAX: Final = 1_000
+"""The limit for the reason of an action, which is stored with the job."""
 
 
 class JobRefused(Exception):
     """A request was refused; the text contains the reason."""
 
-    def __init__(self, reason: RefusalReason, text: str) -> None:
-        super().__init__(text)
+    def __init__(self, reason: RefusalReason, message: str) -> None:
+        super().__init__(message)
         self.reason = reason
 
 
 class JobRequests:
-    """All methods raise JobRefused, and those that commit a change `LeadershipLost`."""
+    """The handlers of job requests.
+
+    All methods may raise JobRefused. Those that commit a change may also raise `LeadershipLost`.
+    """
 
     def __init__(self, operator_requests: OperatorRequests) -> None:
         self._operator_requests = operator_requests
 
     async def submit(self, leader: ActiveLeader, description: str) -> JobName:
-        job = await read_input(len(description), _described, description)
+        job = await read_input(len(description), _parse_job, description)
         principal = current_principal()
         if job.role == DEFAULT_ROLE and principal.grant is not None:
             job = replace(job, role=principal.grant.default_role(principal.name))
@@ -68,14 +71,14 @@ class JobRequests:
         if order not in {known.value for known in JobAction}:
             known = ", ".join(known.value for known in JobAction)
             raise JobRefused(RefusalReason.INVALID, f"there is no order {order!r}; use {known}")
-        if len(why) > WHY_CHARS_MAX:
-            text = f"why: has more than {WHY_CHARS_MAX} characters"
-            raise JobRefused(RefusalReason.INVALID, text)
+        if len(why) > REASON_CHARS_MAX:
+            message = f"why: has more than {REASON_CHARS_MAX} characters"
+            raise JobRefused(RefusalReason.INVALID, message)
         if order == JobAction.RESTART and self.find(leader, name).ended_at_ms is not None:
-            text = f"{name} has ended, so nothing of it can be restarted: submit it again"
-            raise JobRefused(RefusalReason.NOTHING_TO_DO, text)
+            message = f"{name} has ended, so nothing of it can be restarted: submit it again"
+            raise JobRefused(RefusalReason.NOTHING_TO_DO, message)
         await self._commit(leader, ControlJob(JobName(name), JobAction(order), why))
-        log.info("job_ordered", job=name, order=order, why=why)
+        log.info("job_action_requested", job=name, action=order, reason=why)
 
     async def move(self, leader: ActiveLeader, name: str, numbers: Iterable[int]) -> None:
         job = self.find(leader, name)
@@ -96,11 +99,12 @@ class JobRequests:
     async def trust_agent(
         self, leader: ActiveLeader, agent_id: str, resources: str, attributes: str
     ) -> AgentTraits:
-        """Returns what the agent is trusted with now.
+        """Set the resources and attributes that an agent is trusted with, and return them.
 
         Args:
-            resources, attributes: as in its settings. If one is "", that stays as it is. Without
-                both, the agent is trusted with all that it claims at this moment.
+            resources, attributes: In the format of the agent's settings. An empty string leaves
+                that value unchanged. If both are empty, the agent is trusted with everything that
+                it currently claims.
         """
         registry = leader.state.registry
         agent = registry.agents.get(AgentId(agent_id))
@@ -123,9 +127,10 @@ class JobRequests:
         return trusted
 
     async def set_role(self, leader: ActiveLeader, name: str, settings: Mapping[str, Any]) -> None:
-        """
+        """Change the settings of a role.
+
         Args:
-            settings: see `change_from_fields`. Absent ones stay as they are.
+            settings: See `change_from_fields`. Omitted settings stay unchanged.
         """
         try:
             command = change_from_fields(name, settings)
@@ -144,14 +149,14 @@ class JobRequests:
         self, leader: ActiveLeader, framework_id: str, task_id: str, *, paused: bool
     ) -> None:
         key = FrameworkId(framework_id), TaskId(task_id)
-        await self._ask(leader, lambda number: PauseRequested(number, *key, paused))
+        await self._submit(leader, lambda number: PauseRequested(number, *key, paused))
 
     async def record(self, leader: ActiveLeader, action: str) -> None:
         """See `OperatorRequests.record`."""
         await self._operator_requests.record(leader, action)
 
     def find(self, leader: ActiveLeader, name: str) -> JobRecord:
-        """`last` is the job that was submitted last, not by a schedule."""
+        """Return the named job. `last` names the latest job that was not started by a cron job."""
         records = leader.state.registry.jobs.records
         if name == LAST:
             name = next((each for each, job in reversed(records.items()) if not job.is_run), name)
@@ -161,19 +166,19 @@ class JobRequests:
         return job
 
     async def _commit(self, leader: ActiveLeader, command: Command) -> None:
-        """Idempotent: clients repeat a request if a failover has swallowed the answer."""
-        await self._ask(leader, lambda number: CommandRequested(number, command))
+        """Commit a command idempotently, since clients retry if a failover loses the response."""
+        await self._submit(leader, lambda number: CommandRequested(number, command))
 
-    async def _ask(self, leader: ActiveLeader, event: Callable[[int], LeaderEvent]) -> None:
-        answer = await self._operator_requests.ask(leader, event)
-        outcome = answer.outcome
+    async def _submit(self, leader: ActiveLeader, event: Callable[[int], LeaderEvent]) -> None:
+        response = await self._operator_requests.ask(leader, event)
+        outcome = response.outcome
         if isinstance(outcome, Refused) and outcome.reason is not RefusalReason.NOTHING_TO_DO:
             raise JobRefused(outcome.reason, outcome.detail)
 
 
-def _described(description: str) -> JobInfo:
-    """Raises JobRefused."""
-    fields = fields_in(description)
+def _parse_job(description: str) -> JobInfo:
+    """Parse and validate a job description, or raise JobRefused."""
+    fields = parse_description(description)
     try:
         job = job_from_fields(fields)
         check_launchable(job)
@@ -184,15 +189,15 @@ def _described(description: str) -> JobInfo:
     return job
 
 
-def fields_in(description: str) -> Mapping[str, Any]:
+def parse_description(description: str) -> Mapping[str, Any]:
     if len(description.encode()) > DESCRIPTION_BYTES_MAX:
-        text = f"the description has more than {DESCRIPTION_BYTES_MAX} bytes"
-        raise JobRefused(RefusalReason.INVALID, text)
+        message = f"the description has more than {DESCRIPTION_BYTES_MAX} bytes"
+        raise JobRefused(RefusalReason.INVALID, message)
     try:
         fields = json.loads(description)
     except (ValueError, RecursionError) as error:
-        text = f"the description is not valid JSON: {error}"
-        raise JobRefused(RefusalReason.INVALID, text) from None
+        message = f"the description is not valid JSON: {error}"
+        raise JobRefused(RefusalReason.INVALID, message) from None
     if not isinstance(fields, dict):
         raise JobRefused(RefusalReason.INVALID, "the description must be a JSON object")
     return fields

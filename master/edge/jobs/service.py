@@ -8,7 +8,7 @@ import grpc.aio
 
 from master.edge.aborting import abort
 from master.edge.jobs.requests import JobRefused, JobRequests
-from master.edge.jobs.waiting import JobWaits
+from master.edge.jobs.waiting import JobWaiters
 from master.edge.leader_check import LeaderCheck
 from master.edge.leadership import ActiveLeader
 from master.edge.listing import message_of
@@ -26,7 +26,7 @@ _Result = TypeVar("_Result")
 
 
 class JobService(jobs_pb2_grpc.JobsServicer):
-    def __init__(self, leader_check: LeaderCheck, requests: JobRequests, waits: JobWaits) -> None:
+    def __init__(self, leader_check: LeaderCheck, requests: JobRequests, waits: JobWaiters) -> None:
         self._leader_check = leader_check
         self._requests = requests
         self._waits = waits
@@ -35,7 +35,7 @@ class JobService(jobs_pb2_grpc.JobsServicer):
         self, request: jobs_pb2.SubmitJobRequest, context: _Context
     ) -> jobs_pb2.SubmitJobReply:
         leader = await self._leader(context)
-        name = await _answered(self._requests.submit(leader, request.description), context)
+        name = await _await_or_abort(self._requests.submit(leader, request.description), context)
         return jobs_pb2.SubmitJobReply(
             name=name,
             has_ended=has_ended(leader.state, name),
@@ -54,7 +54,7 @@ class JobService(jobs_pb2_grpc.JobsServicer):
     ) -> jobs_pb2.ShowJobReply:
         if request.wait_ms:
             job = await self._find(await self._leader(context), request.name, context)
-            await self._waits.until_ended(job.info.name, request.wait_ms)
+            await self._waits.wait_until_finished(job.info.name, request.wait_ms)
         leader = await self._confirmed_leader(context)
         job = await self._find(leader, request.name, context)
         number = request.number if request.HasField("number") else None
@@ -82,14 +82,14 @@ class JobService(jobs_pb2_grpc.JobsServicer):
         leader = await self._leader(context)
         job = await self._find(leader, request.name, context)
         order = self._requests.order(leader, job.info.name, request.order, request.why)
-        await _answered(order, context)
+        await _await_or_abort(order, context)
         return jobs_pb2.OrderJobReply()
 
     async def Move(  # noqa: N802 - gRPC's name
         self, request: jobs_pb2.MoveInstancesRequest, context: _Context
     ) -> jobs_pb2.MoveInstancesReply:
         leader = await self._leader(context)
-        await _answered(self._requests.move(leader, request.name, request.numbers), context)
+        await _await_or_abort(self._requests.move(leader, request.name, request.numbers), context)
         return jobs_pb2.MoveInstancesReply()
 
     async def Drain(  # noqa: N802 - gRPC's name
@@ -100,21 +100,21 @@ class JobService(jobs_pb2_grpc.JobsServicer):
         drain = self._requests.drain(
             leader, request.agent_id, activate=request.activate, deadline_ms=deadline_ms
         )
-        await _answered(drain, context)
+        await _await_or_abort(drain, context)
         return jobs_pb2.DrainAgentReply()
 
     async def RemoveAgent(  # noqa: N802 - gRPC's name
         self, request: jobs_pb2.RemoveAgentRequest, context: _Context
     ) -> jobs_pb2.RemoveAgentReply:
         leader = await self._leader(context)
-        await _answered(self._requests.remove_agent(leader, request.agent_id), context)
+        await _await_or_abort(self._requests.remove_agent(leader, request.agent_id), context)
         return jobs_pb2.RemoveAgentReply()
 
     async def TrustAgent(  # noqa: N802 - gRPC's name
         self, request: jobs_pb2.TrustAgentRequest, context: _Context
     ) -> jobs_pb2.TrustAgentReply:
         leader = await self._leader(context)
-        trusted = await _answered(
+        trusted = await _await_or_abort(
             self._requests.trust_agent(
                 leader, request.agent_id, request.resources, request.attributes
             ),
@@ -136,7 +136,7 @@ class JobService(jobs_pb2_grpc.JobsServicer):
     ) -> jobs_pb2.SetRoleReply:
         leader = await self._leader(context)
         settings = {field.name: value for field, value in request.ListFields()}
-        await _answered(
+        await _await_or_abort(
             self._requests.set_role(leader, settings.pop("name", ""), settings), context
         )
         return jobs_pb2.SetRoleReply()
@@ -145,7 +145,7 @@ class JobService(jobs_pb2_grpc.JobsServicer):
         return await self._leader_check.leader_or_redirect(context)
 
     async def _confirmed_leader(self, context: _Context) -> ActiveLeader:
-        """The leader, after a quorum has confirmed it: a deposed one may not know newer jobs."""
+        """Return the leader once a quorum confirms it. A deposed leader may not know newer jobs."""
         leader = await self._leader(context)
         if not await self._leader_check.is_confirmed():
             await self._leader_check.redirect(context)
@@ -158,8 +158,8 @@ class JobService(jobs_pb2_grpc.JobsServicer):
             await _abort(refused, context)
 
 
-async def _answered(request: Awaitable[_Result], context: _Context) -> _Result:
-    """The result; or ends the call with a matching status."""
+async def _await_or_abort(request: Awaitable[_Result], context: _Context) -> _Result:
+    """Return the result of the request, or abort the call with a matching status."""
     try:
         return await request
     except JobRefused as refused:

@@ -13,10 +13,10 @@ import structlog
 from aiohttp import web
 
 from master.edge.access.framework_checks import (
+    attach_owner,
     check_framework,
     note_if_refused,
     note_refused_call,
-    of_client,
 )
 from master.edge.authenticating import request_principal
 from master.edge.call_limits import Caller, CallLimits
@@ -228,7 +228,7 @@ class SchedulerApi:
     ) -> None:
         try:
             check_framework(current_principal(), call)
-            event = of_client(event_from_call(number, call))
+            event = attach_owner(event_from_call(number, call))
         except BadMessage as error:
             # As in Mesos, the stream is opened before the framework is checked.
             await stream.send(error_event(str(error)))

@@ -1,1 +1,1 @@
-"""Tells load balancers, monitoring and clients where services are."""
+"""Service discovery for load balancers, monitoring and clients."""

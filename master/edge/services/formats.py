@@ -11,7 +11,7 @@ Document = dict[str, Any]
 
 
 def prometheus_targets(name: JobName, addresses: Iterable[InstanceAddress]) -> list[Document]:
-    """For `http_sd_configs`. Source: Prometheus, "HTTP SD"."""
+    """Return the targets for `http_sd_configs`. Source: Prometheus, "HTTP SD"."""
     return [
         {
             "targets": [each.first],
@@ -22,13 +22,13 @@ def prometheus_targets(name: JobName, addresses: Iterable[InstanceAddress]) -> l
 
 
 def nomad_services(jobs: Iterable[JobRecord]) -> list[Document]:
-    """The answer to `GET /v1/services`. Source: Nomad, "Services HTTP API"."""
+    """Return the response to `GET /v1/services`. Source: Nomad, "Services HTTP API"."""
     services = [{"ServiceName": job.info.name, "Tags": _tags(job)} for job in jobs]
     return [{"Namespace": "default", "Services": services}] if services else []
 
 
 def nomad_service(job: JobRecord, addresses: Iterable[InstanceAddress]) -> list[Document]:
-    """The answer to `GET /v1/service/NAME`."""
+    """Return the response to `GET /v1/service/NAME`."""
     return [
         {
             "ID": f"_trimast-{each.task_id}",
@@ -49,8 +49,7 @@ def nomad_service(job: JobRecord, addresses: Iterable[InstanceAddress]) -> list[
 
 
 def marathon_app(job: JobRecord, addresses: Iterable[InstanceAddress]) -> Document:
-    """One of the apps in the answer to `GET /v2/apps?embed=apps.tasks`, as `marathon_sd_configs`
-    reads them."""
+    """Return one app of `GET /v2/apps?embed=apps.tasks`, as `marathon_sd_configs` reads it."""
     tasks = [
         {"id": each.task_id, "host": each.host, "ports": list(each.ports)} for each in addresses
     ]
@@ -65,5 +64,5 @@ def marathon_app(job: JobRecord, addresses: Iterable[InstanceAddress]) -> Docume
 
 
 def _tags(job: JobRecord) -> list[str]:
-    """Labels of the job, such as `traefik.http.routers.web.rule=Host(...)`."""
+    """Return the job's labels as tags, such as `traefik.http.routers.web.rule=Host(...)`."""
     return [f"{key}={value}" for key, value in job.info.template.labels]

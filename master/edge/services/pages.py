@@ -1,6 +1,6 @@
-"""HTTP pages with the addresses of services.
+"""HTTP endpoints for service discovery.
 
-Each master answers from its own copy of the registry, so they work while no master leads.
+Each master serves them from its own copy of the registry, so they work without a leader.
 """
 
 import asyncio
@@ -15,40 +15,43 @@ from master.edge.services.formats import (
     nomad_services,
     prometheus_targets,
 )
-from master.edge.services.reading import AddressReader, CopyOutdated, ServiceAddresses
+from master.edge.services.reading import AddressReader, ServiceAddresses, StaleRegistry
 from master.views.service_addresses import services_of
 from trimast.edge.clock import monotonic_ms
 from trimast.edge.http_server import json_error
 from trimast.model.ids import JobName
 
-LOOK_EVERY_S: Final = 0.05
-"""How often a waiting request looks for changes."""
+POLL_INTERVAL_S: Final = 0.05
+"""How often a long-polling request checks for changes."""
 WAIT_MAX_MS: Final = 60_000
 
-_Page = Callable[[web.Request], Awaitable[web.Response]]
+_Handler = Callable[[web.Request], Awaitable[web.Response]]
 
 
-class ServicePages:
+class ServiceRoutes:
     def __init__(self, reader: AddressReader) -> None:
         self._reader = reader
 
     def mount(self, app: web.Application) -> None:
-        for path, page in (
+        for path, handler in (
             ("/jobs/{name}/addresses", self._addresses),
-            # As in Nomad: Traefik asks for these two.
+            # Nomad's endpoints, which Traefik queries.
             ("/v1/services", self._nomad_services),
             ("/v1/service/{name}", self._nomad_service),
-            # As in Marathon: the service discovery of Prometheus asks for it.
+            # Marathon's endpoint, which Prometheus queries for service discovery.
             ("/v2/apps", self._marathon_apps),
             ("/v2/apps/", self._marathon_apps),
         ):
-            app.router.add_get(path, _if_current(page))
+            app.router.add_get(path, _require_current(handler))
 
     async def _addresses(self, request: web.Request) -> web.Response:
-        """`?wait=VERSION` is answered once the addresses are others than those with this version,
-        or after a minute. `?format=prometheus` is for `http_sd_configs`."""
+        """Serve the addresses of a job.
+
+        `?wait=VERSION` delays the response until the version differs, for at most a minute.
+        `?format=prometheus` selects the format of `http_sd_configs`.
+        """
         name = JobName(request.match_info["name"])
-        found = await self._changed(name, request.query.get("wait", ""))
+        found = await self._wait_for_change(name, request.query.get("wait", ""))
         if name not in self._reader.registry.jobs.records:
             return json_error(404, f"there is no job {name}")
         if request.query.get("format") == "prometheus":
@@ -56,13 +59,13 @@ class ServicePages:
         rows = [{**each._asdict(), "address": each.first} for each in found]
         return web.json_response({"version": found.version, "addresses": rows})
 
-    async def _changed(self, name: JobName, known: str) -> ServiceAddresses:
+    async def _wait_for_change(self, name: JobName, known: str) -> ServiceAddresses:
         end_ms = monotonic_ms() + WAIT_MAX_MS
         while True:
             found = await self._reader.addresses_of(name)
             if found.version != known or monotonic_ms() >= end_ms:
                 return found
-            await asyncio.sleep(LOOK_EVERY_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
 
     async def _nomad_services(self, _request: web.Request) -> web.Response:
         self._reader.check_current()
@@ -83,11 +86,11 @@ class ServicePages:
         return web.json_response({"apps": apps})
 
 
-def _if_current(page: _Page) -> _Page:
+def _require_current(handler: _Handler) -> _Handler:
     async def checked(request: web.Request) -> web.Response:
         try:
-            return await page(request)
-        except CopyOutdated as error:
+            return await handler(request)
+        except StaleRegistry as error:
             return json_error(503, str(error))
 
     return checked

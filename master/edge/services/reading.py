@@ -11,46 +11,49 @@ from replication.replicated_log import LogStatus
 from trimast.edge.slicing import Slice, rest
 from trimast.model.ids import JobName
 
-KEPT_S: Final = 0.000_05
-"""How long addresses are used again after a change, for each instance of the service. That is
-several times as long as it takes to read them, and half a second for the largest services."""
-READINGS_MAX: Final = 1_000
+CACHE_PER_INSTANCE_S: Final = 0.000_05
+"""How long cached addresses are reused after a change, per instance of the service.
+
+This is several times the cost of reading them, and half a second for the largest services.
+"""
+CACHE_ENTRIES_MAX: Final = 1_000
 
 
-class CopyOutdated(Exception):
-    """This master was restarted, and does not have all entries of the log yet."""
+class StaleRegistry(Exception):
+    """This master has restarted, and does not have all log entries yet."""
 
     def __init__(self) -> None:
         super().__init__("this master was restarted, and has not caught up with the leader yet")
 
 
 class AppliedLog(Protocol):
-    """The parts of `RaftLog` that tell how old the registry is."""
+    """The part of `RaftLog` that shows how current the registry is."""
 
     def status(self) -> LogStatus: ...
 
     def applied_position(self) -> tuple[int, int]:
-        """Index and term of the last applied entry."""
+        """Return the index and term of the last applied entry."""
 
 
 class ServiceAddresses(tuple[InstanceAddress, ...]):
-    """Of all instances that can answer, in the order of their numbers."""
+    """The addresses of all instances that can serve requests, ordered by instance number."""
 
     @cached_property
     def version(self) -> str:
-        """The same for the same addresses, at all masters."""
+        """A hash of the addresses, which is the same on all masters."""
         text = repr([tuple(each) for each in self])
         return sha256(text.encode()).hexdigest()[:16]
 
     @cached_property
-    def one_of_each_host(self) -> tuple[InstanceAddress, ...]:
+    def one_per_host(self) -> tuple[InstanceAddress, ...]:
         return tuple({each.host: each for each in self}.values())
 
 
-class _Reading(NamedTuple):
-    """
+class _CacheEntry(NamedTuple):
+    """A cached read of a service's addresses.
+
     Attributes:
-        applied_index: when it began.
+        applied_index: The applied index when the read started.
     """
 
     task: asyncio.Task[ServiceAddresses]
@@ -63,17 +66,20 @@ class _Reading(NamedTuple):
 
 
 class AddressReader:
-    """Reads the addresses of a service once for all clients that ask at about the same time."""
+    """A reader that shares one read of a service's addresses among concurrent requests."""
 
     def __init__(self, registry: RegistryState, log: AppliedLog) -> None:
         self.registry: Final = registry
         self._log = log
         self._is_current = False
-        self._readings: dict[JobName, _Reading] = {}
+        self._cache: dict[JobName, _CacheEntry] = {}
 
     def check_current(self) -> None:
-        """After a restart, the copy is as old as the last snapshot until the leader has sent the
-        rest. Raises CopyOutdated."""
+        """Raise StaleRegistry if this master has not caught up since its start.
+
+        After a restart, the registry is as old as the last snapshot until the leader sends the
+        rest.
+        """
         if not self._is_current:
             status, (index, term) = self._log.status(), self._log.applied_position()
             # A new leader does not know which earlier entries are committed before it has committed
@@ -81,25 +87,27 @@ class AddressReader:
             # Consensus Algorithm", section 8.
             self._is_current = 0 < status.leader_commit_index <= index and term == status.term
         if not self._is_current:
-            raise CopyOutdated
+            raise StaleRegistry
 
     async def addresses_of(self, name: JobName) -> ServiceAddresses:
-        """Raises CopyOutdated."""
+        """Return the addresses of a service, or raise StaleRegistry."""
         self.check_current()
         now_s, (index, _) = asyncio.get_running_loop().time(), self._log.applied_position()
-        reading = self._readings.get(name)
-        if reading is None or not reading.is_fresh(index, now_s):
+        entry = self._cache.get(name)
+        if entry is None or not entry.is_fresh(index, now_s):
             task = asyncio.create_task(read_addresses(self.registry, name))
-            until_s = now_s + KEPT_S * self.registry.jobs.number_open(name)
-            self._readings.pop(name, None)
-            self._readings[name] = reading = _Reading(task, index, until_s)
-            if len(self._readings) > READINGS_MAX:
-                del self._readings[next(iter(self._readings))]
-        return await asyncio.shield(reading.task)
+            until_s = now_s + CACHE_PER_INSTANCE_S * self.registry.jobs.number_open(name)
+            self._cache.pop(name, None)
+            self._cache[name] = entry = _CacheEntry(task, index, until_s)
+            if len(self._cache) > CACHE_ENTRIES_MAX:
+                del self._cache[next(iter(self._cache))]
+        return await asyncio.shield(entry.task)
 
 
 async def read_addresses(registry: RegistryState, name: JobName) -> ServiceAddresses:
-    """Lets others have their turn meanwhile: a service can have 10,000 instances."""
+    """Read a service's addresses, yielding to the event loop, since it may have 10,000
+    instances.
+    """
     found: list[InstanceAddress] = []
     part = Slice()
     for number in numbers_of(registry, name):

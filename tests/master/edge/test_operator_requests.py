@@ -47,9 +47,9 @@ def test_each_request_receives_its_own_answer() -> None:
         both = [asyncio.create_task(questions.ask(reign_that(submit), asked)) for _ in range(2)]
         await asyncio.sleep(0)
         for index, number in reversed(list(enumerate(numbers))):
-            questions.answer(AnswerOperator(number, APPLIED, index))
+            questions.resolve(AnswerOperator(number, APPLIED, index))
         assert [answer.index for answer in await asyncio.gather(*both)] == [0, 1]
-        questions.answer(AnswerOperator(numbers[0], APPLIED, 9))  # No caller waits for it any more.
+        questions.resolve(AnswerOperator(numbers[0], APPLIED, 9))  # No caller waits for it any more.
 
     asyncio.run(story())
 
@@ -60,7 +60,7 @@ def test_an_answer_may_arrive_at_once() -> None:
 
         def submit(event: LeaderEvent) -> None:
             assert isinstance(event, CommandRequested)
-            questions.answer(AnswerOperator(event.request, APPLIED, 7))
+            questions.resolve(AnswerOperator(event.request, APPLIED, 7))
 
         assert (await questions.ask(reign_that(submit), asked)).index == 7
 
@@ -105,7 +105,7 @@ def test_a_task_that_has_changed_hands_is_not_paused() -> None:
             submitted.append(event)
             assert isinstance(event, CommandRequested)
             give_to("bob")
-            questions.answer(AnswerOperator(event.request, APPLIED, 7))
+            questions.resolve(AnswerOperator(event.request, APPLIED, 7))
 
         leader = reign_that(submit)
         leader.state = SimpleNamespace(registry=registry)  # type: ignore[assignment]
@@ -126,7 +126,7 @@ def test_open_requests_fail_when_leadership_is_lost() -> None:
         questions = OperatorRequests()
         waiting = asyncio.create_task(questions.ask(reign_that(lambda _: None), asked))
         await asyncio.sleep(0)
-        questions.give_up()
+        questions.fail_all()
         with pytest.raises(LeadershipLost, match="try again"):
             await waiting
 

@@ -1,4 +1,4 @@
-"""Answers DNS queries: with addresses of services, or with the answer of another server."""
+"""Resolves DNS queries to service addresses, or forwards them to another server."""
 
 import asyncio
 from collections.abc import Iterable, Iterator
@@ -18,7 +18,7 @@ from dns.rrset import from_text as records_from_text
 
 from master.edge.services.dns.forwarding import CannotForward, Forwarder
 from master.edge.services.dns.hosts import HostAddresses
-from master.edge.services.dns.names import ServiceName, service_name
+from master.edge.services.dns.names import ServiceName, parse_service_name
 from master.edge.services.dns.records import (
     BYTES_MAX,
     TTL_S,
@@ -28,7 +28,7 @@ from master.edge.services.dns.records import (
     labels,
     service,
 )
-from master.edge.services.reading import AddressReader, CopyOutdated
+from master.edge.services.reading import AddressReader, StaleRegistry
 from master.views.service_addresses import InstanceAddress, address_of
 
 ZONE: Final = from_text("trimast.")
@@ -37,20 +37,21 @@ UDP_RECORDS_MAX: Final = 8
 UDP_BYTES_MAX: Final = 1_232
 """Larger datagrams may be fragmented, and lost. Source: DNS Flag Day 2020."""
 UDP_BYTES_MIN: Final = 512
-"""All clients accept so much."""
+"""The size that all clients accept."""
 TCP_BYTES_MAX: Final = 65_535
 _HEADER_BYTES: Final = 12
 _IS_RESPONSE: Final = 0x80
-_AT_ONCE: Final = 50
-"""Hosts that are looked up at the same time."""
+_HOSTS_PER_BATCH: Final = 50
+"""The number of hosts that are resolved concurrently."""
 _AUTHORITY: Final = records_from_text(ZONE, TTL_S, IN, SOA, f". . 1 60 60 60 {TTL_S}")
-"""Clients remember for so long that a name has no records."""
+"""The SOA record, which sets how long clients cache negative responses."""
 
 
-class Answering:
-    """
+class QueryHandler:
+    """The handler of DNS queries.
+
     Args:
-        forwarder: for other names; None refuses them.
+        forwarder: Handles names outside the zone. If it is None, they are refused.
     """
 
     def __init__(
@@ -62,63 +63,60 @@ class Answering:
         self._random = Random()
 
     async def answer(self, query: bytes, *, is_tcp: bool, is_limited: bool = False) -> bytes | None:
-        """None for bytes that are no query.
+        """Return the response to a query, or None if the bytes are not a query.
 
         Args:
-            is_limited: answer only that the client should ask over TCP.
+            is_limited: Send only a truncated response, so that the client retries over TCP.
         """
         if len(query) < _HEADER_BYTES or query[2] & _IS_RESPONSE:
-            return None  # An answer to an answer could go back and forth for ever.
+            return None  # Responding to a response could cause an endless loop.
         if len(query) > QUERY_BYTES_MAX:
-            return _malformed(query)
+            return _format_error(query)
         try:
-            asked = from_wire(query)
+            request = from_wire(query)
             response = make_response(
-                asked,
+                request,
                 recursion_available=self._forwarder is not None,
                 our_payload=UDP_BYTES_MAX,
             )
         except DNSException:
-            return _malformed(query)
+            return _format_error(query)
         if is_limited:
             response.flags |= TC
         else:
-            response = await self._response(asked, response, is_tcp=is_tcp)
-        udp_bytes = min(max(asked.payload, UDP_BYTES_MIN), UDP_BYTES_MAX)
+            response = await self._response(request, response, is_tcp=is_tcp)
+        udp_bytes = min(max(request.payload, UDP_BYTES_MIN), UDP_BYTES_MAX)
         size_max = TCP_BYTES_MAX if is_tcp else udp_bytes
         return response.to_wire(max_size=size_max, prefer_truncation=True)
 
-    async def _response(self, asked: Message, response: Message, *, is_tcp: bool) -> Message:
-        """
-        Args:
-            response: the one to fill in. That of another server may replace it.
-        """
-        code = self._refusal(asked)
+    async def _response(self, request: Message, response: Message, *, is_tcp: bool) -> Message:
+        """Fill in and return `response`, or return the upstream server's response instead."""
+        code = self._validate_query(request)
         try:
             if code is not NOERROR:
                 response.set_rcode(code)
-            elif asked.question[0].name.is_subdomain(ZONE):
+            elif request.question[0].name.is_subdomain(ZONE):
                 await self._add_records(response, is_tcp=is_tcp)
             elif self._forwarder is not None:
-                return await self._forwarder.ask(asked, is_tcp=is_tcp)
-        except (CopyOutdated, CannotForward):
+                return await self._forwarder.forward(request, is_tcp=is_tcp)
+        except (StaleRegistry, CannotForward):
             response.set_rcode(SERVFAIL)
         return response
 
-    def _refusal(self, asked: Message) -> Rcode:
-        if asked.opcode() != QUERY:
+    def _validate_query(self, request: Message) -> Rcode:
+        if request.opcode() != QUERY:
             return NOTIMP
-        if asked.edns > 0:
+        if request.edns > 0:
             return BADVERS
-        if len(asked.question) != 1:
+        if len(request.question) != 1:
             return FORMERR
-        [question] = asked.question
+        [question] = request.question
         if question.name.is_subdomain(ZONE):
             return REFUSED if question.rdclass != IN or is_metatype(question.rdtype) else NOERROR
-        return NOERROR if self._forwarder is not None and asked.flags & RD else REFUSED
+        return NOERROR if self._forwarder is not None and request.flags & RD else REFUSED
 
     async def _add_records(self, response: Message, *, is_tcp: bool) -> None:
-        """Raises CopyOutdated."""
+        """Add the records for a name in the zone. Raise StaleRegistry if this master is behind."""
         self._reader.check_current()
         response.flags |= AA
         [question] = response.question
@@ -132,24 +130,24 @@ class Answering:
         if not response.answer:
             response.authority.append(_AUTHORITY)
 
-    def _service_at(self, asked: Name) -> ServiceName | None:
-        below = asked.relativize(ZONE).labels
-        name = service_name([each.decode("ascii", "replace").lower() for each in below])
+    def _service_at(self, request: Name) -> ServiceName | None:
+        below = request.relativize(ZONE).labels
+        name = parse_service_name([each.decode("ascii", "replace").lower() for each in below])
         job = None if name is None else self._reader.registry.jobs.records.get(name.job)
-        return name if name is not None and job is not None and name.is_of(job) else None
+        return name if name is not None and job is not None and name.matches(job) else None
 
     async def _add_instances(self, response: Message, name: ServiceName, *, is_tcp: bool) -> None:
-        """In random order."""
+        """Add the records of the service's instances in random order."""
         [question] = response.question
         chosen = Selection(BYTES_MAX if is_tcp else UDP_RECORDS_MAX)
         order = self._shuffled(list(await self._instances(name)))
-        while some := list(islice(order, _AT_ONCE)):
-            await self._hosts.find(each.host for each in some)
-            if not all(chosen.take(*self._records(name, question.rdtype, each)) for each in some):
+        while batch := list(islice(order, _HOSTS_PER_BATCH)):
+            await self._hosts.find(each.host for each in batch)
+            if not all(chosen.take(*self._records(name, question.rdtype, each)) for each in batch):
                 if not is_tcp:
                     response.flags |= TC
                 break
-            await asyncio.sleep(0)  # Others have their turn between the parts of a long answer.
+            await asyncio.sleep(0)  # Yield to the event loop between batches.
         if chosen.answers:
             response.answer.append(Records(question.name, question.rdtype, chosen.answers))
         if chosen.additional:
@@ -160,30 +158,30 @@ class Answering:
             found = address_of(self._reader.registry, name.job, name.number)
             return [] if found is None else [found]
         instances = await self._reader.addresses_of(name.job)
-        return instances if name.port is not None else instances.one_of_each_host
+        return instances if name.port is not None else instances.one_per_host
 
     def _records(
         self, name: ServiceName, kind: RdataType, instance: InstanceAddress
     ) -> tuple[list[bytes], list[bytes]]:
-        """For the answer, and for the additional section."""
+        """Return an instance's records for the answer section and for the additional section."""
         packed = self._hosts.of(instance.host)
         if name.port is None:
             return addresses(packed, kind), []
         if not packed or name.port >= len(instance.ports):
-            return [], []  # During an update, old instances may have fewer ports.
+            return [], []  # During a rolling update, old instances may have fewer ports.
         target = labels(str(instance.number), name.job, "trimast", "")
         glue = [*addresses(packed, A, target), *addresses(packed, AAAA, target)]
         return [service(instance.ports[name.port], target)], glue
 
     def _shuffled(self, left: list[InstanceAddress]) -> Iterator[InstanceAddress]:
-        """Most answers need only a few of many."""
+        """Shuffle lazily, since most responses need only a few of many instances."""
         while left:
             at = self._random.randrange(len(left))
             left[at], left[-1] = left[-1], left[at]
             yield left.pop()
 
 
-def _malformed(query: bytes) -> bytes:
-    """FORMERR, with the id and opcode of the query."""
+def _format_error(query: bytes) -> bytes:
+    """Return a FORMERR response with the id and opcode of the query."""
     flags = bytes((_IS_RESPONSE | query[2] & 0x79, FORMERR))
     return query[:2] + flags + bytes(_HEADER_BYTES - 4)

@@ -1,4 +1,4 @@
-"""Passes DNS queries on to another server."""
+"""Forwards DNS queries to an upstream server."""
 
 from typing import Final
 
@@ -7,34 +7,31 @@ from dns.exception import DNSException
 from dns.message import Message
 
 OPEN_MAX: Final = 100
-ANSWER_MAX_S: Final = 3.0
+TIMEOUT_S: Final = 3.0
 
 
 class CannotForward(Exception):
-    """The other server does not answer, or has too much to do."""
+    """The upstream server does not respond, or too many queries are in flight."""
 
 
 class Forwarder:
-    """
-    Args:
-        host: its IP address.
-    """
+    """A client of the upstream server, whose `host` must be an IP address."""
 
     def __init__(self, host: str, port: int) -> None:
         self._host = host
         self._port = port
         self._open = 0
 
-    async def ask(self, query: Message, *, is_tcp: bool) -> Message:
-        """Raises CannotForward."""
+    async def forward(self, query: Message, *, is_tcp: bool) -> Message:
+        """Return the upstream server's response, or raise CannotForward."""
         if self._open >= OPEN_MAX:
             raise CannotForward
         self._open += 1
-        where = (query, self._host, ANSWER_MAX_S, self._port)
+        arguments = (query, self._host, TIMEOUT_S, self._port)
         try:
             if is_tcp:
-                return await asyncquery.tcp(*where)
-            return await asyncquery.udp(*where, ignore_unexpected=True, ignore_errors=True)
+                return await asyncquery.tcp(*arguments)
+            return await asyncquery.udp(*arguments, ignore_unexpected=True, ignore_errors=True)
         except (DNSException, OSError, EOFError) as error:
             raise CannotForward from error
         finally:

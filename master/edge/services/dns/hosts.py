@@ -15,47 +15,50 @@ from trimast.model.addresses import address_in
 log = structlog.get_logger()
 
 HOSTS_MAX: Final = 20_000
-KEPT_MS: Final = 60_000
+CACHE_TTL_MS: Final = 60_000
 WAIT_MAX_S: Final = 1.0
 LOOKUPS_MAX: Final = 3
-"""At a time. Each takes a thread, and other work of the master needs threads, too."""
+"""The maximum number of concurrent lookups.
+
+Each takes a thread, which the master also needs for other work.
+"""
 
 
-class _Known(NamedTuple):
+class _CacheEntry(NamedTuple):
     addresses: tuple[bytes, ...]
     until_ms: int
 
 
 class HostAddresses:
-    """Asks the resolver of this machine for each name, again every minute."""
+    """A cache of host addresses from the system resolver, which are refreshed every minute."""
 
     def __init__(self) -> None:
-        self._known: dict[str, _Known] = {}
-        """Those that were found last are the last ones."""
-        self._asking: dict[str, asyncio.Task[None]] = {}
+        self._cache: dict[str, _CacheEntry] = {}
+        """Ordered by the time of resolution, oldest first."""
+        self._resolving: dict[str, asyncio.Task[None]] = {}
         self._lookups = asyncio.Semaphore(LOOKUPS_MAX)
 
     def of(self, host: str) -> tuple[bytes, ...]:
-        """Packed IPv4 and IPv6 addresses; none if they are unknown. Call `find` before."""
+        """Return the host's packed IPv4 and IPv6 addresses, or () if unknown. Call `find` first."""
         if address_in(host) is not None:
             return (_packed(host),)
-        known = self._known.get(host)
-        return () if known is None else known.addresses
+        cached = self._cache.get(host)
+        return () if cached is None else cached.addresses
 
     async def find(self, hosts: Iterable[str]) -> None:
-        """Returns when all are known, but after a second at the latest."""
+        """Resolve the hosts, waiting at most a second for those that are not cached."""
         now_ms = monotonic_ms()
         new: list[asyncio.Task[None]] = []
         for host in {host for host in hosts if address_in(host) is None}:
-            known = self._known.get(host)
-            if host not in self._asking and (known is None or known.until_ms <= now_ms):
-                self._asking[host] = asyncio.create_task(self._ask(host))
-            if known is None:
-                new.append(self._asking[host])
+            cached = self._cache.get(host)
+            if host not in self._resolving and (cached is None or cached.until_ms <= now_ms):
+                self._resolving[host] = asyncio.create_task(self._resolve(host))
+            if cached is None:
+                new.append(self._resolving[host])
         if new:
             await asyncio.wait(new, timeout=WAIT_MAX_S)
 
-    async def _ask(self, host: str) -> None:
+    async def _resolve(self, host: str) -> None:
         found = self.of(host)
         try:
             async with self._lookups:
@@ -64,14 +67,14 @@ class HostAddresses:
                 )
             found = tuple(_packed(str(answer[4][0])) for answer in answers)
         except (OSError, UnicodeError) as error:
-            # The addresses that were found before are still the best guess.
-            log.warning("agent_name_unknown", host=host, error=str(error))
+            # The previously resolved addresses are still the best guess.
+            log.warning("agent_name_unresolved", host=host, error=str(error))
         finally:
-            del self._asking[host]
-        self._known.pop(host, None)
-        self._known[host] = _Known(found, monotonic_ms() + KEPT_MS)
-        if len(self._known) > HOSTS_MAX:
-            del self._known[next(iter(self._known))]
+            del self._resolving[host]
+        self._cache.pop(host, None)
+        self._cache[host] = _CacheEntry(found, monotonic_ms() + CACHE_TTL_MS)
+        if len(self._cache) > HOSTS_MAX:
+            del self._cache[next(iter(self._cache))]
 
 
 @lru_cache(maxsize=HOSTS_MAX)

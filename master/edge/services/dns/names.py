@@ -12,11 +12,13 @@ from trimast.model.ids import JobName
 
 @dataclass(frozen=True, slots=True)
 class ServiceName:
-    """
+    """A parsed DNS name of a service.
+
     Attributes:
-        number: of a single instance; None for all.
-        port: position of the port in SRV records; None for other records.
-        kinds: of its records. `_tcp.web.trimast` has none: it exists because names below it do.
+        number: The number of a single instance, or None for all instances.
+        port: The index of the port for SRV records, or None for other records.
+        kinds: The record types of the name. `_tcp.web.trimast` has none, and exists only because
+            names below it do.
     """
 
     job: JobName
@@ -24,17 +26,17 @@ class ServiceName:
     port: int | None = None
     kinds: tuple[RdataType, ...] = (A, AAAA)
 
-    def is_of(self, job: JobRecord) -> bool:
-        """Whether the job has this instance, and this port."""
+    def matches(self, job: JobRecord) -> bool:
+        """Return whether the job is unfinished and has this instance and this port."""
         is_open = job.ended_at_ms is None
         return is_open and (self.number or 0) < job.info.count and (self.port or 0) < job.info.ports
 
 
-def service_name(labels: Sequence[str]) -> ServiceName | None:
-    """None if no service can have this name.
+def parse_service_name(labels: Sequence[str]) -> ServiceName | None:
+    """Parse a name, or return None if no service can have it.
 
     Args:
-        labels: those before `trimast`, in lower case.
+        labels: The labels before `trimast`, in lower case.
     """
     *below, job = labels
     if not fullmatch(r"[a-z0-9_-]+", job):

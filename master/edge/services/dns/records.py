@@ -17,13 +17,12 @@ BYTES_MAX: Final = 65_000
 _FIXED: Final = Struct("!HHIH")
 _SERVICE: Final = Struct("!HHH")
 _KINDS: Final = {4: A, 16: AAAA}
-_ASKED: Final = b"\xc0\x0c"
-"""Stands for the name in the question, which begins behind the header."""
+_QUESTION_NAME: Final = b"\xc0\x0c"
+"""A compression pointer to the name in the question section, which follows the header."""
 
 
 class Records(RRset):
-    """Records that are written as they are. dnspython takes 0.1 ms for each of its own, and a
-    service may have thousands."""
+    """Pre-encoded records. dnspython takes 0.1 ms per record, and a service may have thousands."""
 
     def __init__(self, name: Name, kind: RdataType, records: Sequence[bytes]) -> None:
         super().__init__(name, IN, kind)
@@ -38,10 +37,10 @@ class Records(RRset):
 
 @dataclass(slots=True)
 class Selection:
-    """The records of an answer, as many as fit.
+    """The records that fit into a response.
 
     Attributes:
-        answers_max: most records in the answer section.
+        answers_max: The maximum number of records in the answer section.
     """
 
     answers_max: int
@@ -50,7 +49,7 @@ class Selection:
     size: int = 0
 
     def take(self, answers: Sequence[bytes], additional: Sequence[bytes]) -> bool:
-        """Whether there was room for them."""
+        """Add the records if they fit, and return whether they did."""
         size = self.size + sum(map(len, answers)) + sum(map(len, additional))
         if size > BYTES_MAX or len(self.answers) + len(answers) > self.answers_max:
             return False
@@ -60,23 +59,25 @@ class Selection:
         return True
 
 
-def addresses(packed: Sequence[bytes], kind: RdataType, owner: bytes = _ASKED) -> list[bytes]:
-    """A or AAAA records.
+def addresses(
+    packed: Sequence[bytes], kind: RdataType, owner: bytes = _QUESTION_NAME
+) -> list[bytes]:
+    """Return A or AAAA records.
 
     Args:
-        packed: IPv4 and IPv6 addresses. Those of the other kind are left out.
-        owner: the name in wire format.
+        packed: IPv4 and IPv6 addresses. Those that do not match `kind` are skipped.
+        owner: The name in wire format.
     """
     return [_record(owner, kind, each) for each in packed if _KINDS[len(each)] is kind]
 
 
 def service(port: int, target: bytes) -> bytes:
-    """An SRV record. All instances have the same priority and weight."""
-    return _record(_ASKED, SRV, _SERVICE.pack(0, 1, port) + target)
+    """Return an SRV record. All instances have the same priority and weight."""
+    return _record(_QUESTION_NAME, SRV, _SERVICE.pack(0, 1, port) + target)
 
 
 def labels(*texts: str) -> bytes:
-    """A name, or a part of one, in wire format. The last label of a whole one is empty."""
+    """Encode labels in wire format. The last label of a fully qualified name is empty."""
     return b"".join(bytes((len(text),)) + text.encode() for text in texts)
 
 

@@ -1,4 +1,4 @@
-"""Serves DNS over UDP and TCP, also when some clients ask for too much."""
+"""Serves DNS over UDP and TCP, with limits that protect it from overload."""
 
 import asyncio
 from collections import Counter as Tally
@@ -9,7 +9,7 @@ import structlog
 from dns.rcode import Rcode
 from prometheus_client import CollectorRegistry, Counter
 
-from master.edge.services.dns.answering import Answering
+from master.edge.services.dns.answering import QueryHandler
 from master.edge.services.dns.forwarding import Forwarder
 from master.edge.services.dns.hosts import HostAddresses
 from master.edge.services.reading import AddressReader
@@ -19,34 +19,42 @@ from trimast.edge.turns import Throttle
 log = structlog.get_logger()
 
 SLICE_S: Final = 0.002
-"""CPU time for queries in a turn of the event loop, which also sends the leader's heartbeats."""
+"""The CPU time for queries in one event loop iteration.
+
+The same loop sends the leader's heartbeats.
+"""
 QUERIES_MAX: Final = 200
-"""Over UDP, of all clients. Above it, queries are dropped, and clients repeat them."""
-UDP_BYTES_A_SECOND: Final = 100_000
-"""For one address. Above it, answers are not longer than their queries, and clients come back over
-TCP. Others can send queries in the name of a victim, which then gets the answers."""
+"""The limit of pending UDP queries from all clients.
+
+Further queries are dropped, and clients retry.
+"""
+UDP_BYTES_PER_SECOND: Final = 100_000
+"""The rate limit per address, which prevents amplification attacks with spoofed addresses.
+
+Above it, responses are no longer than their queries, and clients retry over TCP.
+"""
 CONNECTIONS_MAX: Final = 500
-"""Above it, the one that has been silent for longest is closed for a new one."""
+"""Above this limit, the connection that has been idle the longest is closed for a new one."""
 IDLE_MAX_S: Final = 30.0
 
 _CODES: Final = ("NOERROR", "FORMERR", "SERVFAIL", "NXDOMAIN", "NOTIMP", "REFUSED")
 
 
 class DnsServer:
-    def __init__(self, answering: Answering, prometheus: CollectorRegistry | None = None) -> None:
-        self._answering = answering
+    def __init__(self, handler: QueryHandler, prometheus: CollectorRegistry | None = None) -> None:
+        self._handler = handler
         self._throttle = Throttle(slice_s=SLICE_S)
         self._queries: set[asyncio.Task[None]] = set()
         self._connections: dict[asyncio.StreamWriter, None] = {}
-        """Those that asked last are the last ones."""
-        self._moved: Tally[str] = Tally()
-        """Bytes from and to each address over UDP, in this second."""
+        """Ordered by the time of the last query, oldest first."""
+        self._udp_bytes: Tally[str] = Tally()
+        """The UDP bytes from and to each address in the current second."""
         self._udp: asyncio.DatagramTransport | None = None
         self._tcp: asyncio.Server | None = None
         self._answers = Counter(
             "trimast_master_dns_answers",
-            "Answers of the DNS port, by response code. SERVFAIL: this master has not caught up "
-            "since its start, or the server in --dns-forward does not answer.",
+            "DNS responses, by response code. SERVFAIL: this master has not caught up "
+            "since its start, or the server in --dns-forward does not respond.",
             ["code"],
             registry=prometheus,
         )
@@ -54,23 +62,23 @@ class DnsServer:
             self._answers.labels(code)
         self._dropped = Counter(
             "trimast_master_dns_queries_dropped",
-            "DNS queries without an answer, because there were too many at a time.",
+            "DNS queries dropped because too many were pending.",
             registry=prometheus,
         )
 
     async def start(self, host: str, port: int) -> str:
-        """Returns the address. Raises CannotListen."""
+        """Start the server and return its address, or raise CannotListen."""
         loop = asyncio.get_running_loop()
         try:
             self._tcp = await asyncio.start_server(self._accept, host, port)
             port = self._tcp.sockets[0].getsockname()[1]
             self._udp, _ = await loop.create_datagram_endpoint(
-                lambda: _Datagrams(self), local_addr=(host, port)
+                lambda: _UdpProtocol(self), local_addr=(host, port)
             )
         except OSError as error:
             self.stop()
             raise CannotListen("DNS", host, port, reason_of(error)) from error
-        log.info("dns_served", address=f"{host}:{port}")
+        log.info("dns_listening", address=f"{host}:{port}")
         return f"{host}:{port}"
 
     def stop(self) -> None:
@@ -83,8 +91,8 @@ class DnsServer:
         for writer in list(self._connections):
             writer.close()
 
-    def received(self, query: bytes, client: tuple[Any, ...]) -> None:
-        """A datagram."""
+    def on_datagram(self, query: bytes, client: tuple[Any, ...]) -> None:
+        """Handle a UDP datagram."""
         if len(self._queries) >= QUERIES_MAX:
             self._dropped.inc()
             return
@@ -94,13 +102,13 @@ class DnsServer:
 
     async def _reply(self, query: bytes, client: tuple[Any, ...]) -> None:
         host = client[0]
-        if not self._moved:
-            asyncio.get_running_loop().call_later(1, self._moved.clear)
-        self._moved[host] += len(query)
-        is_limited = self._moved[host] > UDP_BYTES_A_SECOND
+        if not self._udp_bytes:
+            asyncio.get_running_loop().call_later(1, self._udp_bytes.clear)
+        self._udp_bytes[host] += len(query)
+        is_limited = self._udp_bytes[host] > UDP_BYTES_PER_SECOND
         answer = await self._answer(query, is_tcp=False, is_limited=is_limited)
         if answer is not None and self._udp is not None:
-            self._moved[host] += len(answer)
+            self._udp_bytes[host] += len(answer)
             self._udp.sendto(answer, client)
 
     async def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -122,11 +130,11 @@ class DnsServer:
                     break
                 writer.write(len(answer).to_bytes(2) + answer)
         except (TimeoutError, ConnectionError, asyncio.IncompleteReadError):
-            pass  # The client has gone, or asks nothing more.
+            pass  # The client has disconnected or is idle.
         finally:
             writer.close()
             with suppress(OSError):
-                await writer.wait_closed()  # Not before the client has read its answers.
+                await writer.wait_closed()  # Waits until the client has read its responses.
             self._connections.pop(writer, None)
 
     async def _answer(
@@ -134,8 +142,8 @@ class DnsServer:
     ) -> bytes | None:
         await self._throttle.acquire()
         try:
-            answer = await self._answering.answer(query, is_tcp=is_tcp, is_limited=is_limited)
-        except Exception as error:  # A bug costs one answer, whatever a stranger has sent.
+            answer = await self._handler.answer(query, is_tcp=is_tcp, is_limited=is_limited)
+        except Exception as error:  # A bug must cost only one response, whatever was sent.
             log.error("dns_query_failed", query=query[:100].hex(), exc_info=error)
             self._answers.labels("SERVFAIL").inc()
             return None
@@ -150,17 +158,19 @@ def dns_server(
     forward: tuple[str, int] | None = None,
     prometheus: CollectorRegistry | None = None,
 ) -> DnsServer:
-    """
+    """Create a DNS server.
+
     Args:
-        forward: IP address and port of the server for other names; None refuses them.
+        forward: The IP address and port of the upstream server for names outside the zone. If it is
+            None, they are refused.
     """
     forwarder = None if forward is None else Forwarder(*forward)
-    return DnsServer(Answering(reader, HostAddresses(), forwarder), prometheus)
+    return DnsServer(QueryHandler(reader, HostAddresses(), forwarder), prometheus)
 
 
-class _Datagrams(asyncio.DatagramProtocol):
+class _UdpProtocol(asyncio.DatagramProtocol):
     def __init__(self, server: DnsServer) -> None:
         self._server = server
 
     def datagram_received(self, data: bytes, addr: tuple[Any, ...]) -> None:
-        self._server.received(data, addr)
+        self._server.on_datagram(data, addr)

@@ -30,7 +30,7 @@ def test_a_task_that_cannot_be_prepared_fails_alone(error: Exception, why: str) 
         outcomes: asyncio.Queue[Any] = asyncio.Queue()
         preparing: Any = FakePreparer()
         threads = LaunchPreparerPool(
-            preparing, lambda _order, outcome: outcomes.put_nowait(outcome)
+            preparing, lambda _control, outcome: outcomes.put_nowait(outcome)
         )
         for key in (KEY, OTHER):
             threads.add(StartProcess(AGENT, key, 7, task_info(key), ""))

@@ -10,7 +10,7 @@ import pytest
 from google.protobuf.descriptor import Descriptor
 from msgspec.structs import replace
 
-from master.edge.access.framework_checks import check_framework, note_if_refused, of_client
+from master.edge.access.framework_checks import attach_owner, check_framework, note_if_refused
 from master.leader.effects import CloseFrameworkStream
 from master.leader.events import FrameworkSubscribed
 from master.presence.frameworks import StreamId
@@ -103,8 +103,8 @@ def test_a_framework_subscribes_in_the_name_of_its_client(
     with acting_for(Principal(kind, "alice", None)):
         owned = replace(info, principal=owner)
         expected = dataclasses.replace(event, info=owned, by="alice", is_enrolled=kind is not None)
-        assert of_client(event) == expected
-        assert of_client(None) is None
+        assert attach_owner(event) == expected
+        assert attach_owner(None) is None
 
 
 def test_only_refusals_are_noted_when_a_stream_is_closed(tmp_path: Path) -> None:

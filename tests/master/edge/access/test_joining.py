@@ -7,7 +7,7 @@ from typing import Any, cast
 
 import aiohttp
 
-from master.edge.access.joining import JoinPages
+from master.edge.access.joining import JoinRoutes
 from master.edge.access.signing import Signer
 from master.leader.effects import AnswerOperator
 from master.leader.events import CommandRequested
@@ -50,7 +50,7 @@ class Master:
             leadership=SimpleNamespace(leader=SimpleNamespace(state=state)),
             directory=SimpleNamespace(masters={}),
         )
-        self.pages = JoinPages(
+        self.pages = JoinRoutes(
             cast("Any", leader_check),
             cast("Any", self),
             self.signer,

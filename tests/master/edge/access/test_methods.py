@@ -2,7 +2,13 @@
 
 import pytest
 
-from master.edge.access.methods import FOR_AGENTS, FOR_ALL, FOR_MACHINES, VERBS, why_not_called
+from master.edge.access.methods import (
+    FOR_AGENTS,
+    FOR_ALL,
+    FOR_MACHINES,
+    VERBS,
+    validate_method_access,
+)
 from protos.trimast.v1 import (
     access_pb2,
     agent_link_pb2,
@@ -36,20 +42,24 @@ def test_every_method_is_in_the_table() -> None:
 def test_a_client_may_call_what_its_level_allows(level: Level) -> None:
     client = Principal(IdentityKind.USER, "alice", Grant(level))
     for method, verb in VERBS.items():
-        assert (why_not_called(method, client) is None) == bool(Grant(level).extent(verb))
-    assert all(why_not_called(method, client) is None for method in FOR_ALL)
+        assert (validate_method_access(method, client) is None) == bool(Grant(level).extent(verb))
+    assert all(validate_method_access(method, client) is None for method in FOR_ALL)
     assert all(
-        "is no agent" in str(why_not_called(method, client)) for method in FOR_AGENTS | FOR_MACHINES
+        "is no agent" in str(validate_method_access(method, client))
+        for method in FOR_AGENTS | FOR_MACHINES
     )
 
 
 def test_an_agent_reaches_nothing_but_its_own_service() -> None:
-    served = {method for method in all_methods() if why_not_called(method, AGENT) is None}
+    served = {method for method in all_methods() if validate_method_access(method, AGENT) is None}
     assert served == FOR_ALL | FOR_AGENTS | FOR_MACHINES
 
 
 def test_users_of_this_machine_may_call_all_but_unknown_methods() -> None:
     root = unrestricted("root")
-    assert all(why_not_called(method, root) is None for method in all_methods())
-    assert why_not_called("/trimast.v1.Cluster/New", root) == "no permission allows this method"
+    assert all(validate_method_access(method, root) is None for method in all_methods())
+    assert (
+        validate_method_access("/trimast.v1.Cluster/New", root)
+        == "no permission allows this method"
+    )
     assert Verb.ADMIN in VERBS.values()

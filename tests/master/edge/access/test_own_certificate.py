@@ -5,7 +5,7 @@ from pathlib import Path
 
 from cryptography import x509
 
-from master.edge.access.own_certificate import keep_certificate
+from master.edge.access.own_certificate import refresh_certificate
 from trimast.edge.tls.authority import Authority
 from trimast.edge.tls.files import AUTHORITY_FILE
 from trimast.edge.tls.identity_folder import write_identity
@@ -37,10 +37,10 @@ def test_a_certificate_that_has_expired_is_renewed_without_any_other_master(tmp_
     own = a_master(tmp_path, authority, NOW - timedelta(days=300))
     assert own.facts.not_after < NOW
     key = own.public_key
-    keep_certificate(own, SEAL, ())
+    refresh_certificate(own, SEAL, ())
     assert own.facts.not_after > NOW + timedelta(days=80)
     assert (own.identity, own.public_key, own.version) == (M1, key, 1)
-    keep_certificate(own, SEAL, ())
+    refresh_certificate(own, SEAL, ())
     assert own.version == 1, "it is fresh"
 
 
@@ -48,7 +48,7 @@ def test_a_certificate_from_the_future_is_renewed(tmp_path: Path) -> None:
     """The clock of the master was wrong when it signed its last one."""
     own = a_master(tmp_path, Authority.create("blue", now=NOW, days=999), NOW + timedelta(days=60))
     assert not own.is_valid()
-    keep_certificate(own, SEAL, ())
+    refresh_certificate(own, SEAL, ())
     assert own.is_valid()
     assert own.facts.not_after < NOW + timedelta(days=91)
 
@@ -56,7 +56,7 @@ def test_a_certificate_from_the_future_is_renewed(tmp_path: Path) -> None:
 def test_a_clock_beyond_the_time_of_the_authority_changes_nothing(tmp_path: Path) -> None:
     authority = Authority.create("blue", now=NOW - timedelta(days=99), days=98)
     own = a_master(tmp_path, authority, NOW - timedelta(days=98))
-    keep_certificate(own, SEAL, ())
+    refresh_certificate(own, SEAL, ())
     assert own.version == 0
 
 
@@ -64,12 +64,12 @@ def test_another_authority_signs_as_soon_as_the_registry_says_so(tmp_path: Path)
     old, new = (Authority.create("blue", now=NOW, days=99) for _ in range(2))
     own = a_master(tmp_path, old, NOW)
     before, after = (AuthorityRecord(*sealed_authority(each, SEAL)) for each in (old, new))
-    keep_certificate(own, SEAL, (before, after))
+    refresh_certificate(own, SEAL, (before, after))
     assert own.authorities_pem == old.certificate_pem + new.certificate_pem
     issuer = x509.load_pem_x509_certificate(old.certificate_pem)
     own_certificate = x509.load_pem_x509_certificate((tmp_path / "cert.pem").read_bytes())
     own_certificate.verify_directly_issued_by(issuer)
-    keep_certificate(own, SEAL, (after, before))
+    refresh_certificate(own, SEAL, (after, before))
     own_certificate = x509.load_pem_x509_certificate((tmp_path / "cert.pem").read_bytes())
     own_certificate.verify_directly_issued_by(x509.load_pem_x509_certificate(new.certificate_pem))
 
@@ -78,5 +78,5 @@ def test_an_authority_that_is_kept_offline_changes_nothing(tmp_path: Path) -> No
     authority = Authority.create("blue", now=NOW - timedelta(days=400), days=999)
     own = a_master(tmp_path, authority, NOW - timedelta(days=50))
     (tmp_path / AUTHORITY_FILE).unlink()
-    keep_certificate(own, SEAL, ())
+    refresh_certificate(own, SEAL, ())
     assert own.version == 0

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from master.edge.access.permissions import why_not_done
+from master.edge.access.permissions import validate_event_access
 from master.leader.events import CommandRequested, LeaderEvent, PauseRequested
 from master.registry.access.authority import FinishRotation
 from master.registry.access.identities import EnrollIdentity
@@ -57,25 +57,27 @@ OF_ALICE = [
 def test_developers_control_what_they_have_started(event: LeaderEvent) -> None:
     for name, may in (("alice", True), ("bob", False)):
         developer = Principal(IdentityKind.USER, name, Grant(Level.DEVELOPER))
-        assert (why_not_done(developer, event, a_registry()) is None) == may
+        assert (validate_event_access(developer, event, a_registry()) is None) == may
     operator = Principal(IdentityKind.USER, "bob", Grant(Level.OPERATOR))
-    assert why_not_done(operator, event, a_registry()) is None
+    assert validate_event_access(operator, event, a_registry()) is None
 
 
 @pytest.mark.parametrize("task_id", ["x", "web.0", "web.a.b"])
 def test_a_kill_may_name_a_task_that_cannot_exist(task_id: str) -> None:
     kill = asked(RequestKill(JOBS, type(TASK)(task_id), None))
     operator = Principal(IdentityKind.USER, "bob", Grant(Level.OPERATOR))
-    assert why_not_done(operator, kill, a_registry()) is None
+    assert validate_event_access(operator, kill, a_registry()) is None
 
 
 def test_a_task_is_not_killed_if_its_owner_may_not_run_the_next_one() -> None:
     restricted = Principal(IdentityKind.USER, "alice", Grant(Level.DEVELOPER, roles=("team/b",)))
-    why = why_not_done(restricted, asked(RequestKill(JOBS, TASK_OF_JOB, None)), a_registry())
+    why = validate_event_access(
+        restricted, asked(RequestKill(JOBS, TASK_OF_JOB, None)), a_registry()
+    )
     assert why is not None
     assert "team/a" in why
     cancel = asked(ControlJob(JobName("web"), JobAction.CANCEL, ""))
-    assert why_not_done(restricted, cancel, a_registry()) is None
+    assert validate_event_access(restricted, cancel, a_registry()) is None
 
 
 @pytest.mark.parametrize(
@@ -94,21 +96,22 @@ def test_other_orders_need_a_level(command: Command, least: Level) -> None:
     levels = list(Level)
     for level in levels:
         client = Principal(IdentityKind.USER, "carol", Grant(level))
-        may = why_not_done(client, asked(command), a_registry()) is None
+        may = validate_event_access(client, asked(command), a_registry()) is None
         assert may == (levels.index(level) >= levels.index(least)), level
 
 
 def test_a_token_is_enough_to_enroll() -> None:
     nobody = Principal(IdentityKind.USER, "", None)
     assert (
-        why_not_done(nobody, asked(EnrollIdentity(FOR_AGENTS.digest, AGENT)), a_registry()) is None
+        validate_event_access(nobody, asked(EnrollIdentity(FOR_AGENTS.digest, AGENT)), a_registry())
+        is None
     )
 
 
 def test_roles_and_users_of_a_job_can_be_limited() -> None:
     limited = Principal(IdentityKind.USER, "carol", Grant(Level.DEVELOPER, ("team/b",)))
     job: JobInfo = replace(JOB, name=JobName("new"))
-    why = why_not_done(limited, asked(SubmitJob(job)), a_registry())
+    why = validate_event_access(limited, asked(SubmitJob(job)), a_registry())
     assert why == "carol: role 'team/a' is not among the allowed ones: team/b"
 
 
@@ -116,4 +119,4 @@ def test_a_high_priority_needs_a_permission() -> None:
     urgent = asked(SubmitJob(replace(JOB, name=JobName("urgent"), priority=5)))
     for grant, may in ((Grant(Level.DEVELOPER), False), (Grant(Level.DEVELOPER, (), (), 5), True)):
         developer = Principal(IdentityKind.USER, "alice", grant)
-        assert (why_not_done(developer, urgent, a_registry()) is None) == may
+        assert (validate_event_access(developer, urgent, a_registry()) is None) == may

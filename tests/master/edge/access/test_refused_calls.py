@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from master.edge.access.refused_calls import words_of_call
+from master.edge.access.refused_calls import describe_call
 from master.registry.access.identities import GrantAccess
 from protos.trimast.v1 import access_pb2, cluster_pb2, jobs_pb2
 from trimast.edge.wire.access_codec import client_grant_to_proto
@@ -41,4 +41,4 @@ async def stream() -> AsyncIterator[Any]:
 def test_a_refused_call_is_described_without_secrets(
     method: str, request_: Any, words: str
 ) -> None:
-    assert asyncio.run(words_of_call(f"/trimast.v1.{method}", request_)) == words
+    assert asyncio.run(describe_call(f"/trimast.v1.{method}", request_)) == words

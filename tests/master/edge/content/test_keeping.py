@@ -11,7 +11,7 @@ import grpc.aio
 import pytest
 from prometheus_client import CollectorRegistry
 
-from master.edge.content.keeping import keep_once
+from master.edge.content.keeping import sync_content
 from master.edge.content.service import ContentService
 from master.edge.content.store import ContentStore
 from master.edge.directory import Directory, MasterAddress
@@ -95,11 +95,11 @@ def test_a_new_master_copies_what_open_jobs_need(tmp_path: Path) -> None:
                 lambda: BLANK,
             )
             store = ContentStore(tmp_path / "new", 0)
-            await keep_once(store, jobs.registry.jobs.records, directory)
+            await sync_content(store, jobs.registry.jobs.records, directory)
             assert store.held_bytes == len(DATA)
             jobs.order(name, JobAction.CANCEL)
             other = ContentStore(tmp_path / "other", 0)
-            await keep_once(other, jobs.registry.jobs.records, directory)
+            await sync_content(other, jobs.registry.jobs.records, directory)
             assert other.held_bytes == 0
 
     asyncio.run(story())

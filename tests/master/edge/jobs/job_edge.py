@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from master.edge.jobs.requests import JobRequests
-from master.edge.jobs.waiting import JobWaits
+from master.edge.jobs.waiting import JobWaiters
 from master.leader.effects import AnswerOperator
 from master.leader.events import LeaderEvent
 from tests.master.job_cluster import JobCluster
@@ -28,7 +28,7 @@ class JobEdge:
         self.leader: Any = self.cluster.leader
         self.has_quorum = True
         self.requests = JobRequests(self)  # type: ignore[arg-type]
-        self.waits = JobWaits(self.cluster.registry)
+        self.waits = JobWaiters(self.cluster.registry)
 
     async def ask(self, _leader: Any, event: Callable[[int], LeaderEvent]) -> AnswerOperator:
         """Like `OperatorRequests.ask`."""

@@ -7,7 +7,7 @@ from typing import Any
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
-from master.edge.jobs.pages import JobPages
+from master.edge.jobs.pages import JobRoutes
 from tests.master.edge.jobs.job_edge import JobEdge
 from trimast.edge.http_bodies import BODIES, BodyBudget
 
@@ -19,7 +19,7 @@ def served(edge: JobEdge, story: Callable[[_Client], Awaitable[None]]) -> None:
     async def run() -> None:
         app = web.Application()
         app[BODIES] = BodyBudget()
-        JobPages(edge.leader_check, edge.requests, edge.waits).mount(app)
+        JobRoutes(edge.leader_check, edge.requests, edge.waits).mount(app)
         async with TestClient(TestServer(app)) as client:
             await story(client)
 

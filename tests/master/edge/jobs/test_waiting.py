@@ -2,7 +2,7 @@
 
 import asyncio
 
-from master.edge.jobs.waiting import JobWaits
+from master.edge.jobs.waiting import JobWaiters
 from tests.master.job_cluster import JobCluster
 from trimast.model.ids import JobName
 
@@ -14,10 +14,10 @@ def test_a_request_is_answered_as_soon_as_the_job_has_ended() -> None:
     cluster = JobCluster()
     cluster.connect("a1")
     cluster.submit(count=2)
-    waits = JobWaits(cluster.registry)
+    waits = JobWaiters(cluster.registry)
 
     async def story() -> None:
-        waiting = asyncio.create_task(waits.until_ended(JOB, FOR_EVER_MS))
+        waiting = asyncio.create_task(waits.wait_until_finished(JOB, FOR_EVER_MS))
         await asyncio.sleep(0)
         for task_id in ("job.0.0", "job.1.0"):
             assert not waiting.done()
@@ -27,8 +27,8 @@ def test_a_request_is_answered_as_soon_as_the_job_has_ended() -> None:
             await asyncio.sleep(0)
             await asyncio.sleep(0)
         await asyncio.wait_for(waiting, 1)
-        await waits.until_ended(JOB, FOR_EVER_MS)
-        await waits.until_ended(JobName("unknown"), FOR_EVER_MS)
+        await waits.wait_until_finished(JOB, FOR_EVER_MS)
+        await waits.wait_until_finished(JobName("unknown"), FOR_EVER_MS)
 
     asyncio.run(story())
 
@@ -36,6 +36,6 @@ def test_a_request_is_answered_as_soon_as_the_job_has_ended() -> None:
 def test_it_is_answered_after_its_time_too() -> None:
     cluster = JobCluster()
     cluster.submit()
-    waits = JobWaits(cluster.registry)
-    asyncio.run(waits.until_ended(JOB, 1))
+    waits = JobWaiters(cluster.registry)
+    asyncio.run(waits.wait_until_finished(JOB, 1))
     waits.changed()  # Nobody waits any more, so this needs no event loop.

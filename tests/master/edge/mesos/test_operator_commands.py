@@ -28,9 +28,9 @@ def ordered(outcome: Outcome | None) -> int:
         assert isinstance(event, CommandRequested)
         assert event.command == RemoveFramework(FrameworkId("f"), None)
         if outcome is None:
-            operator_requests.give_up()
+            operator_requests.fail_all()
         else:
-            operator_requests.answer(AnswerOperator(event.request, outcome, 1))
+            operator_requests.resolve(AnswerOperator(event.request, outcome, 1))
 
     call = master_pb2.Call(type=master_pb2.Call.TEARDOWN)
     call.teardown.framework_id.value = "f"

@@ -7,7 +7,7 @@ from typing import Any
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
-from master.edge.services.pages import ServicePages
+from master.edge.services.pages import ServiceRoutes
 from master.edge.services.reading import AddressReader
 from tests.master.edge.services.applied_log import FakeAppliedLog
 from tests.master.job_cluster import JobCluster
@@ -23,7 +23,7 @@ def served(
 ) -> None:
     async def run() -> None:
         app = web.Application()
-        ServicePages(AddressReader(cluster.registry, log)).mount(app)
+        ServiceRoutes(AddressReader(cluster.registry, log)).mount(app)
         async with TestClient(TestServer(app)) as client:
             await story(client)
 

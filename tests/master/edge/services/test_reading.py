@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from master.edge.services import reading as subject
-from master.edge.services.reading import AddressReader, CopyOutdated
+from master.edge.services.reading import AddressReader, StaleRegistry
 from master.views.service_addresses import address_of
 from tests.master.edge.services.applied_log import FakeAppliedLog
 from tests.master.views.test_service_addresses import WEB, a_service, report
@@ -29,7 +29,7 @@ def reads(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 def test_clients_that_ask_at_the_same_time_share_the_work(
     reads: list[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(subject, "KEPT_S", 0)
+    monkeypatch.setattr(subject, "CACHE_PER_INSTANCE_S", 0)
     cluster, log = a_service(), FakeAppliedLog()
     report(cluster, 1)
     reader = AddressReader(cluster.registry, log)
@@ -73,7 +73,7 @@ def test_others_have_their_turn_while_a_large_service_is_read(
 )
 def test_a_restarted_master_has_to_catch_up_with_the_leader_once(log: FakeAppliedLog) -> None:
     reader = AddressReader(a_service().registry, log)
-    with pytest.raises(CopyOutdated):
+    with pytest.raises(StaleRegistry):
         reader.check_current()
     log.index, log.term, log.commit_index = 3, log.leader_term, 3
     reader.check_current()

@@ -2,7 +2,7 @@
 
 from dns.message import Message, from_wire, make_query
 
-from master.edge.services.dns.answering import Answering
+from master.edge.services.dns.answering import QueryHandler
 from master.edge.services.dns.forwarding import Forwarder
 from master.edge.services.dns.hosts import HostAddresses
 from master.edge.services.reading import AddressReader
@@ -10,13 +10,13 @@ from tests.master.edge.services.applied_log import FakeAppliedLog
 from tests.master.job_cluster import JobCluster
 
 
-def answering(cluster: JobCluster, forwarder: Forwarder | None = None) -> Answering:
+def answering(cluster: JobCluster, forwarder: Forwarder | None = None) -> QueryHandler:
     reader = AddressReader(cluster.registry, FakeAppliedLog())
-    return Answering(reader, HostAddresses(), forwarder)
+    return QueryHandler(reader, HostAddresses(), forwarder)
 
 
 async def ask(
-    answers: Answering, name: str, kind: str = "A", *, is_tcp: bool = False, payload: int = 1232
+    answers: QueryHandler, name: str, kind: str = "A", *, is_tcp: bool = False, payload: int = 1232
 ) -> Message:
     """
     Args:

@@ -8,7 +8,7 @@ from dns.message import Message, from_wire, make_query
 from dns.rcode import FORMERR, NOERROR, NOTIMP, NXDOMAIN, REFUSED, SERVFAIL, Rcode
 from msgspec.structs import replace
 
-from master.edge.services.dns.answering import Answering
+from master.edge.services.dns.answering import QueryHandler
 from master.edge.services.dns.hosts import HostAddresses
 from master.edge.services.reading import AddressReader
 from master.registry.jobs.submitting import JobAction
@@ -169,7 +169,7 @@ def test_ipv6_addresses_have_records_of_their_own() -> None:
 
 def test_a_master_that_lacks_entries_lets_clients_ask_another_one() -> None:
     reader = AddressReader(a_running_service().registry, FakeAppliedLog(commit_index=0))
-    answer = asyncio.run(ask(Answering(reader, HostAddresses()), "web.trimast"))
+    answer = asyncio.run(ask(QueryHandler(reader, HostAddresses()), "web.trimast"))
     assert answer.rcode() == SERVFAIL
 
 

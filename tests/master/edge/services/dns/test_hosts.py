@@ -32,7 +32,7 @@ def test_names_are_looked_up_once_a_minute(monkeypatch: pytest.MonkeyPatch) -> N
             assert hosts.of("gone") == ()
             assert hosts.of("10.0.0.1") == (bytes((10, 0, 0, 1)),)
         assert sorted(asked) == ["gone", "node7"]
-        now_ms += subject.KEPT_MS
+        now_ms += subject.CACHE_TTL_MS
         await hosts.find(["node7"])
         await asyncio.sleep(0)
         assert asked[2:] == ["node7"]

@@ -100,7 +100,7 @@ def test_a_connection_serves_several_queries_and_ends_with_garbage() -> None:
 def test_a_client_that_has_got_too_much_over_udp_comes_back_over_tcp(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(subject, "UDP_BYTES_A_SECOND", len(QUERY.to_wire()))
+    monkeypatch.setattr(subject, "UDP_BYTES_PER_SECOND", len(QUERY.to_wire()))
 
     async def story() -> None:
         async with serving() as port:
