@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from master.leader.past_use import AGAIN_MS
+from master.leader.past_use import RECOUNT_INTERVAL_MS
 from master.registry.usage import DAY_MS, UsageKey, record_usage
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import SETTINGS
@@ -22,7 +22,7 @@ def a_cluster_after_a_week(role: str, client: str, *, half_life_ms: int = WEEK_M
     cluster.elect("m2")
     cluster.connect("a1", an_agent(cpus=1))
     cluster.submit(name="now")
-    cluster.wait(AGAIN_MS)
+    cluster.wait(RECOUNT_INTERVAL_MS)
     return cluster
 
 
