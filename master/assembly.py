@@ -37,7 +37,7 @@ from master.edge.mesos.endpoints import MesosEndpoints
 from master.edge.mesos.forwarding import CallForwarder
 from master.edge.mesos.master_description import MasterDescription
 from master.edge.metrics import MasterMetrics
-from master.edge.openapi.page import add_openapi_page
+from master.edge.openapi.page import add_openapi_route
 from master.edge.operator_requests import OperatorRequests
 from master.edge.registry_log import RegistryLog
 from master.edge.replication_settings import named_masters, replication_config
@@ -47,7 +47,7 @@ from master.edge.services.pages import ServiceRoutes
 from master.edge.services.reading import AddressReader
 from master.edge.state_metrics import StateCollector
 from master.edge.streams import Streams
-from master.edge.web.page_files import is_from_own_page
+from master.edge.web.page_files import is_from_web_ui
 from master.edge.web.web_endpoints import WebEndpoints
 from master.leader.state import LeaderState
 from protos.trimast.v1 import (
@@ -219,7 +219,7 @@ async def run_master(config: MasterConfig) -> None:
     access.guard(app)
     names = HostNames(config.host, config.host_names, known=directory.host_names)
     CrossSiteGuard(
-        names, config.jsonp_origins, lambda request: is_from_own_page(request, directory)
+        names, config.jsonp_origins, lambda request: is_from_web_ui(request, directory)
     ).mount(app)
     add_metrics_route(app, prometheus)
     if access.identity is not None:
@@ -229,7 +229,7 @@ async def run_master(config: MasterConfig) -> None:
             leader_check, operator_requests, access.signer, lambda: registry_log.state.access
         ).mount(app)
     add_health_routes(app, leader_check, registry_log)
-    add_openapi_page(app)
+    add_openapi_route(app)
     JobRoutes(leader_check, job_requests, waits).mount(app)
     addresses = AddressReader(registry_log.state, replicated_log)
     ServiceRoutes(addresses).mount(app)

@@ -27,7 +27,7 @@ class Pages(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(sys.argv[3].encode())
 
-    def log_message(self, *_about: object) -> None:
+    def log_message(self, *_params: object) -> None:
         pass
 
 

@@ -1,1 +1,1 @@
-"""Describes the HTTP API of masters for people and programs that write clients (OpenAPI 3.1)."""
+"""The OpenAPI 3.1 description of the master's HTTP API."""

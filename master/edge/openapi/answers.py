@@ -1,4 +1,4 @@
-"""Describes the answers of masters."""
+"""The schemas of the master's responses."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -6,137 +6,152 @@ from typing import Final
 from master.edge.openapi.job_description import JOB_SCHEMAS
 from master.edge.openapi.schemas import (
     Schema,
-    answer,
-    flag,
+    boolean,
+    closed_object,
     integer,
     reference,
+    response_object,
     row,
-    table,
-    text,
-    texts,
+    string,
+    string_array,
 )
 from master.views.job_rows import InstanceRow, JobDetails, JobRow
 
-ERROR: Final = answer(error=text("The reason, and what would be right."))
+ERROR: Final = response_object(error=string("The problem and its remedy."))
 JOB_ROW: Final = row(
     JobRow,
     {
-        "name": "Its name.",
+        "name": "Name of the job.",
         "state": "waiting, running, done, failed or cancelled.",
         "count": "Number of instances.",
-        "running": "Instances that run.",
-        "unreachable": "Instances on agents that the masters cannot reach. They may be running.",
-        "waiting": "Instances that have no result and do not run.",
-        "done": "Instances that have succeeded.",
-        "failed": "Instances that have failed.",
-        "priority": "Higher ones are served first.",
-        "role": "The role whose share of the cluster is used.",
-        "why": "Why it is held or was cancelled, or when a schedule runs; otherwise empty.",
-        "submitted_at_ms": "Milliseconds since 1970.",
-        "ended_at_ms": "Milliseconds since 1970; null until it has ended.",
-        "is_service": "Its instances are restarted whenever they end.",
-        "version": "Grows with each change of what the instances run.",
-        "index": "Unique, although names are used again. It grows with each job.",
-        "owner": "The client that has submitted it, or an empty text.",
-        "outdated": "Instances that run an earlier version.",
+        "running": "Number of running instances.",
+        "unreachable": "Number of instances on unreachable agents. They may still be running.",
+        "waiting": "Number of instances that have no result and are not running.",
+        "done": "Number of instances that have succeeded.",
+        "failed": "Number of instances that have failed.",
+        "priority": "Jobs with a higher priority are scheduled first.",
+        "role": "The role whose share of the cluster the job uses.",
+        "why": "Why the job is held or was cancelled, or when a cron job runs. Otherwise empty.",
+        "submitted_at_ms": "Submission time, in milliseconds since the Unix epoch.",
+        "ended_at_ms": "Finish time, in milliseconds since the Unix epoch. Null until the job has finished.",
+        "is_service": "Whether the instances are restarted whenever they exit.",
+        "version": "Increases with each change to what the instances run.",
+        "index": "A unique number that increases with each job. Names can be reused.",
+        "owner": "The user who submitted the job, or an empty string.",
+        "outdated": "Number of instances that run an earlier version.",
     },
 )
 INSTANCE_ROW: Final = row(
     InstanceRow,
     {
-        "number": "From 0.",
-        "task_id": "Of its last attempt.",
+        "number": "Instance number, starting at 0.",
+        "task_id": "Task id of the latest attempt.",
         "state": "waiting, staging, starting, running, unhealthy, stopping, unreachable, failed or "
         "done.",
-        "agent_id": "The agent that runs it; empty if none does.",
-        "message": "Of its last status.",
-        "exit_code": "Of an instance that has ended.",
-        "agent_http": "`host:port` of the agent; empty without an HTTP server.",
-        "ports": "As in its variables PORT, PORT1, …",
-        "gpus": "The numbers of its GPUs, like 0,2.",
+        "agent_id": "The agent that runs the instance, or an empty string.",
+        "message": "Message of the latest status update.",
+        "exit_code": "Exit code of a finished instance.",
+        "agent_http": "`host:port` of the agent, or an empty string if it has no HTTP server.",
+        "ports": "Assigned ports, as in the environment variables PORT, PORT1, …",
+        "gpus": "Indexes of the assigned GPUs, such as 0,2.",
     },
 )
 JOB_DETAILS: Final = row(
     JobDetails,
     {
-        "job": "The same as in the list of jobs.",
-        "instances": "Those without a result, with the lowest numbers.",
-        "failures": "The newest ones, oldest first.",
-        "successes": "The newest ones, oldest first.",
-        "addresses": "`host:port` of each instance that runs and is healthy.",
+        "job": "The job, as in the list of jobs.",
+        "instances": "The lowest-numbered instances that have no result yet.",
+        "failures": "The most recent failures, oldest first.",
+        "successes": "The most recent successes, oldest first.",
+        "addresses": "`host:port` of each running, healthy instance.",
     },
 )
-ADDRESSES: Final = answer(
-    version=text("Changes with the addresses."),
+ADDRESSES: Final = response_object(
+    version=string("Changes whenever the addresses change."),
     addresses={
         "type": "array",
-        "items": answer(
-            number=integer("Of the instance.", 0),
-            host=text("Of its machine."),
+        "items": response_object(
+            number=integer("Instance number.", 0),
+            host=string("Host that runs the instance."),
             ports={"type": "array", "items": {"type": "integer"}},
-            task_id=text("Of its task."),
-            agent_id=text("Of its agent."),
-            address=text("`host:port`, with the first port."),
+            task_id=string("Task id of the instance."),
+            agent_id=string("Id of the agent that runs the instance."),
+            address=string("`host:port`, with the first port."),
         ),
     },
 )
 _AMOUNTS: Final = {"type": "object", "additionalProperties": {"type": "number"}}
-ROLE: Final = answer(
-    name=text("Roles below this one begin with its name and a slash."),
-    weight={"type": "number", "description": "With 2, it gets twice the share of a role with 1."},
-    quota=answer(
-        role=text("The same as `name`."),
-        guarantee={**_AMOUNTS, "description": "Kept free for it."},
-        limit={**_AMOUNTS, "description": "It never uses more. Absent resources have no limit."},
-        consumed={**_AMOUNTS, "description": "Used, or reserved and not used."},
+ROLE: Final = response_object(
+    name=string("Name of the role. The names of its child roles start with this name and a slash."),
+    weight={
+        "type": "number",
+        "description": "Relative share. A role with weight 2 gets twice as much as one with weight 1.",
+    },
+    quota=response_object(
+        role=string("The same as `name`."),
+        guarantee={**_AMOUNTS, "description": "Resources guaranteed to the role."},
+        limit={
+            **_AMOUNTS,
+            "description": "Maximum usage of the role. Omitted resources are unlimited.",
+        },
+        consumed={**_AMOUNTS, "description": "Resources that are used, or reserved but unused."},
     ),
-    resources={**_AMOUNTS, "description": "Used or offered, with all roles below it."},
-    allocated={**_AMOUNTS, "description": "Used."},
-    offered={**_AMOUNTS, "description": "Offered to frameworks."},
-    reserved={**_AMOUNTS, "description": "Reserved, used or not."},
-    frameworks=texts("Ids of those that have subscribed with this role."),
-    set_by=text("The client that has changed its settings last, or an empty text."),
-    waiting_jobs=integer("Jobs with waiting instances, with all roles below it.", 0),
+    resources={
+        **_AMOUNTS,
+        "description": "Resources that are used or offered, including those of child roles.",
+    },
+    allocated={**_AMOUNTS, "description": "Resources in use."},
+    offered={**_AMOUNTS, "description": "Resources offered to frameworks."},
+    reserved={**_AMOUNTS, "description": "Reserved resources, whether used or not."},
+    frameworks=string_array("Ids of the frameworks that are subscribed with this role."),
+    set_by=string("The user who last changed the role's settings, or an empty string."),
+    waiting_jobs=integer(
+        "Number of jobs with waiting instances, including those of child roles.", 0
+    ),
 )
-ROLE_SETTINGS: Final = table(
+ROLE_SETTINGS: Final = closed_object(
     {
         "weight": {
             "type": "number",
-            "description": "With 2, it gets twice the share of a role with 1.",
+            "description": "Relative share. A role with weight 2 gets twice as much as one with weight 1.",
             "minimum": 0.001,
         },
-        "limit": text(
-            "It never uses more; `none` removes the limit.", examples=["cpus:8;mem:16GB"]
+        "limit": string(
+            "Quota limit: the maximum usage of the role. `none` removes the limit.",
+            examples=["cpus:8;mem:16GB"],
         ),
-        "guarantee": text("Kept free for it, or `none`.", examples=["cpus:8;mem:16GB"]),
-        "force": flag(
-            "Also if the role uses more than the limit now, or the cluster has less than what is"
-            " guaranteed.",
+        "guarantee": string(
+            "Quota guarantee: resources set aside for the role. `none` removes the guarantee.",
+            examples=["cpus:8;mem:16GB"],
+        ),
+        "force": boolean(
+            "Apply the change even if the role already exceeds the limit, or the cluster "
+            "cannot cover the guarantees.",
             default=False,
         ),
     }
 )
-HEALTH: Final = answer(
-    id=text("This master."),
-    leading=flag("Whether it leads."),
-    leader={"type": ["string", "null"], "description": "The leading master, if it is known."},
-    term=integer("Term of the replicated log.", 0),
-    epoch=integer("Number of the leadership.", 0),
-    commit_index=integer("Last log entry that a majority has.", 0),
-    applied_index=integer("Last log entry that this master has applied.", 0),
-    last_index=integer("Last log entry on its disk.", 0),
-    configuration=integer("Number of the configuration of masters; 0: none yet.", 0),
-    votes=flag("Whether it has a vote."),
+HEALTH: Final = response_object(
+    id=string("Id of this master."),
+    leading=boolean("Whether this master is the leader."),
+    leader={"type": ["string", "null"], "description": "Id of the leader, if it is known."},
+    term=integer("Current Raft term.", 0),
+    epoch=integer("Current epoch, which increases with each leader.", 0),
+    commit_index=integer("Index of the last log entry that a majority has stored.", 0),
+    applied_index=integer("Index of the last log entry that this master has applied.", 0),
+    last_index=integer("Index of the last log entry on this master's disk.", 0),
+    configuration=integer("Number of the membership configuration, or 0 if there is none yet.", 0),
+    votes=boolean("Whether this master is a voter."),
 )
-READY: Final = answer(id=text("This master."), leader=text("The leading master."))
-CERTIFICATE: Final = answer(
-    certificate=text("In PEM."),
-    authorities=text("All trusted authorities, in PEM."),
+READY: Final = response_object(id=string("Id of this master."), leader=string("Id of the leader."))
+CERTIFICATE: Final = response_object(
+    certificate=string("The certificate in PEM format."),
+    authorities=string("All trusted certificate authorities in PEM format."),
     masters={
         "type": "object",
         "description": "Addresses of all masters, by id.",
-        "additionalProperties": answer(
-            raft=text("host:port"), grpc=text("host:port"), http=text("host:port")
+        "additionalProperties": response_object(
+            raft=string("host:port"), grpc=string("host:port"), http=string("host:port")
         ),
     },
 )
@@ -148,14 +163,18 @@ SCHEMAS: Final[Mapping[str, Schema]] = {
     "InstanceRow": INSTANCE_ROW,
     "JobDetails": JOB_DETAILS,
     "Addresses": ADDRESSES,
-    "Jobs": answer(jobs={"type": "array", "items": reference("JobRow")}),
-    "Submitted": answer(
-        name=text("Name of the job."),
-        has_ended=flag("It was submitted before, has ended, and is not run again."),
-        warnings=texts("Why no agent can ever run it; empty if one could."),
+    "Jobs": response_object(jobs={"type": "array", "items": reference("JobRow")}),
+    "Submitted": response_object(
+        name=string("Name of the job."),
+        has_ended=boolean(
+            "Whether the job was already submitted and has finished. It does not run again."
+        ),
+        warnings=string_array(
+            "Reasons why no agent can ever run the job. Empty if an agent could."
+        ),
     ),
-    "Explanation": answer(lines=texts("For people.")),
-    "Roles": answer(roles={"type": "array", "items": ROLE}),
+    "Explanation": response_object(lines=string_array("A human-readable explanation.")),
+    "Roles": response_object(roles={"type": "array", "items": ROLE}),
     "RoleSettings": ROLE_SETTINGS,
     "Health": HEALTH,
     "Ready": READY,

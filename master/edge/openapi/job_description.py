@@ -31,7 +31,7 @@ def _add_details(spec: type[Spec], properties: Mapping[str, dict[str, Any]]) -> 
         schema = properties[name]
         if field.doc.unit:
             schema["description"] += f" Unit: {field.doc.unit}."
-        # A generated client would send the default, also where another one applies.
+        # A generated client would send this default even where a different one applies.
         if field.doc.default_with or field.doc.unset:
             del schema["default"]
             schema["description"] += f" Default: {field.describe_default()}."

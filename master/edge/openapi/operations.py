@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
-from master.edge.openapi.schemas import Schema, choice, integer, reference, table, text
+from master.edge.openapi.schemas import Schema, choice, closed_object, integer, reference, string
 from master.registry.jobs.submitting import JobAction
 from trimast.edge.tls.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
 from trimast.model.identity import IdentityKind
@@ -14,15 +14,15 @@ Operation = Mapping[str, Any]
 
 _ERRORS: Final = {
     400: "The request is invalid.",
-    403: "The client may not do this.",
-    404: "There is nothing with this name.",
-    409: "The state of the cluster does not allow it.",
+    403: "The user lacks the required permission.",
+    404: "No object has this name.",
+    409: "The request conflicts with the state of the cluster.",
     429: "Too many failed attempts from this address. `Retry-After` says when to try again.",
-    500: "Internal error: nothing was done, and repeating the request does not help.",
-    503: "No master leads at the moment, or too much is under way: try again.",
+    500: "Internal error. Nothing was changed, and a retry will not help.",
+    503: "There is no leader, or the masters are overloaded. Try again.",
 }
 _REDIRECT: Final = {
-    "description": "This master does not lead. `Location` has the same path at the leader.",
+    "description": "This master is not the leader. `Location` has the same path on the leader.",
     "headers": {"Location": {"schema": {"type": "string", "format": "uri"}}},
 }
 
@@ -35,31 +35,32 @@ def _operation(
     parameters: tuple[Mapping[str, Any], ...] = (),
     body: Schema | None = None,
 ) -> Operation:
-    """
+    """Return an OpenAPI operation.
+
     Args:
-        content: of the answer with status 200, by content type.
+        content: The body of the 200 response, by content type.
     """
-    answers = {str(status): _error(_ERRORS[status]) for status in errors}
+    responses = {str(status): _error(_ERRORS[status]) for status in errors}
     return {
         "operationId": name,
         "summary": summary,
         **({"parameters": list(parameters)} if parameters else {}),
         **({"requestBody": {"required": True, "content": _json(body)}} if body else {}),
-        "responses": {"200": {"description": "Done.", "content": content}, **answers},
+        "responses": {"200": {"description": "Success.", "content": content}, **responses},
     }
 
 
-def _of_leader(
+def _leader_operation(
     name: str,
     summary: str,
-    answer: Schema,
+    result: Schema,
     *errors: int,
     parameters: tuple[Mapping[str, Any], ...] = (),
     body: Schema | None = None,
 ) -> Operation:
-    """Other masters redirect to the leader."""
+    """Return an operation that only the leader serves, and that followers redirect."""
     errors = (*errors, 403, 500, 503)
-    operation = _operation(name, summary, _json(answer), *errors, parameters=parameters, body=body)
+    operation = _operation(name, summary, _json(result), *errors, parameters=parameters, body=body)
     return {**operation, "responses": {**operation["responses"], "307": _REDIRECT}}
 
 
@@ -71,32 +72,32 @@ def _text(content_type: str) -> Mapping[str, Any]:
     return {content_type: {"schema": {"type": "string"}}}
 
 
-def _error(about: str) -> Mapping[str, Any]:
-    return {"description": about, "content": _json(reference("Error"))}
+def _error(description: str) -> Mapping[str, Any]:
+    return {"description": description, "content": _json(reference("Error"))}
 
 
 def _query(name: str, schema: Schema, *, required: bool = False) -> Mapping[str, Any]:
     return {"name": name, "in": "query", "required": required, "schema": schema}
 
 
-def _path(name: str, about: str) -> Mapping[str, Any]:
-    return {"name": name, "in": "path", "required": True, "schema": text(about)}
+def _path(name: str, description: str) -> Mapping[str, Any]:
+    return {"name": name, "in": "path", "required": True, "schema": string(description)}
 
 
-_NAME: Final = _path("name", "Name of the job, or `last` for the newest one.")
-_SIGNING: Final = text("A certificate signing request in PEM.")
+_NAME: Final = _path("name", "Name of the job, or `last` for the most recent job.")
+_SIGNING: Final = string("A certificate signing request in PEM format.")
 
 JOBS: Final[Mapping[str, Mapping[str, Operation]]] = {
     "/jobs": {
-        "get": _of_leader(
+        "get": _leader_operation(
             "listJobs",
             "List jobs.",
             reference("Jobs"),
-            parameters=(_query("completed", text("`1` or `true` includes jobs that have ended.")),),
+            parameters=(_query("completed", string("`1` or `true` includes finished jobs.")),),
         ),
-        "post": _of_leader(
+        "post": _leader_operation(
             "submitJob",
-            "Submit a job, or change one. May be repeated: the same job is not run again.",
+            "Submit or update a job. The request is idempotent: the same job does not run twice.",
             reference("Submitted"),
             400,
             409,
@@ -104,32 +105,37 @@ JOBS: Final[Mapping[str, Mapping[str, Operation]]] = {
         ),
     },
     "/jobs/{name}": {
-        "get": _of_leader(
+        "get": _leader_operation(
             "showJob",
             "Show a job with its instances.",
             reference("JobDetails"),
             404,
             parameters=(
                 _NAME,
-                _query("wait_ms", text("Answer when the job has ended, or after this time.")),
+                _query(
+                    "wait_ms",
+                    string("Wait at most this long for the job to finish before responding."),
+                ),
             ),
         ),
-        "put": _of_leader(
+        "put": _leader_operation(
             "orderJob",
-            "Hold a job, release it, cancel it, retry what has failed, restart or forget it.",
-            table({}),
+            "Hold, release, cancel, retry, restart or forget a job.",
+            closed_object({}),
             400,
             404,
             parameters=(
                 _NAME,
                 _query("order", choice("", [order.value for order in JobAction]), required=True),
-                _query("why", text("Shown with the job.")),
+                _query("why", string("A reason, which is shown with the job.")),
             ),
         ),
-        "delete": _of_leader(
+        "delete": _leader_operation(
             "deleteJob",
-            "Cancel a job, or forget one that has ended.",
-            table({"order": choice("", [JobAction.CANCEL.value, JobAction.FORGET.value])}, "order"),
+            "Cancel a job, or forget a finished job.",
+            closed_object(
+                {"order": choice("", [JobAction.CANCEL.value, JobAction.FORGET.value])}, "order"
+            ),
             400,
             404,
             parameters=(_NAME,),
@@ -138,19 +144,21 @@ JOBS: Final[Mapping[str, Mapping[str, Operation]]] = {
     "/jobs/{name}/addresses": {
         "get": _operation(
             "listAddresses",
-            "List where the healthy instances of a job are. Every master answers by itself.",
+            "List the addresses of a job's healthy instances. Every master serves this locally.",
             _json(reference("Addresses")),
             404,
             parameters=(
                 _NAME,
-                _query("wait", text("Answer once `version` is another one, or after a minute.")),
+                _query(
+                    "wait", string("Wait at most a minute for `version` to differ from this value.")
+                ),
             ),
         )
     },
     "/jobs/{name}/explain": {
-        "get": _of_leader(
+        "get": _leader_operation(
             "explainJob",
-            "Explain why a job waits.",
+            "Explain why a job is waiting.",
             reference("Explanation"),
             404,
             parameters=(_NAME,),
@@ -160,26 +168,26 @@ JOBS: Final[Mapping[str, Mapping[str, Operation]]] = {
 _ROLE: Final = _path("name", "Name of the role, such as eng/ml.")
 ROLES: Final[Mapping[str, Mapping[str, Operation]]] = {
     "/roles": {
-        "get": _of_leader(
+        "get": _leader_operation(
             "listRoles",
-            "List roles, in the form of the Mesos API.",
+            "List roles in the format of the Mesos API.",
             reference("Roles"),
         )
     },
     "/roles/{name}": {
-        "put": _of_leader(
+        "put": _leader_operation(
             "setRole",
-            "Change the share of a role. Absent settings stay as they are.",
-            table({}),
+            "Change the weight or quota of a role. Omitted settings stay unchanged.",
+            closed_object({}),
             400,
             409,
             parameters=(_ROLE,),
             body=reference("RoleSettings"),
         ),
-        "delete": _of_leader(
+        "delete": _leader_operation(
             "resetRole",
             "Remove all settings of a role.",
-            table({}),
+            closed_object({}),
             400,
             parameters=(_ROLE,),
         ),
@@ -188,13 +196,15 @@ ROLES: Final[Mapping[str, Mapping[str, Operation]]] = {
 MONITORING: Final[Mapping[str, Mapping[str, Operation]]] = {
     "/health": {
         "get": _operation(
-            "getHealth", "Answered while the process works.", _json(reference("Health"))
+            "getHealth",
+            "Liveness probe. Succeeds as long as the process serves requests.",
+            _json(reference("Health")),
         )
     },
     "/ready": {
         "get": _operation(
             "getReady",
-            "Whether this master could replace another one.",
+            "Readiness probe. Succeeds once this master is a voter and has caught up.",
             _json(reference("Ready")),
             503,
         )
@@ -203,46 +213,50 @@ MONITORING: Final[Mapping[str, Mapping[str, Operation]]] = {
         "get": _operation("getMetrics", "Metrics for Prometheus.", _text("text/plain"), 403)
     },
     OPENAPI_PATH: {
-        "get": _operation("getDescription", "This description.", _json({"type": "object"}))
+        "get": _operation("getDescription", "This OpenAPI document.", _json({"type": "object"}))
     },
 }
 WEB_PAGE: Final[Mapping[str, Mapping[str, Operation]]] = {
-    "/": {"get": _operation("getWebPage", "The web page.", _text("text/html"), 403)},
+    "/": {"get": _operation("getWebPage", "The web UI.", _text("text/html"), 403)},
     "/page/{file}": {
         "get": _operation(
             "getWebPageFile",
-            "Scripts and styles of the web page.",
+            "Scripts and styles of the web UI.",
             {**_text("text/javascript"), **_text("text/css"), **_text("text/html")},
             403,
             404,
-            parameters=(_path("file", "Its name."),),
+            parameters=(_path("file", "Name of the file."),),
         )
     },
     "/watch": {
         "get": {
             "operationId": "watch",
-            "summary": "Events of the cluster, as a WebSocket. `trimast events` shows them.",
+            "summary": "Stream cluster events over a WebSocket, as `trimast events` does.",
             "parameters": [
-                _query("after", integer("Continue after this index of the log.", 0)),
-                _query("last", integer("Begin with so many old events.", 0)),
-                _query("most", integer("Leave out older events if more come at a time.", 0)),
+                _query("after", integer("Resume after this log index.", 0)),
+                _query("last", integer("Start with this many past events.", 0)),
                 _query(
-                    "only", choice("Only the status of this master, and failovers.", ["status"])
+                    "most",
+                    integer("Maximum number of events per message. Older events are skipped.", 0),
+                ),
+                _query(
+                    "only",
+                    choice("Send only the status of this master, and failovers.", ["status"]),
                 ),
             ],
             "responses": {
                 "101": {"description": "Each message is a JSON object with its `kind`."},
                 "400": _error(_ERRORS[400]),
                 "403": _error(_ERRORS[403]),
-                "426": _error("The request is not for a WebSocket."),
-                "503": _error("Too many clients watch this master."),
+                "426": _error("The request is not a WebSocket upgrade."),
+                "503": _error("This master has too many watchers."),
             },
         }
     },
     "/download": {
         "get": _operation(
             "download",
-            "A file from the sandbox of a task.",
+            "Download a file from a task's sandbox.",
             {"application/octet-stream": {}},
             400,
             403,
@@ -250,15 +264,21 @@ WEB_PAGE: Final[Mapping[str, Mapping[str, Operation]]] = {
             503,
             parameters=(
                 _query(
-                    "agent_id", text("The agent that has run the task.", minLength=1), required=True
+                    "agent_id",
+                    string("Id of the agent that ran the task.", minLength=1),
+                    required=True,
                 ),
                 _query(
                     "framework_id",
-                    text("`jobs` for instances of jobs.", minLength=1),
+                    string("Id of the framework, or `jobs` for a job instance.", minLength=1),
                     required=True,
                 ),
-                _query("id", text("Of the task.", minLength=1), required=True),
-                _query("path", text("Of the file, such as stdout.", minLength=1), required=True),
+                _query("id", string("Id of the task.", minLength=1), required=True),
+                _query(
+                    "path",
+                    string("Path of the file in the sandbox, such as stdout.", minLength=1),
+                    required=True,
+                ),
             ),
         )
     },
@@ -266,23 +286,27 @@ WEB_PAGE: Final[Mapping[str, Mapping[str, Operation]]] = {
 JOINING: Final[Mapping[str, Mapping[str, Operation]]] = {
     AUTHORITY_PATH: {
         "get": _operation(
-            "getAuthority", "Trusted certificate authorities in PEM.", _text("text/plain")
+            "getAuthority", "Trusted certificate authorities in PEM format.", _text("text/plain")
         )
     },
     JOIN_PATH: {
-        "post": _of_leader(
+        "post": _leader_operation(
             "join",
-            "Get a certificate with a token. `trimast join` and `trimast login` use it.",
+            "Exchange a token for a certificate, as `trimast join` and `trimast login` do.",
             reference("Certificate"),
             400,
             409,
             429,
-            body=table(
+            body=closed_object(
                 {
                     "kind": choice("", [kind.value for kind in IdentityKind]),
-                    "secret": text("Of the token, in hex."),
-                    "name": text("By default the cluster chooses one.", default=""),
-                    "addresses": text("Of a master: raft/grpc/http, host:port each.", default=""),
+                    "secret": string("The token's secret in hexadecimal."),
+                    "name": string(
+                        "Name of the identity. By default, the cluster chooses it.", default=""
+                    ),
+                    "addresses": string(
+                        "A master's addresses as raft/grpc/http, each host:port.", default=""
+                    ),
                     "request": _SIGNING,
                 },
                 "kind",
@@ -292,14 +316,14 @@ JOINING: Final[Mapping[str, Mapping[str, Operation]]] = {
         )
     },
     RENEW_PATH: {
-        "post": _of_leader(
+        "post": _leader_operation(
             "renew",
             "Get a new certificate for the same key.",
             reference("Certificate"),
             400,
             409,
             429,
-            body=table({"request": _SIGNING}, "request"),
+            body=closed_object({"request": _SIGNING}, "request"),
         )
     },
 }

@@ -23,7 +23,7 @@ def description() -> Mapping[str, Any]:
     }
 
 
-def add_openapi_page(app: web.Application) -> None:
+def add_openapi_route(app: web.Application) -> None:
     document = description()
 
     async def show(_request: web.Request) -> web.Response:

@@ -1,4 +1,4 @@
-"""Writes JSON schemas: one function for each kind of value."""
+"""Builders of JSON schemas, with one function for each type of value."""
 
 from collections.abc import Collection, Mapping
 from dataclasses import fields, is_dataclass
@@ -7,22 +7,23 @@ from typing import Any, Final, get_args, get_origin, get_type_hints
 
 Schema = Mapping[str, Any]
 
-_PLAIN: Final = {bool: "boolean", int: "integer", str: "string"}
+_SCALAR_TYPES: Final = {bool: "boolean", int: "integer", str: "string"}
 
 
-def text(about: str, **more: Any) -> Schema:
-    """
+def string(about: str, **more: Any) -> Schema:
+    """Return the schema of a string.
+
     Args:
-        more: other words of JSON Schema, such as `default` and `maxLength`.
+        more: Other JSON Schema keywords, such as `default` and `maxLength`.
     """
     return {"type": "string", "description": about, **more}
 
 
-def texts(about: str, **more: Any) -> Schema:
+def string_array(about: str, **more: Any) -> Schema:
     return {"type": "array", "items": {"type": "string"}, "description": about, **more}
 
 
-def flag(about: str, **more: Any) -> Schema:
+def boolean(about: str, **more: Any) -> Schema:
     return {"type": "boolean", "description": about, **more}
 
 
@@ -48,8 +49,8 @@ def either(about: str, *schemas: Schema, **more: Any) -> Schema:
     return {"description": about, "anyOf": list(schemas), **more}
 
 
-def table(properties: Mapping[str, Schema], *required: str, about: str = "") -> Schema:
-    """An object with these properties and no others."""
+def closed_object(properties: Mapping[str, Schema], *required: str, about: str = "") -> Schema:
+    """Return the schema of an object with these properties and no others."""
     return {
         "type": "object",
         **({"description": about} if about else {}),
@@ -59,21 +60,22 @@ def table(properties: Mapping[str, Schema], *required: str, about: str = "") -> 
     }
 
 
-def answer(**properties: Schema) -> Schema:
-    """An object that always has all of these properties. Later versions may add more."""
+def response_object(**properties: Schema) -> Schema:
+    """Return the schema of an object that has all these properties. Later versions may add more."""
     return {"type": "object", "properties": properties, "required": list(properties)}
 
 
-def row(kind: type, sentences: Mapping[str, str]) -> Schema:
-    """The schema of a dataclass that is sent as JSON.
+def row(kind: type, descriptions: Mapping[str, str]) -> Schema:
+    """Return the schema of a dataclass that is sent as JSON.
 
     Args:
-        sentences: the description of each field. A test finds missing ones, and no master fails
-            for them.
+        descriptions: The description of each field. A missing one fails a test, not the master.
     """
     hints = get_type_hints(kind)
     names = [field.name for field in fields(kind)]
-    return answer(**{n: {**_of_type(hints[n]), "description": sentences.get(n, "")} for n in names})
+    return response_object(
+        **{n: {**_of_type(hints[n]), "description": descriptions.get(n, "")} for n in names}
+    )
 
 
 def reference(name: str) -> Schema:
@@ -81,7 +83,7 @@ def reference(name: str) -> Schema:
 
 
 def _of_type(kind: Any) -> Schema:
-    kind = getattr(kind, "__supertype__", kind)  # Of ids, which are a `NewType`.
+    kind = getattr(kind, "__supertype__", kind)  # Unwrap ids, which are a `NewType`.
     if is_dataclass(kind):
         assert isinstance(kind, type)
         return reference(kind.__name__)
@@ -89,4 +91,4 @@ def _of_type(kind: Any) -> Schema:
         return {"anyOf": [_of_type(each) for each in get_args(kind)]}
     if get_origin(kind) in (list, tuple):
         return {"type": "array", "items": _of_type(get_args(kind)[0])}
-    return {"type": "null" if kind is NoneType else _PLAIN[kind]}
+    return {"type": "null" if kind is NoneType else _SCALAR_TYPES[kind]}

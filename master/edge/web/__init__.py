@@ -1,1 +1,1 @@
-"""The event stream and the web page of a master."""
+"""The event stream and the web UI of a master."""

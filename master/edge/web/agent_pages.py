@@ -1,4 +1,4 @@
-"""Reads files and figures of tasks from their agents, for browsers that cannot reach the agents."""
+"""Proxies task files and usage from agents, for browsers that cannot reach the agents."""
 
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
@@ -21,32 +21,33 @@ if TYPE_CHECKING:  # See `access/guarding.py`.
     from trimast.edge.tls.own_identity import OwnIdentity
 
 PIECE_BYTES: Final = 64 * 1024
-"""Most of a file that is shown at a time. Agents do not send more either."""
+"""The largest part of a file that is shown at once, which is also the agents' limit."""
 ENTRIES_MAX: Final = 500
 TIMEOUT: Final = ClientTimeout(total=5)
 LEFT_OFF_HEADER: Final = "Trimast-Entries-Left-Off"
-REPLACED: Final = "\ufffd"
+REPLACEMENT_CHARACTER: Final = "\ufffd"
 
-About = Mapping[str, Any]
-"""Names a task: `agent_id`, `framework_id` and `id`; and a `path` in its sandbox.
+Params = Mapping[str, Any]
+"""Parameters that identify a task (`agent_id`, `framework_id`, `id`) and a `path` in its sandbox.
 
-Ids are used again: `fence` chooses a launch, and the default is the newest."""
+Task ids can be reused, so `fence` selects a launch. The default is the latest launch.
+"""
 
 
 class AgentUnavailable(Exception):
-    """The text is shown to the user."""
+    """A request to an agent failed. The message is shown to the user."""
 
 
-class AgentPages:
-    """All methods raise AgentUnavailable.
+class AgentProxy:
+    """A client of the agents' HTTP endpoints. All methods may raise AgentUnavailable.
 
-    Agents keep sandboxes for a while after the registry has forgotten their tasks, so the agent is
-    given and not looked up.
+    Agents keep sandboxes for a while after the registry has forgotten their tasks, so the caller
+    names the agent.
 
     Args:
-        identity: identity of this master; None to connect without TLS. Then agents allow it
-            everything, and the permission is checked here, by the name of the task. Otherwise they
-            learn for whom the master asks, and check whose launch it is.
+        identity: This master's identity, or None to connect without TLS. Without TLS, agents allow
+            the master everything, so permissions are checked here by task name. With TLS, the
+            master names the user, and the agent checks who owns the launch.
     """
 
     def __init__(self, registry: RegistryState, identity: "OwnIdentity | None" = None) -> None:
@@ -58,22 +59,26 @@ class AgentPages:
         if self._session is not None:
             await self._session.close()
 
-    async def file(self, about: About) -> Any:
-        """A part of a text file: from `offset`, or its end."""
-        place = self.place(about)
-        size = (await self._ask(about, "/files/read", **place))["offset"]
-        offset = about.get("offset")
+    async def file(self, params: Params) -> Any:
+        """Return part of a text file, starting at `offset` or else showing its tail."""
+        build_file_query = self.build_file_query(params)
+        size = (await self._get_json(params, "/files/read", **build_file_query))["offset"]
+        offset = params.get("offset")
         begin = max(0, size - PIECE_BYTES) if offset is None else min(int(offset), size)
-        query = {**place, "offset": str(begin), "length": str(PIECE_BYTES)}
-        text = (await self._ask(about, "/files/read", **query))["data"]
+        query = {**build_file_query, "offset": str(begin), "length": str(PIECE_BYTES)}
+        text = (await self._get_json(params, "/files/read", **query))["data"]
         # The part may begin in the middle of a character.
-        return {"text": text.lstrip(REPLACED) if begin else text, "begin": begin, "bytes": size}
+        return {
+            "text": text.lstrip(REPLACEMENT_CHARACTER) if begin else text,
+            "begin": begin,
+            "bytes": size,
+        }
 
-    async def folder(self, about: About) -> Any:
-        """The first entries of a folder."""
-        query = {**self.place(about), "limit": str(ENTRIES_MAX)}
-        query["path"] += "/"  # Otherwise a file would look like an empty folder.
-        async with self.get(about, "/files/browse", TIMEOUT, query) as response:
+    async def folder(self, params: Params) -> Any:
+        """Return the first entries of a directory."""
+        query = {**self.build_file_query(params), "limit": str(ENTRIES_MAX)}
+        query["path"] += "/"  # Otherwise a file would look like an empty directory.
+        async with self.get(params, "/files/browse", TIMEOUT, query) as response:
             entries = await response.json()
             left_off = int(response.headers.get(LEFT_OFF_HEADER, 0))
         rows = [
@@ -87,31 +92,34 @@ class AgentPages:
         ]
         return {"entries": rows, "left_off": left_off}
 
-    async def launches(self, about: About) -> Any:
-        """The fences of all launches of the task that have a sandbox there, newest first."""
-        self._check_may_read(about)
-        return await self._ask(about, f"/sandbox/{_task_in_url(about)}")
+    async def launches(self, params: Params) -> Any:
+        """Return the fences of the task's launches that have a sandbox on the agent, newest
+        first.
+        """
+        self._check_may_read(params)
+        return await self._get_json(params, f"/sandbox/{_task_in_url(params)}")
 
-    async def usage(self, about: About) -> Any:
-        """Fails if the task does not run."""
-        return await self._ask(about, f"/usage/{_task_in_url(about)}")
+    async def usage(self, params: Params) -> Any:
+        """Return the resource usage of a task. This fails if the task is not running."""
+        return await self._get_json(params, f"/usage/{_task_in_url(params)}")
 
-    async def isolation(self, about: About) -> Any:
-        return await self._ask(about, "/isolation")
+    async def isolation(self, params: Params) -> Any:
+        return await self._get_json(params, "/isolation")
 
     @asynccontextmanager
     async def get(
-        self, about: About, page: str, limits: ClientTimeout, query: Mapping[str, str]
+        self, params: Params, endpoint: str, limits: ClientTimeout, query: Mapping[str, str]
     ) -> AsyncIterator[ClientResponse]:
-        """
+        """Send a GET request to the agent, and yield the response.
+
         Args:
-            page: path of the agent's page, already URL-quoted.
+            endpoint: The path of the agent's endpoint, already URL-quoted.
         """
-        address = self._address(AgentId(about["agent_id"]))
+        address = self._address(AgentId(params["agent_id"]))
         if self._session is None:
             self._session = ClientSession()
         peer = HttpPeer(address, self._identity)
-        url = peer.url(page).with_query(query)
+        url = peer.url(endpoint).with_query(query)
         principal = current_principal()
         headers = on_behalf_of(principal.name) if principal.is_enrolled else {}
         try:
@@ -119,41 +127,40 @@ class AgentPages:
                 url, headers=headers, allow_redirects=False, timeout=limits, **peer.options
             ) as response:
                 if response.status != 200:
-                    raise AgentUnavailable(await _fault_in(response))
+                    raise AgentUnavailable(await _read_error(response))
                 yield response
         except (ClientError, TimeoutError) as error:
             reason = str(error) or "no answer in time"
             raise AgentUnavailable(f"the agent at {address} cannot be read: {reason}") from error
 
-    def place(self, about: About) -> Mapping[str, str]:
-        """The query by which the agent's files API finds a file. Fails without the permission to
-        read it."""
-        framework_id, task_id = self._check_may_read(about)
-        path = f"/frameworks/{framework_id}/executors/{task_id}/latest/{about['path']}"
-        return {"path": path, **({"fence": str(about["fence"])} if about.get("fence") else {})}
+    def build_file_query(self, params: Params) -> Mapping[str, str]:
+        """Check the permission to read a file, and return its query for the agent's files API."""
+        framework_id, task_id = self._check_may_read(params)
+        path = f"/frameworks/{framework_id}/executors/{task_id}/latest/{params['path']}"
+        return {"path": path, **({"fence": str(params["fence"])} if params.get("fence") else {})}
 
-    def _check_may_read(self, about: About) -> tuple[FrameworkId, TaskId]:
-        framework_id, task_id = FrameworkId(about["framework_id"]), TaskId(about["id"])
-        if "/" in framework_id + task_id:  # It could lead to the files of another task.
+    def _check_may_read(self, params: Params) -> tuple[FrameworkId, TaskId]:
+        framework_id, task_id = FrameworkId(params["framework_id"]), TaskId(params["id"])
+        if "/" in framework_id + task_id:  # A slash could reach another task's files.
             raise AgentUnavailable("there is no such task")
         if framework_id == JOBS and task_id.count(".") < 2:
             raise AgentUnavailable("there is no such task")
         principal, owner = current_principal(), None
         what = f"the output of task {task_id} of {framework_id}"
         if principal.is_enrolled and self._identity is not None:
-            why_not = principal.validate_any_permission(Verb.LOGS)
+            refusal = principal.validate_any_permission(Verb.LOGS)
         else:
             owner = owner_of_task(self._registry, framework_id, task_id)
-            why_not = principal.validate_permission(Verb.LOGS, owner)
-        if why_not is not None:
-            note_refused(f"read {what}", why_not)
-            raise AgentUnavailable(why_not)
-        if owner is not None:  # Otherwise the agent knows, and notes it.
+            refusal = principal.validate_permission(Verb.LOGS, owner)
+        if refusal is not None:
+            note_refused(f"read {what}", refusal)
+            raise AgentUnavailable(refusal)
+        if owner is not None:  # Otherwise the agent knows the owner and logs the read.
             note_read(what, owner)
         return framework_id, task_id
 
-    async def _ask(self, about: About, page: str, **query: str) -> Any:
-        async with self.get(about, page, TIMEOUT, query) as response:
+    async def _get_json(self, params: Params, endpoint: str, **query: str) -> Any:
+        async with self.get(params, endpoint, TIMEOUT, query) as response:
             return await response.json()
 
     def _address(self, agent_id: AgentId) -> str:
@@ -163,11 +170,11 @@ class AgentPages:
         return f"{agent.info.hostname}:{agent.info.http_port}"
 
 
-def _task_in_url(about: About) -> str:
-    return "/".join(quote(str(about[name]), safe="") for name in ("framework_id", "id"))
+def _task_in_url(params: Params) -> str:
+    return "/".join(quote(str(params[name]), safe="") for name in ("framework_id", "id"))
 
 
-async def _fault_in(response: ClientResponse) -> str:
+async def _read_error(response: ClientResponse) -> str:
     try:
         return f"the agent answers: {(await response.json())['error']}"
     except (ClientError, ValueError, KeyError, TypeError):

@@ -1,6 +1,6 @@
-"""`GET /download`: passes a file of a sandbox on from its agent, as fast as the client reads.
+"""Serves `GET /download`, which streams a sandbox file from its agent at the client's pace.
 
-Browsers may not reach the agents, and no part of the file is kept here.
+Browsers may be unable to reach the agents. The master stores no part of the file.
 """
 
 import asyncio
@@ -9,46 +9,46 @@ from urllib.parse import quote
 
 from aiohttp import ClientError, ClientResponse, ClientTimeout, web
 
-from master.edge.web.agent_pages import AgentPages, AgentUnavailable
+from master.edge.web.agent_pages import AgentProxy, AgentUnavailable
 from trimast.edge.access.client_calls import ClientCalls, usable_limit
 from trimast.edge.access.principal import current_principal
 from trimast.edge.http_server import json_error
 
-AT_ONCE_MAX: Final = 20
+DOWNLOADS_MAX: Final = 20
 AGENT_TIMEOUT: Final = ClientTimeout(total=None, sock_connect=5, sock_read=60)
 READER_TIMEOUT_S: Final = 60.0
-NEEDED: Final = ("agent_id", "framework_id", "id", "path")
+REQUIRED_PARAMS: Final = ("agent_id", "framework_id", "id", "path")
 
 
-class DownloadPage:
-    def __init__(self, agents: AgentPages) -> None:
+class DownloadRoute:
+    def __init__(self, agents: AgentProxy) -> None:
         self._agents = agents
-        self._under_way = 0
+        self._in_flight = 0
 
     def mount(self, app: web.Application) -> None:
-        handler = ClientCalls(AT_ONCE_MAX // 2).limiting(self._download)
+        handler = ClientCalls(DOWNLOADS_MAX // 2).limiting(self._download)
         app.router.add_get("/download", handler, allow_head=False)
 
     async def _download(self, request: web.Request) -> web.StreamResponse:
-        missing = [name for name in NEEDED if not request.query.get(name)]
+        missing = [name for name in REQUIRED_PARAMS if not request.query.get(name)]
         if missing:
             return json_error(400, f"the query lacks {', '.join(missing)}")
-        if self._under_way >= usable_limit(current_principal(), AT_ONCE_MAX):
+        if self._in_flight >= usable_limit(current_principal(), DOWNLOADS_MAX):
             return json_error(503, "too many downloads at a time; use another master")
-        self._under_way += 1
+        self._in_flight += 1
         try:
-            query = self._agents.place(request.query)
+            query = self._agents.build_file_query(request.query)
             async with self._agents.get(
                 request.query, "/files/download", AGENT_TIMEOUT, query
             ) as file:
-                return await _pass_on(request, file)
+                return await _relay(request, file)
         except AgentUnavailable as error:
             return json_error(404, str(error))
         finally:
-            self._under_way -= 1
+            self._in_flight -= 1
 
 
-async def _pass_on(request: web.Request, file: ClientResponse) -> web.StreamResponse:
+async def _relay(request: web.Request, file: ClientResponse) -> web.StreamResponse:
     name = quote(request.query["path"].rpartition("/")[2], safe="")
     response = web.StreamResponse(
         headers={
@@ -63,7 +63,7 @@ async def _pass_on(request: web.Request, file: ClientResponse) -> web.StreamResp
             async with asyncio.timeout(READER_TIMEOUT_S):
                 await response.write(data)
     except (ClientError, ConnectionError, TimeoutError):
-        # The headers are sent. Abort, so that the client notices that data is missing.
+        # The headers are already sent. Abort, so that the client notices the truncation.
         if request.transport is not None:
             request.transport.abort()
     return response

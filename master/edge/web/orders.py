@@ -1,4 +1,4 @@
-"""Carries out the orders of users of the web page. Only the leader can."""
+"""Executes commands from the web UI. Only the leader can do so."""
 
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final
@@ -21,22 +21,22 @@ log = structlog.get_logger()
 
 WHY: Final = "on the web page"
 
-About = Mapping[str, Any]
+Params = Mapping[str, Any]
 
 
-class OrderRefused(Exception):
-    """The text is shown to the user."""
+class CommandRefused(Exception):
+    """A command was refused. The message is shown to the user."""
 
 
-class Orders:
+class Commands:
     def __init__(
         self, leader_check: LeaderCheck, requests: JobRequests, killer: LeaderKiller
     ) -> None:
         self._leader_check = leader_check
         self._requests = requests
         self._killer = killer
-        self._carry_out: Mapping[str, Callable[[ActiveLeader, About], Awaitable[None]]] = {
-            "job": self._order_job,
+        self._handlers: Mapping[str, Callable[[ActiveLeader, Params], Awaitable[None]]] = {
+            "job": self._control_job,
             "drain": self._drain,
             "remove": self._remove,
             "kill": self._kill,
@@ -45,60 +45,73 @@ class Orders:
             "kill-leader": self._kill_leader,
         }
 
-    async def carry_out(self, about: About) -> Any:
-        """
+    async def execute(self, params: Params) -> Any:
+        """Execute a command.
+
         Raises:
-            OrderRefused, KillRefused, JobRefused, LeadershipLost: the text contains the reason.
+            CommandRefused, KillRefused, JobRefused, LeadershipLost: The message gives the reason.
         """
         leader = self._leader_check.leadership.leader
         if leader is None:
-            raise OrderRefused("this master does not lead; try again")
-        carry_out = self._carry_out[about["what"]]
-        log.info("operator_orders", order=dict(about), principal=request_principal() or "")
-        await carry_out(leader, about)
+            raise CommandRefused("this master does not lead; try again")
+        execute = self._handlers[params["what"]]
+        log.info("web_command_received", command=dict(params), principal=request_principal() or "")
+        await execute(leader, params)
         return {}
 
-    async def _order_job(self, leader: ActiveLeader, about: About) -> None:
-        await self._requests.order(leader, _text(about, "name"), _text(about, "order"), WHY)
-
-    async def _drain(self, leader: ActiveLeader, about: About) -> None:
-        activate = bool(about["activate"])
-        await self._requests.drain(leader, _text(about, "id"), activate=activate, deadline_ms=None)
-
-    async def _remove(self, leader: ActiveLeader, about: About) -> None:
-        await self._requests.remove_agent(leader, _text(about, "id"))
-
-    async def _kill(self, leader: ActiveLeader, about: About) -> None:
-        await self._requests.kill(leader, _text(about, "framework_id"), _text(about, "id"))
-
-    async def _pause(self, leader: ActiveLeader, about: About) -> None:
-        paused = bool(about["paused"])
-        await self._requests.pause(
-            leader, _text(about, "framework_id"), _text(about, "id"), paused=paused
+    async def _control_job(self, leader: ActiveLeader, params: Params) -> None:
+        await self._requests.order(
+            leader, _require_string(params, "name"), _require_string(params, "order"), WHY
         )
 
-    async def _transfer(self, leader: ActiveLeader, _about: About) -> None:
-        await self._begin(leader, "transfer leadership to anybody")
+    async def _drain(self, leader: ActiveLeader, params: Params) -> None:
+        activate = bool(params["activate"])
+        await self._requests.drain(
+            leader, _require_string(params, "id"), activate=activate, deadline_ms=None
+        )
+
+    async def _remove(self, leader: ActiveLeader, params: Params) -> None:
+        await self._requests.remove_agent(leader, _require_string(params, "id"))
+
+    async def _kill(self, leader: ActiveLeader, params: Params) -> None:
+        await self._requests.kill(
+            leader, _require_string(params, "framework_id"), _require_string(params, "id")
+        )
+
+    async def _pause(self, leader: ActiveLeader, params: Params) -> None:
+        paused = bool(params["paused"])
+        await self._requests.pause(
+            leader,
+            _require_string(params, "framework_id"),
+            _require_string(params, "id"),
+            paused=paused,
+        )
+
+    async def _transfer(self, leader: ActiveLeader, _params: Params) -> None:
+        await self._authorize_and_record(leader, "transfer leadership to anybody")
         outcome = await transfer_leadership(self._leader_check.replicated_log)
         if outcome is not TransferOutcome.TRANSFERRED:
-            raise OrderRefused(f"leadership was not transferred: {outcome.replace('_', ' ')}")
+            raise CommandRefused(f"leadership was not transferred: {outcome.replace('_', ' ')}")
 
-    async def _kill_leader(self, leader: ActiveLeader, _about: About) -> None:
-        await self._begin(leader, "kill the leading master")
+    async def _kill_leader(self, leader: ActiveLeader, _params: Params) -> None:
+        await self._authorize_and_record(leader, "kill the leading master")
         self._killer.kill()
 
-    async def _begin(self, leader: ActiveLeader, action: str) -> None:
-        """For orders that are no events of the leader, which `JobRequests` checks."""
-        why_not = current_principal().validate_permission(Verb.OPERATE)
-        if why_not is not None:
-            note_refused(action, why_not)
-            raise OrderRefused(why_not)
+    async def _authorize_and_record(self, leader: ActiveLeader, action: str) -> None:
+        """Authorize and audit a command that is not a leader event.
+
+        `JobRequests` checks the others.
+        """
+        error = current_principal().validate_permission(Verb.OPERATE)
+        if error is not None:
+            note_refused(action, error)
+            raise CommandRefused(error)
         await self._requests.record(leader, action)
 
 
-def _text(about: About, name: str) -> str:
-    """Raises OrderRefused."""
-    value = about.get(name)
+def _require_string(params: Params, name: str) -> str:
+    """Return a string parameter, or raise CommandRefused."""
+    value = params.get(name)
     if not isinstance(value, str) or not is_writable(value):
-        raise OrderRefused(f"{name} must be a text, not {value!r:.80}")
+        raise CommandRefused(f"{name} must be a string, not {value!r:.80}")
     return value

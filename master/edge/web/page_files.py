@@ -1,4 +1,4 @@
-"""Serves the web page: `/`, and its scripts and styles below `/page/`."""
+"""Serves the web UI at `/`, and its scripts and styles under `/page/`."""
 
 import secrets
 from collections.abc import Iterator
@@ -11,7 +11,7 @@ from master.edge.directory import Directory
 from trimast.model.addresses import is_loopback
 
 CONTENT_TYPES: Final = {"css": "text/css", "html": "text/html", "js": "text/javascript"}
-START: Final = "index.html"
+INDEX_FILE: Final = "index.html"
 NONCE: Final = "{nonce}"
 
 POLICY: Final = (
@@ -19,13 +19,15 @@ POLICY: Final = (
     "connect-src {connects}; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
     "require-trusted-types-for 'script'; trusted-types 'none'"
 )
-"""A nonce instead of 'self' for scripts: `?jsonp=` makes scripts of other answers."""
+"""Scripts need a nonce instead of 'self', because `?jsonp=` turns other responses into scripts."""
 
 
-class PageFiles:
-    """
+class StaticFiles:
+    """The static files of the web UI.
+
     Args:
-        directory: the page connects to all masters, so that it outlives the one that served it.
+        directory: The addresses of all masters. The UI connects to all of them, so that it outlives
+            the master that served it.
     """
 
     def __init__(self, directory: Directory) -> None:
@@ -37,14 +39,14 @@ class PageFiles:
         }
 
     def mount(self, app: web.Application) -> None:
-        app.router.add_get("/", self._start)
+        app.router.add_get("/", self._index)
         app.router.add_get("/page/{file}", self._file)
 
-    async def _start(self, request: web.Request) -> web.Response:
+    async def _index(self, request: web.Request) -> web.Response:
         nonce = secrets.token_urlsafe(16)
-        response = _response(START, self._files[START].replace(NONCE, nonce))
+        response = _response(INDEX_FILE, self._files[INDEX_FILE].replace(NONCE, nonce))
         scheme = "ws" if request.scheme == "http" else "wss"
-        sockets = (f"{scheme}://{address}" for address in addresses_of_pages(self._directory))
+        sockets = (f"{scheme}://{address}" for address in web_ui_addresses(self._directory))
         response.headers["Content-Security-Policy"] = POLICY.format(
             nonce=nonce, connects=" ".join(["'self'", *sockets])
         )
@@ -58,8 +60,8 @@ class PageFiles:
         return _response(name, self._files[name])
 
 
-def addresses_of_pages(directory: Directory) -> Iterator[str]:
-    """`host:port` at which browsers find the pages of all masters."""
+def web_ui_addresses(directory: Directory) -> Iterator[str]:
+    """Yield each `host:port` at which browsers reach the web UI of a master."""
     for master in directory.masters.values():
         host, _, port = master.http.rpartition(":")
         if host:
@@ -68,12 +70,12 @@ def addresses_of_pages(directory: Directory) -> Iterator[str]:
                 yield f"localhost:{port}"
 
 
-def is_from_own_page(request: web.Request, directory: Directory) -> bool:
-    """Whether the page of one master connects to the event stream of another."""
+def is_from_web_ui(request: web.Request, directory: Directory) -> bool:
+    """Return whether the web UI of one master is connecting to the event stream of another."""
     if request.path != "/watch":
         return False
     origin = request.headers.get("Origin", "")
-    return origin in {f"{request.scheme}://{address}" for address in addresses_of_pages(directory)}
+    return origin in {f"{request.scheme}://{address}" for address in web_ui_addresses(directory)}
 
 
 def _response(name: str, text: str) -> web.Response:

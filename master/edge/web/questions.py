@@ -1,7 +1,7 @@
-"""Answers the questions of the web page: listings, details, and orders.
+"""Handles the queries of the web UI: listings, details and commands.
 
-Every master answers from its own registry, so that the page works at a follower, too. Explanations
-and orders are for the leader only.
+Every master responds from its own registry, so the UI also works on a follower. Only the leader
+serves explanations and commands.
 """
 
 from collections.abc import Awaitable, Callable, Mapping
@@ -14,9 +14,9 @@ from master.edge.leader_check import LeaderCheck
 from master.edge.leadership import ActiveLeader
 from master.edge.operator_requests import LeadershipLost
 from master.edge.registry_log import RegistryLog
-from master.edge.web.agent_pages import AgentPages, AgentUnavailable
+from master.edge.web.agent_pages import AgentProxy, AgentUnavailable
 from master.edge.web.killing_leader import KillRefused
-from master.edge.web.orders import OrderRefused, Orders
+from master.edge.web.orders import CommandRefused, Commands
 from master.edge.web.watch_hub import event_fields
 from master.registry.jobs.records import JobRecord
 from master.registry.records import AgentRecord, TaskRecord
@@ -39,60 +39,60 @@ ROWS_MAX: Final = 100
 JOBS_MAX: Final = 500
 EVENTS_MAX: Final = 200
 
-About = Mapping[str, Any]
+Params = Mapping[str, Any]
 
 
-class QuestionFailed(Exception):
-    """The text is shown to the user."""
+class QueryFailed(Exception):
+    """A query failed. The message is shown to the user."""
 
 
-class Questions:
+class Queries:
     def __init__(
         self,
         leader_check: LeaderCheck,
         registry_log: RegistryLog,
-        orders: Orders,
-        agent_pages: AgentPages,
+        orders: Commands,
+        agent_proxy: AgentProxy,
     ) -> None:
         self._leader_check = leader_check
         self._registry = registry_log.state
         self._history = registry_log.history
-        self._agent_pages = agent_pages
-        self._answers: dict[str, Callable[[About], Awaitable[Any]]] = {
+        self._agent_proxy = agent_proxy
+        self._handlers: dict[str, Callable[[Params], Awaitable[Any]]] = {
             "jobs": self._jobs,
             "job": self._job,
-            "order": orders.carry_out,
+            "order": orders.execute,
             "agents": self._agents,
             "tasks": self._tasks,
             "task": self._task,
-            "file": agent_pages.file,
-            "folder": agent_pages.folder,
-            "launches": agent_pages.launches,
-            "usage": agent_pages.usage,
+            "file": agent_proxy.file,
+            "folder": agent_proxy.folder,
+            "launches": agent_proxy.launches,
+            "usage": agent_proxy.usage,
             "reserved": self._reserved,
             "frameworks": self._frameworks,
             "framework": self._framework,
             "roles": self._roles,
         }
 
-    async def answer(self, question: str, about: About) -> Any:
-        """Raises QuestionFailed."""
-        answer = self._answers.get(question)
-        if answer is None:
-            raise QuestionFailed(f"unknown question: {question}")
+    async def handle(self, question: str, params: Params) -> Any:
+        """Return the result of a query, or raise QueryFailed."""
+        answer = self._handlers.get(question)
+        if handler is None:
+            raise QueryFailed(f"unknown query: {query}")
         try:
-            return await answer(about)
-        except (JobRefused, LeadershipLost, OrderRefused, KillRefused, AgentUnavailable) as error:
-            raise QuestionFailed(str(error)) from None
+            return await handler(params)
+        except (JobRefused, LeadershipLost, CommandRefused, KillRefused, AgentUnavailable) as error:
+            raise QueryFailed(str(error)) from None
 
-    async def _jobs(self, _about: About) -> Any:
+    async def _jobs(self, _params: Params) -> Any:
         rows = [asdict(row) for row in job_rows(self._registry, completed=True)]
         return {"jobs": rows[::-1][:JOBS_MAX], "count": len(rows)}
 
-    async def _job(self, about: About) -> Any:
-        job = self._registry.jobs.records.get(JobName(about["name"]))
+    async def _job(self, params: Params) -> Any:
+        job = self._registry.jobs.records.get(JobName(params["name"]))
         if job is None:
-            raise QuestionFailed(f"there is no job {about['name']}")
+            raise QueryFailed(f"there is no job {params['name']}")
         leader = self._leader_check.leadership.leader
         details = asdict(job_details(self._registry, job))
         return {
@@ -102,10 +102,10 @@ class Questions:
             "explanation": _explanation(leader, job),
         }
 
-    async def _agents(self, about: About) -> Any:
-        """All of them, or only the one with this `id`."""
+    async def _agents(self, params: Params) -> Any:
+        """Return all agents, or only the agent with the given `id`."""
         agents, rows = self._registry.agents, []
-        wanted = [AgentId(about["id"])] if about.get("id") else list(agents)
+        wanted = [AgentId(params["id"])] if params.get("id") else list(agents)
         for number, agent in enumerate([agents[each] for each in wanted if each in agents], 1):
             rows.append(self._agent_row(agent))
             if number % ROWS_MAX == 0:
@@ -130,11 +130,11 @@ class Questions:
             "broken_gpus": broken_gpus(agent),
         }
 
-    async def _reserved(self, about: About) -> Any:
-        """Reservations and volumes of an agent, and how it limits tasks."""
-        agent_id = AgentId(about["agent_id"])
+    async def _reserved(self, params: Params) -> Any:
+        """Return the reservations, volumes and task isolation of an agent."""
+        agent_id = AgentId(params["agent_id"])
         try:
-            isolation = await self._agent_pages.isolation(about)
+            isolation = await self._agent_proxy.isolation(params)
         except AgentUnavailable as error:
             isolation = {"kind": "unknown", "why": str(error)}
         return {
@@ -143,12 +143,12 @@ class Questions:
             "isolation": isolation,
         }
 
-    async def _tasks(self, about: About) -> Any:
-        """Up to ROWS_MAX tasks behind the first `skip` ones."""
+    async def _tasks(self, params: Params) -> Any:
+        """Return up to ROWS_MAX tasks after the first `skip`."""
         wanted = TaskFilter(
-            **{name: str(about.get(name, "")) for name in TaskFilter.__dataclass_fields__}
+            **{name: str(params.get(name, "")) for name in TaskFilter.__dataclass_fields__}
         )
-        skip, rows = int(about.get("skip", 0)), list[Any]()
+        skip, rows = int(params.get("skip", 0)), list[Any]()
         for task in search_tasks(self._registry, wanted):
             if task is None:
                 await rest()
@@ -160,13 +160,13 @@ class Questions:
                 rows.append(asdict(task_row(self._registry, task)))
         return {"tasks": rows, "more": False}
 
-    async def _task(self, about: About) -> Any:
-        """The newest launch of a task, or the one with this `fence`.
+    async def _task(self, params: Params) -> Any:
+        """Return the latest launch of a task, or the launch with the given `fence`.
 
-        The registry forgets ended tasks of jobs; the newest events may still have them.
+        The registry forgets finished job tasks, but recent events may still describe them.
         """
-        framework_id, task_id = FrameworkId(about["framework_id"]), TaskId(about["id"])
-        fence = int(about.get("fence") or 0)
+        framework_id, task_id = FrameworkId(params["framework_id"]), TaskId(params["id"])
+        fence = int(params.get("fence") or 0)
         task = self._launch(framework_id, task_id, fence)
         events = [
             event_fields(event)
@@ -177,11 +177,11 @@ class Questions:
             events = _until_next_launch(events, fence)
         if task is None:
             if not events:
-                raise QuestionFailed(f"no task {task_id} is known any more")
+                raise QueryFailed(f"no task {task_id} is known any more")
             return {"task": None, "events": events[-EVENTS_MAX:]}
         agent, command = self._registry.agents.get(task.agent_id), task.info.command
         owner = self._registry.owner_of(task)
-        # It may contain secrets, as the output may.
+        # The command may contain secrets, like the output.
         may_read = current_principal().validate_permission(Verb.LOGS, owner) is None
         return {
             "task": asdict(task_row(self._registry, task)),
@@ -199,30 +199,33 @@ class Questions:
             (task for task in reversed(completed.values()) if task.key == key), None
         )
 
-    async def _frameworks(self, _about: About) -> Any:
+    async def _frameworks(self, _params: Params) -> Any:
         leader = self._leader_check.leadership.leader
         connected = None if leader is None else leader.state.frameworks.stream_of
         rows = [asdict(row) for row in framework_rows(self._registry, connected, completed=False)]
         return {"frameworks": rows[:JOBS_MAX]}
 
-    async def _framework(self, about: About) -> Any:
-        framework_id = FrameworkId(about["id"])
+    async def _framework(self, params: Params) -> Any:
+        framework_id = FrameworkId(params["id"])
         framework = self._registry.frameworks.get(framework_id)
         leader = self._leader_check.leadership.leader
         if framework is None or leader is None:
-            raise QuestionFailed(f"no framework {framework_id} is registered")
+            raise QueryFailed(f"no framework {framework_id} is registered")
         explanation = await explain_offers(leader.state, framework_id)
         details = framework_details(leader.state, framework, monotonic_ms())
         return {**asdict(details), "explanation": explanation}
 
-    async def _roles(self, _about: About) -> Any:
+    async def _roles(self, _params: Params) -> Any:
         leader = self._leader_check.leadership.leader
         rows = role_rows(self._registry, None if leader is None else leader.state)
         return {"roles": [_role_fields(row) for row in rows[:JOBS_MAX]]}
 
 
 def _role_fields(row: RoleRow) -> Mapping[str, Any]:
-    """Amounts are thousandths by name. What is reserved counts as used, as for the limit."""
+    """Return a role's fields, with amounts in thousandths by resource name.
+
+    Reserved resources count as used, as they do for the limit.
+    """
     settings = row.settings
     return {
         "name": settings.name,
@@ -238,12 +241,12 @@ def _role_fields(row: RoleRow) -> Mapping[str, Any]:
 
 
 def _until_next_launch(events: list[Mapping[str, Any]], fence: int) -> list[Mapping[str, Any]]:
-    """Without those of later tasks with the same id."""
+    """Return the events without those of later tasks that have the same id."""
     later = (event["index"] for event in events if event["state"] == LAUNCHED)
     end = next((index for index in later if index > fence), None)
     return [event for event in events if end is None or event["index"] < end]
 
 
 def _explanation(leader: ActiveLeader | None, job: JobRecord) -> list[str]:
-    """Only the leader knows free resources and the queue."""
+    """Explain a job's state. Only the leader knows the free resources and the queue."""
     return [] if leader is None else explanation(leader.state, job)

@@ -1,6 +1,6 @@
-"""`GET /watch`: the event stream, as a WebSocket on every master.
+"""Serves the event stream `GET /watch` as a WebSocket on every master.
 
-Each event has its log index. `?after=INDEX` continues the stream of any other master.
+Each event carries its log index, so `?after=INDEX` resumes a stream from any other master.
 """
 
 import asyncio
@@ -11,8 +11,8 @@ import structlog
 from aiohttp import WSMsgType, web
 
 from master.edge.registry_log import RegistryLog
-from master.edge.web.killing_leader import asking
-from master.edge.web.questions import QuestionFailed, Questions
+from master.edge.web.killing_leader import current_transport
+from master.edge.web.questions import Queries, QueryFailed
 from master.edge.web.watch_hub import WatchHub, encode, failover_fields
 from master.views.history import ClusterHistory
 from trimast.edge.access.client_calls import usable_limit
@@ -25,7 +25,7 @@ log = structlog.get_logger()
 WATCHERS_MAX: Final = 500
 PING_S: Final = 10.0
 HEARTBEAT_MS: Final = 2_000
-"""Browsers do not show pings to a page. It learns from the messages that this master is alive."""
+"""Browsers hide pings from scripts, so the UI needs messages to know that this master is alive."""
 MESSAGE_BYTES_MAX: Final = 64 * 1024
 SEND_TIMEOUT_S: Final = 30.0
 CATCH_UP_S: Final = 5.0
@@ -40,14 +40,14 @@ _INVALID: Final = (
     TypeError,
     ValueError,
 )
-"""What a question with wrong values raises."""
+"""The exceptions that a malformed query can raise."""
 
 
 class WatchApi:
-    def __init__(self, hub: WatchHub, registry_log: RegistryLog, questions: Questions) -> None:
+    def __init__(self, hub: WatchHub, registry_log: RegistryLog, questions: Queries) -> None:
         self._hub = hub
         self._history = registry_log.history
-        self._questions = questions
+        self._queries = queries
         self._open: set[web.WebSocketResponse] = set()
 
     def mount(self, app: web.Application) -> None:
@@ -55,15 +55,16 @@ class WatchApi:
         app.on_shutdown.append(self._close_all)
 
     async def _watch(self, request: web.Request) -> web.StreamResponse:
-        """The query may have:
+        """Serve the event stream. The query parameters are:
 
-        * `after`: continue after this log index. Or `last`: begin with so many old events.
-        * `most`: leave out older events if there are more at a time.
-        * `only=status`: send only the status of this master, and failovers.
+        * `after`: Resume after this log index. Alternatively, `last`: start with this many past
+          events.
+        * `most`: The maximum number of events per message. Older events are skipped.
+        * `only=status`: Send only the status of this master, and failovers.
         """
         ring = self._history.ring
-        last, most = _number(request, "last") or 0, _number(request, "most")
-        after = _number(request, "after")
+        last, most = _parse_int_param(request, "last") or 0, _parse_int_param(request, "most")
+        after = _parse_int_param(request, "after")
         cursor = ring.before_last(last) if after is None else after
         if len(self._open) >= usable_limit(current_principal(), WATCHERS_MAX):
             return json_error(503, "too many clients watch this master; use another one")
@@ -77,31 +78,31 @@ class WatchApi:
         watcher = _Watcher(self._hub, self._history, socket, most)
         is_status = request.query.get("only") == "status"
         sending = asyncio.create_task(watcher.run(cursor, is_status=is_status))
-        # The connection belongs to this WebSocket until it ends, so nothing resets this.
-        asking.set(request.transport)
+        # The connection belongs to this WebSocket until it closes, so this needs no reset.
+        current_transport.set(request.transport)
         try:
-            await self._answer(socket)
+            await self._serve_queries(socket)
         finally:
             self._open.discard(socket)
             sending.cancel()
             await asyncio.gather(sending, return_exceptions=True)
         return socket
 
-    async def _answer(self, socket: web.WebSocketResponse) -> None:
-        """Answer questions of the web page, one after the other, until the client disconnects."""
+    async def _serve_queries(self, socket: web.WebSocketResponse) -> None:
+        """Handle the web UI's queries one at a time until the client disconnects."""
         async for message in socket:
             if message.type is not WSMsgType.TEXT:
                 continue
             number: Any = None
             try:
-                question = json.loads(message.data)
-                number = question["number"]
-                answer = await self._questions.answer(question["ask"], question.get("about", {}))
+                query = json.loads(message.data)
+                number = query["number"]
+                answer = await self._queries.answer(query["ask"], query.get("about", {}))
                 reply = encode("answer", number=number, answer=answer)
-            except QuestionFailed as failed:
+            except QueryFailed as failed:
                 reply = encode("answer", number=number, error=str(failed))
             except _INVALID:
-                reply = encode("answer", number=number, error="this is not a valid question")
+                reply = encode("answer", number=number, error="the query is invalid")
             await socket.send_str(reply)
 
     async def _close_all(self, _app: web.Application) -> None:
@@ -110,7 +111,7 @@ class WatchApi:
 
 
 class _Watcher:
-    """Sends one client what has changed since its last message."""
+    """A sender of the changes since the last message to one client."""
 
     def __init__(
         self,
@@ -129,10 +130,11 @@ class _Watcher:
         self._failovers_seen = history.failovers_changed
 
     async def run(self, cursor: int, *, is_status: bool) -> None:
-        """
+        """Send messages until the client disconnects or reads too slowly.
+
         Args:
-            cursor: index of the last log entry whose events the client has.
-            is_status: send only the status of this master, and failovers.
+            cursor: The index of the last log entry whose events the client has.
+            is_status: Send only the status of this master, and failovers.
         """
         try:
             await self._run(cursor, is_status=is_status)
@@ -166,14 +168,16 @@ class _Watcher:
             await self._socket.send_str(text)
 
     async def _has_reached(self, cursor: int) -> bool:
-        """Wait for this master to catch up: the client may come from one that was ahead."""
+        """Wait for this master to catch up, since the client may come from a master that was
+        ahead.
+        """
         end_s = asyncio.get_running_loop().time() + CATCH_UP_S
         while self._ring.newest < cursor and asyncio.get_running_loop().time() < end_s:
             await self._hub.next_tick()
         return self._ring.newest >= cursor
 
     async def _resync(self) -> int:
-        """This master cannot continue at the client's cursor: the client has missed events."""
+        """Tell the client that it has missed events, and return the cursor at which to resume."""
         await self._send(encode("resync", after=self._ring.complete_after))
         return self._ring.complete_after
 
@@ -190,7 +194,7 @@ class _Watcher:
         await self._send(encode("failover", failover=failover_fields(newest)))
 
     async def _send_events(self, cursor: int) -> int:
-        """Returns the next cursor."""
+        """Send the events after the cursor, and return the next cursor."""
         if cursor < self._ring.complete_after:
             # The client reads more slowly than the cluster changes.
             to = self._ring.complete_after
@@ -201,7 +205,7 @@ class _Watcher:
         return cursor
 
 
-def _number(request: web.Request, name: str) -> int | None:
+def _parse_int_param(request: web.Request, name: str) -> int | None:
     text = request.query.get(name)
     if text is None:
         return None

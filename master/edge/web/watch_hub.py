@@ -1,7 +1,7 @@
-"""Prepares the messages of the event stream, once for all watchers.
+"""Encodes the messages of the event stream once for all watchers.
 
-A watcher has no queue, only a cursor into the shared ring of events. Nothing happens while there
-are no watchers, and a slow one costs no memory: it is skipped ahead.
+A watcher has no queue, only a cursor into the shared ring buffer of events. No work is done without
+watchers, and a slow watcher costs no memory because it skips ahead.
 """
 
 import asyncio
@@ -21,23 +21,26 @@ from master.views.log_events import LogEvent
 from trimast.edge.clock import monotonic_ms
 
 TICK_S: Final = 0.1
-WOKEN_A_SECOND_MAX: Final = 250
-"""With more than 25 watchers, each is served less often, so that their cost does not grow on."""
-WOKEN_AT_ONCE: Final = 5
+WAKEUPS_PER_SECOND_MAX: Final = 250
+"""With more than 25 watchers, each is served less often, so that their total cost is bounded."""
+WAKEUPS_PER_ITERATION: Final = 5
 PORTION: Final = 500
-"""Events in one message. Encoding them takes about 2 ms."""
+"""The number of events in one message. Encoding them takes about 2 ms."""
 MASTERS_EVERY_MS: Final = 50
 LOG_EVERY_MS: Final = 1_000
 COUNTS_EVERY_MS: Final = 500
 COUNTS_LOAD_MAX: Final = 50
-"""Counting takes at most one part in so many of the time, so it gets rarer in large clusters."""
+"""Counting may take at most 1/COUNTS_LOAD_MAX of the time, so it runs less often in large
+clusters.
+"""
 
 
 class WatchHub:
-    """
+    """The shared source of messages for all watchers.
+
     Args:
-        connected: returns the ids of all masters that this one has a Raft session with.
-        local_dir: folder of a cluster made by `trimast up`; None for others.
+        connected: Returns the ids of the masters with which this master has a Raft session.
+        local_dir: The directory of a cluster made by `trimast up`, or None for other clusters.
     """
 
     def __init__(
@@ -65,7 +68,9 @@ class WatchHub:
         self._events = ("", 0)
 
     async def next_tick(self) -> None:
-        """Watchers wake together, so that they share what is encoded for them."""
+        """Wait for the next tick. Watchers wake together, so that they share the encoded
+        messages.
+        """
         loop = asyncio.get_running_loop()
         if not self._waiting:
             loop.call_later(tick_s(self._watchers), self._begin_tick)
@@ -80,17 +85,17 @@ class WatchHub:
         self._wake(waiting)
 
     def _wake(self, waiting: list[asyncio.Future[None]]) -> None:
-        """Wake a few in each event loop turn. Commits would wait 5 ms for 50 of them."""
-        for woken in waiting[:WOKEN_AT_ONCE]:
+        """Wake a few watchers per event loop iteration. Waking 50 would delay commits by 5 ms."""
+        for woken in waiting[:WAKEUPS_PER_ITERATION]:
             if not woken.done():  # It is cancelled when its client disconnects.
                 woken.set_result(None)
-        if len(waiting) > WOKEN_AT_ONCE:
-            asyncio.get_running_loop().call_soon(self._wake, waiting[WOKEN_AT_ONCE:])
+        if len(waiting) > WAKEUPS_PER_ITERATION:
+            asyncio.get_running_loop().call_soon(self._wake, waiting[WAKEUPS_PER_ITERATION:])
 
     def newest(self, cursor: int) -> int:
-        """The log index up to which a client at `cursor` gets events now.
+        """Return the log index up to which a client at `cursor` receives events now.
 
-        The same for all in a tick, although the log grows meanwhile.
+        The index is the same for all watchers in a tick, although the log keeps growing.
         """
         return max(self._newest, cursor)
 
@@ -108,9 +113,10 @@ class WatchHub:
         )
 
     def masters(self) -> str:
-        """All masters with their addresses, and the status of this one.
+        """Return the message with the addresses of all masters and the status of this master.
 
-        The log grows all the time. That alone is sent less often than other changes.
+        The log grows constantly, so a change of its indexes alone is sent less often than other
+        changes.
         """
         now_ms = monotonic_ms()
         if now_ms < self._masters_due_ms:
@@ -157,14 +163,15 @@ class WatchHub:
         return self._counts
 
     def events(self, after: int, most: int | None) -> tuple[str, int]:
-        """The next events, and the cursor behind them.
+        """Return the message with the next events, and the cursor after them.
 
         Args:
-            most: leave out older events if there are more; None: send all, in portions.
+            most: The maximum number of events, beyond which older events are skipped. None sends
+                all events in batches.
         """
         newest = self.newest(after)
         key = (after, newest, most)
-        # Watchers usually have the same cursor, so one message is enough to remember.
+        # Watchers usually share a cursor, so caching one message is enough.
         if self._events_key != key:
             self._events_key, self._events = key, self._encode_events(*key)
         return self._events
@@ -184,8 +191,8 @@ class WatchHub:
 
 
 def tick_s(watchers: int) -> float:
-    """Time between two messages to the same watcher."""
-    return max(TICK_S, watchers / WOKEN_A_SECOND_MAX)
+    """Return the time between two messages to the same watcher."""
+    return max(TICK_S, watchers / WAKEUPS_PER_SECOND_MAX)
 
 
 def encode(kind: str, **fields: Any) -> str:

@@ -1,4 +1,4 @@
-"""Mounts the event stream and the web page."""
+"""Mounts the event stream and the web UI."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -10,12 +10,12 @@ from aiohttp import web
 from master.edge.jobs.requests import JobRequests
 from master.edge.leader_check import LeaderCheck
 from master.edge.registry_log import RegistryLog
-from master.edge.web.agent_pages import AgentPages
-from master.edge.web.download_page import DownloadPage
+from master.edge.web.agent_pages import AgentProxy
+from master.edge.web.download_page import DownloadRoute
 from master.edge.web.killing_leader import LeaderKiller
-from master.edge.web.orders import Orders
-from master.edge.web.page_files import PageFiles
-from master.edge.web.questions import Questions
+from master.edge.web.orders import Commands
+from master.edge.web.page_files import StaticFiles
+from master.edge.web.questions import Queries
 from master.edge.web.watch_api import WatchApi
 from master.edge.web.watch_hub import WatchHub
 
@@ -34,14 +34,14 @@ class WebEndpoints:
     identity: "OwnIdentity | None" = None
 
     def mount(self, app: web.Application) -> None:
-        agent_pages = AgentPages(self.registry_log.state, self.identity)
-        app.on_cleanup.append(agent_pages.close)
+        agent_proxy = AgentProxy(self.registry_log.state, self.identity)
+        app.on_cleanup.append(agent_proxy.close)
         killer = LeaderKiller(self.local_dir)
-        orders = Orders(self.leader_check, self.job_requests, killer)
-        questions = Questions(self.leader_check, self.registry_log, orders, agent_pages)
+        orders = Commands(self.leader_check, self.job_requests, killer)
+        questions = Queries(self.leader_check, self.registry_log, commands, agent_proxy)
         hub = WatchHub(
             self.cluster, self.leader_check, self.registry_log, self.connected, self.local_dir
         )
-        WatchApi(hub, self.registry_log, questions).mount(app)
-        DownloadPage(agent_pages).mount(app)
-        PageFiles(self.leader_check.directory).mount(app)
+        WatchApi(hub, self.registry_log, queries).mount(app)
+        DownloadRoute(agent_proxy).mount(app)
+        StaticFiles(self.leader_check.directory).mount(app)

@@ -12,8 +12,8 @@ from aiohttp import ClientPayloadError, web
 from aiohttp.test_utils import TestClient, TestServer
 
 from master.edge.web import agent_pages
-from master.edge.web.agent_pages import AgentPages, AgentUnavailable
-from master.edge.web.download_page import AT_ONCE_MAX, DownloadPage
+from master.edge.web.agent_pages import AgentProxy, AgentUnavailable
+from master.edge.web.download_page import DOWNLOADS_MAX, DownloadRoute
 from master.registry.records import AgentRecord, AgentState, FrameworkRecord, FrameworkState
 from master.registry.state import RegistryState
 from trimast.edge.access.access_log import AccessLog
@@ -76,7 +76,7 @@ async def refuse(_request: web.Request) -> web.Response:
 
 
 def with_agent(
-    pages: Mapping[str, Page], test: Callable[[AgentPages, Client], Awaitable[None]]
+    pages: Mapping[str, Page], test: Callable[[AgentProxy, Client], Awaitable[None]]
 ) -> None:
     """Run `test` with a master's client, and with an agent that has these pages."""
 
@@ -87,9 +87,9 @@ def with_agent(
         async with asyncio.timeout(20), TestServer(agent) as server:
             info = AgentInfo("127.0.0.1", server.port or 0, NOTHING)
             record = AgentRecord(AgentId("a1"), info, AgentState.ACTIVE, 0, 0)
-            agents = AgentPages(RegistryState(agents={AgentId("a1"): record}))
+            agents = AgentProxy(RegistryState(agents={AgentId("a1"): record}))
             app = new_application()
-            DownloadPage(agents).mount(app)
+            DownloadRoute(agents).mount(app)
             app.on_cleanup.append(agents.close)
             async with TestClient(TestServer(app)) as client:
                 await test(agents, client)
@@ -100,7 +100,7 @@ def with_agent(
 def test_a_file_is_read_in_parts_from_its_end(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(agent_pages, "PIECE_BYTES", 4)
 
-    async def test(agents: AgentPages, _client: Client) -> None:
+    async def test(agents: AgentProxy, _client: Client) -> None:
         assert await agents.file(TASK) == {"text": "GHIJ", "begin": 26, "bytes": 30}
         assert await agents.file({**TASK, "offset": 1}) == {"text": "BCDE", "begin": 1, "bytes": 30}
         assert await agents.file({**TASK, "offset": 99}) == {"text": "", "begin": 30, "bytes": 30}
@@ -109,7 +109,7 @@ def test_a_file_is_read_in_parts_from_its_end(monkeypatch: pytest.MonkeyPatch) -
 
 
 def test_a_folder_is_listed() -> None:
-    async def test(agents: AgentPages, _client: Client) -> None:
+    async def test(agents: AgentProxy, _client: Client) -> None:
         entry = {"name": "sub", "bytes": 4096, "changed_at_ms": 5000, "kind": "d"}
         assert await agents.folder(TASK) == {"entries": [entry], "left_off": 7}
 
@@ -124,7 +124,7 @@ def test_a_launch_is_chosen_by_its_fence() -> None:
     async def launches(_request: web.Request) -> web.Response:
         return web.json_response({"fences": [60, 52]})
 
-    async def test(agents: AgentPages, _client: Client) -> None:
+    async def test(agents: AgentProxy, _client: Client) -> None:
         assert (await agents.folder({**TASK, "fence": 52}))["left_off"] == 7
         assert await agents.launches(TASK) == {"fences": [60, 52]}
 
@@ -132,7 +132,7 @@ def test_a_launch_is_chosen_by_its_fence() -> None:
 
 
 def test_errors_are_passed_on_to_the_browser() -> None:
-    async def test(agents: AgentPages, client: Client) -> None:
+    async def test(agents: AgentProxy, client: Client) -> None:
         with pytest.raises(AgentUnavailable, match="agent answers: no such file"):
             await agents.folder(TASK)
         with pytest.raises(AgentUnavailable, match="agent answers: "):
@@ -152,8 +152,8 @@ def test_errors_are_passed_on_to_the_browser() -> None:
 
 
 def test_a_download_is_never_rendered() -> None:
-    async def test(_agents: AgentPages, client: Client) -> None:
-        for _ in range(AT_ONCE_MAX + 1):
+    async def test(_agents: AgentProxy, client: Client) -> None:
+        for _ in range(DOWNLOADS_MAX + 1):
             async with client.get("/download", params=TASK) as answer:
                 assert (answer.status, await answer.read()) == (200, DATA)
                 assert answer.content_type == "application/octet-stream"
@@ -165,7 +165,7 @@ def test_a_download_is_never_rendered() -> None:
 
 
 def test_a_download_that_breaks_off_does_not_look_complete() -> None:
-    async def test(_agents: AgentPages, client: Client) -> None:
+    async def test(_agents: AgentProxy, client: Client) -> None:
         async with client.get("/download", params=TASK) as answer:
             with pytest.raises(ClientPayloadError):
                 await answer.read()
@@ -176,7 +176,7 @@ def test_a_download_that_breaks_off_does_not_look_complete() -> None:
 def test_files_are_only_for_clients_with_the_permission_to_read_them() -> None:
     developer = Principal(IdentityKind.USER, "bob", Grant(Level.DEVELOPER))
 
-    async def test(agents: AgentPages, _client: Client) -> None:
+    async def test(agents: AgentProxy, _client: Client) -> None:
         with acting_for(developer), pytest.raises(AgentUnavailable, match="permission logs only"):
             await agents.folder(TASK)
         agents._registry.frameworks[FRAMEWORK] = owned_by("bob")
@@ -194,7 +194,7 @@ def test_agents_learn_for_whom_a_master_asks(tmp_path: Path) -> None:
         asked.append((request.headers.get(ON_BEHALF_OF), request.headers.get(ASKED_FROM)))
         return await browse(request)
 
-    async def test(agents: AgentPages, _client: Client) -> None:
+    async def test(agents: AgentProxy, _client: Client) -> None:
         AccessLog(tmp_path).begin_call("10.0.0.7")
         operator = Principal(IdentityKind.USER, "olga", Grant(Level.OPERATOR))
         for principal in (operator, replace(operator, has_password=True)):
@@ -209,6 +209,6 @@ def test_agents_learn_for_whom_a_master_asks(tmp_path: Path) -> None:
     "names", [{"framework_id": "f/executors/u/latest"}, {"framework_id": "jobs", "id": "t"}]
 )
 def test_ids_cannot_lead_to_another_sandbox(names: dict[str, str]) -> None:
-    agents = AgentPages(RegistryState())
+    agents = AgentProxy(RegistryState())
     with pytest.raises(AgentUnavailable, match="no such task"):
         agents.place({**TASK, **names})

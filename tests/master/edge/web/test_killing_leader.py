@@ -9,7 +9,7 @@ import pytest
 
 from master.config import MasterConfig
 from master.edge.web import killing_leader
-from master.edge.web.killing_leader import KillRefused, LeaderKiller, asking
+from master.edge.web.killing_leader import KillRefused, LeaderKiller, current_transport
 from trimast.edge.connection_owner import ConnectionOwners
 
 ADDRESSES = {"peername": ("127.0.0.1", 40_000), "sockname": ("127.0.0.1", 5050)}
@@ -17,12 +17,12 @@ ADDRESSES = {"peername": ("127.0.0.1", 40_000), "sockname": ("127.0.0.1", 5050)}
 
 def kill(local_dir: Path | None, uid: int | None, monkeypatch: pytest.MonkeyPatch) -> None:
     """Ask as a user of this machine; None: without a connection. Returns when the master ends."""
-    monkeypatch.setattr(killing_leader, "ANSWER_S", 0.0)
+    monkeypatch.setattr(killing_leader, "KILL_DELAY_S", 0.0)
     monkeypatch.setattr(ConnectionOwners, "uid", lambda *_: uid)
 
     async def story() -> None:
         transport = SimpleNamespace(get_extra_info=ADDRESSES.get)
-        asking.set(None if uid is None else cast(Any, transport))
+        current_transport.set(None if uid is None else cast(Any, transport))
         ended = asyncio.Event()
         LeaderKiller(local_dir, end=ended.set).kill()
         async with asyncio.timeout(20):

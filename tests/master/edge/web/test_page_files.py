@@ -9,7 +9,7 @@ from aiohttp.test_utils import make_mocked_request
 
 from master.edge.directory import Directory, MasterAddress
 from master.edge.web import page_files
-from master.edge.web.page_files import CONTENT_TYPES, addresses_of_pages, is_from_own_page
+from master.edge.web.page_files import CONTENT_TYPES, is_from_web_ui, web_ui_addresses
 from replication.membership import Configuration
 from trimast.model.ids import MasterId
 
@@ -44,14 +44,14 @@ def test_scripts_are_small_and_make_no_markup_from_data(path: Path) -> None:
 
 def test_the_page_of_one_master_may_watch_the_others() -> None:
     masters = directory(m1="10.0.0.1:5050", m2="127.0.0.1:5051")
-    assert list(addresses_of_pages(masters)) == [
+    assert list(web_ui_addresses(masters)) == [
         "10.0.0.1:5050",
         "127.0.0.1:5051",
         "localhost:5051",
     ]
 
     def is_trusted(path: str, origin: str) -> bool:
-        return is_from_own_page(make_mocked_request("GET", path, {"Origin": origin}), masters)
+        return is_from_web_ui(make_mocked_request("GET", path, {"Origin": origin}), masters)
 
     assert is_trusted("/watch", "http://10.0.0.1:5050")
     assert not is_trusted("/jobs", "http://10.0.0.1:5050")

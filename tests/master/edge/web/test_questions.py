@@ -6,8 +6,8 @@ from typing import Any, cast
 
 from msgspec.structs import replace
 
-from master.edge.web.agent_pages import AgentPages
-from master.edge.web.questions import Questions
+from master.edge.web.agent_pages import AgentProxy
+from master.edge.web.questions import Queries
 from master.leader.dispatch import Leader
 from master.leader.events import ReportAcknowledged
 from master.registry.state import RegistryState
@@ -29,11 +29,11 @@ from trimast.model.task_lifecycle import TaskState
 
 def questions_about(
     registry: RegistryState, ring: EventRing, leader: Leader | None = None
-) -> Questions:
+) -> Queries:
     log = SimpleNamespace(state=registry, history=SimpleNamespace(ring=ring))
-    none = cast("Any", SimpleNamespace(carry_out=None))
+    none = cast("Any", SimpleNamespace(execute=None))
     check = cast("Any", SimpleNamespace(leadership=SimpleNamespace(leader=leader)))
-    return Questions(check, cast("Any", log), none, AgentPages(registry))
+    return Queries(check, cast("Any", log), none, AgentProxy(registry))
 
 
 def test_each_launch_of_a_task_is_shown_by_its_fence() -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from master.edge.registry_log import RegistryLog
 from master.edge.web import watch_hub
-from master.edge.web.watch_hub import TICK_S, WOKEN_AT_ONCE, WatchHub, tick_s
+from master.edge.web.watch_hub import TICK_S, WAKEUPS_PER_ITERATION, WatchHub, tick_s
 from master.views.log_events import LogEvent, Subject
 
 
@@ -27,12 +27,12 @@ def test_a_few_watchers_wake_in_each_turn_of_the_loop(monkeypatch: pytest.Monkey
             woken[-1] += 1
 
         async with asyncio.timeout(20), asyncio.TaskGroup() as watchers:
-            for _ in range(4 * WOKEN_AT_ONCE):
+            for _ in range(4 * WAKEUPS_PER_ITERATION):
                 watchers.create_task(watch())
-            while sum(woken) < 4 * WOKEN_AT_ONCE:
+            while sum(woken) < 4 * WAKEUPS_PER_ITERATION:
                 woken.append(0)
                 await asyncio.sleep(0)
-        assert max(woken) == WOKEN_AT_ONCE
+        assert max(woken) == WAKEUPS_PER_ITERATION
 
     asyncio.run(story())
 
