@@ -93,7 +93,7 @@ def test_lost_tasks_do_not_count_so_that_others_can_replace_them() -> None:
 
 
 def test_if_lost_tasks_counted_nothing_would_replace_them(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(OfferLedger, "lose", lambda *_: None)
+    monkeypatch.setattr(OfferLedger, "mark_unreachable", lambda *_: None)
     assert len(a_role_at_its_limit_loses_an_agent()[0].all_running) == 2
 
 
