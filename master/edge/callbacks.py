@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable
 from typing import TypeVar
 
-ResultT = TypeVar("AnswerT")
+ResultT = TypeVar("ResultT")
 
 
 async def await_callback(start: Callable[[Callable[[ResultT], None]], None]) -> ResultT:

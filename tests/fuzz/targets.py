@@ -15,7 +15,7 @@ from agent.codecs.journal_format import JournalDamagedError, read_frames
 from agent.codecs.json_codec import DecodeError as AgentDecodeError
 from master.edge.registry_codec import command_from_bytes
 from master.edge.scheduler_codec import event_from_call
-from master.edge.services.dns.answering import Answering
+from master.edge.services.dns.answering import QueryHandler
 from master.edge.services.dns.hosts import HostAddresses
 from master.edge.services.reading import AddressReader
 from master.presence.frameworks import StreamId
@@ -162,7 +162,7 @@ def zookeeper_request(data: bytes) -> None:
 
 
 def dns_query(data: bytes) -> None:
-    answering = Answering(AddressReader(RegistryState(), FakeAppliedLog()), HostAddresses())
+    answering = QueryHandler(AddressReader(RegistryState(), FakeAppliedLog()), HostAddresses())
     answer = None
     try:
         answering.answer(data, is_tcp=False).send(None)

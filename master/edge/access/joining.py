@@ -94,7 +94,7 @@ class JoinRoutes:
     def _wrap(
         self, handler: Callable[[ActiveLeader, Mapping[str, Any]], Awaitable[IdentityKey]]
     ) -> Callable[[web.Request], Awaitable[web.Response]]:
-        async def response(request: web.Request) -> web.Response:
+        async def handle(request: web.Request) -> web.Response:
             leader = self._leader_check.leadership.leader
             if leader is None:
                 return self._redirect(request)
@@ -117,7 +117,7 @@ class JoinRoutes:
             except LeadershipLost as lost:
                 return json_error(503, str(lost))
 
-        return response
+        return handle
 
     def _redirect(self, request: web.Request) -> web.Response:
         status = self._leader_check.replicated_log.status()

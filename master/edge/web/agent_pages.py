@@ -61,11 +61,11 @@ class AgentProxy:
 
     async def file(self, params: Params) -> Any:
         """Return part of a text file, starting at `offset` or else showing its tail."""
-        build_file_query = self.build_file_query(params)
-        size = (await self._get_json(params, "/files/read", **build_file_query))["offset"]
+        file_query = self.build_file_query(params)
+        size = (await self._get_json(params, "/files/read", **file_query))["offset"]
         offset = params.get("offset")
         begin = max(0, size - PIECE_BYTES) if offset is None else min(int(offset), size)
-        query = {**build_file_query, "offset": str(begin), "length": str(PIECE_BYTES)}
+        query = {**file_query, "offset": str(begin), "length": str(PIECE_BYTES)}
         text = (await self._get_json(params, "/files/read", **query))["data"]
         # The part may begin in the middle of a character.
         return {

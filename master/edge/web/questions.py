@@ -51,7 +51,7 @@ class Queries:
         self,
         leader_check: LeaderCheck,
         registry_log: RegistryLog,
-        orders: Commands,
+        commands: Commands,
         agent_proxy: AgentProxy,
     ) -> None:
         self._leader_check = leader_check
@@ -61,7 +61,7 @@ class Queries:
         self._handlers: dict[str, Callable[[Params], Awaitable[Any]]] = {
             "jobs": self._jobs,
             "job": self._job,
-            "order": orders.execute,
+            "order": commands.execute,
             "agents": self._agents,
             "tasks": self._tasks,
             "task": self._task,
@@ -75,9 +75,9 @@ class Queries:
             "roles": self._roles,
         }
 
-    async def handle(self, question: str, params: Params) -> Any:
+    async def handle(self, query: str, params: Params) -> Any:
         """Return the result of a query, or raise QueryFailed."""
-        answer = self._handlers.get(question)
+        handler = self._handlers.get(query)
         if handler is None:
             raise QueryFailed(f"unknown query: {query}")
         try:

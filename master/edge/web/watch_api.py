@@ -44,7 +44,7 @@ _INVALID: Final = (
 
 
 class WatchApi:
-    def __init__(self, hub: WatchHub, registry_log: RegistryLog, questions: Queries) -> None:
+    def __init__(self, hub: WatchHub, registry_log: RegistryLog, queries: Queries) -> None:
         self._hub = hub
         self._history = registry_log.history
         self._queries = queries
@@ -97,7 +97,7 @@ class WatchApi:
             try:
                 query = json.loads(message.data)
                 number = query["number"]
-                answer = await self._queries.answer(query["ask"], query.get("about", {}))
+                answer = await self._queries.handle(query["ask"], query.get("about", {}))
                 reply = encode("answer", number=number, answer=answer)
             except QueryFailed as failed:
                 reply = encode("answer", number=number, error=str(failed))

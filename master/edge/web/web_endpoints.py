@@ -37,8 +37,8 @@ class WebEndpoints:
         agent_proxy = AgentProxy(self.registry_log.state, self.identity)
         app.on_cleanup.append(agent_proxy.close)
         killer = LeaderKiller(self.local_dir)
-        orders = Commands(self.leader_check, self.job_requests, killer)
-        questions = Queries(self.leader_check, self.registry_log, commands, agent_proxy)
+        commands = Commands(self.leader_check, self.job_requests, killer)
+        queries = Queries(self.leader_check, self.registry_log, commands, agent_proxy)
         hub = WatchHub(
             self.cluster, self.leader_check, self.registry_log, self.connected, self.local_dir
         )

@@ -49,7 +49,9 @@ def test_each_request_receives_its_own_answer() -> None:
         for index, number in reversed(list(enumerate(numbers))):
             questions.resolve(AnswerOperator(number, APPLIED, index))
         assert [answer.index for answer in await asyncio.gather(*both)] == [0, 1]
-        questions.resolve(AnswerOperator(numbers[0], APPLIED, 9))  # No caller waits for it any more.
+        questions.resolve(
+            AnswerOperator(numbers[0], APPLIED, 9)
+        )  # No caller waits for it any more.
 
     asyncio.run(story())
 

@@ -45,7 +45,7 @@ def test_a_client_may_call_what_its_level_allows(level: Level) -> None:
         assert (validate_method_access(method, client) is None) == bool(Grant(level).extent(verb))
     assert all(validate_method_access(method, client) is None for method in FOR_ALL)
     assert all(
-        "is no agent" in str(validate_method_access(method, client))
+        "is not an agent" in str(validate_method_access(method, client))
         for method in FOR_AGENTS | FOR_MACHINES
     )
 

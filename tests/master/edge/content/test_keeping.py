@@ -70,7 +70,7 @@ def test_a_file_is_on_a_majority_and_is_read_from_any_master(tmp_path: Path) -> 
             assert sha256 == hashlib.sha256(DATA).hexdigest()
             channels = {name: finder.channel(addresses[name]) for name in ("m3", "m2")}
             assert b"".join([piece async for piece in read_content(channels, sha256)]) == DATA
-            with pytest.raises(ContentMissing, match="removed after the end"):
+            with pytest.raises(ContentMissing, match="removed after its job finished"):
                 [piece async for piece in read_content(channels, "0" * 64, rounds=1)]
             addresses["m2"] = "127.0.0.1:1"
             with pytest.raises(ContentRefused, match="too few masters"):

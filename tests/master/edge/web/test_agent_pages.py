@@ -211,4 +211,4 @@ def test_agents_learn_for_whom_a_master_asks(tmp_path: Path) -> None:
 def test_ids_cannot_lead_to_another_sandbox(names: dict[str, str]) -> None:
     agents = AgentProxy(RegistryState())
     with pytest.raises(AgentUnavailable, match="no such task"):
-        agents.place({**TASK, **names})
+        agents.build_file_query({**TASK, **names})

@@ -15,10 +15,10 @@ from trimast.model.ids import AgentId
 @pytest.mark.parametrize(
     ("about", "fault"),
     [
-        ({"what": "kill", "framework_id": 5, "id": "t"}, "framework_id must be a text, not 5"),
-        ({"what": "drain", "id": False, "activate": True}, "id must be a text, not False"),
-        ({"what": "remove"}, "id must be a text, not None"),
-        ({"what": "job", "name": "caf\ud800", "order": "hold"}, "name must be a text"),
+        ({"what": "kill", "framework_id": 5, "id": "t"}, "framework_id must be a string, not 5"),
+        ({"what": "drain", "id": False, "activate": True}, "id must be a string, not False"),
+        ({"what": "remove"}, "id must be a string, not None"),
+        ({"what": "job", "name": "caf\ud800", "order": "hold"}, "name must be a string"),
     ],
 )
 def test_a_wrong_value_is_named(about: dict[str, Any], fault: str) -> None:

@@ -52,7 +52,7 @@ def test_each_launch_of_a_task_is_shown_by_its_fence() -> None:
 
     def shown(fence: int) -> tuple[int, str, list[str]]:
         about = {"framework_id": FRAMEWORK, "id": TASK, "fence": fence}
-        answer = asyncio.run(questions.answer("task", about))
+        answer = asyncio.run(questions.handle("task", about))
         row = answer["task"]
         return row["fence"], row["state"], [event["state"] for event in answer["events"]]
 
@@ -71,7 +71,7 @@ def test_the_command_of_a_task_is_only_for_those_who_may_read_its_output() -> No
     def shown_to(name: str, level: Level) -> str:
         about = {"framework_id": FRAMEWORK, "id": TASK}
         with acting_for(Principal(IdentityKind.USER, name, Grant(level))):
-            answer = asyncio.run(questions.answer("task", about))
+            answer = asyncio.run(questions.handle("task", about))
         assert answer["task"]["state"] == "running"
         return str(answer["command"])
 
@@ -86,7 +86,7 @@ def test_the_page_of_an_agent_asks_only_for_this_one() -> None:
     questions = questions_about(cluster.registry, EventRing())
 
     def shown(about: dict[str, str]) -> list[str]:
-        answer = asyncio.run(questions.answer("agents", about))
+        answer = asyncio.run(questions.handle("agents", about))
         return [row["id"] for row in answer["agents"]]
 
     assert shown({}) == ["a1", "a2"]
@@ -99,7 +99,7 @@ def test_roles_have_what_counts_for_their_limit() -> None:
     cluster.running_task()
     cluster.set_role("*", limit="cpus:2", guarantee="mem:100")
     questions = questions_about(cluster.registry, EventRing(), cluster.leader)
-    [role] = asyncio.run(questions.answer("roles", {}))["roles"]
+    [role] = asyncio.run(questions.handle("roles", {}))["roles"]
     assert role == {
         "name": "*",
         "weight": 1.0,

@@ -113,7 +113,7 @@ def test_questions_are_answered_one_by_one() -> None:
         refused = await ask(client, json.dumps({"number": 2, "ask": "order", "about": order}))
         assert refused["error"] == "this master does not lead; try again"
         for text in ("", "[]", "{}", '{"number": 3, "ask": "job"}', '{"number":3,"ask":{}}'):
-            assert (await ask(client, text))["error"] == "this is not a valid question"
+            assert (await ask(client, text))["error"] == "the query is invalid"
 
     with_a_follower(test)
 
