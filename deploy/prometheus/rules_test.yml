@@ -35,7 +35,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, cluster: c}
             exp_annotations:
-              summary: "2 masters of c say that they lead."
+              summary: "2 masters of c claim to be the leader."
   - interval: 1m
     input_series:
       - {series: 'up{job="trimast", role="master", cluster="c", instance="m1"}', values: "1x20"}
@@ -49,7 +49,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, cluster: c}
             exp_annotations:
-              summary: "c has 2 masters left: the next loss, if not this one, stops all changes."
+              summary: "c has 2 masters left: quorum is lost, or one more failure loses it."
   - interval: 1m
     input_series:
       - {series: 'up{job="trimast", role="master", cluster="c", instance="m1"}', values: "1x5 0x15"}
@@ -61,7 +61,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, cluster: c}
             exp_annotations:
-              summary: "c has 0 masters left: the next loss, if not this one, stops all changes."
+              summary: "c has 0 masters left: quorum is lost, or one more failure loses it."
   - interval: 15s
     input_series:
       - {series: 'up{job="trimast", role="master", instance="m1"}', values: "1x4 0x20"}
@@ -88,7 +88,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, cluster: c, master: m3}
             exp_annotations:
-              summary: "Master m3 of c has another state than the majority."
+              summary: "Master m3 of c has diverged from the majority."
       - {eval_time: 30m, alertname: TrimastStateDiverged}
       - {eval_time: 15m, alertname: TrimastStateDisputed}
       - {eval_time: 30m, alertname: TrimastStateDisputed}
@@ -103,7 +103,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, cluster: c}
             exp_annotations:
-              summary: "Two masters of c have different states, and no majority says which is right."
+              summary: "Two masters of c have different states, and no majority can break the tie."
   - interval: 1m
     input_series:
       - {series: 'trimast_master_internal_errors_total{cluster="c", instance="m1", where="leading"}', values: "0x10 1x20"}
@@ -115,7 +115,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, cluster: c, instance: m1}
             exp_annotations:
-              summary: "Master m1 has met a bug 1 times in ten minutes, and goes on."
+              summary: "Master m1 hit an internal error 1 times in ten minutes."
   - interval: 1m
     input_series:
       - {series: 'trimast_log_leader_changes_total{cluster="c", instance="m1"}', values: "0x30 0+1x30"}
@@ -205,7 +205,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, cluster: c, instance: m1}
             exp_annotations:
-              summary: "Something that is no master of this cluster connects to the Raft port of m1."
+              summary: "A process that is not a master of this cluster connects to the Raft port of m1."
   - interval: 1m
     input_series:
       - {series: 'trimast_master_last_backup_timestamp_seconds{cluster="c", instance="m1"}', values: "-171000x60"}
@@ -309,7 +309,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, role: agent, instance: a1}
             exp_annotations:
-              summary: "The disk of agent a1 is full in less than four hours."
+              summary: "The disk of agent a1 will be full in less than four hours."
   - interval: 1m
     input_series:
       - {series: 'trimast_event_loop_late_seconds_bucket{cluster="c", role="master", instance="m1", le="0.25"}', values: "0x30"}

@@ -17,7 +17,7 @@ groups:
         for: 15s
         labels: {severity: page}
         annotations:
-          summary: "{{ $value }} masters of {{ $labels.cluster }} say that they lead."
+          summary: "{{ $value }} masters of {{ $labels.cluster }} claim to be the leader."
       - alert: TrimastQuorumAtRisk
         expr: >
           sum by (cluster) (up{job="trimast", role="master"})
@@ -28,7 +28,7 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.cluster }} has {{ $value }} masters left: the next loss, if not this one, stops all changes."
+          summary: "{{ $labels.cluster }} has {{ $value }} masters left: quorum is lost, or one more failure loses it."
       - alert: TrimastMasterDown
         expr: up{job="trimast", role="master"} == 0
         for: 1m
@@ -39,7 +39,7 @@ groups:
         expr: max by (cluster, master) (trimast_log_state_is_wrong) == 1
         labels: {severity: page}
         annotations:
-          summary: "Master {{ $labels.master }} of {{ $labels.cluster }} has another state than the majority."
+          summary: "Master {{ $labels.master }} of {{ $labels.cluster }} has diverged from the majority."
       - alert: TrimastStateDisputed
         expr: >
           sum by (cluster) (increase(trimast_log_state_digests_mismatched_total[1h])) > 0
@@ -47,12 +47,12 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "Two masters of {{ $labels.cluster }} have different states, and no majority says which is right."
+          summary: "Two masters of {{ $labels.cluster }} have different states, and no majority can break the tie."
       - alert: TrimastInternalErrors
         expr: sum by (cluster, instance) (increase(trimast_master_internal_errors_total[10m])) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "Master {{ $labels.instance }} has met a bug {{ $value | printf \"%.0f\" }} times in ten minutes, and goes on."
+          summary: "Master {{ $labels.instance }} hit an internal error {{ $value | printf \"%.0f\" }} times in ten minutes."
       - alert: TrimastLeadershipFlaps
         # Each change of the set of masters ends with an election.
         expr: >
@@ -98,7 +98,7 @@ groups:
           trimast_raft_link_frames_rejected_total{cause!~"not_a_member|refused_by_peer"}[10m])) > 5
         labels: {severity: ticket}
         annotations:
-          summary: "Something that is no master of this cluster connects to the Raft port of {{ $labels.instance }}."
+          summary: "A process that is not a master of this cluster connects to the Raft port of {{ $labels.instance }}."
       - alert: TrimastBackupTooOld
         expr: >
           time() - max by (cluster) (max_over_time(trimast_master_last_backup_timestamp_seconds[7d]))
@@ -173,7 +173,7 @@ groups:
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: "The disk of {{ $labels.role }} {{ $labels.instance }} is full in less than four hours."
+          summary: "The disk of {{ $labels.role }} {{ $labels.instance }} will be full in less than four hours."
       - alert: TrimastEventLoopLate
         expr: >
           histogram_quantile(0.99, sum by (le, cluster, role, instance)

@@ -21,8 +21,8 @@ export function cluster(state, acts) {
 function noFailover({ localDir, masters: all }) {
   const how = localDir ? "kill the leader" : "transfer leadership";
   return panel("Failovers", { key: "failover", wide: true },
-    h("p", {}, "None is known since the masters started. ",
-      Object.keys(all).length > 1 ? `To see one, ${how}: the button is below.` : "A single master has no other that could take over."));
+    h("p", {}, "No failover has occurred since the masters started. ",
+      Object.keys(all).length > 1 ? `To see one, ${how}: the button is below.` : "A cluster with a single master cannot fail over."));
 }
 
 function earlier(failovers) {
@@ -36,7 +36,7 @@ function masters(state, acts) {
   const leading = leader(state);
   const newest = Math.max(0, ...all.map((each) => each.commit_index ?? 0));
   const spare = maySpare(state);
-  const safety = spare > 0 ? `${number(spare)} of ${all.length} may fail` : spare === 0 ? "no more may fail" : "no majority: changes wait";
+  const safety = spare > 0 ? `${number(spare)} of ${all.length} may fail` : spare === 0 ? "one more failure loses quorum" : "no majority: changes wait";
   return panel("Masters", { aside: badge(spare > 0 ? "active" : spare === 0 ? "waiting" : "lost", safety), wide: true },
     h("div", { class: "cards" }, all.map((each) => card(each, newest, stateOf(state, each, leading), each.id === state.stream))),
     state.localDir && all.some((each) => !each.connected) && h("p", { class: "sum" }, "Start stopped masters again: ", command(inCluster(state, "trimast revive"))),

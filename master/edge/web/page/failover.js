@@ -126,7 +126,7 @@ export function failoverPanel(failover, replay, now, { play, more }) {
         h("span", { class: "quiet" }, `epoch ${failover.epoch}, ${ago(failover.began_at_ms, now)}`),
         h("button", { on: { click: () => play(is_playing ? null : failover.epoch) } },
           is_playing ? "Stop" : `Replay, ${SLOWER} times slower`))),
-    h("div", { class: "scroll", tabindex: 0, role: "region", "aria-label": "course of the failover" }, strip(failover, is_playing ? replay.ms : null)),
+    h("div", { class: "scroll", tabindex: 0, role: "region", "aria-label": "failover timeline" }, strip(failover, is_playing ? replay.ms : null)),
     verdict(failover),
     more);
 }

@@ -34,9 +34,9 @@ export function framework(state) {
       h("dl", { class: "facts" }, facts.filter(([, value]) => value).map(([name, value]) => h("div", { key: name }, h("dt", {}, name), h("dd", {}, value)))),
       h("h3", {}, "Offers to it"),
       h("ul", { class: "explanation" }, explanation.map((line) => h("li", { key: line }, line)))),
-    panel("Offers that it holds", { aside: number(offers_count) },
-      resourceTable(offers, "Rescinded in", "It has answered all offers.")),
-    panel("Resources that it has declined", { aside: number(filters_count) },
+    panel("Outstanding offers", { aside: number(offers_count) },
+      resourceTable(offers, "Rescinded in", "It has no outstanding offers.")),
+    panel("Declined resources", { aside: number(filters_count) },
       resourceTable(filters, "Offered again in", "It has no offer filters.")),
   ];
 }

@@ -30,7 +30,7 @@ export function job(state, acts) {
       h("ul", { class: "explanation" }, reasons(row, explanation).map((line) => h("li", { key: line }, line.trim()))),
       buttons(state, jobOrders(row), acts)),
     panel("Open instances", { wide: true, aside: instances.length > 0 && instances.length < row.running + row.unreachable + row.waiting && "those with the lowest numbers" },
-      instanceTable("open instances", instances, "No instance runs or waits for its next attempt.")),
+      instanceTable("open instances", instances, "No instance is running or waiting for a retry.")),
     failures.length > 0 && panel("Failures", { wide: true }, instanceTable("failures", failures, "")),
     successes.length > 0 && panel("Done", { wide: true, aside: successes.length < row.done && "the newest ones" },
       instanceTable("done", successes, "")),

@@ -117,7 +117,7 @@ class Link {
   ask(question) {
     return new Promise((resolve, reject) => {
       this.waiting.set(question.number, { resolve, reject });
-      setTimeout(() => reject(new Error("no answer in time")), ANSWER_MAX_MS);
+      setTimeout(() => reject(new Error("the request timed out")), ANSWER_MAX_MS);
       this.socket.send(JSON.stringify(question));
     });
   }

@@ -30,11 +30,11 @@ export function jobOrders(job) {
     ({ title, effect, danger, command: `trimast job ${verb} ${quoted(job.name)}`, about: { what: "job", name: job.name, order: verb } });
   const is_open = job.ended_at_ms === null;
   return [
-    is_open && !job.why && order("hold", "Hold", "Nothing more of it is started. Running instances continue."),
-    is_open && job.why && order("release", "Release", "Its waiting instances are started again."),
+    is_open && !job.why && order("hold", "Hold", "No new instances are started. Running instances continue."),
+    is_open && job.why && order("release", "Release", "Scheduling of its waiting instances resumes."),
     job.running > 0 && order("restart", "Restart", `Its ${job.running} running instances are restarted${job.is_service ? ", a few at a time" : ""}.`, true),
     (job.failed > 0 || job.state === "cancelled") && order("retry", "Retry", "Its failed and cancelled instances are started again."),
-    is_open && order("cancel", "Cancel job", `Its ${job.running + job.unreachable} running instances are stopped, and nothing more of it is started.`, true),
+    is_open && order("cancel", "Cancel job", `Its ${job.running + job.unreachable} running instances are stopped, and no new ones are started.`, true),
   ];
 }
 
@@ -46,7 +46,7 @@ export function agentOrders({ id, state, tasks }) {
     effect: `It takes no new tasks, and instances of jobs move to other agents. It has ${tasks} tasks now.`,
   }, state === "unreachable" && {
     title: "Remove", danger: true, command: `trimast agent remove ${quoted(id)}`, about: { what: "remove", id },
-    effect: `It is forgotten: choose this if it will never return. Its ${tasks} tasks are reported as gone, and jobs start theirs elsewhere.`,
+    effect: `Remove the agent only if it will never return. Its ${tasks} tasks are reported as gone, and jobs reschedule their instances.`,
   }];
 }
 
@@ -63,7 +63,7 @@ export function taskOrders({ id, framework_id, state, paused, is_over }) {
 
 export const TRANSFER = {
   title: "Transfer leadership",
-  effect: "Another master takes over. Tasks run on, and no work is lost.",
+  effect: "Another master takes over. Tasks keep running, and no work is lost.",
   command: "trimast transfer-leader",
   about: { what: "transfer" },
 };
@@ -71,6 +71,6 @@ export const TRANSFER = {
 export function killLeader({ id }, spare) {
   return {
     title: "Kill the leader", danger: true, command: "trimast kill-leader", about: { what: "kill-leader" },
-    effect: `${id} is killed (kill -9). ${spare > 0 ? "Another master takes over, and tasks run on." : "No majority is left then: tasks run on, but changes wait until it is started again."}`,
+    effect: `${id} is killed (kill -9). ${spare > 0 ? "Another master takes over, and tasks keep running." : "This loses quorum: tasks keep running, but changes wait until it is started again."}`,
   };
 }

@@ -18,10 +18,10 @@ export function taskUsage(samples) {
   const facts = [
     `${number(newest.processes)} processes and threads`,
     `at most ${number(newest.mem_peak_bytes / MIB)} MiB so far`,
-    newest.throttled_s > 0 && `${number(newest.throttled_s)} s held back by its CPU limit`,
+    newest.throttled_s > 0 && `${number(newest.throttled_s)} s throttled by its CPU limit`,
     newest.mem_limit_bytes === null && "its memory has no limit",
   ];
-  return panel("Usage", { wide: true, aside: "now, of what it asked for" },
+  return panel("Usage", { wide: true, aside: "current usage and request" },
     Object.keys(used).filter((name) => total[name]).map((name) => usage(RESOURCES[name], name, { total, used })),
     cores.length > 1 && cores.some((each) => each.cores >= IDLE) && trend(cores),
     h("p", { class: "quiet" }, facts.filter(Boolean).join(", "), "."));
