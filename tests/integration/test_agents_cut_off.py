@@ -54,6 +54,6 @@ def test_another_master_leads_soon(
         run = await trimast("run", *address, "--", "true")
         assert run.code == 0, run.err
         log = (cluster.folder / "logs" / f"{HIDDEN}.log").read_text(encoding="utf-8")
-        assert "agents_cut_off_from_leader" in log
+        assert "agents_partitioned_from_leader" in log
 
     asyncio.run(story())

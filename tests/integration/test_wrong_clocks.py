@@ -80,7 +80,7 @@ def test_work_goes_on_while_the_leaders_clock_is_wrong_and_after_it(site: Site) 
     assert until(lambda: any(abs(age_s(name)) < 120 for name in runs() - known), or_s=20)
     site.clocks.set(leader.name, 0)
     assert site.cluster.run("run", "--", "echo", "right") == "right\n"
-    assert (leader / "master" / "log").read_text().count("clock_was_set") == 2
+    assert (leader / "master" / "log").read_text().count("clock_stepped") == 2
     site.cluster.run("job", "cancel", "minutely")
     assert [row for row in site.rows("tasks") if row in before] == before
 
