@@ -308,7 +308,7 @@ async def run_master(config: MasterConfig) -> None:
             task.cancel()
         systemd.stopping()
         outcome = await transfer_before_shutdown(replicated_log, within_s=TRANSFER_TIMEOUT_S)
-        log.info("master_stopping", id=own_id, hand_over=outcome)
+        log.info("master_stopping", id=own_id, transfer=outcome)
     finally:
         loop_watch.stop()
         systemd.stop()

@@ -232,7 +232,7 @@ class CallLimits(grpc.aio.ServerInterceptor):
         setting = _SETTING.get(caller)
         if setting is None:
             what = "the leader" if caller is Caller.LOOKUP else "the next leader"
-            return f"{self._own_id} answers at most {limit} calls at a time for {what}; try again"
+            return f"{self._own_id} serves at most {limit} calls at a time for {what}; try again"
         what = "operator calls" if caller is Caller.OPERATOR else f"{caller}s"
         return (
             f"{self._own_id} serves at most {limit} {what} at a time, and the limit is reached; "

@@ -47,9 +47,7 @@ _TRANSFER_FAILURES = {
     TransferOutcome.UNREACHABLE: "the leader is not connected to that master",
     TransferOutcome.SHORT_OF_SPACE: "that master is short of disk space; see: trimast masters",
     TransferOutcome.IN_PROGRESS: "another transfer is in progress",
-    TransferOutcome.TIMED_OUT: (
-        "that master did not take over in time; see who leads: trimast masters"
-    ),
+    TransferOutcome.TIMED_OUT: ("that master did not take over in time; see: trimast masters"),
 }
 
 

@@ -57,7 +57,7 @@ def add_health_routes(
 
 def validate_ready(status: LogStatus, *, is_voter: bool) -> str | None:
     if not is_voter:
-        return "this master has no vote yet"
+        return "this master is not a voter yet"
     if status.leader_id is None:
         return "this master knows no leader"
     if not status.leader_commit_index:

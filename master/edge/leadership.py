@@ -252,7 +252,7 @@ class Leadership:
         if isinstance(event, ev.CommandDecided):
             return AnswerOperator(number, event.outcome, event.index)  # The command is in the log.
         detail = (
-            f"this request ended in an internal error of {self.master_id}, and nothing was done;"
+            f"this request caused an internal error of {self.master_id}, and nothing was done;"
             f" the log of {self.master_id} has the details under {name}"
         )
         return AnswerOperator(number, Refused(RefusalReason.INTERNAL_ERROR, detail), 0)

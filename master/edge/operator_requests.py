@@ -14,7 +14,7 @@ from trimast.edge.access.access_log import note_refused
 from trimast.edge.access.principal import Principal, current_principal
 from trimast.model.refusal import RefusalReason, Refused
 
-LOST = "leadership was lost before an answer, so the outcome is unknown; try again"
+LOST = "leadership was lost before a response, so the outcome is unknown; try again"
 
 
 class LeadershipLost(Exception):

@@ -53,7 +53,7 @@ class RefusedRequests:
             del self._errors[error.request]
             return None
         return (
-            f"the same request has ended in an internal error of {error.master_id}, whose log has"
+            f"the same request caused an internal error of {error.master_id}, whose log has"
             f" the details under {name_in_log(error.request)}; it is refused for another"
             f" {left_ms // 1000} s"
         )

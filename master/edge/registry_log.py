@@ -93,7 +93,7 @@ class RegistryLog:
         what = type(entry.command).__name__
         self.failed("applying")
         log.critical("command_failed", index=index, command=what, by=entry.by, exc_info=error)
-        detail = f"{what} ended in an internal error, and changed nothing; entry {index} of the log"
+        detail = f"{what} caused an internal error and changed nothing (log entry {index})"
         return refused(RefusalReason.INTERNAL_ERROR, detail)
 
     def _announce(self, index: int, entry: Entry, outcome: Outcome, *, is_new_epoch: bool) -> None:

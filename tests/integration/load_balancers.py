@@ -23,7 +23,9 @@ TRAEFIK = shutil.which("traefik") or shutil.which(f"{sys.prefix}/traefik/bin/tra
 
 def dns_port(cluster: ClusterFile, master: Master) -> int:
     """The cluster was started with `dns_port = 0`."""
-    return int(re.findall(r"dns_served address=\S+:(\d+)", log_of(cluster, master).read_text())[-1])
+    return int(
+        re.findall(r"dns_listening address=\S+:(\d+)", log_of(cluster, master).read_text())[-1]
+    )
 
 
 @contextmanager

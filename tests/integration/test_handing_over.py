@@ -63,6 +63,6 @@ def test_a_leader_that_is_stopped_transfers_leadership_first(start_cluster: Star
             assert time.monotonic() - began_s < 5.0
             await asyncio.sleep(0.02)
         [log] = cluster.folder.rglob(f"{old.id}*.log")
-        assert "hand_over=transferred" in log.read_text(encoding="utf-8")
+        assert "transfer=transferred" in log.read_text(encoding="utf-8")
 
     asyncio.run(story())

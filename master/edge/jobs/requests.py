@@ -70,12 +70,12 @@ class JobRequests:
     async def order(self, leader: ActiveLeader, name: str, order: str, why: str) -> None:
         if order not in {known.value for known in JobAction}:
             known = ", ".join(known.value for known in JobAction)
-            raise JobRefused(RefusalReason.INVALID, f"there is no order {order!r}; use {known}")
+            raise JobRefused(RefusalReason.INVALID, f"unknown action {order!r}; use {known}")
         if len(why) > REASON_CHARS_MAX:
             message = f"why: has more than {REASON_CHARS_MAX} characters"
             raise JobRefused(RefusalReason.INVALID, message)
         if order == JobAction.RESTART and self.find(leader, name).ended_at_ms is not None:
-            message = f"{name} has ended, so nothing of it can be restarted: submit it again"
+            message = f"{name} has finished, so it cannot be restarted: submit it again"
             raise JobRefused(RefusalReason.NOTHING_TO_DO, message)
         await self._commit(leader, ControlJob(JobName(name), JobAction(order), why))
         log.info("job_action_requested", job=name, action=order, reason=why)

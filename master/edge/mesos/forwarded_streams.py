@@ -72,7 +72,7 @@ class ForwardedStreams:
         except ConnectionError:
             pass  # The client has disconnected.
         except SlowReader:
-            log.warning("slow_reader_cut_off", peer=request.remote)
+            log.warning("slow_reader_disconnected", peer=request.remote)
             stream.break_off()
         finally:
             del self._leaders[answer]

@@ -56,7 +56,10 @@ _MESSAGES: Final = {
 def log_command(request: web.Request, order: str) -> None:
     """Log the client before the command is executed."""
     log.info(
-        "operator_orders", order=order, peer=request.remote, principal=request_principal() or ""
+        "operator_command_received",
+        command=order,
+        peer=request.remote,
+        principal=request_principal() or "",
     )
 
 

@@ -210,7 +210,7 @@ class SchedulerApi:
         except ConnectionError:
             pass  # The client has disconnected.
         except SlowReader:
-            log.warning("slow_reader_cut_off", peer=request.remote)
+            log.warning("slow_reader_disconnected", peer=request.remote)
             stream.break_off()
         finally:
             if self._leader_check.leadership.leader is not leader:

@@ -85,7 +85,7 @@ ROLE: Final = response_object(
     name=string("Name of the role. The names of its child roles start with this name and a slash."),
     weight={
         "type": "number",
-        "description": "Relative share. A role with weight 2 gets twice as much as one with weight 1.",
+        "description": "Relative share: weight 2 gets twice as much as weight 1.",
     },
     quota=response_object(
         role=string("The same as `name`."),
@@ -113,7 +113,7 @@ ROLE_SETTINGS: Final = closed_object(
     {
         "weight": {
             "type": "number",
-            "description": "Relative share. A role with weight 2 gets twice as much as one with weight 1.",
+            "description": "Relative share: weight 2 gets twice as much as weight 1.",
             "minimum": 0.001,
         },
         "limit": string(

@@ -176,6 +176,6 @@ def _task_in_url(params: Params) -> str:
 
 async def _read_error(response: ClientResponse) -> str:
     try:
-        return f"the agent answers: {(await response.json())['error']}"
+        return f"the agent reported: {(await response.json())['error']}"
     except (ClientError, ValueError, KeyError, TypeError):
-        return f"the agent answers {response.status}"
+        return f"the agent responded with {response.status}"

@@ -32,7 +32,7 @@ class DownloadRoute:
     async def _download(self, request: web.Request) -> web.StreamResponse:
         missing = [name for name in REQUIRED_PARAMS if not request.query.get(name)]
         if missing:
-            return json_error(400, f"the query lacks {', '.join(missing)}")
+            return json_error(400, f"missing query parameters: {', '.join(missing)}")
         if self._in_flight >= usable_limit(current_principal(), DOWNLOADS_MAX):
             return json_error(503, "too many downloads at a time; use another master")
         self._in_flight += 1

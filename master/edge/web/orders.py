@@ -53,9 +53,11 @@ class Commands:
         """
         leader = self._leader_check.leadership.leader
         if leader is None:
-            raise CommandRefused("this master does not lead; try again")
+            raise CommandRefused("this master is not the leader; try again")
         execute = self._handlers[params["what"]]
-        log.info("web_command_received", command=dict(params), principal=request_principal() or "")
+        log.info(
+            "operator_command_received", command=dict(params), principal=request_principal() or ""
+        )
         await execute(leader, params)
         return {}
 

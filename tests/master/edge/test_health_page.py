@@ -20,7 +20,7 @@ def status(*, leader: str | None = "m2", reported: int = 5_000, applied: int = 5
         (status(applied=3_999), True, "this master is 1001 log entries behind"),
         (status(reported=0), True, "the leader has not sent its position in the log yet"),
         (status(leader=None), True, "this master knows no leader"),
-        (status(), False, "this master has no vote yet"),
+        (status(), False, "this master is not a voter yet"),
     ],
 )
 def test_a_master_is_ready_once_it_counts_for_the_quorum(

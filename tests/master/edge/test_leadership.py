@@ -299,7 +299,7 @@ def test_a_request_that_has_failed_is_refused_by_all_masters(
         for refused_requests in (master.leadership.refused_requests, other):
             why = refused_requests.validate_event(CommandRequested(7, ConfirmQuorum()))
             assert why is not None
-            assert "the same request has ended in an internal error of m1" in why
+            assert "the same request caused an internal error of m1" in why
             harmless = CommandRequested(7, DrainAgent(AgentId("a"), None))
             assert refused_requests.validate_event(harmless) is None
         master.handler.performed.clear()

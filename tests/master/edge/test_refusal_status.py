@@ -30,7 +30,7 @@ def test_clients_do_not_repeat_what_a_leader_has_refused(
     why: RefusalReason | ChangeRefusalCause | TransferOutcome,
 ) -> None:
     nothing = grpc.aio.Metadata()
-    text = "this request ended in an internal error"
+    text = "this request caused an internal error"
     error = grpc.aio.AioRpcError(status_of(why), nothing, nothing, text)
     assert failure_of(error) is (Failure.LOST if why in LOST else Failure.ANSWERED)
 

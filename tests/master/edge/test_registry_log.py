@@ -87,7 +87,7 @@ def test_a_command_that_raises_is_refused(monkeypatch: pytest.MonkeyPatch) -> No
     outcome = log.apply(2, command_to_bytes(Entry(1, 7, DrainAgent(AgentId("a"), None))))
     assert isinstance(outcome, Refused)
     assert outcome.reason is RefusalReason.INTERNAL_ERROR
-    assert "entry 2 of the log" in outcome.detail
+    assert "log entry 2" in outcome.detail
     assert failures == ["applying"]
     assert log.apply(3, command_to_bytes(Entry(1, 7, ConfirmQuorum()))) is APPLIED
 

@@ -65,10 +65,10 @@ def error(code: grpc.StatusCode, details: str = "") -> grpc.aio.AioRpcError:
 
 FOLLOWER = error(grpc.StatusCode.FAILED_PRECONDITION, "m2 is not the leader; ask m1 at m1:5052")
 CLOSED = error(grpc.StatusCode.UNAVAILABLE, "Socket closed")
-DEPOSED = error(grpc.StatusCode.UNAVAILABLE, "leadership was lost before an answer")
+DEPOSED = error(grpc.StatusCode.UNAVAILABLE, "leadership was lost before a response")
 CUT = error(grpc.StatusCode.INTERNAL, "Received RST_STREAM with error code 2")
 FAILED = error(
-    grpc.StatusCode.INTERNAL, "this request ended in an internal error of m1, and nothing was done"
+    grpc.StatusCode.INTERNAL, "this request caused an internal error of m1, and nothing was done"
 )
 REFUSED = error(grpc.StatusCode.ABORTED, "m2 is not connected")
 

@@ -53,7 +53,7 @@ def test_a_leader_that_has_handled_the_calls_is_proof_that_they_are_harmless() -
 def test_an_internal_error_of_the_leader_is_not_followed_by_the_same_calls() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
-            why = "this request ended in an internal error of m1, and nothing was done"
+            why = "this request caused an internal error of m1, and nothing was done"
             master.ends_with = grpc.StatusCode.INTERNAL, why
             with pytest.raises(FrameworkRefused, match=why):
                 await driver_of(Recorder(), master).run()

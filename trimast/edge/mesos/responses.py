@@ -64,7 +64,7 @@ async def body_response(
                 deadline.reschedule(now_s + TAKEN_WITHIN_S)
             await response.write_eof()
     except TimeoutError:
-        log.warning("slow_reader_cut_off", peer=request.remote)
+        log.warning("slow_reader_disconnected", peer=request.remote)
         if request.transport is not None:
             request.transport.abort()
     return response

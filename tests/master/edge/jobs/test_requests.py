@@ -86,7 +86,7 @@ def test_a_repeated_request_gives_the_same_answer() -> None:
 def test_orders_change_the_job_and_unknown_ones_are_refused() -> None:
     edge = JobEdge()
     submitted(edge, text_of())
-    with pytest.raises(JobRefused, match="there is no order 'stop'; use hold, release, cancel"):
+    with pytest.raises(JobRefused, match="unknown action 'stop'; use hold, release, cancel"):
         asyncio.run(edge.requests.order(edge.leader, "job", "stop", ""))
     with pytest.raises(JobRefused, match="why: has more than 1000 characters"):
         asyncio.run(edge.requests.order(edge.leader, "job", "cancel", "x" * 1_001))
@@ -96,7 +96,7 @@ def test_orders_change_the_job_and_unknown_ones_are_refused() -> None:
     assert edge.cluster.job().cancelled == "no longer needed"
     assert edge.cluster.state() is JobState.RUNNING, "until its task has ended"
     edge.cluster.end("job.0.0", state=TaskState.KILLED)
-    with pytest.raises(JobRefused, match="job has ended, so nothing of it can be restarted"):
+    with pytest.raises(JobRefused, match="job has finished, so it cannot be restarted"):
         asyncio.run(edge.requests.order(edge.leader, "job", "restart", ""))
 
 

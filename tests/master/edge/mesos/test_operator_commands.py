@@ -67,4 +67,8 @@ def test_commands_are_logged_with_their_principal() -> None:
     with structlog.testing.capture_logs() as lines:
         log_command(make_mocked_request("POST", "/api/v1"), "TEARDOWN")
     [line] = lines
-    assert (line["event"], line["order"], line["principal"]) == ("operator_orders", "TEARDOWN", "")
+    assert (line["event"], line["command"], line["principal"]) == (
+        "operator_command_received",
+        "TEARDOWN",
+        "",
+    )

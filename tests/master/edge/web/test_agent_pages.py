@@ -142,11 +142,14 @@ def test_errors_are_passed_on_to_the_browser() -> None:
         async with client.get("/download", params=TASK) as answer:
             assert (answer.status, (await answer.json())["error"]) == (
                 404,
-                "the agent answers 404",
+                "the agent responded with 404",
             )
         async with client.get("/download", params={"id": "t"}) as answer:
             why = json.loads(await answer.text())["error"]
-            assert (answer.status, why) == (400, "the query lacks agent_id, framework_id, path")
+            assert (answer.status, why) == (
+                400,
+                "missing query parameters: agent_id, framework_id, path",
+            )
 
     with_agent({"/files/browse": refuse, "/usage/f/t": refuse}, test)
 

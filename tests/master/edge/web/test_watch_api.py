@@ -111,7 +111,7 @@ def test_questions_are_answered_one_by_one() -> None:
         assert agents["answer"] == {"agents": []}
         order = {"what": "transfer"}
         refused = await ask(client, json.dumps({"number": 2, "ask": "order", "about": order}))
-        assert refused["error"] == "this master does not lead; try again"
+        assert refused["error"] == "this master is not the leader; try again"
         for text in ("", "[]", "{}", '{"number": 3, "ask": "job"}', '{"number":3,"ask":{}}'):
             assert (await ask(client, text))["error"] == "the query is invalid"
 
