@@ -40,9 +40,7 @@ def failure_of(error: grpc.aio.AioRpcError) -> Failure:
             return Failure.NOT_LEADING
         case grpc.StatusCode.UNAVAILABLE:
             return Failure.LOST
-        case grpc.StatusCode.INTERNAL if "ended in an internal error" not in (
-            error.details() or ""
-        ):
+        case grpc.StatusCode.INTERNAL if "caused an internal error" not in (error.details() or ""):
             # This is not a response: gRPC reports it if a connection closes in mid-message.
             return Failure.LOST
         case _:

@@ -133,7 +133,7 @@ def test_a_launch_is_chosen_by_its_fence() -> None:
 
 def test_errors_are_passed_on_to_the_browser() -> None:
     async def test(agents: AgentProxy, client: Client) -> None:
-        with pytest.raises(AgentUnavailable, match="agent answers: no such file"):
+        with pytest.raises(AgentUnavailable, match="agent reported: no such file"):
             await agents.folder(TASK)
         with pytest.raises(AgentUnavailable, match="agent answers: "):
             await agents.usage(TASK)
