@@ -135,7 +135,7 @@ def test_errors_are_passed_on_to_the_browser() -> None:
     async def test(agents: AgentProxy, client: Client) -> None:
         with pytest.raises(AgentUnavailable, match="agent reported: no such file"):
             await agents.folder(TASK)
-        with pytest.raises(AgentUnavailable, match="agent answers: "):
+        with pytest.raises(AgentUnavailable, match="agent reported: "):
             await agents.usage(TASK)
         with pytest.raises(AgentUnavailable, match="no longer registered"):
             await agents.file({**TASK, "agent_id": "gone"})
