@@ -19,27 +19,27 @@ MEMBERS_FILE: Final = "members.json"
 _CHECK_EVERY_S: Final = 1.0
 
 
-async def persist_members(folder: Path, directory: Directory) -> None:
+async def persist_members(identity_dir: Path, directory: Directory) -> None:
     """Keep the members file up to date. Run until cancelled.
 
     Args:
-        folder: The directory that holds the certificate.
+        identity_dir: The directory that holds the certificate.
     """
-    written = read_last_members(folder)
+    written = read_last_members(identity_dir)
     while True:
         now = dict(directory.masters)
         if now != written:
             text = json.dumps({name: asdict(address) for name, address in now.items()}, indent=2)
             with suppress(OSError):  # The directory may be read-only, as in a container, or full.
-                write_private(folder / MEMBERS_FILE, text.encode())
+                write_private(identity_dir / MEMBERS_FILE, text.encode())
                 written = now
         await asyncio.sleep(_CHECK_EVERY_S)
 
 
-def read_last_members(folder: Path) -> dict[MasterId, MasterAddress]:
+def read_last_members(identity_dir: Path) -> dict[MasterId, MasterAddress]:
     """Return the stored members, or {} if they are unknown."""
     try:
-        found = json.loads((folder / MEMBERS_FILE).read_bytes())
+        found = json.loads((identity_dir / MEMBERS_FILE).read_bytes())
         return {MasterId(name): MasterAddress(**address) for name, address in found.items()}
     except (OSError, ValueError, TypeError, AttributeError):
         return {}
