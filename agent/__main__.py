@@ -1,6 +1,6 @@
 """`python -m agent`: runs an agent until it is asked to stop."""
 
-import trimast.edge.lean_imports  # noqa: F401
+import trimast.process.lean_imports  # noqa: F401
 
 # isort: split
 import asyncio
@@ -10,9 +10,9 @@ from typing import Final
 
 from agent.assembly import run_agent
 from agent.config import AgentConfig
-from trimast.edge.logs import set_up_logs
-from trimast.edge.settings import settings_command
-from trimast.edge.visible_tokens import hide_tokens
+from trimast.auth.argv_tokens import hide_tokens
+from trimast.process.logs import set_up_logs
+from trimast.process.settings import settings_command
 
 NEW_OBJECTS_MAX: Final = 10_000
 """The number of new objects that triggers a garbage collection."""

@@ -9,54 +9,55 @@ from typing import Final
 import structlog
 from msgspec.structs import replace
 
-from agent import events as ev
+from agent.auth.guard import AgentAccess
 from agent.config import CLEANUP, AgentConfig
-from agent.dispatch import Agent
-from agent.edge import machine
-from agent.edge.access.agent_access import AgentAccess
-from agent.edge.agent_metrics import AgentMetrics, LauncherMetrics
-from agent.edge.checking.prober import Prober
-from agent.edge.checkpoint_files import CheckpointFiles, CheckpointsUnusable
-from agent.edge.containerizer.bridge_network import validate_bridge_support
-from agent.edge.containerizer.isolation_settings import isolation_settings
-from agent.edge.containerizer.launcher_containerizer import LauncherContainerizer
-from agent.edge.containerizer.launcher_link import LauncherUnusable
-from agent.edge.containerizer.podman_rules import podman_rules
-from agent.edge.core_failure import FailureHistory, restart_process
-from agent.edge.disk_space import DiskSpaceMonitor
-from agent.edge.executors.executor_streams import ExecutorStreams
-from agent.edge.fetcher.fetch_metrics import FetchMetrics
-from agent.edge.fetcher.fetcher import Fetcher
-from agent.edge.fetcher.rules import fetch_rules
-from agent.edge.gpus.watch import GpuWatch
-from agent.edge.http_routes import add_routes
-from agent.edge.master_link import LinkEvent, MasterLink
-from agent.edge.performing import Performer
-from agent.edge.restoring import Reconfigured, restore
-from agent.edge.sandbox.disk_watch import DiskLimits, DiskWatch
-from agent.edge.sandbox.log_rotation import LogRotation
-from agent.edge.sandbox.sandboxes import Sandboxes, disk_share_used
-from agent.edge.sandbox.volumes import Volumes
-from agent.edge.stamps import RealStamps
-from agent.edge.usage_metrics import UsageMetrics
-from agent.edge.work_dir import WorkDir, WorkDirUnusable, open_work_dir
-from agent.effects import AgentEffect
-from agent.giving_up import split_suspect_order, tasks_of
-from agent.held.hosting import host_of_task, sandboxes_in_use
-from agent.journaling import records_of
-from trimast.edge.clock import monotonic_ms
-from trimast.edge.content import read_content
-from trimast.edge.core_runner import CoreRunner
-from trimast.edge.fatal import abort_after_failure, make_failed_asserts_fatal, start_critical_task
-from trimast.edge.http_server import HttpServer, new_application
-from trimast.edge.leader_finder import LeaderFinder
-from trimast.edge.listening import CannotListen
-from trimast.edge.loop_watch import LoopWatch
-from trimast.edge.metrics_page import add_metrics_route, new_registry
-from trimast.edge.open_files import http_connections_max
-from trimast.edge.ready_file import write_ready_file
-from trimast.edge.systemd_notify import SystemdNotify
-from trimast.edge.tls.files import TlsFilesRefused
+from agent.core import events as ev
+from agent.core.dispatch import Agent
+from agent.core.effects import AgentEffect
+from agent.core.failures import split_suspect_order, tasks_of
+from agent.core.tasks.sandbox_lookup import host_of_task, sandboxes_in_use
+from agent.core.write_ahead import records_of
+from agent.mesos.executor_streams import ExecutorStreams
+from agent.runtime.bridge import validate_bridge_support
+from agent.runtime.gpu_monitor import GpuWatch
+from agent.runtime.isolation import isolation_settings
+from agent.runtime.launcher_containerizer import LauncherContainerizer
+from agent.runtime.launcher_link import LauncherUnusable
+from agent.runtime.podman.settings import podman_rules
+from agent.runtime.prober import Prober
+from agent.sandbox.disk_usage import DiskLimits, DiskWatch
+from agent.sandbox.fetcher.fetcher import Fetcher
+from agent.sandbox.fetcher.metrics import FetchMetrics
+from agent.sandbox.fetcher.settings import fetch_rules
+from agent.sandbox.log_rotation import LogRotation
+from agent.sandbox.sandboxes import Sandboxes, disk_share_used
+from agent.sandbox.volumes import Volumes
+from agent.server import machine
+from agent.server.core_failure import FailureHistory, restart_process
+from agent.server.disk_space import DiskSpaceMonitor
+from agent.server.effects import Performer
+from agent.server.journal import CheckpointFiles, CheckpointsUnusable
+from agent.server.master_link import LinkEvent, MasterLink
+from agent.server.metrics import AgentMetrics, LauncherMetrics, UsageMetrics
+from agent.server.routes import add_routes
+from agent.server.startup import RealStamps, Reconfigured, restore
+from agent.server.work_dir import WorkDir, WorkDirUnusable, open_work_dir
+from trimast.auth.identity_directory import TlsFilesRefused
+from trimast.net.content import read_content
+from trimast.net.errors import CannotListen
+from trimast.net.http_server import HttpServer, new_application
+from trimast.net.leader_finder import LeaderFinder
+from trimast.net.metrics import add_metrics_route, new_registry
+from trimast.net.open_files import http_connections_max
+from trimast.process.clock import monotonic_ms
+from trimast.process.core_runner import CoreRunner
+from trimast.process.event_loop import LoopWatch
+from trimast.process.fatal import (
+    abort_after_failure,
+    make_failed_asserts_fatal,
+    start_critical_task,
+)
+from trimast.process.readiness import SystemdNotify, write_ready_file
 
 log = structlog.get_logger()
 
@@ -71,7 +72,7 @@ async def run_agent(config: AgentConfig) -> int:
     try:
         work_dir = open_work_dir(config.work_dir)
         if config.join:
-            from agent.edge.access.joining import join_if_new  # See `agent_access.py`.
+            from agent.auth.join import join_if_new  # See `agent/auth/guard.py`.
 
             await join_if_new(config, work_dir.journal)
         agent = RunningAgent(config, work_dir, after_failure=restart_process)
@@ -279,7 +280,7 @@ class RunningAgent:
             start_critical_task(self._usage.keep_sampling(self._containerizer.usage)),
         ]
         if self._access.identity is not None:
-            from trimast.edge.tls.renewing import keep_renewed  # See `agent_access.py`.
+            from trimast.auth.renewal import keep_renewed  # See `agent/auth/guard.py`.
 
             self._background_tasks.append(start_critical_task(keep_renewed(self._access.identity)))
         if self._config.enforce_container_disk_quota or self._config.sandbox_bytes_max:

@@ -6,13 +6,12 @@ from dataclasses import dataclass
 from ipaddress import IPv4Network
 from pathlib import Path
 
-from agent.isolation.image_pull import ImagePull
-from agent.isolation.modes import Isolation
-from agent.reconfiguring import Reconfiguration
+from agent.core.limits import ImagePull, Isolation
+from agent.core.reconfiguration import Reconfiguration
 from trimast.model.addresses import check_origins
 from trimast.model.attributes import attributes_from_text
-from trimast.model.listening_rule import check_may_listen
-from trimast.model.resources_text import resources_from_text
+from trimast.model.listen_policy import check_may_listen
+from trimast.model.resource_syntax import resources_from_text
 
 RECONNECT = "reconnect"
 CLEANUP = "cleanup"

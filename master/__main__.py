@@ -1,6 +1,6 @@
 """Command line of a master: `python -m master`, or `trimast master`."""
 
-import trimast.edge.lean_imports  # noqa: F401
+import trimast.process.lean_imports  # noqa: F401
 
 # isort: split
 import asyncio
@@ -10,20 +10,20 @@ from typing import NoReturn
 import click
 
 from master.assembly import run_master
+from master.auth.basic_auth import CredentialsRefused
 from master.config import MasterConfig
-from master.edge.credentials import CredentialsRefused
-from master.edge.replication_settings import replication_config
-from replication.engine.disk.checked_file import CheckedFileDamaged
-from replication.engine.disk.configuration_codec import ConfigurationUnreadable
-from replication.engine.disk.identity import DataDirectoryRefused
-from replication.engine.disk.snapshot_file import SnapshotDamaged
-from replication.engine.disk.term_file import TermFileDamaged
-from replication.engine.disk.wal_damage import WalDamaged
+from master.server.replication_settings import replication_config
 from replication.state_machine import SnapshotUnreadable
-from trimast.edge.listening import CannotListen
-from trimast.edge.logs import set_up_logs
-from trimast.edge.settings import settings_command
-from trimast.edge.tls.files import TlsFilesRefused
+from replication.storage.checked_file import CheckedFileDamaged
+from replication.storage.configuration_codec import ConfigurationUnreadable
+from replication.storage.identity import DataDirectoryRefused
+from replication.storage.snapshot_file import SnapshotDamaged
+from replication.storage.term_file import TermFileDamaged
+from replication.storage.wal_format import WalDamaged
+from trimast.auth.identity_directory import TlsFilesRefused
+from trimast.net.errors import CannotListen
+from trimast.process.logs import set_up_logs
+from trimast.process.settings import settings_command
 
 ABOUT = """Run one master.
 

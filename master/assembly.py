@@ -8,48 +8,43 @@ from typing import Final
 import structlog
 from prometheus_client import CollectorRegistry
 
+from master.api.backups import BackupSender, LogPosition
+from master.api.cluster_service import ClusterService
+from master.api.content_service import ContentService, sync_content_periodically
+from master.api.content_store import ContentStore
+from master.api.job_requests import JobRequests, JobWaiters
+from master.api.job_routes import JobRoutes
+from master.api.job_service import JobService
+from master.api.openapi.operations import add_openapi_route
+from master.api.web.routes import WebEndpoints, is_from_web_ui
+from master.auth.guard import MasterAccess
+from master.auth.interceptor import CallLimits, check_open_files
+from master.auth.service import AccessService
 from master.config import MasterConfig
-from master.edge.access.guarding import MasterAccess
-from master.edge.access.service import AccessService
-from master.edge.agent_service import AgentService
-from master.edge.backup_sender import BackupSender, LogPosition
-from master.edge.call_limits import CallLimits, check_open_files
-from master.edge.cluster_service import ClusterService
-from master.edge.content.keeping import sync_content_periodically
-from master.edge.content.service import ContentService
-from master.edge.content.store import ContentStore
-from master.edge.cut_off_agents import transfer_when_partitioned
-from master.edge.directory import Directory
-from master.edge.effects import EffectPerformer
-from master.edge.failover_recorder import FailoverRecorder
-from master.edge.handing_over import transfer_before_shutdown
-from master.edge.health_page import add_health_routes
-from master.edge.jobs.pages import JobRoutes
-from master.edge.jobs.requests import JobRequests
-from master.edge.jobs.service import JobService
-from master.edge.jobs.waiting import JobWaiters
-from master.edge.last_members import persist_members
-from master.edge.leader_check import LeaderCheck
-from master.edge.leader_publishing import LeaderPublisher
-from master.edge.leadership import Leadership
-from master.edge.mesos.cluster_watch import WATCHERS_MAX, ClusterWatch
-from master.edge.mesos.endpoints import MesosEndpoints
-from master.edge.mesos.forwarding import CallForwarder
-from master.edge.mesos.master_description import MasterDescription
-from master.edge.metrics import MasterMetrics
-from master.edge.openapi.page import add_openapi_route
-from master.edge.operator_requests import OperatorRequests
-from master.edge.registry_log import RegistryLog
-from master.edge.replication_settings import named_masters, replication_config
-from master.edge.scheduler_codec import StreamEffect
-from master.edge.scheduler_service import SchedulerService
-from master.edge.services.pages import ServiceRoutes
-from master.edge.services.reading import AddressReader
-from master.edge.state_metrics import StateCollector
-from master.edge.streams import Streams
-from master.edge.web.page_files import is_from_web_ui
-from master.edge.web.web_endpoints import WebEndpoints
+from master.discovery.catalog import AddressReader
+from master.discovery.routes import ServiceRoutes
+from master.effects import EffectPerformer
 from master.leader.state import LeaderState
+from master.mesos.forwarder import CallForwarder
+from master.mesos.master_info import MasterDescription
+from master.mesos.operator_events import WATCHERS_MAX, ClusterWatch
+from master.mesos.routes import MesosEndpoints
+from master.mesos.scheduler_codec import StreamEffect
+from master.mesos.scheduler_service import SchedulerService
+from master.mesos.zookeeper import LeaderPublisher
+from master.metrics.counters import MasterMetrics
+from master.metrics.gauges import StateCollector
+from master.server.agent_service import AgentService
+from master.server.failover_recorder import FailoverRecorder
+from master.server.health import add_health_routes
+from master.server.leader_check import LeaderCheck, transfer_before_shutdown
+from master.server.leadership import Leadership
+from master.server.operator_requests import OperatorRequests
+from master.server.partitioned_agents import transfer_when_partitioned
+from master.server.peers import Directory
+from master.server.registry_log import RegistryLog
+from master.server.replication_settings import named_masters, persist_members, replication_config
+from master.server.streams import Streams
 from protos.trimast.v1 import (
     access_pb2_grpc,
     agent_link_pb2_grpc,
@@ -58,26 +53,22 @@ from protos.trimast.v1 import (
     jobs_pb2_grpc,
     scheduler_link_pb2_grpc,
 )
-from replication.engine.disk.data_directory import check_data_format
-from replication.engine.fail_stop import Fatal
-from replication.engine.raft_log import RaftLog
-from trimast.edge.clock import wall_ms
-from trimast.edge.collecting import enable_incremental_gc
-from trimast.edge.cross_site import CrossSiteGuard
-from trimast.edge.fatal import abort_process, make_failed_asserts_fatal, start_critical_task
-from trimast.edge.grpc_server import new_grpc_server
-from trimast.edge.host_names import HostNames
-from trimast.edge.http_connections import CONNECTIONS_MAX
-from trimast.edge.http_server import HttpServer, new_application
-from trimast.edge.loop_watch import LoopWatch
-from trimast.edge.metrics_page import add_metrics_route, new_registry
-from trimast.edge.open_files import raise_open_files_limit, share_open_files
-from trimast.edge.ready_file import write_ready_file
-from trimast.edge.systemd_notify import SystemdNotify
-from trimast.edge.turns import Throttle
-from trimast.edge.zookeeper.server import ZooKeeperServer
+from replication.node.fail_stop import Fatal
+from replication.node.raft_log import RaftLog
+from replication.storage.data_directory import check_data_format
+from trimast.mesos.zookeeper.server import ZooKeeperServer
 from trimast.model.agent_link import Order
 from trimast.model.ids import MasterId
+from trimast.net.grpc_server import new_grpc_server
+from trimast.net.http_server import CONNECTIONS_MAX, HttpServer, new_application
+from trimast.net.metrics import add_metrics_route, new_registry
+from trimast.net.open_files import raise_open_files_limit, share_open_files
+from trimast.net.origin_checks import CrossSiteGuard, HostNames
+from trimast.process.clock import wall_ms
+from trimast.process.event_loop import LoopWatch, Throttle
+from trimast.process.fatal import abort_process, make_failed_asserts_fatal, start_critical_task
+from trimast.process.garbage_collector import enable_incremental_gc
+from trimast.process.readiness import SystemdNotify, write_ready_file
 
 log = structlog.get_logger()
 
@@ -223,7 +214,7 @@ async def run_master(config: MasterConfig) -> None:
     ).mount(app)
     add_metrics_route(app, prometheus)
     if access.identity is not None:
-        from master.edge.access.joining import JoinRoutes  # See `access/guarding.py`.
+        from master.auth.join import JoinRoutes  # See `master/auth/guard.py`.
 
         JoinRoutes(
             leader_check, operator_requests, access.signer, lambda: registry_log.state.access
@@ -275,7 +266,7 @@ async def run_master(config: MasterConfig) -> None:
         grpc_port = await access.start_grpc(server)
         await http.start()
         if config.dns_port is not None:
-            from master.edge.services.dns.server import dns_server  # The import is slow.
+            from master.discovery.dns_server import dns_server  # The import is slow.
 
             dns = dns_server(addresses, config.dns_server, prometheus)
             await dns.start(config.host, config.dns_port)

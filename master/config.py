@@ -3,10 +3,10 @@
 from dataclasses import dataclass
 from pathlib import Path
 
-from master.jobs.queue import QueuePolicy
+from master.leader.jobs.queue import QueuePolicy
 from master.leader.settings import LeaderSettings
 from trimast.model.addresses import check_origins, is_loopback, parse_ip_and_port
-from trimast.model.listening_rule import check_may_listen
+from trimast.model.listen_policy import check_may_listen
 
 LOG_LEVELS = ("debug", "info", "warning", "error")
 

@@ -86,7 +86,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 def _isolation() -> str:
     """Determined in another process, because this one would be moved into a cgroup."""
     code = (
-        "from agent.launcher.cgroups.finding import find_groups;"
+        "from agent.launcher.cgroups.detection import find_groups;"
         "groups = find_groups('trimast-test/probe'); groups.close();"
         "print(groups.kind if groups.kind != 'process' else 'nothing, because ' + groups.why)"
     )

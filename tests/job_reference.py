@@ -14,9 +14,9 @@ from enum import Enum
 from pathlib import Path
 from typing import Any, Final, get_origin
 
-from trimast.cli import job_option_table
-from trimast.cli.job_option import JobOption
-from trimast.model.job_spec import ClientJobSpec, CronSpec, HealthSpec, UpdateSpec, UriSpec
+from trimast.cli.job import option_table
+from trimast.cli.job.options import JobOption
+from trimast.model.jobs.spec import ClientJobSpec, CronSpec, HealthSpec, UpdateSpec, UriSpec
 from trimast.model.specs import Field, Spec, fields_of
 
 PAGE: Final = Path(__file__).parent.parent / "docs" / "jobs.md"
@@ -35,7 +35,7 @@ Generated from `JobSpec` by `python -m tests.job_reference`. Do not edit.
 
 from typing import Final
 
-from trimast.cli.job_option import JobOption
+from trimast.cli.job.options import JobOption
 
 JOB_OPTIONS: Final = (
 '''
@@ -126,8 +126,8 @@ def _render_options() -> str:
 
 def main() -> None:
     PAGE.write_text(render_page(), encoding="utf-8")
-    Path(job_option_table.__file__).write_text(_render_options(), encoding="utf-8")
-    subprocess.run([sys.executable, "-m", "ruff", "format", job_option_table.__file__], check=True)
+    Path(option_table.__file__).write_text(_render_options(), encoding="utf-8")
+    subprocess.run([sys.executable, "-m", "ruff", "format", option_table.__file__], check=True)
 
 
 if __name__ == "__main__":

@@ -10,10 +10,10 @@ from typing import Final
 from PIL import Image
 from playwright.async_api import Browser, Locator, Page, async_playwright
 
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.leader import leader_of
-from trimast.cli.local_cluster.lifecycle import bring_down, bring_up, kill_member
 from trimast.jobs.client import JobClient
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import bring_down, bring_up, kill_member
 
 FOLDER: Final = Path(__file__).parent.parent / "docs" / "pictures"
 WIDTH: Final = 900

@@ -15,8 +15,8 @@ from typing import Final
 ROOT: Final = Path(__file__).parent.parent
 VERSIONS: Final = ("3.11", "3.12", "3.13", "3.14", "3.15")
 TESTS: Final = (
-    *("tests/agent/launcher", "tests/agent/edge/containerizer", "tests/replication"),
-    *("tests/trimast/cli/local_cluster", "tests/trimast/edge"),
+    *("tests/agent/launcher", "tests/agent/runtime", "tests/replication"),
+    *("tests/trimast/local", "tests/trimast/auth", "tests/trimast/net", "tests/trimast/process"),
 )
 """Those of code that calls the system: only there do the builds differ."""
 TOOLS: Final = ("hypothesis", "pytest", "pytest-timeout", "pytest-xdist")

@@ -6,7 +6,7 @@ from typing import Final
 from master.registry.jobs.lifecycle import End, EndedAttempt, Result, next_step
 from master.registry.jobs.records import Instance, StopReason
 from trimast.model.ids import AgentId
-from trimast.model.job_text import job_from_fields
+from trimast.model.jobs.parser import job_from_fields
 from trimast.model.task_lifecycle import NEXT_STATES, TERMINAL_STATES, TaskState
 
 PAGE: Final = Path(__file__).parent.parent / "docs" / "states.md"

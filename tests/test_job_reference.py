@@ -1,7 +1,7 @@
 """The files that are generated from `JobSpec` are up to date."""
 
 from tests.job_reference import PAGE, derive_options, render_page
-from trimast.cli.job_option_table import JOB_OPTIONS
+from trimast.cli.job.option_table import JOB_OPTIONS
 
 REMEDY = "run python -m tests.job_reference, and commit the result"
 

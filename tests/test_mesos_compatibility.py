@@ -10,26 +10,26 @@ from aiohttp import web
 from prometheus_client import CollectorRegistry
 
 from master.config import MasterConfig
-from master.edge.directory import Directory, MasterAddress
-from master.edge.health_page import add_health_routes
-from master.edge.leader_check import LeaderCheck
-from master.edge.mesos.cluster_watch import ClusterWatch
-from master.edge.mesos.endpoints import MesosEndpoints
-from master.edge.mesos.forwarding import CallForwarder
-from master.edge.mesos.master_description import MasterDescription
-from master.edge.mesos.operator_api import SUPPORTED
-from master.edge.metrics import MasterMetrics
-from master.edge.operator_requests import OperatorRequests
-from master.edge.scheduler_codec import event_from_call
-from master.edge.streams import Streams
-from master.presence.frameworks import StreamId
+from master.leader.presence import StreamId
+from master.mesos.forwarder import CallForwarder
+from master.mesos.master_info import MasterDescription
+from master.mesos.operator_api import SUPPORTED
+from master.mesos.operator_events import ClusterWatch
+from master.mesos.routes import MesosEndpoints
+from master.mesos.scheduler_codec import event_from_call
+from master.metrics.counters import MasterMetrics
 from master.registry.state import RegistryState
+from master.server.health import add_health_routes
+from master.server.leader_check import LeaderCheck
+from master.server.operator_requests import OperatorRequests
+from master.server.peers import Directory, MasterAddress
+from master.server.streams import Streams
 from protos.mesos.v1.master import master_pb2
 from protos.mesos.v1.scheduler import scheduler_pb2
 from replication.membership import BLANK
-from trimast.edge.turns import Throttle
-from trimast.edge.wire.bad_message import BadMessage
 from trimast.model.ids import MasterId
+from trimast.net.messages import BadMessage
+from trimast.process.event_loop import Throttle
 
 DOCS = Path(__file__).parent.parent / "docs"
 _SECTION = re.compile(r"^## (.*)$", re.M)

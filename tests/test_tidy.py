@@ -3,48 +3,61 @@
 import ast
 import re
 import sys
+from collections import Counter
 from collections.abc import Callable, Iterator
 from graphlib import TopologicalSorter
 from pathlib import Path
 
 ROOT = Path(__file__).parent.parent
 LINES_MAX = 700
+FILES_PER_DIRECTORY_MAX = 35
 
 OWN = {"agent", "master", "protos", "replication", "tests", "trimast"}
 
-MAY_IMPORT = {
-    "trimast/cli": {"trimast", "protos"},
-    "trimast/examples": {"trimast"},
-    "trimast/framework": {"trimast.framework", "trimast.edge", "trimast.model", "protos"},
-    "trimast/jobs": {
-        "trimast.jobs",
-        "trimast.cli.local_cluster",
-        "trimast.edge",
-        "trimast.model",
-        "protos",
-    },
-    "trimast/edge": {"trimast.edge", "trimast.model", "protos"},
-    "trimast/model": {"trimast.model"},
-    "replication/engine": {"replication", "trimast.edge", "trimast.model", "protos"},
-    "replication": {"replication", "trimast.model"},
-    "master": {"master", "trimast.model"},
-    "agent/launcher": {
-        "agent.launcher",
-        "agent.codecs",
-        "trimast.edge.system_calls",
-        "trimast.model.ids",
-        "trimast.model.value",
-    },
-    "agent": {"agent", "trimast.model"},
-    "protos": {"protos"},
-}
-"""Allowed imports of our own packages, for each folder. The longest matching path counts."""
+PURE = ("agent/core", "master/leader", "master/registry", "master/views", "trimast/model")
+"""The cores and their values. They use no clock, randomness or I/O."""
 
-AT_AN_EDGE = {
-    "master": {"master", "replication", "trimast.edge", "trimast.model", "protos"},
-    "agent": {"agent", "trimast.edge", "trimast.model", "protos"},
+_MODEL = {"trimast.model"}
+_SHARED = {"protos", *(f"trimast.{name}" for name in ("model", "process", "net", "auth", "mesos"))}
+_STORAGE = _SHARED | {
+    f"replication.{name}"
+    for name in (
+        *("config", "membership", "observer", "pinned", "replicated_log", "state_machine"),
+        "storage",
+    )
 }
-ONLY_AT_AN_EDGE = {
+_TRANSPORT = _STORAGE | {"replication.transport"}
+_RAFT = _TRANSPORT | {"replication.raft"}
+_RECONFIGURATION = _RAFT | {"replication.reconfiguration"}
+
+MAY_IMPORT = {
+    "agent": _SHARED | {"agent"},
+    "agent/core": _MODEL | {"agent.core"},
+    "agent/launcher": {"agent.launcher", "trimast.process.system_calls", "trimast.model.value"},
+    "master": _SHARED | {"master", "replication"},
+    "master/registry": _MODEL | {"master.registry"},
+    "master/leader": _MODEL | {"master.registry", "master.leader"},
+    "master/views": _MODEL | {"master.registry", "master.leader", "master.views"},
+    "protos": {"protos"},
+    "replication": _MODEL | {"replication"},
+    "replication/storage": _STORAGE,
+    "replication/transport": _TRANSPORT,
+    "replication/raft": _RAFT,
+    "replication/reconfiguration": _RECONFIGURATION,
+    "replication/recovery": _RECONFIGURATION | {"replication.recovery"},
+    "replication/node": _SHARED | {"replication"},
+    "trimast": _SHARED,
+    "trimast/model": _MODEL,
+    "trimast/process": _MODEL | {"trimast.process"},
+    "trimast/framework": _SHARED | {"trimast.framework"},
+    "trimast/local": _SHARED | {"trimast.local"},
+    "trimast/jobs": _SHARED | {"trimast.jobs", "trimast.local"},
+    "trimast/examples": {"trimast"},
+    "trimast/cli": {"trimast", "protos"},
+}
+"""The modules of this project that each directory may import. The longest matching path counts."""
+
+IMPURE_MODULES = {
     "aiohttp",
     "asyncio",
     "click",
@@ -83,9 +96,6 @@ OPENS_WITH_A_QUESTION = re.compile(
 SAYS_NOT_WHAT_IT_IS = re.compile(r'"{3}(Args|Attributes):')
 
 BANNED_NAMES = {"common", "helper", "helpers", "manager", "misc", "util", "utils"}
-EDGE_FOLDERS = {"edge", "cli", "engine", "framework", "examples", "launcher", "protos"}
-EDGE_PATHS = {("trimast", "jobs")}
-EDGE_FILES = {"__main__.py", "assembly.py"}
 
 
 def sources() -> list[Path]:
@@ -115,16 +125,12 @@ def imported_modules(path: Path) -> Iterator[str]:
             yield node.module
 
 
-def is_edge(path: Path) -> bool:
-    parts = path.relative_to(ROOT).parts
-    is_in_edge = bool(EDGE_FOLDERS & set(parts[:-1])) or parts[:2] in EDGE_PATHS
-    return is_in_edge or parts[-1] in EDGE_FILES
+def is_pure(path: Path) -> bool:
+    return any(path.is_relative_to(ROOT / directory) for directory in PURE)
 
 
 def allowed_for(path: Path) -> set[str]:
     parts = path.relative_to(ROOT).parts
-    if is_edge(path) and parts[0] in AT_AN_EDGE and "launcher" not in parts:
-        return AT_AN_EDGE[parts[0]]
     folders = ["/".join(parts[:length]) for length in range(len(parts) - 1, 0, -1)]
     return next(MAY_IMPORT[folder] for folder in folders if folder in MAY_IMPORT)
 
@@ -191,9 +197,9 @@ def test_a_file_imports_only_what_its_place_allows() -> None:
         needed = roots - OWN - sys.stdlib_module_names - {"msgspec"}
         if needed and "launcher" in path.parts:
             yield f"{sorted(needed)} would make the launcher large"
-        leaks = roots & ONLY_AT_AN_EDGE
-        if leaks and not is_edge(path):
-            yield f"{sorted(leaks)} belong in an edge/ folder"
+        leaks = roots & IMPURE_MODULES
+        if leaks and is_pure(path):
+            yield f"{sorted(leaks)} may not be imported by a core"
 
     assert faults_in(sources(), faults_of) == []
 
@@ -236,6 +242,11 @@ def test_every_folder_of_code_says_what_it_holds() -> None:
         if not (folder / "__init__.py").read_text(encoding="utf-8").startswith('"""')
     ]
     assert silent == []
+
+
+def test_no_directory_has_too_many_files_to_survey() -> None:
+    counts = Counter(name_of(path.parent) for path in sources())
+    assert [name for name, count in counts.items() if count > FILES_PER_DIRECTORY_MAX] == []
 
 
 def test_paragraphs_of_a_docstring_are_separated() -> None:

@@ -14,7 +14,7 @@ from typing import Final
 import pytest
 
 from setup import MOVED
-from trimast.edge import own_modules
+from trimast.process import modules
 
 _ROOT: Final = Path(__file__).parents[1]
 _PIP: Final = (sys.executable, "-m", "pip", "--disable-pip-version-check", "-q")
@@ -62,7 +62,7 @@ def run_from(environment: Path) -> Iterator[None]:
     """Make child processes use the environment's Python, as the body of a fixture."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(sys, "executable", str(environment / "bin" / "python"))
-        patch.setattr(own_modules, "IS_INSTALLED", True)
+        patch.setattr(modules, "IS_INSTALLED", True)
         patch.delenv("PYTHONPATH", raising=False)
         # `python -m` and `python -c` would find the checkout in the current directory.
         patch.chdir(environment)

@@ -9,13 +9,12 @@ import resource
 import signal
 import sys
 
-from agent.codecs.journal_format import JournalVersionError
-from agent.launcher.cgroups.finding import find_groups
+from agent.launcher.cgroups.detection import find_groups
+from agent.launcher.fork import UMASK
 from agent.launcher.journal import Journal
-from agent.launcher.listening import AnotherLauncher, listen, lock_folder
-from agent.launcher.log_line import log
-from agent.launcher.serving import Launcher
-from agent.launcher.spawning import UMASK
+from agent.launcher.journal_format import JournalVersionError
+from agent.launcher.log import log
+from agent.launcher.server import AnotherLauncher, Launcher, listen, lock_folder
 from agent.launcher.task_cgroups import TaskCgroups
 
 FAILED = 1

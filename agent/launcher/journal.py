@@ -9,12 +9,11 @@ name of the copy, and the intact records remain in use.
 import os
 from typing import Final
 
-from agent.codecs.journal_format import frame, read_intact_frames
-from agent.codecs.json_codec import DecodeError, Decoder, encode
 from agent.launcher.durable_files import sync_folder, write_all
+from agent.launcher.journal_format import Preallocator, frame, free_bytes, read_intact_frames
+from agent.launcher.json_codec import DecodeError, Decoder, encode
 from agent.launcher.launch import Launch
 from agent.launcher.messages import LaunchPhase
-from agent.launcher.preallocating import Preallocator, free_bytes
 from trimast.model.ids import LaunchId
 from trimast.model.value import Value
 

@@ -14,9 +14,9 @@ import signal
 import sys
 from typing import Any, Final
 
-from agent.codecs.json_codec import encode
 from agent.launcher.__main__ import main as launch
 from agent.launcher.durable_files import sync_folder, write_all
+from agent.launcher.json_codec import encode
 from agent.launcher.orphans import CHILDREN, ORPHANS, Orphan, OrphanExit
 from agent.launcher.proc_stat import (
     FLAGS,

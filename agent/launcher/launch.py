@@ -6,8 +6,8 @@ from typing import Final
 
 from agent.launcher.messages import LaunchPhase, StartTask, TaskReport
 from agent.launcher.processes import open_if_same, process_facts
-from trimast.edge.system_calls import pidfd_open
 from trimast.model.ids import LaunchId
+from trimast.process.system_calls import pidfd_open
 
 LAUNCHER_DIED: Final = "launcher_died"
 MACHINE_RESTARTED: Final = "machine_restarted"

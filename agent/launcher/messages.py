@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
-from agent.launcher.bridging import Bridge
-from agent.launcher.cgroups.contract import PROCESS, Bounds, Usage
+from agent.launcher.bridge import Bridge
+from agent.launcher.cgroups.interface import PROCESS, Bounds, Usage
 from trimast.model.ids import LaunchId
 from trimast.model.value import Value
 
@@ -243,7 +243,7 @@ class Greeting(Value, tag=True):
 
     Attributes:
         damage: The copies of damaged journals, each with the offset of the damage.
-        isolation: How tasks are limited: one of the kinds in `cgroups/contract.py`.
+        isolation: How tasks are limited: one of the kinds in `agent/launcher/cgroups/interface.py`.
         isolation_why: Why cgroups are unavailable, if `isolation` is PROCESS.
         can_close_devices: True if the launcher can deny tasks access to devices.
     """

@@ -9,7 +9,7 @@ import time
 from collections.abc import Iterable
 from typing import Final
 
-from agent.codecs.json_codec import DecodeError, Decoder
+from agent.launcher.json_codec import DecodeError, Decoder
 from agent.launcher.launch import Launch
 from agent.launcher.processes import process_facts
 from trimast.model.ids import LaunchId

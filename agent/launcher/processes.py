@@ -16,7 +16,7 @@ from agent.launcher.proc_stat import (
     USER_TICKS,
     stat_of,
 )
-from trimast.edge.system_calls import pidfd_open, pidfd_send_signal
+from trimast.process.system_calls import pidfd_open, pidfd_send_signal
 
 
 @dataclass(frozen=True, slots=True)

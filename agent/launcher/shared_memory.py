@@ -1,4 +1,4 @@
-"""Gives each task a private /dev/shm that is freed when the task exits.
+"""Gives each task a private /dev/shm that is removed with it.
 
 Files left in the host's /dev/shm keep using memory that the agent offers to other tasks. Each task
 therefore has a mount namespace with its own tmpfs. The kernel charges its pages to the task's
@@ -6,11 +6,10 @@ cgroup, and frees them when the task's last process exits.
 """
 
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from agent.launcher.namespaces import enter_own_shm, return_to
-from agent.launcher.trying import try_in_child
 
 
 class PrivateShm:
@@ -69,3 +68,24 @@ class PrivateShm:
         if not os.path.samestat(root, os.stat("/")):
             # In a chroot, returning to the namespace leads to a different root directory.
             raise OSError("it runs in a chroot")
+
+
+def try_in_child(action: Callable[[], None]) -> str | None:
+    """Run `action` in a child, and return the message of its OSError, or None if it succeeds."""
+    read_end, write_end = os.pipe()
+    child = os.fork()
+    if child == 0:
+        why = "the test failed unexpectedly"
+        try:
+            action()
+            why = ""
+        except OSError as error:
+            why = str(error)
+        finally:
+            os.write(write_end, why.encode())
+            os._exit(0)
+    os.close(write_end)
+    os.waitpid(child, 0)
+    why = os.read(read_end, 4096).decode()
+    os.close(read_end)
+    return why or None

@@ -5,13 +5,13 @@ import signal
 from collections.abc import Iterable
 from typing import Final
 
-from agent.launcher.cgroups.contract import LAUNCHER, Bounds, Groups, Usage
-from agent.launcher.cgroups.ending import kill_listed
+from agent.launcher.cgroups.files import kill_listed
+from agent.launcher.cgroups.interface import LAUNCHER, Bounds, Groups, Usage
 from agent.launcher.launch import Launch
-from agent.launcher.log_line import log
+from agent.launcher.log import log
 from agent.launcher.messages import StartTask
 from agent.launcher.processes import is_stopped, signal_group
-from trimast.edge.system_calls import pidfd_send_signal
+from trimast.process.system_calls import pidfd_send_signal
 
 _TRIAL: Final = "trial"
 

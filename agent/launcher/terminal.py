@@ -21,7 +21,7 @@ from typing import Final, NoReturn
 
 from agent.launcher.messages import BadMessage, TerminalInput, TerminalMessage, TerminalResize
 from agent.launcher.wire import TERMINAL_MESSAGES, FrameReader, to_frame
-from trimast.edge.system_calls import pidfd_open
+from trimast.process.system_calls import pidfd_open
 
 INPUT_BYTES_MAX: Final = 64 * 1024
 """The amount of pending input at which the server stops reading from agents."""
@@ -70,7 +70,7 @@ def run_in_terminal(size: tuple[int, int], listener: socket.socket, errors: int)
 
     Args:
         size: The rows and columns.
-        errors: The error pipe, which only the child keeps open; see `spawning.py`.
+        errors: The error pipe, which only the child keeps open; see `fork.py`.
     """
     if os.getsid(0) != os.getpid():
         os.setsid()  # Only the leader of a session can give it a terminal.

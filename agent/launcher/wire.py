@@ -2,7 +2,7 @@
 
 from typing import Final, Generic, TypeVar
 
-from agent.codecs.json_codec import DecodeError, Decoder, encode
+from agent.launcher.json_codec import DecodeError, Decoder, encode
 from agent.launcher.messages import BadMessage, Order, Report, TerminalMessage
 
 SOCKET_NAME: Final = "socket"

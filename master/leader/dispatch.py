@@ -1,39 +1,53 @@
-"""Dispatches each event of a leading master to its handler."""
+"""Dispatches the leader's events to their handlers, or refuses requests that failed before."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import assert_never
 
 from master.leader import events as ev
-from master.leader.accept_steps import on_volumes_destroyed
-from master.leader.accepting import on_offers_accepted
-from master.leader.agent_loss import on_agent_disconnected, on_pong_received
-from master.leader.broken_gpus import on_broken_gpus
-from master.leader.deciding import on_command_decided, on_command_requested
-from master.leader.declining import on_offers_declined, on_offers_revived, on_offers_suppressed
-from master.leader.disk_pressure import on_disk_pressure_changed
-from master.leader.effects import LeaderEffect
-from master.leader.executor_messages import (
+from master.leader.agents.capacity import on_broken_gpus, on_disk_pressure_changed
+from master.leader.agents.loss import on_agent_disconnected, on_pong_received
+from master.leader.agents.registration import on_agent_connected, on_inventory_received
+from master.leader.agents.reports import on_agent_reported, on_report_acknowledged
+from master.leader.decisions import on_command_decided, on_command_requested
+from master.leader.effects import CloseFrameworkStream, LeaderEffect, SendOrder
+from master.leader.events import FrameworkSubscribed, OffersAccepted, RequestRefused
+from master.leader.frameworks.accept import on_offers_accepted
+from master.leader.frameworks.accept_steps import on_volumes_destroyed
+from master.leader.frameworks.decline import (
+    on_offers_declined,
+    on_offers_revived,
+    on_offers_suppressed,
+)
+from master.leader.frameworks.executor_messages import (
     on_executor_exited,
     on_executor_message,
     on_executor_shutdown_requested,
     on_framework_message,
 )
-from master.leader.killing import on_kill_requested
-from master.leader.long_answers import on_stream_drained
-from master.leader.operation_feedback import on_operation_acknowledged
-from master.leader.operator_reservations import on_conversion_requested
-from master.leader.pausing import on_pause_requested
-from master.leader.reconciling import on_reconciliation_requested, on_state_check_requested
-from master.leader.reconciling_operations import on_operation_states_requested
-from master.leader.refusing import on_request_refused
-from master.leader.registering import on_agent_connected, on_inventory_received
-from master.leader.reporting import on_agent_reported, on_report_acknowledged
+from master.leader.frameworks.operation_feedback import on_operation_acknowledged
+from master.leader.frameworks.paced_responses import on_stream_drained
+from master.leader.frameworks.reconciliation import (
+    on_kill_requested,
+    on_operation_states_requested,
+    on_reconciliation_requested,
+    on_state_check_requested,
+)
+from master.leader.frameworks.subscription import (
+    on_framework_disconnected,
+    on_framework_subscribed,
+    on_framework_update_requested,
+    on_teardown_requested,
+)
+from master.leader.operator_commands import on_conversion_requested, on_pause_requested
+from master.leader.requests import request_number, respond_to_request
 from master.leader.state import LeaderState
-from master.leader.subscribing import on_framework_disconnected, on_framework_subscribed
-from master.leader.tearing_down import on_teardown_requested
+from master.leader.steps import InvalidGroup, InvalidOperation, InvalidTask, Step, TaskGroup
 from master.leader.timers import next_deadline_ms, on_deadline_passed
-from master.leader.updating import on_framework_update_requested
 from trimast.model import agent_link
+from trimast.model.agent_link import AgentRejected, Hello
+from trimast.model.operation import Operation
+from trimast.model.refusal import RefusalReason, Refused
+from trimast.model.task import TaskInfo
 
 
 @dataclass(slots=True)
@@ -115,3 +129,33 @@ class Leader:
     def next_deadline_ms(self) -> int | None:
         """Return when to send `DeadlinePassed`, on the clock that `handle` receives."""
         return next_deadline_ms(self.state)
+
+
+def on_request_refused(
+    state: LeaderState, event: RequestRefused, now_ms: int
+) -> list[LeaderEffect]:
+    """Reject the request. One that expects no response is dropped, as if it had been lost."""
+    request, why = event.request, event.why
+    match request:
+        case OffersAccepted():
+            steps = tuple(_invalid(step, why) for step in request.launches)
+            return on_offers_accepted(state, replace(request, launches=steps), now_ms)
+        case FrameworkSubscribed():
+            return [CloseFrameworkStream(request.stream_id, why)]
+        case Hello():
+            return [SendOrder(request.link_id, AgentRejected(why))]
+        case _:
+            refused = Refused(RefusalReason.INTERNAL_ERROR, why)
+            return respond_to_request(request_number(request), refused)
+
+
+def _invalid(step: Step, why: str) -> Step:
+    match step:
+        case TaskInfo():
+            return InvalidTask(step.task_id, why)
+        case TaskGroup():
+            return InvalidGroup(tuple(task.task_id for task in step.tasks), why)
+        case Operation():
+            return InvalidOperation(step.kind, why, step.operation_id)
+        case _:
+            return step

@@ -1,12 +1,14 @@
-"""The effects that a leading master emits. Each is named in the imperative."""
+"""Effects: the actions that the leader's core asks its server to perform."""
 
-from master.presence.frameworks import StreamId
-from master.registry.command import Entry
+from master.leader.presence import StreamId
+from master.leader.state import LeaderState
+from master.registry.command import Command, Entry
+from master.registry.jobs.limits import JobBudget
 from master.registry.outcome import Outcome
 from trimast.model.agent_link import LinkId, Order
+from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OfferId
-from trimast.model.offer import Offer
-from trimast.model.operation_update import OperationUpdate
+from trimast.model.operation import OperationUpdate
 from trimast.model.status_update import StatusUpdate
 from trimast.model.value import Value
 
@@ -203,3 +205,23 @@ LeaderEffect = (
     | LogOperation
     | LogAgentLoss
 )
+
+
+def propose(
+    state: LeaderState,
+    command: Command,
+    now_ms: int,
+    correlation_id: int = 0,
+    by: str = "",
+    *,
+    is_enrolled: bool = False,
+    budget: JobBudget | None = None,
+) -> Propose:
+    """Return the effect that proposes a command.
+
+    Args:
+        by: The user who requested the command.
+        is_enrolled, budget: See `Entry`.
+    """
+    entry = Entry(state.epoch, state.wall_ms(now_ms), command, by, is_enrolled, budget)
+    return Propose(entry, correlation_id)

@@ -2,8 +2,8 @@
 
 from dataclasses import dataclass
 
+from master.leader.presence import StreamId
 from master.leader.steps import Step
-from master.presence.frameworks import StreamId
 from master.registry.command import Command
 from master.registry.outcome import Outcome
 from trimast.model.agent_link import AgentMessage, LinkId

@@ -11,10 +11,10 @@ from master.leader import events as ev
 from master.leader.effects import AnswerOperator, LeaderEffect
 from master.registry.agents import AdmitAgent
 from master.registry.frameworks import AdmitFramework
-from master.registry.jobs.reporting import UpdateInstanceStatuses
-from master.registry.launches import LaunchGroup, LaunchTask
+from master.registry.jobs.reports import UpdateInstanceStatuses
 from master.registry.outcome import APPLIED, Outcome, refused
 from master.registry.reservations import ConvertResources
+from master.registry.tasks import LaunchGroup, LaunchTask
 from trimast.model.refusal import RefusalReason
 
 _NON_REQUEST_EVENTS: Final = (

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from master.jobs.queue import QueuePolicy
+from master.leader.jobs.queue import QueuePolicy
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -5,22 +5,20 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
-from master.allocator.allocating import Allocator
-from master.allocator.role_tree import RoleTree
-from master.jobs.queue import JobQueue
-from master.jobs.scheduler import JobScheduler
-from master.leader.chore import Chore
-from master.leader.deliveries import Deliveries
+from master.leader.allocator.allocator import Allocator
+from master.leader.allocator.ledger import OfferLedger, signed_offer_id, was_offered
+from master.leader.allocator.role_tree import RoleTree
+from master.leader.frameworks.deliveries import Deliveries
+from master.leader.jobs.queue import JobQueue
+from master.leader.jobs.scheduler import JobScheduler
+from master.leader.periodic import Chore
+from master.leader.presence import AgentPresence, FrameworkPresence, StreamId
 from master.leader.settings import LeaderSettings
 from master.leader.steps import Step
-from master.offers.ledger import OfferLedger
-from master.offers.offer_ids import signed_offer_id, was_offered
-from master.presence.agents import AgentPresence
-from master.presence.frameworks import FrameworkPresence, StreamId
 from master.registry.command import Command
-from master.registry.launches import LaunchGroup, LaunchTask
 from master.registry.records import Participant
 from master.registry.state import RegistryState
+from master.registry.tasks import LaunchGroup, LaunchTask
 from trimast.model.ids import AgentId, FrameworkId, OfferId, OperationId, TaskId, TaskKey
 from trimast.model.operation import Operation
 from trimast.model.resources import Resources

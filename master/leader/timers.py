@@ -5,31 +5,34 @@ from itertools import islice
 from operator import itemgetter
 from typing import Final
 
-from master.leader.agent_loss import drop_unresponsive_links, mark_lost_agents
-from master.leader.chore import Chore
-from master.leader.delivering import retry_deliveries
-from master.leader.draining import drain_agents
-from master.leader.effects import LeaderEffect, SendHeartbeat, SendOrder
-from master.leader.jobs.lining_up import revoke_overdue_prefetches
-from master.leader.jobs.placing import place_instances, retry_instances
-from master.leader.jobs.schedules import run_cron_jobs
-from master.leader.jobs.stopping import replace_lost_instances, stop_instances
-from master.leader.jobs.taking_offers import reclaim_offers
-from master.leader.jobs.together import start_gangs
-from master.leader.jobs.updating import advance_rolling_updates
-from master.leader.jobs.waiting import unblock_waiting_jobs
-from master.leader.offering import allocate_resources, expire_filters, rescind_expired, send_offers
-from master.leader.operation_feedback import repeat_operation_updates
-from master.leader.past_use import count_past_usage
-from master.leader.proposing import propose
-from master.leader.removing_agents import remove_agents
+from master.leader.agents.drain import drain_agents
+from master.leader.agents.loss import drop_unresponsive_links, mark_lost_agents, remove_agents
+from master.leader.effects import LeaderEffect, SendHeartbeat, SendOrder, propose
+from master.leader.frameworks.offers import (
+    allocate_resources,
+    expire_filters,
+    rescind_expired,
+    send_offers,
+)
+from master.leader.frameworks.operation_feedback import repeat_operation_updates
+from master.leader.frameworks.status_updates import retry_deliveries
+from master.leader.frameworks.subscription import retire_tasks_of_removed
+from master.leader.jobs.blocked_jobs import unblock_waiting_jobs
+from master.leader.jobs.cron import run_cron_jobs
+from master.leader.jobs.gangs import start_gangs
+from master.leader.jobs.offer_reclaim import reclaim_offers
+from master.leader.jobs.prefetch import revoke_overdue_prefetches
+from master.leader.jobs.rolling_updates import advance_rolling_updates
+from master.leader.jobs.starts import place_instances, retry_instances
+from master.leader.jobs.stops import replace_lost_instances, stop_instances
+from master.leader.periodic import Chore
+from master.leader.roles import count_past_usage
 from master.leader.state import LeaderState
-from master.leader.tearing_down import retire_tasks_of_removed
 from master.registry.frameworks import RemoveFramework
 from master.registry.versions import COMMAND_VERSION, AdoptRules
 from trimast.model.agent_link import Ping
 from trimast.model.ids import AgentId
-from trimast.model.job import JOBS
+from trimast.model.jobs.info import JOBS
 
 PINGS_MAX: Final = 50
 PINGS_APART_MS: Final = 20

@@ -2,7 +2,7 @@
 
 from typing import ClassVar, Final
 
-from master.registry.jobs.budget import JobBudget
+from master.registry.jobs.limits import JobBudget
 from master.registry.outcome import Outcome
 from master.registry.state import RegistryState
 from trimast.model.value import Value

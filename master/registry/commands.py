@@ -4,41 +4,29 @@ from typing import Any, Final, TypeGuard
 
 from master.registry import (
     agents,
+    auth,
     epochs,
     failovers,
     frameworks,
-    internal_errors,
-    launches,
     maintenance,
-    operations,
     reservations,
     roles,
     tasks,
     versions,
 )
-from master.registry.access import authority, identities
-from master.registry.access import command as access_command
 from master.registry.command import Command
-from master.registry.jobs import (
-    lining_up,
-    reporting,
-    schedules,
-    starting,
-    stopping,
-    submitting,
-    updating,
-)
+from master.registry.jobs import cron, reports, starts, submission
 
 _SUBJECTS: Final = (
-    *(epochs, agents, frameworks, launches, tasks, reservations, operations, roles),
+    *(epochs, agents, frameworks, tasks, tasks, reservations, reservations, roles),
     maintenance,
-    *(submitting, starting, lining_up, reporting, stopping, updating, schedules),
-    *(authority, identities, access_command, failovers, internal_errors, versions),
+    *(submission, starts, starts, reports, reports, submission, cron),
+    *(auth, auth, auth, failovers, epochs, versions),
 )
 
 
 def _is_command(value: Any) -> TypeGuard[type[Command]]:
-    is_abstract = value is access_command.AccessCommand
+    is_abstract = value is auth.AccessCommand
     return isinstance(value, type) and issubclass(value, Command) and not is_abstract
 
 

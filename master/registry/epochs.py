@@ -1,4 +1,4 @@
-"""Epochs fence off old leaders: each leader starts one, and commands of earlier epochs are refused.
+"""Commands that a leader issues about itself: the start of its epoch, and internal errors.
 
 Raft alone does not do this. A deposed leader may have proposed a command that a later leader still
 commits; it was decided on a state that no longer holds.
@@ -40,3 +40,21 @@ def stale_epoch(state: RegistryState, epoch: int) -> Outcome:
         RefusalReason.STALE_EPOCH,
         f"the command is from epoch {epoch}; the current epoch is {state.epoch}",
     )
+
+
+class RecordInternalError(Command):
+    """Lets all masters refuse the same request for a while. Changes nothing in the registry.
+
+    Attributes:
+        request: the digest of the request, see `master.leader.requests`.
+        master_id: the master whose log has the details.
+    """
+
+    request: bytes
+    master_id: MasterId
+
+    def apply(self, _state: RegistryState, _commit: Commit) -> Outcome:
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"record an internal error of {self.master_id}"

@@ -7,9 +7,9 @@ from typing import Final, NamedTuple
 from trimast.model.agent import AgentInfo, AgentTraits, BrokenGpu
 from trimast.model.framework import DEFAULT_ROLE, FrameworkInfo
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId, TaskKey
-from trimast.model.job import InstanceId
+from trimast.model.jobs.info import InstanceId
 from trimast.model.operation import Operation
-from trimast.model.quantities import NO_QUANTITIES, Quantities
+from trimast.model.resource_syntax import NO_QUANTITIES, Quantities
 from trimast.model.status_update import GPUS_LABEL, StatusUpdate
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState

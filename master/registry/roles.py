@@ -10,9 +10,8 @@ from master.registry.outcome import APPLIED, Outcome, refused
 from master.registry.records import RoleRecord
 from master.registry.state import RegistryState
 from trimast.model.framework import ROLE_CHARS_MAX, ancestor_roles, validate_role
-from trimast.model.quantities import Quantities
 from trimast.model.refusal import RefusalReason
-from trimast.model.resources_text import quantities_from_text, scalar_milli_from_text
+from trimast.model.resource_syntax import Quantities, quantities_from_text, scalar_milli_from_text
 from trimast.model.specs import Spec, doc, field_errors, load_spec
 from trimast.model.value import Value
 

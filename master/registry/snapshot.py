@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field, fields
 
-from master.registry.access.state import AccessState
+from master.registry.auth_state import AccessState
 from master.registry.jobs.records import Instance, JobRecord
 from master.registry.records import (
     AgentRecord,
@@ -14,9 +14,9 @@ from master.registry.records import (
 )
 from master.registry.state import RegistryState
 from master.registry.usage import UsageKey
+from trimast.model.agent import VolumeRecord
 from trimast.model.ids import AgentId, MasterId
 from trimast.model.resources import Resources
-from trimast.model.volume import VolumeRecord
 
 
 @dataclass(frozen=True, slots=True)

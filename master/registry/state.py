@@ -7,9 +7,16 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from master.registry.access.state import AccessState
-from master.registry.ended import truncate_framework, truncate_task
-from master.registry.indexes import add_key, drop_key, keep_newest
+from master.registry.auth_state import AccessState
+from master.registry.collections import (
+    UndoLog,
+    add,
+    add_key,
+    add_to,
+    drop_key,
+    keep_newest,
+    undoable,
+)
 from master.registry.jobs.state import JobsState
 from master.registry.records import (
     AgentExecutorKey,
@@ -24,15 +31,20 @@ from master.registry.records import (
     TaskRecord,
     visible_state,
 )
-from master.registry.sizes import RECORD_BYTES, extra_size_of, size_of_operation
-from master.registry.undo import UndoLog, add, add_to, undoable
+from master.registry.retention import (
+    RECORD_BYTES,
+    extra_size_of,
+    size_of_operation,
+    truncate_framework,
+    truncate_task,
+)
 from master.registry.usage import Usage, UsageKey, record_usage
+from trimast.model.agent import VolumeRecord
 from trimast.model.ids import AgentId, FrameworkId, JobName, MasterId, OperationId, TaskId, TaskKey
-from trimast.model.job import JOBS
+from trimast.model.jobs.info import JOBS
 from trimast.model.resource_kind import plain
 from trimast.model.resources import NOTHING, Resources, total_of
 from trimast.model.task_lifecycle import TaskState
-from trimast.model.volume import VolumeRecord
 
 COMPLETED_TASKS_MAX: Final = 10_000
 COMPLETED_FRAMEWORKS_MAX: Final = 1_000
@@ -58,7 +70,7 @@ class RegistryState:
         states_of: The number of tasks in each reported state, by framework.
         at_ms: The leader's wall clock for the current command.
         extra_bytes: The memory of large tasks and unacknowledged operations, by framework; see
-            `sizes.py`. Jobs are accounted for separately.
+            `retention.py`. Jobs are accounted for separately.
         next_of: Maps a job task to the task that is prefetched behind it.
         command_version: The highest version of any applied command. Every master must support it.
         rules_version: The version of the rules that commands follow; see `versions.py`.

@@ -5,17 +5,15 @@ from dataclasses import dataclass
 from master.registry.agents import AdmitAgent, MarkAgentUnreachable
 from master.registry.command import Command
 from master.registry.frameworks import AdmitFramework, MarkFrameworkDisconnected, RemoveFramework
-from master.registry.jobs.lining_up import PrefetchInstances
-from master.registry.jobs.reporting import UpdateInstanceStatuses
-from master.registry.jobs.starting import StartInstances
-from master.registry.launches import LaunchGroup, LaunchTask
+from master.registry.jobs.reports import UpdateInstanceStatuses
+from master.registry.jobs.starts import PrefetchInstances, StartInstances
 from master.registry.outcome import Outcome
 from master.registry.records import TaskRecord
 from master.registry.state import RegistryState
-from master.registry.tasks import MarkTaskGone, UpdateTaskStatus
-from master.views.statuses import present_status
+from master.registry.tasks import LaunchGroup, LaunchTask, MarkTaskGone, UpdateTaskStatus
+from master.views.registry_view import present_status
 from trimast.model.ids import AgentId, FrameworkId
-from trimast.model.job import JOBS
+from trimast.model.jobs.info import JOBS
 from trimast.model.refusal import Refused
 from trimast.model.status_update import StatusUpdate
 

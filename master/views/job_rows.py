@@ -1,26 +1,34 @@
-"""Rows for job listings."""
+"""The rows of job listings."""
 
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from master.jobs.dependencies import NeverStarts, pending_dependencies
-from master.jobs.explaining import Queue, explain, explain_unschedulable
-from master.jobs.explaining_schedules import explain_cron_job
-from master.leader.jobs.rooms import rooms_for
-from master.leader.jobs.stopping import is_partition_likely, number_to_restart
-from master.leader.role_settings import limits_against
+from master.leader.jobs.explanations import (
+    Queue,
+    clock_text,
+    explain,
+    explain_cron_job,
+    explain_unschedulable,
+)
+from master.leader.jobs.queue import NeverStarts, pending_dependencies
+from master.leader.jobs.starts import rooms_for
+from master.leader.jobs.stops import is_partition_likely, number_to_restart
+from master.leader.roles import limits_against
 from master.leader.state import LeaderState
 from master.registry.jobs.records import Instance, JobRecord
-from master.registry.jobs.stopping import is_awaited
+from master.registry.jobs.reports import is_awaited
+from master.registry.ownership import owner_of_framework, owner_of_job
 from master.registry.records import TaskRecord
 from master.registry.state import RegistryState
-from master.views.holders import holder_of
 from master.views.service_addresses import InstanceAddress
-from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
-from trimast.model.job import JOBS, JobInfo, task_id_of
+from trimast.model.ids import AgentId, FrameworkId, JobName, TaskId, TaskKey
+from trimast.model.jobs.info import JOBS, InstanceId, JobInfo, task_id_of
 from trimast.model.ports import ports_in
+from trimast.model.resources import Resources
+from trimast.model.task import TaskInfo
 
 INSTANCES_SHOWN: Final = 100
 
@@ -316,3 +324,47 @@ def _http_of(registry: RegistryState, agent_id: AgentId) -> str:
     if agent is None or not agent.info.http_port:
         return ""
     return f"{agent.info.hostname}:{agent.info.http_port}"
+
+
+def holder_of(state: LeaderState, agent_id: AgentId, resource: str) -> str:
+    """Describe the largest holder of a resource on an agent, or return "" if there is none.
+
+    The description names the framework or job, its owner, and since when it holds the resource.
+    """
+    held: Counter[str] = Counter()
+    since_ms: dict[str, int] = {}
+
+    def add(holder: str, resources: Resources, from_ms: int) -> None:
+        if milli := resources.amounts.scalar_milli(resource):
+            held[holder] += milli
+            since_ms[holder] = min(from_ms, since_ms.get(holder, from_ms))
+
+    for opened in state.ledger.opened_on(agent_id):
+        name = _describe_framework(state.registry, opened.offer.framework_id)
+        add(f"offered to {name}", opened.offer.resources, state.wall_ms(opened.made_ms))
+    for task in state.registry.tasks_of_agent(agent_id):
+        if not task.state.is_terminal:
+            name = _describe_task_owner(state.registry, task.framework_id, task.info)
+            add(f"used by {name}", task.info.resources, task.launched_at_ms)
+    if not held:
+        return ""
+    [(most, _)] = held.most_common(1)
+    others = f", and {len(held) - 1} more" if len(held) > 1 else ""
+    return f"{most} since {clock_text(since_ms[most])}{others}"
+
+
+def _describe_task_owner(registry: RegistryState, framework_id: FrameworkId, task: TaskInfo) -> str:
+    if framework_id != JOBS:
+        return _describe_framework(registry, framework_id)
+    job = InstanceId.parse(task.task_id).job
+    return f"job {job}{_owner_suffix(owner_of_job(registry, job))}"
+
+
+def _describe_framework(registry: RegistryState, framework_id: FrameworkId) -> str:
+    known = registry.frameworks.get(framework_id)
+    name = framework_id if known is None else f"{known.info.name} ({framework_id})"
+    return f"framework {name}{_owner_suffix(owner_of_framework(registry, framework_id))}"
+
+
+def _owner_suffix(owner: str) -> str:
+    return f" of {owner}" if owner else ""

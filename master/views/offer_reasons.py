@@ -4,12 +4,12 @@ from collections.abc import Iterator, Mapping
 from enum import Enum
 from typing import Final
 
-from master.allocator.allocating import CPUS_MILLI_MIN, MEM_MILLI_MIN, is_worth_offering
-from master.allocator.allowances import within
-from master.jobs.explaining import pluralize
-from master.leader.role_settings import limits_against
+from master.leader.agents.usable_resources import usable_free
+from master.leader.allocator.allocator import CPUS_MILLI_MIN, MEM_MILLI_MIN, is_worth_offering
+from master.leader.allocator.shares import within
+from master.leader.jobs.explanations import pluralize
+from master.leader.roles import limits_against
 from master.leader.state import LeaderState
-from master.leader.usable import usable_free
 from master.registry.records import Participant
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.resource_kind import visible_to

@@ -1,10 +1,12 @@
-"""A consistent view of the cluster for listings. Cheap to take, since records are immutable."""
+"""A consistent view of the cluster for listings."""
 
-from dataclasses import dataclass
-from typing import Final
+from collections import defaultdict
+from collections.abc import Generator
+from dataclasses import dataclass, field
+from typing import Any, Final
 
+from master.leader.presence import LinkStage
 from master.leader.state import LeaderState
-from master.presence.agents import LinkStage
 from master.registry.records import (
     AgentRecord,
     AgentState,
@@ -12,15 +14,16 @@ from master.registry.records import (
     FrameworkState,
     OperationRecord,
     TaskRecord,
+    unreachable_since_ms,
     visible_state,
 )
 from master.registry.state import RegistryState
-from trimast.model.framework import FrameworkInfo
+from trimast.model.framework import FrameworkInfo, Offer
 from trimast.model.ids import AgentId, FrameworkId
-from trimast.model.job import JOBS
-from trimast.model.offer import Offer
+from trimast.model.jobs.info import JOBS
 from trimast.model.resource_kind import plain
 from trimast.model.resources import NOTHING, Resources
+from trimast.model.status_update import StatusReason, StatusSource, StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 
 JOBS_FRAMEWORK: Final = FrameworkRecord(
@@ -101,3 +104,68 @@ def take_view(leader: LeaderState) -> RegistryView:
         ),
         subscribed=frozenset((*leader.frameworks.stream_of, JOBS)),
     )
+
+
+STEP: Final = 1_000
+"""Number of records to process before other work may run."""
+
+Tasks = dict[FrameworkId, list[TaskRecord]]
+
+
+def _lists() -> Tasks:
+    return defaultdict(list)
+
+
+@dataclass(slots=True)
+class Groups:
+    """Tasks and offers by framework.
+
+    Attributes:
+        active: Includes terminated tasks whose terminal update is not acknowledged yet.
+    """
+
+    active: Tasks = field(default_factory=_lists)
+    unreachable: Tasks = field(default_factory=_lists)
+    completed: Tasks = field(default_factory=_lists)
+    offers: dict[FrameworkId, list[Offer]] = field(default_factory=dict)
+
+
+def group(view: RegistryView) -> Generator[Any, None, Groups]:
+    """Group the tasks and offers of a view. Yield "" periodically to let other work run."""
+    groups = Groups()
+    for number, task in enumerate(view.tasks, 1):
+        is_unreachable = view.state_of(task) is TaskState.UNREACHABLE
+        (groups.unreachable if is_unreachable else groups.active)[task.framework_id].append(task)
+        if number % STEP == 0:
+            yield ""
+    for number, task in enumerate(view.completed_tasks, 1):
+        groups.completed[task.framework_id].append(task)
+        if number % STEP == 0:
+            yield ""
+    for offer in view.offers:
+        groups.offers.setdefault(offer.framework_id, []).append(offer)
+    return groups
+
+
+def present_status(task: TaskRecord, agent: AgentRecord | None, wall_ms: int) -> StatusUpdate:
+    """Return the status of a live task whose agent has become unreachable or has returned."""
+    state = visible_state(task.state, agent)
+    is_unreachable = state is TaskState.UNREACHABLE
+    return StatusUpdate(
+        framework_id=task.framework_id,
+        task_id=task.info.task_id,
+        agent_id=task.agent_id,
+        state=state,
+        source=StatusSource.MASTER,
+        timestamp_ms=wall_ms,
+        reason=StatusReason.AGENT_REMOVED if is_unreachable else StatusReason.AGENT_REREGISTERED,
+        unreachable_ms=unreachable_since_ms(agent),
+    )
+
+
+def statuses_of(task: TaskRecord, agent: AgentRecord | None) -> tuple[StatusUpdate, ...]:
+    """Return a task's statuses for listings, where tools read the last one as its state."""
+    since_ms = unreachable_since_ms(agent)
+    if not since_ms or task.state.is_terminal:
+        return task.statuses
+    return (*task.statuses, present_status(task, agent, since_ms))

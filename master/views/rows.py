@@ -1,11 +1,11 @@
-"""Rows of the listings that the command line shows."""
+"""The rows of agent, framework, task and offer listings."""
 
 from collections.abc import Container, Iterator
 from dataclasses import dataclass
 from itertools import chain
 from typing import Final, TypeVar
 
-from master.offers.ledger import OfferLedger
+from master.leader.allocator.ledger import OfferLedger
 from master.registry.jobs.records import Failure, JobRecord, Success
 from master.registry.records import (
     AgentRecord,
@@ -16,12 +16,32 @@ from master.registry.records import (
 )
 from master.registry.state import RegistryState
 from master.views.cluster_counts import agent_state
-from master.views.gpus import broken_gpus, gpus_in_use
 from trimast.model.attributes import format_attributes
 from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId
-from trimast.model.job import JOBS, task_id_of
+from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.resources import Resources
 from trimast.model.task_lifecycle import TaskState
+
+
+def gpus_in_use(registry: RegistryState, agent: AgentRecord) -> str:
+    """Return the GPUs in use in numerical order, such as `0: train.0, 1: train.1`."""
+    if not agent.info.resources.scalar_milli("gpus"):
+        return ""  # Most agents have no GPUs, so skip scanning their tasks.
+    tasks = registry.tasks_of_agent(agent.agent_id)
+    found = [
+        (gpu, task.info.task_id)
+        for task in tasks
+        if not task.state.is_terminal
+        for gpu in filter(None, task.gpus.split(","))
+    ]
+    found.sort(key=lambda pair: (len(pair[0]), pair))
+    return ", ".join(f"{gpu}: {task_id}" for gpu, task_id in found)
+
+
+def broken_gpus(agent: AgentRecord) -> str:
+    """Return the broken GPUs with their reasons, such as `1: it has disappeared`."""
+    return "; ".join(f"{each.gpu}: {each.why}" for each in agent.broken_gpus)
+
 
 RecordT = TypeVar("RecordT")
 

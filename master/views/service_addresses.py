@@ -6,7 +6,7 @@ from master.registry.jobs.records import JobRecord
 from master.registry.records import AgentState
 from master.registry.state import RegistryState
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
-from trimast.model.job import JOBS, task_id_of
+from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.ports import ports_in
 from trimast.model.task_lifecycle import TaskState
 

@@ -10,8 +10,7 @@ from master.leader.effects import ConfirmSubscription, LeaderEffect, SendOffers,
 from master.registry.command import Command
 from master.registry.failovers import Reconnection, Reconnections, RecordFailover
 from master.registry.jobs.records import StopReason
-from master.registry.jobs.reporting import UpdateInstanceStatuses
-from master.registry.jobs.stopping import StopInstances
+from master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from master.registry.outcome import Outcome
 from master.registry.records import AgentState, FrameworkState
 from master.registry.state import RegistryState

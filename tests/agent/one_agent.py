@@ -3,21 +3,22 @@
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from agent import events as ev
-from agent.checkpoints.records import Record, TaskAccepted
-from agent.container_names import container_id
-from agent.dispatch import Agent
-from agent.effects import AgentEffect, WriteRecords
-from agent.held.task import TaskMetadata
-from agent.recovering import recover
-from agent.state import AgentRules
+from agent.core import events as ev
+from agent.core.container_ids import container_id
+from agent.core.dispatch import Agent
+from agent.core.effects import AgentEffect, WriteRecords
+from agent.core.records import Record, TaskAccepted
+from agent.core.recovery import recover
+from agent.core.state import AgentRules
+from agent.core.tasks.task import TaskMetadata
 from trimast.model.agent import AgentInfo
 from trimast.model.agent_link import LinkId, RunTask, Welcome
-from trimast.model.container_status import ContainerStatus
+from trimast.model.command import CommandInfo
+from trimast.model.container import ContainerStatus
 from trimast.model.ids import AgentId, FrameworkId, MasterId, TaskId, TaskKey
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason, StatusSource, StatusUpdate
-from trimast.model.task import CommandInfo, TaskInfo
+from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
 
 AGENT = AgentId("agent-1")

@@ -10,8 +10,8 @@ import pytest
 
 from agent.assembly import RunningAgent
 from agent.config import AgentConfig
-from agent.edge.work_dir import open_work_dir
-from agent.events import StopRequested
+from agent.core.events import StopRequested
+from agent.server.work_dir import open_work_dir
 from protos.trimast.v1 import agent_link_pb2
 from tests.agent.fake_master import FakeMaster, run_task
 from trimast.model.status_update import StatusReason

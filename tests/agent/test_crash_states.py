@@ -4,13 +4,13 @@ from pathlib import Path
 
 import pytest
 
-from agent.checkpoints.records import ProcessSpawned, Record, TaskAccepted, records_to_bytes
-from agent.codecs.journal_format import frame
-from agent.dispatch import Agent
-from agent.edge.checkpoint_files import CheckpointsUnusable, read_journal
-from agent.effects import FindProcess, WriteRecords
-from agent.events import LinkOpened, ProcessExited
-from agent.recovering import recover
+from agent.core.dispatch import Agent
+from agent.core.effects import FindProcess, WriteRecords
+from agent.core.events import LinkOpened, ProcessExited
+from agent.core.records import ProcessSpawned, Record, TaskAccepted, records_to_bytes
+from agent.core.recovery import recover
+from agent.launcher.journal_format import frame
+from agent.server.journal import CheckpointsUnusable, read_journal
 from tests.agent.one_agent import (
     INFO,
     KEY,

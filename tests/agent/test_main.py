@@ -14,16 +14,16 @@ from typing import Any
 import psutil
 import pytest
 
-from agent.edge.containerizer.isolation_settings import IsolationSettings
-from agent.isolation.modes import Isolation
+from agent.core.limits import Isolation
 from agent.launcher.processes import process_facts
-from tests.agent.edge.waiting import until
+from agent.runtime.isolation import IsolationSettings
 from tests.agent.fake_master import FakeMaster
 from tests.agent.leftover_cgroups import remove_left_groups
-from trimast.cli.local_cluster.processes import LAUNCHER_NAME
-from trimast.edge.own_modules import module_name
+from tests.agent.server.waiting import until
+from trimast.local.processes import LAUNCHER_NAME
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
+from trimast.process.modules import module_name
 
 
 class AgentProcess:

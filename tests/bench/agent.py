@@ -23,9 +23,6 @@ from pathlib import Path
 from typing import Final
 
 from tests.bench.processes import agents_of, cpu_s, rss_mib
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.lifecycle import bring_down, bring_up
-from trimast.cli.local_cluster.processes import launchers_under
 from trimast.framework import (
     Offer,
     Scheduler,
@@ -34,6 +31,9 @@ from trimast.framework import (
     TaskInfo,
     command_task,
 )
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.lifecycle import bring_down, bring_up
+from trimast.local.processes import launchers_under
 from trimast.model.task_lifecycle import TaskState
 
 AGENTS: Final = 2

@@ -19,16 +19,10 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from tests.bench import nomad
-from trimast.cli.local_cluster.leader import leader_of
-from trimast.cli.local_cluster.lifecycle import (
-    bring_down,
-    bring_up,
-    cluster_in,
-    kill_member,
-    revive,
-)
 from trimast.jobs.client import JobClient
 from trimast.jobs.description import new_name
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import bring_down, bring_up, cluster_in, kill_member, revive
 
 TIMEOUT_S: Final = 60.0
 POLL_S: Final = 0.005

@@ -30,20 +30,18 @@ from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.bench.crowded import agent_id_of
 from tests.bench.processes import cpu_s
 from tests.bench.scale.simulators import Simulator
-from trimast.cli.local_cluster.free_ports import HOST, free_ports
-from trimast.edge.grpc_channel import open_channel
-from trimast.edge.leader_finder import LeaderFinder
-from trimast.edge.open_files import raise_open_files_limit
-from trimast.edge.tls.authority import DAYS, Authority
-from trimast.edge.tls.files import FOUNDING_FILE
-from trimast.edge.tls.founding import bootstrap_identities
-from trimast.edge.tls.known_clusters import IDENTITY_VARIABLE
-from trimast.edge.tls.own_identity import OwnIdentity
-from trimast.edge.tls.reading import key_digest
-from trimast.edge.tls.sealing import Seal, read_authority
-from trimast.model.access import Level
-from trimast.model.access_records import IdentityRecord, InitialAccess
+from trimast.auth.authority import DAYS, Authority, Seal, read_authority
+from trimast.auth.bootstrap import bootstrap_identities
+from trimast.auth.certificates import key_digest
+from trimast.auth.identity_directory import FOUNDING_FILE
+from trimast.auth.known_clusters import IDENTITY_VARIABLE
+from trimast.auth.own_identity import OwnIdentity
+from trimast.local.lifecycle import HOST, free_ports
+from trimast.model.access import IdentityRecord, InitialAccess, Level
 from trimast.model.identity import Identity, IdentityKind
+from trimast.net.grpc_channel import open_channel
+from trimast.net.leader_finder import LeaderFinder
+from trimast.net.open_files import raise_open_files_limit
 
 CLUSTER: Final = "bench"
 MASTERS: Final = ("m1", "m2", "m3")

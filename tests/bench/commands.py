@@ -21,9 +21,9 @@ from typing import Final
 
 from tests.bench.certificates import Quorum
 from tests.bench.other_build import AGAINST, checkouts
-from trimast.edge.own_modules import IMPORT_ROOT
-from trimast.edge.tls.identity_folder import masters_in, write_identity
+from trimast.auth.identity_directory import masters_in, write_identity
 from trimast.jobs.masters import MASTERS_VARIABLE
+from trimast.process.modules import IMPORT_ROOT
 
 COMMANDS: Final = ("submit -- true", "run -- true", "jobs --completed")
 

@@ -10,13 +10,13 @@ from master.registry.records import (
     TaskRecord,
 )
 from master.registry.state import RegistryState
-from trimast.model.agent import AgentInfo
+from trimast.model.agent import AgentInfo, HeldTask
+from trimast.model.command import CommandInfo
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import AgentId, FrameworkId, TaskId
-from trimast.model.inventory import HeldTask
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusSource, StatusUpdate
-from trimast.model.task import CommandInfo, TaskInfo
+from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
 
 TASKS_AN_AGENT: Final = 1_000

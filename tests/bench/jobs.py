@@ -20,10 +20,10 @@ from tests.bench import hyperqueue
 from tests.bench.other_build import AGAINST, checkouts, figures_in
 from tests.bench.processes import spent
 from tests.bench.tasks import COMMAND, CPUS_A_TASK, RESOURCES, xargs_s
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.lifecycle import bring_down, bring_up
 from trimast.jobs.client import JobClient
 from trimast.jobs.description import new_name
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.lifecycle import bring_down, bring_up
 
 WARM_COUNT: Final = 300
 TIMEOUT_S: Final = 30.0

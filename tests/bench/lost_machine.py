@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Final
 
 from tests.integration.dead_machine import kill_machine
-from trimast.cli.local_cluster.lifecycle import bring_down, bring_up
 from trimast.jobs import submit
+from trimast.local.lifecycle import bring_down, bring_up
 
 POLL_S: Final = 0.05
 TIMEOUT_S: Final = 600.0

@@ -23,8 +23,8 @@ from typing import Final
 from tests.bench import nomad
 from tests.bench.other_build import AGAINST, checkouts
 from tests.bench.processes import rss_mib
-from trimast.cli.local_cluster.cluster_file import load
-from trimast.cli.local_cluster.processes import keepers_under, launchers_under, servers_under
+from trimast.local.cluster_file import load
+from trimast.local.processes import keepers_under, launchers_under, servers_under
 
 PROGRAMS: Final = ("master.__main__", "agent.__main__", "agent.launcher.keeper")
 

@@ -19,7 +19,7 @@ from typing import Any, Final
 
 import aiohttp
 
-from trimast.cli.local_cluster.free_ports import HOST, free_ports
+from trimast.local.lifecycle import HOST, free_ports
 
 MEMBERS: Final = 3
 POLL_S: Final = 0.01

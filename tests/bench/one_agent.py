@@ -27,7 +27,7 @@ from protos.trimast.v1 import agent_link_pb2
 from tests.agent.fake_master import AGENT_ID, FakeMaster
 from tests.bench.other_build import AGAINST, checkouts, figures_in
 from tests.bench.processes import cpu_s
-from trimast.edge.wire.resources_codec import resources_to_proto
+from trimast.mesos.codecs.resources import resources_to_proto
 from trimast.model.resources import Resources
 
 AT_ONCE: Final = 50

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
-from trimast.edge.own_modules import IMPORT_ROOT
+from trimast.process.modules import IMPORT_ROOT
 
 AGAINST: Final = "another build: a commit, or a folder with a checkout"
 

@@ -26,20 +26,20 @@ from pathlib import Path
 from typing import Final
 from unittest.mock import patch
 
-from master.edge.registry_log import CapturedRegistry
-from master.registry.counting import count
 from master.registry.snapshot import capture
+from master.registry.summary import count
+from master.server.registry_log import CapturedRegistry
 from replication.config import PeerAddress
-from replication.engine.rescue.backup_file import BackupHeader, backup_parts, write_backup
 from replication.membership import Configuration, Member
+from replication.recovery.backup_file import BackupHeader, backup_parts, write_backup
 from tests.bench.crowded import FRAMEWORKS, TASKS_AN_AGENT, crowded_registry
 from tests.bench.tasks import AsFastAsOffered
 from tests.bench.turns import FOLDER_VARIABLE, turns_of
-from trimast.cli.local_cluster import starting
-from trimast.cli.local_cluster.cluster_file import ClusterFile, Master
-from trimast.cli.local_cluster.lifecycle import bring_down, bring_up, cluster_in, kill_member
-from trimast.cli.local_cluster.processes import ProcessMark, start_detached
 from trimast.framework import SchedulerDriver
+from trimast.local import startup
+from trimast.local.cluster_file import ClusterFile, Master
+from trimast.local.lifecycle import bring_down, bring_up, cluster_in, kill_member
+from trimast.local.processes import ProcessMark, start_detached
 
 RESOURCES: Final = "cpus:2;mem:4096;disk:1024"
 SNAPSHOT_AFTER_BYTES: Final = 100_000
@@ -231,17 +231,17 @@ def _time_turns(folder: Path) -> None:
     def start(module: str, arguments: Sequence[str], log: Path) -> ProcessMark:
         return start_detached("tests.bench.turns" if module == "master" else module, arguments, log)
 
-    patch.object(starting, "start_detached", start).start()
+    patch.object(startup, "start_detached", start).start()
 
 
 def _write_snapshots_often() -> None:
     """Local clusters have no setting for this."""
-    usual = starting.master_arguments
+    usual = startup.master_arguments
 
     def arguments(cluster: ClusterFile, master: Master) -> list[str]:
         return [*usual(cluster, master), "--snapshot-after-bytes", str(SNAPSHOT_AFTER_BYTES)]
 
-    starting.master_arguments = arguments
+    startup.master_arguments = arguments
 
 
 class Told:

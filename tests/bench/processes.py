@@ -8,8 +8,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.processes import launchers_under
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.processes import launchers_under
 
 MiB = 2**20
 

@@ -21,10 +21,10 @@ from typing import Final
 from tests.bench import hyperqueue
 from tests.bench.other_build import AGAINST, checkouts, figures_in
 from tests.bench.tasks import xargs_s
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.lifecycle import bring_down, bring_up
 from trimast.jobs.client import JobClient
 from trimast.jobs.description import new_name
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.lifecycle import bring_down, bring_up
 
 RESOURCES: Final = "cpus:1;mem:1024"
 CORES: Final = 2

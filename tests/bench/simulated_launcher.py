@@ -6,10 +6,10 @@ It accepts one agent at the listening socket that it has as stdin.
 import socket
 
 from agent.launcher import messages as msg
-from agent.launcher.agent_connection import AgentConnection
-from agent.launcher.cgroups.contract import CGROUP_2
+from agent.launcher.cgroups.interface import CGROUP_2
 from agent.launcher.launch import Launch, report_of
 from agent.launcher.proc_stat import boot_id
+from agent.launcher.server import AgentConnection
 
 
 def serve(listener: socket.socket) -> None:

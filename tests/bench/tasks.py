@@ -25,8 +25,6 @@ from typing import Any
 
 from tests.bench import hyperqueue
 from tests.bench.processes import isolation_of, spent
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.lifecycle import bring_down, bring_up
 from trimast.framework import (
     NEVER_RAN,
     Offer,
@@ -36,6 +34,8 @@ from trimast.framework import (
     TaskInfo,
     command_task,
 )
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.lifecycle import bring_down, bring_up
 
 COMMAND = ["/bin/true"]
 RESOURCES = "cpus:2;mem:4096;disk:1024"

@@ -24,12 +24,12 @@ from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.bench.http.calling import Caller
 from tests.bench.processes import cpu_s
 from tests.integration.lone_processes import LoneProcess, running_master
-from trimast.edge.grpc_channel import CHANNEL_OPTIONS, open_channel
+from trimast.net.grpc_channel import CHANNEL_OPTIONS, open_channel
 
 CALLERS: Final = 8
 _WITHOUT_CHECK: Final = """
 from master.__main__ import main
-from trimast.edge.local_users import LocalUsers
+from trimast.auth.local_users import LocalUsers
 LocalUsers.refusal = lambda *arguments: None
 main()
 """

@@ -10,7 +10,7 @@ from tests.conformance.scenarios import Served, leader_and_follower
 from tests.conformance.strict_client import Client
 from tests.integration.conftest import RESOURCES, end_cluster, start_cluster
 from tests.wheel import run_from
-from trimast.cli.local_cluster.lifecycle import bring_up
+from trimast.local.lifecycle import bring_up
 
 __all__ = ["start_cluster"]
 

@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.leader import leader_of
-from trimast.cli.local_cluster.lifecycle import cluster_in, kill_member, revive
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import cluster_in, kill_member, revive
 
 LEADER_WITHIN_S: Final = 20.0
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from tests.conformance.strict_client import JSON, Answer, Client, Connection, StreamEnded, as_json
-from trimast.cli.local_cluster.cluster_file import ClusterFile
+from trimast.local.cluster_file import ClusterFile
 
 SCHEDULER = "/api/v1/scheduler"
 OPERATOR = "/api/v1"

@@ -11,8 +11,8 @@ import pytest
 from tests.conformance.scenarios import FRAMEWORK, OPERATOR, SCHEDULER
 from tests.conformance.strict_client import JSON, Answer, Client, as_json
 from tests.integration.conftest import RESOURCES
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.lifecycle import bring_down, bring_up, cluster_in
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.lifecycle import bring_down, bring_up, cluster_in
 
 
 @pytest.fixture(scope="module")

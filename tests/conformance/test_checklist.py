@@ -25,7 +25,7 @@ from tests.conformance.scenarios import (
 )
 from tests.conformance.strict_client import JSON, Client, StreamEnded, as_json
 from tests.integration.conftest import StartCluster
-from trimast.cli.local_cluster.lifecycle import kill_member
+from trimast.local.lifecycle import kill_member
 
 PARTITION_AWARE = {"capabilities": [{"type": "PARTITION_AWARE"}]}
 

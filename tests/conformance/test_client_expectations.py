@@ -23,7 +23,7 @@ from tests.conformance.scenarios import (
 from tests.conformance.strict_client import JSON, Client, StreamEnded, as_json
 from tests.integration.conftest import StartCluster
 from tests.integration.test_jobs import trimast
-from trimast.cli.local_cluster.lifecycle import kill_member
+from trimast.local.lifecycle import kill_member
 
 
 async def page(client: Client, address: str, path: str) -> Any:

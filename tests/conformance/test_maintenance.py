@@ -7,8 +7,8 @@ from typing import Any
 from tests.conformance.outages import LEADER_WITHIN_S
 from tests.conformance.strict_client import Answer, Client
 from tests.integration.conftest import StartCluster
-from trimast.cli.local_cluster.leader import leader_of
-from trimast.cli.local_cluster.lifecycle import kill_member
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import kill_member
 
 MACHINE = {"hostname": "127.0.0.1"}
 WINDOW = {"machine_ids": [MACHINE], "unavailability": {"start": {"nanoseconds": 5}}}

@@ -8,7 +8,7 @@ from urllib.parse import urlencode
 
 import pytest
 
-from master.edge.mesos.no_files import NO_FILES, WITHOUT_FILES
+from master.mesos.operator_api import NO_FILES, WITHOUT_FILES
 from tests.conformance import legacy_shapes
 from tests.conformance.scenarios import (
     FRAMEWORK,
@@ -21,7 +21,7 @@ from tests.conformance.scenarios import (
 from tests.conformance.strict_client import JSON, Answer, Client, as_json
 from tests.integration.conftest import StartCluster
 from tests.integration.task_ports import TASK_PORTS
-from trimast.cli.local_cluster.lifecycle import kill_member
+from trimast.local.lifecycle import kill_member
 
 SHAPES = {
     "state": legacy_shapes.STATE,

@@ -8,8 +8,8 @@ from tests.conformance.scenarios import Served
 from tests.conformance.strict_client import JSON, Answer, Client, as_json
 from tests.conformance.test_scheduler_api import PATH, answered, told
 from tests.integration.conftest import StartCluster
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.lifecycle import kill_member, start_one
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.lifecycle import kill_member, start_one
 
 FRAMEWORK = {
     "name": "reserving",

@@ -6,8 +6,8 @@ from tests.conformance.outages import LEADER_WITHIN_S, proxy_to
 from tests.conformance.scenarios import Framework, Served, a_task, subscribe
 from tests.conformance.strict_client import Client
 from tests.integration.conftest import StartCluster
-from trimast.cli.local_cluster.leader import leader_of
-from trimast.cli.local_cluster.lifecycle import kill_member
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import kill_member
 
 
 async def run_task(framework: Framework) -> None:

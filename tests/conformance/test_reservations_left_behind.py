@@ -3,10 +3,10 @@
 from protos.mesos.v1.master import master_pb2
 from tests.conformance.scenarios import OPERATOR, PROTOBUF, Served
 from tests.conformance.strict_client import Client
-from trimast.cli.access.reservations import release_reservations, reservations_of
-from trimast.edge.http_peer import HttpPeer
-from trimast.edge.wire.resources_codec import resources_to_proto
-from trimast.framework.reserving import create_volume, reserve
+from trimast.cli.auth.revoke import release_reservations, reservations_of
+from trimast.framework.operations import create_volume, reserve
+from trimast.mesos.codecs.resources import resources_to_proto
+from trimast.net.http_peer import HttpPeer
 
 _Call = master_pb2.Call
 

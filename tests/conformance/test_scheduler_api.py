@@ -13,9 +13,9 @@ from protos.mesos.v1.scheduler import scheduler_pb2
 from tests.conformance.scenarios import Served, a_task, leader_and_follower, subscribe
 from tests.conformance.strict_client import JSON, Answer, Client, Connection, StreamEnded, as_json
 from tests.integration.conftest import StartCluster
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.lifecycle import kill_member
-from trimast.cli.local_cluster.starting import SETTINGS_NAME
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.lifecycle import kill_member
+from trimast.local.startup import SETTINGS_NAME
 
 PATH = "/api/v1/scheduler"
 PROTOBUF = "application/x-protobuf"

@@ -4,8 +4,8 @@ import re
 from pathlib import Path
 
 from tests.integration.conftest import StartCluster
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.starting import SETTINGS_NAME, log_of
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.startup import SETTINGS_NAME, log_of
 
 
 def start_with_zookeeper_ports(start_cluster: StartCluster, tmp_path: Path) -> ClusterFile:

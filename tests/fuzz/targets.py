@@ -10,36 +10,34 @@ from typing import Final
 from dns.message import from_wire
 from google.protobuf.message import DecodeError, Message
 
-from agent.checkpoints.records import records_from_bytes
-from agent.codecs.journal_format import JournalDamagedError, read_frames
-from agent.codecs.json_codec import DecodeError as AgentDecodeError
-from master.edge.registry_codec import command_from_bytes
-from master.edge.scheduler_codec import event_from_call
-from master.edge.services.dns.answering import QueryHandler
-from master.edge.services.dns.hosts import HostAddresses
-from master.edge.services.reading import AddressReader
-from master.presence.frameworks import StreamId
+from agent.core.records import records_from_bytes
+from agent.launcher.journal_format import JournalDamagedError, read_frames
+from agent.launcher.json_codec import DecodeError as AgentDecodeError
+from master.discovery.catalog import AddressReader
+from master.discovery.dns_resolver import HostAddresses, QueryHandler
+from master.leader.presence import StreamId
+from master.mesos.scheduler_codec import event_from_call
 from master.registry.state import RegistryState
+from master.server.registry_codec import command_from_bytes
 from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.agent import agent_pb2
 from protos.mesos.v1.executor import executor_pb2
 from protos.mesos.v1.master import master_pb2
 from protos.mesos.v1.scheduler import scheduler_pb2
-from replication.engine.disk import configuration_codec, entry, wal_records
-from replication.engine.link import wire
-from tests.master.edge.services.applied_log import FakeAppliedLog
-from trimast.edge.mesos.json_reading import message_from_json
-from trimast.edge.mesos.json_writing import message_to_json
-from trimast.edge.mesos.recordio import BadRecord, RecordReader, to_record
-from trimast.edge.wire.bad_message import BadMessage
-from trimast.edge.wire.resources_codec import resources_from_proto, resources_to_proto
-from trimast.edge.wire.text_check import check_text
-from trimast.edge.zookeeper.nodes import nodes_for
-from trimast.edge.zookeeper.session import Session
-from trimast.edge.zookeeper.wire import BadRequest
+from replication.storage import configuration_codec, entry, wal_format
+from replication.transport import wire
+from tests.master.discovery.applied_log import FakeAppliedLog
+from trimast.mesos.codecs.resources import resources_from_proto, resources_to_proto
+from trimast.mesos.json_parser import message_from_json
+from trimast.mesos.json_writer import message_to_json
+from trimast.mesos.recordio import BadRecord, RecordReader, to_record
+from trimast.mesos.zookeeper.nodes import nodes_for
+from trimast.mesos.zookeeper.server import Session
+from trimast.mesos.zookeeper.wire import BadRequest
+from trimast.model.command import Uri, validate_uri
+from trimast.model.resource_syntax import resources_from_text
 from trimast.model.resources import NOTHING
-from trimast.model.resources_text import resources_from_text
-from trimast.model.uri import Uri, validate_uri
+from trimast.net.messages import BadMessage, check_text
 
 Target = Callable[[bytes], None]
 _STREAM: Final = StreamId(1)
@@ -113,11 +111,11 @@ def raft_frame(data: bytes) -> None:
 
 
 def log_record(data: bytes) -> None:
-    found = wal_records.decode(data, 0, 0)
+    found = wal_format.decode(data, 0, 0)
     if found is not None:
         _, end, _ = found
-        assert wal_records.HEADER_BYTES <= end <= len(data)
-    list(wal_records.synced_positions_after(data, 0, 0))
+        assert wal_format.HEADER_BYTES <= end <= len(data)
+    list(wal_format.synced_positions_after(data, 0, 0))
 
 
 def log_entry(data: bytes) -> None:

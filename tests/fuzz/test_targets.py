@@ -9,23 +9,23 @@ from dns.message import make_query
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from agent.checkpoints.records import EpochSeen, records_to_bytes
-from agent.codecs.journal_format import frame
-from master.edge.registry_codec import command_to_bytes
+from agent.core.records import EpochSeen, records_to_bytes
+from agent.launcher.journal_format import frame
 from master.registry.command import Entry
 from master.registry.epochs import ConfirmQuorum
+from master.server.registry_codec import command_to_bytes
 from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.scheduler import scheduler_pb2
 from replication.config import PeerAddress
-from replication.engine.disk import configuration_codec, entry, wal_records
-from replication.engine.link import wire
-from replication.engine.link.messages import Append, Envelope
 from replication.membership import Configuration, Member
+from replication.storage import configuration_codec, entry, wal_format
+from replication.transport import wire
+from replication.transport.messages import Append, Envelope
 from tests.fuzz.targets import TARGETS
-from tests.trimast.edge.zookeeper.requests import set_watches
-from trimast.edge.mesos.recordio import to_record
-from trimast.edge.wire.resources_codec import resources_to_proto
-from trimast.model.resources_text import resources_from_text
+from tests.trimast.mesos.zookeeper.requests import set_watches
+from trimast.mesos.codecs.resources import resources_to_proto
+from trimast.mesos.recordio import to_record
+from trimast.model.resource_syntax import resources_from_text
 
 RESOURCES: Final = "cpus:2.5;mem:1024;ports:[31000-32000,33000-33005];disks:{a,b}"
 
@@ -62,8 +62,8 @@ def an_offer() -> bytes:
 
 
 def a_log_record() -> bytes:
-    return wal_records.encode(
-        wal_records.RecordKind.ENTRY,
+    return wal_format.encode(
+        wal_format.RecordKind.ENTRY,
         position=0,
         synced_position=0,
         index=2,

@@ -16,10 +16,9 @@ import grpc.aio
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.integration.registry_client import RegistryClient
 from tests.integration.test_disaster import trimast
-from trimast.cli.local_cluster.cluster_file import ClusterFile, Master, save
-from trimast.cli.local_cluster.free_ports import free_ports
-from trimast.cli.local_cluster.lifecycle import cluster_in, start_one
-from trimast.edge.grpc_channel import open_channel
+from trimast.local.cluster_file import ClusterFile, Master, save
+from trimast.local.lifecycle import cluster_in, free_ports, start_one
+from trimast.net.grpc_channel import open_channel
 
 GAP_MAX_S = 5.0
 """Longest time between two acknowledged writes, on a busy machine."""

@@ -8,9 +8,9 @@ import pytest
 
 from tests.integration.task_ports import TASK_PORTS
 from tests.wheel import run_from
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.lifecycle import bring_down, bring_up, cluster_in
-from trimast.cli.local_cluster.starting import SETTINGS_NAME
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.lifecycle import bring_down, bring_up, cluster_in
+from trimast.local.startup import SETTINGS_NAME
 
 StartCluster = Callable[..., ClusterFile]
 

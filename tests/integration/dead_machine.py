@@ -3,14 +3,9 @@
 import signal
 from pathlib import Path
 
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.lifecycle import kill_member
-from trimast.cli.local_cluster.processes import (
-    keepers_under,
-    launchers_under,
-    send,
-    tasks_left_under,
-)
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.lifecycle import kill_member
+from trimast.local.processes import keepers_under, launchers_under, send, tasks_left_under
 
 
 def kill_machine(cluster: ClusterFile, sandbox: Path) -> None:

@@ -14,14 +14,13 @@ from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from trimast.cli.local_cluster.processes import keepers_under, launchers_under, stop
-from trimast.cli.machines import folders
-from trimast.cli.machines.given_token import STANDARD_INPUT
-from trimast.cli.machines.starting import start
-from trimast.edge.tls.authority import Authority
-from trimast.edge.tls.files import CERTIFICATE_FILE
-from trimast.edge.tls.own_identity import OwnIdentity
-from trimast.edge.tls.sealing import Seal, read_authority
+from trimast.auth.authority import Authority, Seal, read_authority
+from trimast.auth.identity_directory import CERTIFICATE_FILE
+from trimast.auth.own_identity import OwnIdentity
+from trimast.cli.machines import directories
+from trimast.cli.machines.startup import start
+from trimast.cli.machines.token_input import STANDARD_INPUT
+from trimast.local.processes import keepers_under, launchers_under, stop
 
 NETWORK = "127.77.0"
 TOKEN = re.compile(r"trimast1-\S+")
@@ -120,7 +119,7 @@ class JoinedCluster:
     def restart(self, machine: Path, kind: str = "master") -> None:
         """Kill a process, and start it again with the same settings and identity."""
         self.kill(machine, kind)
-        start(folders.machine(machine, kind))
+        start(directories.machine(machine, kind))
 
     def let_expire(self, identity: Path) -> None:
         """Replace the certificate by one for the same key that has expired a year ago."""

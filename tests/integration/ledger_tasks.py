@@ -6,7 +6,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
 
-from trimast.cli.local_cluster.cluster_file import ClusterFile
 from trimast.framework import (
     Offer,
     Scheduler,
@@ -16,6 +15,7 @@ from trimast.framework import (
     TaskState,
     command_task,
 )
+from trimast.local.cluster_file import ClusterFile
 from trimast.model.status_update import StatusReason
 
 SCRIPT = (

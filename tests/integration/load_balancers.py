@@ -13,9 +13,9 @@ from pathlib import Path
 from random import Random
 from urllib.request import urlopen
 
-from trimast.cli.local_cluster.cluster_file import ClusterFile, Master
-from trimast.cli.local_cluster.free_ports import free_ports
-from trimast.cli.local_cluster.starting import log_of
+from trimast.local.cluster_file import ClusterFile, Master
+from trimast.local.lifecycle import free_ports
+from trimast.local.startup import log_of
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 TRAEFIK = shutil.which("traefik") or shutil.which(f"{sys.prefix}/traefik/bin/traefik")

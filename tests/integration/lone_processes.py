@@ -11,7 +11,7 @@ from pathlib import Path
 
 import psutil
 
-from trimast.edge.own_modules import module_name
+from trimast.process.modules import module_name
 
 READY_WITHIN_S = 30.0
 

@@ -4,11 +4,10 @@ import asyncio
 from collections.abc import Sequence
 from pathlib import Path
 
-from trimast.cli.drilling.holder import DrillScheduler
-from trimast.cli.drilling.task_ledger import read_ledger
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.processes import ProcessMark, is_alive
+from trimast.cli.local.drill_runner import DrillScheduler, read_ledger
 from trimast.framework import Offer, SchedulerDriver, StatusUpdate
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.processes import ProcessMark, is_alive
 
 
 class WatchedHolder(DrillScheduler):

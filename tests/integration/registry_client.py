@@ -7,9 +7,9 @@ import grpc.aio
 
 from protos.mesos.v1.scheduler import scheduler_pb2
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc, scheduler_link_pb2_grpc
-from trimast.cli.local_cluster.cluster_file import ClusterFile, Master
-from trimast.cli.portions import portions
-from trimast.edge.leader_finder import LeaderFinder, NoLeader
+from trimast.local.cluster_file import ClusterFile, Master
+from trimast.net.grpc_channel import portions
+from trimast.net.leader_finder import LeaderFinder, NoLeader
 
 
 def subscription(framework_id: str) -> scheduler_pb2.Call:

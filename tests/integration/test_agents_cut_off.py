@@ -6,9 +6,9 @@ import pytest
 
 from tests.integration.conftest import StartCluster
 from tests.trimast.cli.command import trimast
-from trimast.cli.local_cluster import starting
-from trimast.cli.local_cluster.cluster_file import Agent, ClusterFile, Master
-from trimast.cli.local_cluster.leader import leader_of
+from trimast.local import startup
+from trimast.local.cluster_file import Agent, ClusterFile, Master
+from trimast.local.failover import leader_of
 
 pytestmark = pytest.mark.long
 
@@ -18,7 +18,7 @@ OUT_OF_REACH = "127.0.0.1:1"
 
 def hide_from_agents(monkeypatch: pytest.MonkeyPatch) -> None:
     """Hides the address of one master from agents; other masters return a wrong one."""
-    master_arguments, agent_arguments = starting.master_arguments, starting.agent_arguments
+    master_arguments, agent_arguments = startup.master_arguments, startup.agent_arguments
 
     def grpc_of_hidden(cluster: ClusterFile) -> str:
         return next(master.grpc for master in cluster.masters if master.id == HIDDEN)
@@ -33,8 +33,8 @@ def hide_from_agents(monkeypatch: pytest.MonkeyPatch) -> None:
         address = grpc_of_hidden(cluster)
         return [each.replace(address, OUT_OF_REACH) for each in agent_arguments(cluster, agent)]
 
-    monkeypatch.setattr(starting, "master_arguments", misled)
-    monkeypatch.setattr(starting, "agent_arguments", ignorant)
+    monkeypatch.setattr(startup, "master_arguments", misled)
+    monkeypatch.setattr(startup, "agent_arguments", ignorant)
 
 
 def test_another_master_leads_soon(

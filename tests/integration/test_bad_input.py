@@ -16,9 +16,9 @@ from protos.mesos.v1.scheduler import scheduler_pb2
 from protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc, scheduler_link_pb2_grpc
 from tests.integration.conftest import StartCluster
 from tests.integration.registry_client import subscription
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.lifecycle import bring_down, cluster_in
-from trimast.edge.grpc_channel import open_channel
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.lifecycle import bring_down, cluster_in
+from trimast.net.grpc_channel import open_channel
 
 
 def trimast(*arguments: str) -> "subprocess.CompletedProcess[str]":

@@ -23,9 +23,9 @@ import pytest
 from tests.integration.joined_cluster import TOKEN, JoinedCluster, until
 from tests.integration.small_disks import fill_up, free_space, needs_small_disks, small_disk
 from tests.integration.test_dashboards import Prometheus, prometheus
-from trimast.cli.machines import folders
-from trimast.cli.machines.starting import start
-from trimast.cli.prometheus import RULES
+from trimast.cli.cluster.prometheus import RULES
+from trimast.cli.machines import directories
+from trimast.cli.machines.startup import start
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600), needs_small_disks]
 
@@ -146,11 +146,11 @@ def test_a_bad_night(night: Night) -> None:
     night.is_alerted("TrimastMasterDown")
     night.sees("masters", is_so=lambda out: "unreachable" in out)
     with pytest.raises(Exception, match="Keep this directory, and start with an empty one"):
-        start(folders.machine(bad, "master"))
+        start(directories.machine(bad, "master"))
     night.reads_log(bad, lines=1)
     data = bad / "master" / "data"
     night.does("keeps the directory, and starts with an empty one", lambda: data.rename(f"{data}-"))
-    start(folders.machine(bad, "master"))
+    start(directories.machine(bad, "master"))
     night.sees("master", "list", is_so=lambda out: out.count(" yes ") == 3)
     assert until(night.is_healthy)
 
@@ -177,7 +177,7 @@ def test_a_bad_night(night: Night) -> None:
     night.sees("masters", is_so=lambda out: "no leader" in out)
     assert until(lambda: time.time() > due_s + 1, or_s=120)
     for machine in without_power:
-        start(folders.machine(machine, "master"))
+        start(directories.machine(machine, "master"))
     night.sees(
         "jobs", "--completed", is_so=lambda out: re.search(r"report@\S+ +done", out) is not None
     )

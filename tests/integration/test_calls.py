@@ -13,10 +13,10 @@ import pytest
 import trimast.jobs.joblib  # noqa: F401 - Registers the backend.
 from tests.integration.conftest import StartCluster
 from trimast import jobs
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.leader import leader_of
-from trimast.cli.local_cluster.lifecycle import cluster_in, kill_member
 from trimast.jobs import JobFailed
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import cluster_in, kill_member
 
 
 def where(cluster: ClusterFile) -> dict[str, Any]:

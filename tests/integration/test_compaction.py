@@ -14,9 +14,9 @@ from random import Random
 import pytest
 
 from tests.integration.registry_client import RegistryClient
-from trimast.cli.local_cluster.cluster_file import ClusterFile, Master
-from trimast.cli.local_cluster.free_ports import free_ports
-from trimast.edge.own_modules import module_name
+from trimast.local.cluster_file import ClusterFile, Master
+from trimast.local.lifecycle import free_ports
+from trimast.process.modules import module_name
 
 pytestmark = pytest.mark.long
 

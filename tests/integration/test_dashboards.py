@@ -24,8 +24,7 @@ from deploy.grafana.generate import of_one_cluster
 from deploy.grafana.panels import DASHBOARDS
 from tests.integration.conftest import StartCluster
 from tests.integration.test_provisioned_cluster import CERTIFICATE_EXPIRY
-from trimast.cli.local_cluster.free_ports import free_ports
-from trimast.cli.local_cluster.lifecycle import kill_member
+from trimast.local.lifecycle import free_ports, kill_member
 
 RULES = Path(__file__).parents[2] / "deploy" / "prometheus" / "rules.yml"
 CONFIGURATION = """
@@ -104,7 +103,7 @@ def test_every_expression_is_answered_after_three_failovers(
     start_cluster: StartCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # Some metrics exist only for each GPU.
-    monkeypatch.setattr("trimast.cli.local_cluster.starting.detect_gpus", lambda: ("0",))
+    monkeypatch.setattr("trimast.local.startup.detect_gpus", lambda: ("0",))
     cluster = start_cluster(masters=3, agents=2, resources="cpus:4;mem:2048")
     folder = str(cluster.folder)
     settings = CONFIGURATION.format(rules=RULES, targets=cluster.folder / "targets.json")

@@ -13,9 +13,9 @@ import pytest
 
 from tests.integration.conftest import StartCluster
 from tests.integration.long_task import WatchedHolder, all_started, driver_for
-from trimast.cli.local_cluster.cluster_file import ClusterFile, save
-from trimast.cli.local_cluster.lifecycle import cluster_in, kill_member, revive
-from trimast.cli.local_cluster.processes import ProcessMark, is_alive
+from trimast.local.cluster_file import ClusterFile, save
+from trimast.local.lifecycle import cluster_in, kill_member, revive
+from trimast.local.processes import ProcessMark, is_alive
 
 pytestmark = pytest.mark.long
 

@@ -16,11 +16,11 @@ import pytest
 
 from tests.integration.conftest import StartCluster
 from tests.integration.registry_client import RegistryClient, until_all_have
-from trimast.cli.local_cluster.cluster_file import ClusterFile, Master
-from trimast.cli.local_cluster.leader import leader_of
-from trimast.cli.local_cluster.lifecycle import cluster_in, kill_member, revive, start_one
-from trimast.cli.local_cluster.processes import is_alive
-from trimast.cli.local_cluster.starting import log_of
+from trimast.local.cluster_file import ClusterFile, Master
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import cluster_in, kill_member, revive, start_one
+from trimast.local.processes import is_alive
+from trimast.local.startup import log_of
 
 pytestmark = [
     pytest.mark.long,

@@ -7,11 +7,11 @@ from typing import Any
 import aiohttp
 
 from tests.integration.conftest import StartCluster
-from trimast.cli.events import RETRY_S
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.leader import leader_of
-from trimast.cli.local_cluster.lifecycle import kill_member
+from trimast.cli.cluster.events import RETRY_S
 from trimast.jobs import submit
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import kill_member
 
 
 async def read_until(address: str, after: int, subject: str, state: str) -> list[dict[str, Any]]:

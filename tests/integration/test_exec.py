@@ -10,13 +10,13 @@ import aiohttp
 import pytest
 
 from agent.launcher.terminal import set_size
-from tests.agent.edge import waiting
+from tests.agent.server import waiting
 from tests.integration.conftest import StartCluster
 from tests.integration.launches import Launches
 from tests.trimast.cli.command import trimast
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.lifecycle import cluster_in, kill_member, revive
 from trimast.framework import SchedulerDriver, TaskState
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.lifecycle import cluster_in, kill_member, revive
 
 
 def is_alive(pid: int) -> bool:

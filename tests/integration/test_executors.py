@@ -9,7 +9,6 @@ from pathlib import Path
 import psutil
 
 from tests.integration.conftest import StartCluster
-from trimast.cli.local_cluster.lifecycle import cluster_in, kill_member, start_one
 from trimast.examples.run_by_executor import ECHO
 from trimast.framework import (
     AgentId,
@@ -22,6 +21,7 @@ from trimast.framework import (
     TaskState,
     executor_task,
 )
+from trimast.local.lifecycle import cluster_in, kill_member, start_one
 
 WAIT_MAX_S = 30
 

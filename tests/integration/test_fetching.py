@@ -8,15 +8,15 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from tests.agent.edge.fetcher.hostile import a_file, tar
-from tests.agent.edge.fetcher.rig import Server
+from tests.agent.sandbox.fetcher.hostile import a_file, tar
+from tests.agent.sandbox.fetcher.rig import Server
 from tests.integration.conftest import StartCluster
 from tests.integration.launches import Launches
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.lifecycle import cluster_in, kill_member, revive
-from trimast.cli.local_cluster.starting import SETTINGS_NAME
-from trimast.edge.http_server import HttpServer
 from trimast.framework import SchedulerDriver, StatusReason, TaskId, TaskState
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.lifecycle import cluster_in, kill_member, revive
+from trimast.local.startup import SETTINGS_NAME
+from trimast.net.http_server import HttpServer
 
 
 @asynccontextmanager

@@ -13,9 +13,9 @@ from tests.integration.changing_masters import members_by, start, voters
 from tests.integration.conftest import StartCluster
 from tests.integration.registry_client import RegistryClient, until_all_have
 from tests.integration.test_disaster import trimast
-from trimast.cli.local_cluster.leader import leader_of
-from trimast.cli.local_cluster.lifecycle import cluster_in, kill_member, revive
-from trimast.cli.local_cluster.starting import log_of
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import cluster_in, kill_member, revive
+from trimast.local.startup import log_of
 
 pytestmark = pytest.mark.long
 

@@ -9,8 +9,6 @@ from collections.abc import Sequence
 import pytest
 
 from tests.integration.conftest import StartCluster
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.leader import leader_of
 from trimast.framework import (
     Offer,
     Scheduler,
@@ -19,6 +17,8 @@ from trimast.framework import (
     TaskState,
     command_task,
 )
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.failover import leader_of
 
 pytestmark = pytest.mark.long
 

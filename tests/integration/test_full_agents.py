@@ -9,9 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.conftest import StartCluster
-from trimast.cli.agents import agent_rows
-from trimast.cli.connecting import Masters
-from trimast.cli.local_cluster.cluster_file import ClusterFile
+from trimast.cli.cluster.agents import agent_rows
+from trimast.cli.connection import Masters
 from trimast.framework import (
     NEVER_RAN,
     AgentId,
@@ -21,6 +20,7 @@ from trimast.framework import (
     StatusUpdate,
     command_task,
 )
+from trimast.local.cluster_file import ClusterFile
 from trimast.model.status_update import StatusSource
 from trimast.model.task_lifecycle import TaskState
 

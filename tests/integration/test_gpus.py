@@ -8,15 +8,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.edge.gpus.machines import NvidiaSmi, row
+from tests.agent.runtime.machines import NvidiaSmi, row
 from tests.integration.browser import a_page, needs_browser, open_view
 from tests.integration.conftest import StartCluster, end_cluster
 from tests.integration.test_jobs import trimast
 from tests.integration.test_services import until
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.leader import leader_of
-from trimast.cli.local_cluster.lifecycle import cluster_in, kill_member
 from trimast.jobs import submit
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import cluster_in, kill_member
 
 BROKEN = "0: its memory has uncorrected errors"
 SETTINGS = "[agent]\ngpu_check_ms = 50\n"
@@ -34,7 +34,7 @@ WITH_TWO_DEVICES = """
 
 @pytest.fixture
 def smi(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> NvidiaSmi:
-    monkeypatch.setattr("trimast.cli.local_cluster.starting.detect_gpus", lambda: ("0", "1"))
+    monkeypatch.setattr("trimast.local.startup.detect_gpus", lambda: ("0", "1"))
     return NvidiaSmi(tmp_path, monkeypatch)
 
 

@@ -8,12 +8,12 @@ import time
 from protos.trimast.v1 import cluster_pb2
 from tests.integration.conftest import StartCluster
 from tests.integration.registry_client import RegistryClient
-from trimast.cli.asking_leader import connect_to_leader
-from trimast.cli.connecting import Masters
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.leader import leader_of
-from trimast.cli.local_cluster.processes import is_alive
-from trimast.cli.portions import portions
+from trimast.cli.connection import Masters
+from trimast.cli.leader import connect_to_leader
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.failover import leader_of
+from trimast.local.processes import is_alive
+from trimast.net.grpc_channel import portions
 
 
 async def frameworks_of_the_leader(cluster: ClusterFile) -> set[str]:

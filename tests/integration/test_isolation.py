@@ -11,13 +11,13 @@ from collections.abc import Sequence
 from typing import Any
 from urllib.request import urlopen
 
-from agent.edge.containerizer.isolation_settings import IsolationSettings
-from agent.isolation.modes import Isolation
+from agent.core.limits import Isolation
+from agent.runtime.isolation import IsolationSettings
 from tests.agent.leftover_cgroups import leftover_cgroups
 from tests.integration.conftest import StartCluster
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.lifecycle import bring_down
 from trimast.framework import Offer, Scheduler, SchedulerDriver, StatusUpdate, command_task
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.lifecycle import bring_down
 from trimast.model.status_update import StatusReason
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState

@@ -14,10 +14,10 @@ from urllib.request import Request, urlopen
 import pytest
 
 from tests.integration.conftest import StartCluster
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.leader import leader_of
-from trimast.cli.local_cluster.lifecycle import cluster_in, kill_member, revive
 from trimast.jobs import ClusterError, Job, JobFailed, Progress, submit
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import cluster_in, kill_member, revive
 
 COUNT = 120
 

@@ -17,12 +17,12 @@ import aiohttp
 import pytest
 
 from tests.integration.joined_cluster import TOKEN, JoinedCluster, until
-from trimast.cli.local_cluster.processes import start_detached
-from trimast.edge.http_peer import HttpPeer
-from trimast.edge.tls.authority import new_key
-from trimast.edge.tls.enrolling import request_for
-from trimast.edge.tls.own_identity import OwnIdentity
+from trimast.auth.authority import new_key
+from trimast.auth.enrollment import request_for
+from trimast.auth.own_identity import OwnIdentity
+from trimast.local.processes import start_detached
 from trimast.model.identity import IdentityKind
+from trimast.net.http_peer import HttpPeer
 
 FROM_PYTHON = """
 import trimast.jobs

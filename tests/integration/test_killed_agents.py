@@ -15,9 +15,9 @@ import structlog
 
 from tests.integration.conftest import StartCluster
 from tests.integration.ledger_tasks import Writer, check, driver_for, ledger_of
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.lifecycle import cluster_in, kill_member, revive, start_one
-from trimast.cli.local_cluster.processes import is_alive, launchers_under, send, tasks_left_under
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.lifecycle import cluster_in, kill_member, revive, start_one
+from trimast.local.processes import is_alive, launchers_under, send, tasks_left_under
 
 log = structlog.get_logger()
 

@@ -6,9 +6,9 @@ from random import Random
 
 from tests.integration.conftest import StartCluster
 from tests.integration.registry_client import RegistryClient, until_all_have
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.lifecycle import cluster_in, kill_member, revive, start_one
-from trimast.cli.local_cluster.processes import is_alive
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.lifecycle import cluster_in, kill_member, revive, start_one
+from trimast.local.processes import is_alive
 
 KILLS = 12
 SEED = 20

@@ -12,9 +12,9 @@ import aiohttp
 import pytest
 
 from tests.integration.joined_cluster import TOKEN, JoinedCluster
-from trimast.edge.http_peer import HttpPeer
-from trimast.edge.tls.own_identity import OwnIdentity
+from trimast.auth.own_identity import OwnIdentity
 from trimast.model.identity import IdentityKind
+from trimast.net.http_peer import HttpPeer
 
 
 def check(cluster: JoinedCluster) -> None:

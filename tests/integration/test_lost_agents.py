@@ -7,8 +7,8 @@ import pytest
 
 from tests.integration.conftest import StartCluster
 from tests.trimast.cli.command import trimast
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.lifecycle import cluster_in, kill_member, revive
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.lifecycle import cluster_in, kill_member, revive
 
 pytestmark = pytest.mark.long
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.joined_cluster import TOKEN, JoinedCluster
-from trimast.cli.machines import folders
-from trimast.cli.machines.starting import start
+from trimast.cli.machines import directories
+from trimast.cli.machines.startup import start
 
 
 @pytest.mark.long
@@ -23,7 +23,7 @@ def test_two_new_masters_join_the_survivor(tmp_path: Path) -> None:
             cluster.kill(machine)
         for machine in lost:
             shutil.rmtree(machine)
-        here = folders.machine(survivor, "master")
+        here = directories.machine(survivor, "master")
         plan = tmp_path / "recovery.plan"
         cluster.run("recover", "plan", str(here.data), "--out", str(plan))
         cluster.run("recover", "apply", "--data-dir", str(here.data), "--plan", str(plan), "--yes")
@@ -40,7 +40,7 @@ def test_two_new_masters_join_the_survivor(tmp_path: Path) -> None:
         cluster.close()
 
 
-def peer_of(here: folders.Machine) -> str:
+def peer_of(here: directories.Machine) -> str:
     found = re.search(r'"(m1=[^"]+)"', here.settings.read_text())
     assert found is not None
     return found[1]

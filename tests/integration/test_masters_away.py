@@ -13,8 +13,8 @@ import pytest
 
 from tests.integration.conftest import StartCluster
 from tests.integration.ledger_tasks import Run, Writer, driver_for, ledger_of
-from trimast.cli.local_cluster.lifecycle import cluster_in, kill_member, revive
 from trimast.framework import SchedulerDriver, StatusUpdate, TaskState
+from trimast.local.lifecycle import cluster_in, kill_member, revive
 
 pytestmark = pytest.mark.long
 

@@ -22,16 +22,10 @@ from tests.integration.conftest import StartCluster
 from tests.integration.long_task import WatchedHolder, all_started, driver_for
 from tests.integration.registry_client import until_all_have
 from tests.integration.test_disaster import lose, recover, trimast
-from trimast.cli.local_cluster.cluster_file import Master, save
-from trimast.cli.local_cluster.leader import leader_of
-from trimast.cli.local_cluster.lifecycle import (
-    bring_down,
-    bring_up,
-    cluster_in,
-    kill_member,
-    revive,
-)
-from trimast.cli.local_cluster.starting import log_of, start_member
+from trimast.local.cluster_file import Master, save
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import bring_down, bring_up, cluster_in, kill_member, revive
+from trimast.local.startup import log_of, start_member
 
 pytestmark = pytest.mark.long
 

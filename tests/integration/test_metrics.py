@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.integration.conftest import StartCluster
-from trimast.cli.local_cluster.leader import leader_of
+from trimast.local.failover import leader_of
 
 OF_A_MASTER = {
     "trimast_log_applied_index",

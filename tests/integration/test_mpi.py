@@ -9,8 +9,8 @@ import pytest
 
 from tests.integration.conftest import StartCluster
 from tests.integration.test_jobs import trimast
-from trimast.cli.local_cluster.leader import leader_of
-from trimast.cli.local_cluster.lifecycle import cluster_in, kill_member, revive
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import cluster_in, kill_member, revive
 
 ROOT = Path(__file__).parents[2]
 TOOLS = Path(sys.executable).parent

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import pytest
 
-from trimast.cli.local_cluster.lifecycle import bring_down
+from trimast.local.lifecycle import bring_down
 
 pytest.importorskip("nbclient", reason="needs the extra `notebook`")
 

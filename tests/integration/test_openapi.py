@@ -13,8 +13,8 @@ import pytest
 from jsonschema import Draft202012Validator  # type: ignore[import-untyped]
 
 from setup import moved
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.edge.tls.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
+from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
+from trimast.local.cluster_file import ClusterFile
 
 LIST_PATHS: Final = """
 import asyncio, os, sys

@@ -14,14 +14,14 @@ from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.integration.conftest import StartCluster
 from tests.other_user import run_as_nobody, start_as_nobody
 from tests.replication.real_cluster import until
-from trimast.cli.agents import agent_rows
-from trimast.cli.connecting import Masters
-from trimast.cli.local_cluster.cluster_file import ClusterFile, Master
-from trimast.cli.local_cluster.leader import leader_of
-from trimast.cli.local_cluster.lifecycle import bring_down, bring_up, kill_member
-from trimast.cli.local_cluster.starting import log_of, master_arguments
-from trimast.edge.grpc_channel import open_channel
-from trimast.edge.own_modules import module_name
+from trimast.cli.cluster.agents import agent_rows
+from trimast.cli.connection import Masters
+from trimast.local.cluster_file import ClusterFile, Master
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import bring_down, bring_up, kill_member
+from trimast.local.startup import log_of, master_arguments
+from trimast.net.grpc_channel import open_channel
+from trimast.process.modules import module_name
 
 PAGES = ("state", "health", "metrics", "version", "api/v1/executor")
 REFUSAL = "this cluster belongs to root; ask for --allow-users, or run as root"

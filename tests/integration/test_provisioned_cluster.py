@@ -12,9 +12,9 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.integration.joined_cluster import JoinedCluster, until
-from trimast.cli.machines import folders
-from trimast.cli.machines.starting import start
-from trimast.edge.tls.own_identity import OwnIdentity
+from trimast.auth.own_identity import OwnIdentity
+from trimast.cli.machines import directories
+from trimast.cli.machines.startup import start
 
 CERTIFICATE_EXPIRY = "trimast_raft_link_certificate_expiry_timestamp_seconds"
 HOSTS = {f"m{number}": f"127.79.{os.getpid() % 250}.{number}" for number in (1, 2, 3)}
@@ -27,11 +27,11 @@ def cluster(tmp_path: Path) -> Iterator[JoinedCluster]:
     masters = ",".join(f"{name}={host}" for name, host in HOSTS.items())
     target = tmp_path / "identities"
     cluster.run("tls", "provision", "--dir", str(target), "--cluster", "prod", "--masters", masters)
-    addresses = {name: folders.addresses_at(host) for name, host in HOSTS.items()}
+    addresses = {name: directories.addresses_at(host) for name, host in HOSTS.items()}
     try:
         for name in HOSTS:
             cluster.machines.append(tmp_path / name)
-            master = folders.machine(tmp_path / name, "master")
+            master = directories.machine(tmp_path / name, "master")
             master.folder.mkdir(parents=True)
             master.write_master_settings("prod", name, addresses)
             with master.settings.open("a") as settings:
@@ -79,7 +79,7 @@ def can_scrape(cluster: JoinedCluster, host: str) -> bool:
 def certificate_expiry(cluster: JoinedCluster, host: str) -> float:
     context: ssl.SSLContext = OwnIdentity(cluster.folder / "identities/monitoring").client_context()
     context.check_hostname = False
-    url = f"https://{host}:{folders.HTTP_PORT}/metrics"
+    url = f"https://{host}:{directories.HTTP_PORT}/metrics"
     with urllib.request.urlopen(url, timeout=5, context=context) as response:
         families = text_string_to_metric_families(response.read().decode())
     [sample] = (s for family in families for s in family.samples if s.name == CERTIFICATE_EXPIRY)

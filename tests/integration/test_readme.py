@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from trimast.cli.local_cluster.cluster_file import ClusterFile
+from trimast.local.cluster_file import ClusterFile
 
 README: Final = Path(__file__).parents[2] / "README.md"
 

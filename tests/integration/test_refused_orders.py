@@ -14,12 +14,12 @@ from tests.agent.fake_master import FakeMaster, run_task
 from tests.agent.test_main import AgentProcess
 from tests.integration.lone_processes import running_master
 from trimast.model.ids import ID_CHARS_MAX
-from trimast.model.job import JOBS
+from trimast.model.jobs.info import JOBS
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 
 AGENT_WITH_A_BUG = """
-import agent.tasks.launching as launching
+import agent.core.tasks.launch as launching
 metadata = launching._metadata
 def broken_metadata(state, run, *more):
     assert "poison" not in run.task.name, "a bug"
@@ -30,7 +30,7 @@ main()
 """
 
 AGENT_OF_AN_EARLIER_VERSION = """
-import trimast.edge.wire.task_codec as codec
+import trimast.mesos.codecs.tasks as codec
 read = codec.command_from_proto
 def strict(message, *args, **more):
     for variable in message.environment.variables:

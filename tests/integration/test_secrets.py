@@ -12,8 +12,6 @@ import psutil
 from tests.integration.conftest import StartCluster
 from tests.integration.test_executors import executors_below
 from tests.integration.test_watched_tasks import Recorder
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.starting import SETTINGS_NAME
 from trimast.examples.run_by_executor import ECHO
 from trimast.framework import (
     FrameworkInfo,
@@ -23,6 +21,8 @@ from trimast.framework import (
     command_task,
     executor_task,
 )
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.startup import SETTINGS_NAME
 
 PASSWORD = "correct-horse-battery"
 PAGES = ("state", "flags", "metrics", "containers", "tasks", "frameworks", "slaves")

@@ -24,10 +24,10 @@ from dns.rcode import NOERROR
 from tests.integration.conftest import StartCluster, set_dns_port
 from tests.integration.load_balancers import dns_port, haproxy, nginx
 from tests.integration.test_services import until
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.leader import leader_of
-from trimast.cli.local_cluster.lifecycle import cluster_in, kill_member, start_one
 from trimast.jobs import submit
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import cluster_in, kill_member, start_one
 
 DEAD_MAX_S = 1.0
 """Clients may use an answer for 2 s more."""

@@ -22,9 +22,9 @@ from tests.integration.load_balancers import (
     traefik,
 )
 from tests.integration.test_jobs import trimast
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.free_ports import free_ports
 from trimast.jobs import submit
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.lifecycle import free_ports
 
 SERVER = 'exec python3 -m http.server "$PORT" --bind 127.0.0.1'
 

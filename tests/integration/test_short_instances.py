@@ -9,10 +9,10 @@ import pytest
 
 from tests.integration.conftest import StartCluster
 from tests.integration.test_services import until
-from trimast.cli.local_cluster.leader import leader_of
-from trimast.cli.local_cluster.lifecycle import cluster_in, kill_member, revive
-from trimast.cli.local_cluster.processes import launchers_under, send
 from trimast.jobs import submit
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import cluster_in, kill_member, revive
+from trimast.local.processes import launchers_under, send
 
 VICTIMS = ("launchers", "a1", "launchers", "leader", "launchers", "a2") * 2
 BETWEEN_KILLS = 400

@@ -7,11 +7,11 @@ import pytest
 
 from tests.integration.conftest import StartCluster
 from tests.trimast.cli.command import trimast
-from trimast.cli.local_cluster.cluster_file import ClusterFile, Master, save
-from trimast.cli.local_cluster.leader import leader_of
-from trimast.cli.local_cluster.lifecycle import cluster_in, kill_member, start_one
-from trimast.cli.local_cluster.processes import start_detached
-from trimast.cli.local_cluster.starting import log_of, master_arguments
+from trimast.local.cluster_file import ClusterFile, Master, save
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import cluster_in, kill_member, start_one
+from trimast.local.processes import start_detached
+from trimast.local.startup import log_of, master_arguments
 
 pytestmark = pytest.mark.long
 

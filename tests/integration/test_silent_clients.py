@@ -16,8 +16,8 @@ import pytest
 from protos.trimast.v1 import agent_link_pb2_grpc, cluster_pb2, cluster_pb2_grpc
 from protos.trimast.v1.scheduler_link_pb2_grpc import SchedulerLinkStub
 from tests.integration.lone_processes import LoneProcess, running_agent, running_master
-from trimast.edge.grpc_channel import open_channel
-from trimast.edge.leader_finder import LeaderFinder
+from trimast.net.grpc_channel import open_channel
+from trimast.net.leader_finder import LeaderFinder
 
 MIB = 1024 * 1024
 CONNECTS_WITHIN_S = 2.0

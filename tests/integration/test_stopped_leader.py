@@ -10,9 +10,9 @@ import pytest
 
 from tests.integration.conftest import StartCluster
 from tests.integration.long_task import WatchedHolder, all_started, driver_for
-from trimast.cli.local_cluster.cluster_file import ClusterFile, Master
-from trimast.cli.local_cluster.leader import leader_of
-from trimast.cli.local_cluster.processes import send
+from trimast.local.cluster_file import ClusterFile, Master
+from trimast.local.failover import leader_of
+from trimast.local.processes import send
 
 pytestmark = pytest.mark.long
 

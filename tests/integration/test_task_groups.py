@@ -4,8 +4,8 @@ import asyncio
 from collections.abc import Sequence
 
 from tests.integration.test_watched_tasks import Recorder
-from trimast.cli.local_cluster.cluster_file import ClusterFile
 from trimast.framework import FrameworkInfo, Offer, SchedulerDriver, TaskState, command_task
+from trimast.local.cluster_file import ClusterFile
 
 
 class Together(Recorder):

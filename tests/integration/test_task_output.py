@@ -5,13 +5,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.edge import waiting
+from tests.agent.server import waiting
 from tests.integration.conftest import StartCluster
 from tests.integration.launches import Launches
 from tests.trimast.cli.command import trimast
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.starting import SETTINGS_NAME
 from trimast.framework import SchedulerDriver, StatusReason, TaskState
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.startup import SETTINGS_NAME
 
 MIB = 1024 * 1024
 

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 import pytest
 
 from tests.integration.joined_cluster import TOKEN, JoinedCluster, until
-from trimast.edge.tls.enrolling import join as enroll
-from trimast.edge.tls.enrolling import load_or_create_key
-from trimast.edge.tls.identity_folder import write_identity
+from trimast.auth.enrollment import join as enroll
+from trimast.auth.enrollment import load_or_create_key
+from trimast.auth.identity_directory import write_identity
 from trimast.model.join_token import parse_token
 
 pytestmark = pytest.mark.long

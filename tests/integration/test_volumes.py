@@ -7,10 +7,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from tests.agent.edge import waiting
+from tests.agent.server import waiting
 from tests.integration.conftest import StartCluster
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.lifecycle import cluster_in, kill_member, revive
 from trimast.examples.run_by_executor import ECHO
 from trimast.framework import (
     FrameworkInfo,
@@ -30,6 +28,8 @@ from trimast.framework import (
     volume_ids,
     volumes_in,
 )
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.lifecycle import cluster_in, kill_member, revive
 
 DATABASE = FrameworkInfo("database", roles=("db",), failover_timeout_ms=60_000)
 MAKE = (

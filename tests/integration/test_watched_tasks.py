@@ -5,7 +5,6 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from tests.integration.conftest import StartCluster
-from trimast.cli.local_cluster.lifecycle import cluster_in, kill_member, start_one
 from trimast.framework import (
     Check,
     CheckResult,
@@ -23,6 +22,7 @@ from trimast.framework import (
     TaskState,
     command_task,
 )
+from trimast.local.lifecycle import cluster_in, kill_member, start_one
 
 WAIT_MAX_S = 40
 

@@ -15,11 +15,11 @@ from tests.integration.browser import a_page, needs_browser, open_view
 from tests.integration.conftest import StartCluster, end_cluster
 from tests.integration.launches import Launches
 from tests.trimast.cli.command import trimast
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.leader import leader_of
-from trimast.cli.local_cluster.lifecycle import bring_up, default_folder, kill_member
 from trimast.framework import SchedulerDriver
 from trimast.jobs import submit
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import bring_up, default_folder, kill_member
 
 MARKUP = "<img src=x onerror=alert(1)>"
 TASKS = 50

@@ -14,12 +14,12 @@ from playwright.sync_api import Page
 from tests.bench.scale.masters import Masters, start_masters
 from tests.integration.browser import a_page, needs_browser, open_view
 from tests.integration.conftest import StartCluster
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.leader import leader_of
-from trimast.cli.local_cluster.lifecycle import bring_down
-from trimast.cli.local_cluster.processes import send
 from trimast.jobs import submit
-from trimast.jobs.blocking import call_cluster
+from trimast.jobs.background_loop import call_cluster
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import bring_down
+from trimast.local.processes import send
 
 LOG_BYTES = 256 * 1024**2
 PIECE_CHARS_MAX = 64 * 1024

@@ -12,17 +12,15 @@ import pytest
 from google.protobuf.message_factory import GetMessageClass
 from msgspec.structs import replace
 
-from master.edge.access.methods import VERBS
+from master.auth.permissions import VERBS
 from protos.mesos.v1.agent import agent_pb2
 from protos.mesos.v1.master import master_pb2
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc, jobs_pb2, jobs_pb2_grpc
 from tests.integration.joined_cluster import TOKEN, JoinedCluster
 from tests.integration.test_joined_cluster import answer_to
 from tests.integration.test_watched_tasks import Recorder
-from trimast.edge.grpc_channel import open_channel
-from trimast.edge.http_peer import HttpPeer
-from trimast.edge.tls.known_clusters import IDENTITY_VARIABLE
-from trimast.edge.tls.own_identity import OwnIdentity
+from trimast.auth.known_clusters import IDENTITY_VARIABLE
+from trimast.auth.own_identity import OwnIdentity
 from trimast.framework import (
     Check,
     CommandInfo,
@@ -40,6 +38,8 @@ from trimast.framework import (
 )
 from trimast.model.access import Verb
 from trimast.model.identity import IdentityKind
+from trimast.net.grpc_channel import open_channel
+from trimast.net.http_peer import HttpPeer
 
 SECRET = {"hidden-variable": "hidden-value"}
 HIDDEN_COMMAND = CommandInfo("sleep 600 # hidden-line", environment=tuple(SECRET.items()))

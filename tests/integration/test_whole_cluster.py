@@ -5,13 +5,13 @@ import asyncio
 
 from tests.integration.conftest import StartCluster
 from tests.integration.long_task import WatchedHolder, all_started, driver_for
-from trimast.cli.agents import agent_rows
-from trimast.cli.connecting import Masters
-from trimast.cli.frameworks import framework_rows
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.lifecycle import bring_down, cluster_in, kill_member, revive
-from trimast.cli.local_cluster.processes import is_alive, launchers_under
-from trimast.cli.tasks import task_rows
+from trimast.cli.cluster.agents import agent_rows
+from trimast.cli.cluster.frameworks import framework_rows
+from trimast.cli.connection import Masters
+from trimast.cli.task.listing import task_rows
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.lifecycle import bring_down, cluster_in, kill_member, revive
+from trimast.local.processes import is_alive, launchers_under
 
 Rows = tuple[list[str], list[str], list[str]]
 

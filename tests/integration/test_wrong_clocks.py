@@ -9,9 +9,9 @@ import pytest
 
 from tests.integration.clocks import Clocks, needs_clocks
 from tests.integration.joined_cluster import TOKEN, JoinedCluster, until
-from trimast.cli.failing import Failed
-from trimast.cli.machines import folders
-from trimast.cli.machines.starting import start
+from trimast.cli.errors import Failed
+from trimast.cli.machines import directories
+from trimast.cli.machines.startup import start
 
 pytestmark = [pytest.mark.long, needs_clocks]
 
@@ -36,7 +36,7 @@ class Site:
 
     def start(self, machine: Path, kind: str = "master") -> None:
         with self.clocks.of(machine.name):
-            start(folders.machine(machine, kind))
+            start(directories.machine(machine, kind))
 
     def rows(self, *what: str) -> list[dict[str, object]]:
         found: list[dict[str, object]] = json.loads(self.cluster.run(*what, "--json"))

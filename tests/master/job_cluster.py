@@ -10,16 +10,15 @@ from master.leader import events as ev
 from master.leader.effects import LeaderEffect, SendOrder
 from master.registry.command import Command
 from master.registry.jobs.records import JobRecord, JobState
-from master.registry.jobs.submitting import ControlJob, JobAction, SubmitJob
+from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from master.registry.records import TaskRecord
 from tests.master.led_cluster import AGENT_INFO, LedCluster, a_report
 from trimast.model import agent_link
-from trimast.model.agent import AgentInfo
+from trimast.model.agent import AgentInfo, HeldTask
 from trimast.model.agent_link import KillTask, LinkId, Ping, ReportsTaken, RunTask
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
-from trimast.model.inventory import HeldTask
-from trimast.model.job import JOBS
-from trimast.model.job_text import job_from_fields
+from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.parser import job_from_fields
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task_lifecycle import TaskState

@@ -7,9 +7,9 @@ from typing import TypeVar
 from master.leader import effects as fx
 from master.leader import events as ev
 from master.leader.dispatch import Leader
+from master.leader.presence import StreamId
 from master.leader.settings import LeaderSettings
-from master.leader.taking_over import take_over
-from master.presence.frameworks import StreamId
+from master.leader.takeover import take_over
 from master.registry.apply import apply
 from master.registry.command import Entry
 from master.registry.epochs import BeginEpoch
@@ -17,15 +17,14 @@ from master.registry.outcome import Outcome
 from master.registry.roles import change_from_fields
 from master.registry.state import RegistryState
 from trimast.model import agent_link
-from trimast.model.agent import AgentInfo
+from trimast.model.agent import AgentInfo, HeldTask, inventory_digest
 from trimast.model.agent_link import LinkId, Welcome
-from trimast.model.framework import FrameworkInfo
+from trimast.model.command import CommandInfo
+from trimast.model.framework import FrameworkInfo, Offer
 from trimast.model.ids import AgentId, FrameworkId, MasterId, OfferId, TaskId, TaskKey
-from trimast.model.inventory import HeldTask, inventory_digest
-from trimast.model.offer import Offer
 from trimast.model.resources import Resources, total_of
 from trimast.model.status_update import StatusSource, StatusUpdate
-from trimast.model.task import CommandInfo, TaskInfo
+from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
 
 AGENT = AgentId("a1")

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from replication.engine.disk.data_directory import DataDirectory
+from replication.storage.data_directory import DataDirectory
 from tests.trimast.cli.command import Ended, trimast
-from trimast.edge.tls.founding import bootstrap_identities
+from trimast.auth.bootstrap import bootstrap_identities
 from trimast.model.access import Level
 
 NEAR = "m1=127.0.0.1:5053/127.0.0.1:5052/127.0.0.1:5050,m2=127.0.0.1:6053/h:1/h:2"

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any
 
 from replication.config import TlsFiles
-from replication.engine.link.link_tls import LinkTls
-from trimast.edge.tls.authority import Authority, Issued
+from replication.transport.tls import LinkTls
+from trimast.auth.authority import Authority, Issued
 from trimast.model.identity import Identity, IdentityKind
 
 NOW = datetime.now(UTC)

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from replication.engine.link import wire
-from replication.engine.link.messages import Append, Body, Envelope, ReplicaInfo
+from replication.transport import wire
+from replication.transport.messages import Append, Body, Envelope, ReplicaInfo
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated
 

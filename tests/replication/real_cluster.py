@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from replication.config import PeerAddress, ReplicationConfig, TlsFiles
-from replication.engine.fail_stop import Fatal
-from replication.engine.raft_log import RaftLog
+from replication.node.fail_stop import Fatal
+from replication.node.raft_log import RaftLog
 from replication.replicated_log import Committed, ProposalOutcome, ReplicatedLog
 from tests.simulation.raft.commands import CapturedCommands, RestoredCommands
 

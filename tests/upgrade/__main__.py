@@ -23,14 +23,13 @@ from tempfile import TemporaryDirectory
 from typing import Any, Final
 from urllib.request import urlopen
 
-from master.disaster.edge.data_directories import inspect_directory
-from master.disaster.edge.registry_reading import registry_after
+from master.recovery.data_directories import inspect_directory, registry_after
 from tests.integration.joined_cluster import until
 from tests.upgrade.builds import ROOT, Build, earlier_build, this_build
-from trimast.cli.drilling.task_ledger import SCRIPT, read_ledger
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.lifecycle import bring_down, cluster_in
-from trimast.cli.local_cluster.processes import ProcessMark, is_alive, stop
+from trimast.cli.local.drill_runner import SCRIPT, read_ledger
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.lifecycle import bring_down, cluster_in
+from trimast.local.processes import ProcessMark, is_alive, stop
 
 MASTERS: Final = ("m1", "m2", "m3")
 AGENTS: Final = ("a1", "a2", "a3")

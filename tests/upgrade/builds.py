@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from trimast.cli.local_cluster.processes import environment_of_children
+from trimast.local.processes import environment_of_children
 
 ROOT: Final = Path(__file__).parents[2]
 PACKAGES: Final = ("agent", "master", "protos", "replication", "trimast")

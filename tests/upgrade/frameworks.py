@@ -11,7 +11,7 @@ from pathlib import Path
 from random import Random
 
 from tests.integration import ledger_tasks, long_task
-from trimast.cli.local_cluster.lifecycle import cluster_in
+from trimast.local.lifecycle import cluster_in
 
 LONG_TASKS = 4
 SHORT_TASKS_LAST_S = 10.0

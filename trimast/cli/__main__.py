@@ -6,8 +6,8 @@ from typing import NoReturn
 
 import click
 
+from trimast.auth.argv_tokens import hide_tokens
 from trimast.cli.lazy_group import LazyGroup
-from trimast.edge.visible_tokens import hide_tokens
 
 CLUSTER = "Local cluster"
 MACHINES = "Several machines"
@@ -25,13 +25,16 @@ INTERRUPTED = 130
     cls=LazyGroup,
     commands_by_title={
         CLUSTER: {
-            "demo": ("demo:demo", "Kill the leader while a job runs, and verify the result."),
-            "up": ("local:up", "Start a local cluster."),
-            "down": ("local:down", "Stop the local cluster and its tasks."),
-            "kill-leader": ("local:kill_leader", "Kill the leader of the local cluster (kill -9)."),
-            "start-master": ("local:start_master", "Restart one stopped master."),
-            "revive": ("local:revive_dead", "Restart all stopped masters and agents."),
-            "drill": ("drill:drill", "Measure failovers by killing masters or agents."),
+            "demo": ("local.demo:demo", "Kill the leader while a job runs, and verify the result."),
+            "up": ("local.commands:up", "Start a local cluster."),
+            "down": ("local.commands:down", "Stop the local cluster and its tasks."),
+            "kill-leader": (
+                "local.commands:kill_leader",
+                "Kill the leader of the local cluster (kill -9).",
+            ),
+            "start-master": ("local.commands:start_master", "Restart one stopped master."),
+            "revive": ("local.commands:revive_dead", "Restart all stopped masters and agents."),
+            "drill": ("local.drill:drill", "Measure failovers by killing masters or agents."),
         },
         MACHINES: {
             "init": ("machines.init:init", "Create a cluster on this machine."),
@@ -42,51 +45,57 @@ INTERRUPTED = 130
             "login": ("machines.login:login", "Log in to a cluster from this machine."),
         },
         WORK: {
-            "run": ("run:run", "Run a command on the cluster and return its exit code."),
-            "submit": ("submit:submit", "Submit a job without waiting for it."),
-            "job": ("job:job", "Show, wait for, cancel or retry a job; print its output."),
-            "explain": ("explain:explain", "Explain why a job is waiting."),
-            "task": ("task:task", "Show logs and files of a task; run commands in it; kill it."),
-            "framework": ("framework:framework", "Remove a framework and its tasks."),
+            "run": ("job.submit:run", "Run a command on the cluster and return its exit code."),
+            "submit": ("job.submit:submit", "Submit a job without waiting for it."),
+            "job": ("job.commands:job", "Show, wait for, cancel or retry a job; print its output."),
+            "explain": ("job.explain:explain", "Explain why a job is waiting."),
+            "task": (
+                "task.commands:task",
+                "Show logs and files of a task; run commands in it; kill it.",
+            ),
+            "framework": ("cluster.frameworks:framework", "Remove a framework and its tasks."),
         },
         STATUS: {
-            "jobs": ("jobs:jobs", "List jobs."),
-            "events": ("events:events", "Stream cluster events."),
-            "masters": ("masters:masters", "List masters: role, term and log position."),
-            "agents": ("agents:agents", "List agents: state and resources."),
-            "frameworks": ("frameworks:frameworks", "List frameworks."),
-            "tasks": ("tasks:tasks", "List tasks, running or completed."),
-            "usage": ("usage:usage", "Show resource usage by role, user or job."),
-            "offers": ("offers:offers", "List outstanding resource offers."),
-            "health": ("health:health", "Check whether a master or an agent is ready."),
+            "jobs": ("job.listing:jobs", "List jobs."),
+            "events": ("cluster.events:events", "Stream cluster events."),
+            "masters": ("cluster.masters:masters", "List masters: role, term and log position."),
+            "agents": ("cluster.agents:agents", "List agents: state and resources."),
+            "frameworks": ("cluster.frameworks:frameworks", "List frameworks."),
+            "tasks": ("task.listing:tasks", "List tasks, running or completed."),
+            "usage": ("cluster.roles:usage", "Show resource usage by role, user or job."),
+            "offers": ("cluster.frameworks:offers", "List outstanding resource offers."),
+            "health": ("cluster.health:health", "Check whether a master or an agent is ready."),
         },
         MAINTENANCE: {
-            "role": ("role:role", "Manage the weights and quotas of roles."),
+            "role": ("cluster.roles:role", "Manage the weights and quotas of roles."),
             "transfer-leader": (
-                "transfer_leader:transfer_leader",
+                "cluster.transfer_leader:transfer_leader",
                 "Move leadership to another master.",
             ),
-            "backup": ("backup:backup", "Back up the registry to a file, or check a backup."),
-            "inspect": ("process:inspect", "Show the contents of a data directory or a backup."),
-            "restore": ("process:restore", "Create a master's data directory from a backup."),
-            "recover": ("process:recover", "Recover from one master after losing quorum."),
+            "backup": (
+                "cluster.backup:backup",
+                "Back up the registry to a file, or check a backup.",
+            ),
+            "inspect": ("servers:inspect", "Show the contents of a data directory or a backup."),
+            "restore": ("servers:restore", "Create a master's data directory from a backup."),
+            "recover": ("servers:recover", "Recover from one master after losing quorum."),
         },
         ACCESS: {
-            "access": ("access.permissions:access", "List machines, users and permissions."),
-            "token": ("access.tokens:token", "Create join tokens for machines and users."),
-            "grant": ("access.permissions:grant", "Grant permissions to a user."),
-            "revoke": ("access.revoking:revoke", "Revoke the identity of a user or a machine."),
+            "access": ("auth.permissions:access", "List machines, users and permissions."),
+            "token": ("auth.tokens:token", "Create join tokens for machines and users."),
+            "grant": ("auth.permissions:grant", "Grant permissions to a user."),
+            "revoke": ("auth.revoke:revoke", "Revoke the identity of a user or a machine."),
             "web": ("proxy:open_web", "Open the web UI with your certificate."),
             "proxy": ("proxy:proxy", "Run a local proxy for tools without certificates."),
-            "prometheus": ("prometheus:prometheus", "Print a Prometheus configuration."),
-            "audit": ("access.audit:audit", "Print or verify the audit log."),
+            "prometheus": ("cluster.prometheus:prometheus", "Print a Prometheus configuration."),
+            "audit": ("auth.audit:audit", "Print or verify the audit log."),
         },
         PROCESSES: {
-            "master": ("process:master", "Run a master, or change the set of masters."),
-            "agent": ("process:agent", "Run an agent, drain it, or trust it."),
+            "master": ("servers:master", "Run a master, or change the set of masters."),
+            "agent": ("servers:agent", "Run an agent, drain it, or trust it."),
             "completion": ("completion:completion", "Print a shell completion script."),
             "tls": (
-                "tls:tls",
+                "auth.tls:tls",
                 "Provision certificates offline, or rotate the certificate authority.",
             ),
         },

@@ -8,8 +8,8 @@ from typing import Final
 import click
 from click.shell_completion import get_completion_class
 
-from trimast.cli.asking_leader import connect_to_leader
-from trimast.cli.connecting import Masters, resolve_masters
+from trimast.cli.connection import Masters, resolve_masters
+from trimast.cli.leader import connect_to_leader
 
 SHELLS: Final = ("bash", "zsh", "fish")
 VARIABLE: Final = "_TRIMAST_COMPLETE"

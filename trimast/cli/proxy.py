@@ -12,26 +12,23 @@ import aiohttp
 import click
 from aiohttp import web
 
-from trimast.cli.connecting import Masters, masters_options, resolve_masters
-from trimast.cli.failing import Failed, LeaderMissing, run_async
-from trimast.cli.libmesos.detection import serve_detectors
-from trimast.cli.libmesos.driver_api import DriverApi
-from trimast.cli.libmesos.v1_api import V1Api
-from trimast.cli.masters import master_rows
-from trimast.cli.silent_master import MasterUnresponsive, await_while_responsive
-from trimast.edge.both_ways import run_until_first_done
-from trimast.edge.cross_site import CrossSiteGuard
-from trimast.edge.host_names import HostNames
-from trimast.edge.http_chunks import whole_chunks
-from trimast.edge.http_peer import HttpPeer
-from trimast.edge.http_server import HttpServer, json_error, new_application
-from trimast.edge.http_users import restrict_to_local_users
-from trimast.edge.listening import CannotListen
-from trimast.edge.local_users import LocalUsers
-from trimast.edge.logs import set_up_logs
-from trimast.edge.tls.identity_folder import masters_in
-from trimast.edge.zookeeper.server import ZooKeeperServer
+from trimast.auth.http_guard import restrict_to_local_users
+from trimast.auth.identity_directory import masters_in
+from trimast.auth.local_users import LocalUsers
+from trimast.cli.cluster.masters import master_rows
+from trimast.cli.connection import Masters, masters_options, resolve_masters
+from trimast.cli.errors import Failed, LeaderMissing, run_async
+from trimast.mesos.proxy.driver_api import DriverApi, serve_detectors
+from trimast.mesos.proxy.liveness import MasterUnresponsive, await_while_responsive
+from trimast.mesos.proxy.v1_api import V1Api
+from trimast.mesos.zookeeper.server import ZooKeeperServer
 from trimast.model.addresses import address_in, is_loopback
+from trimast.net.errors import CannotListen
+from trimast.net.http_peer import HttpPeer
+from trimast.net.http_server import HttpServer, json_error, new_application
+from trimast.net.origin_checks import CrossSiteGuard, HostNames
+from trimast.net.relay import run_until_first_done, whole_chunks
+from trimast.process.logs import set_up_logs
 
 LOOPBACK: Final = "127.0.0.1"
 WILDCARD_HOSTS: Final = ("0.0.0.0", "::")

@@ -9,14 +9,11 @@
 `trimast/examples/` has examples to start from.
 """
 
-from trimast.edge.leader_finder import NoLeader
-from trimast.framework.command_task import command_task
+from trimast.framework.builders import command_task, executor, executor_task
 from trimast.framework.driver import SchedulerDriver
-from trimast.framework.driver_settings import DriverSettings
+from trimast.framework.errors import FrameworkRefused
 from trimast.framework.executor_driver import Executor, ExecutorDriver, NoAgent
-from trimast.framework.executor_task import executor, executor_task
-from trimast.framework.refused import FrameworkRefused
-from trimast.framework.reserving import (
+from trimast.framework.operations import (
     create_volume,
     destroy_volumes,
     reserve,
@@ -27,21 +24,19 @@ from trimast.framework.reserving import (
     volumes_in,
 )
 from trimast.framework.scheduler import NEVER_RAN, Scheduler
+from trimast.framework.settings import DriverSettings
 from trimast.model.checks import Check, CheckResult, HealthCheck, Probe, ProbeKind
+from trimast.model.command import CommandInfo, Uri
 from trimast.model.container import ContainerInfo, ImageInfo, Network, PortMapping, Volume
-from trimast.model.discovery import DiscoveryInfo, NamedPort, Visibility
-from trimast.model.executor import ExecutorInfo
-from trimast.model.framework import FrameworkInfo
+from trimast.model.framework import FrameworkInfo, Offer
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OfferId, OperationId, TaskId
-from trimast.model.offer import Offer
-from trimast.model.operation import Operation
-from trimast.model.operation_update import OperationState, OperationUpdate
+from trimast.model.operation import Operation, OperationState, OperationUpdate
 from trimast.model.ports import ports_in
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason, StatusSource, StatusUpdate
-from trimast.model.task import CommandInfo, TaskInfo
+from trimast.model.task import DiscoveryInfo, ExecutorInfo, NamedPort, TaskInfo, Visibility
 from trimast.model.task_lifecycle import TaskState
-from trimast.model.uri import Uri
+from trimast.net.leader_finder import NoLeader
 
 __all__ = [
     "NEVER_RAN",

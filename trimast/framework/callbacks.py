@@ -3,9 +3,9 @@
 from collections.abc import Awaitable, Sequence
 from typing import Any, Protocol
 
+from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OfferId
-from trimast.model.offer import Offer
-from trimast.model.operation_update import OperationUpdate
+from trimast.model.operation import OperationUpdate
 from trimast.model.status_update import StatusUpdate
 
 Done = Awaitable[None] | None

@@ -6,15 +6,14 @@ from typing import Final
 from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.scheduler.scheduler_pb2 import Call
 from protos.trimast.v1.scheduler_link_pb2 import StateCheck
-from trimast.edge.wire.executor_codec import executor_info_to_proto
-from trimast.edge.wire.framework_codec import framework_info_to_proto
-from trimast.edge.wire.operation_codec import operation_to_proto
-from trimast.edge.wire.status_codec import task_state_to_proto
-from trimast.edge.wire.task_codec import task_info_to_proto
 from trimast.framework.launch import Launch
+from trimast.mesos.codecs.frameworks import framework_info_to_proto
+from trimast.mesos.codecs.offers import operation_to_proto
+from trimast.mesos.codecs.statuses import task_state_to_proto
+from trimast.mesos.codecs.tasks import executor_info_to_proto, task_info_to_proto
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OfferId, OperationId, TaskId
-from trimast.model.operation_update import OperationUpdate
+from trimast.model.operation import OperationUpdate
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 

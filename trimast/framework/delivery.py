@@ -1,22 +1,23 @@
-"""Calls the scheduler's callbacks for the leader's events, one at a time."""
+"""Queues the leader's events, and calls the scheduler's callbacks one at a time."""
 
+import asyncio
+from collections import deque
 from dataclasses import dataclass
-from typing import assert_never
+from typing import Generic, TypeVar, assert_never
 
 from protos.mesos.v1.scheduler.scheduler_pb2 import Event
-from trimast.edge.wire.offer_codec import offer_from_proto
-from trimast.edge.wire.operation_update_codec import operation_update_from_proto
-from trimast.edge.wire.status_codec import status_from_proto
 from trimast.framework import calls
 from trimast.framework.callbacks import Callbacks, maybe_await
+from trimast.framework.errors import FrameworkRefused
 from trimast.framework.known_operations import KnownOperations
 from trimast.framework.known_tasks import KnownTasks, Verdict
-from trimast.framework.launching import LaunchSender
-from trimast.framework.refused import FrameworkRefused
+from trimast.framework.launch_queue import LaunchSender
 from trimast.framework.subscription import ChecksConfirmed, Subscription
 from trimast.framework.subscription_state import SubscriptionState
+from trimast.mesos.codecs.offers import offer_from_proto, operation_update_from_proto
+from trimast.mesos.codecs.statuses import status_from_proto
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OfferId
-from trimast.model.operation_update import OperationUpdate
+from trimast.model.operation import OperationUpdate
 from trimast.model.status_update import StatusUpdate
 
 
@@ -193,3 +194,47 @@ class Delivery:
 
 def _executor_address(message: Event.Failure | Event.Message) -> tuple[AgentId, ExecutorId]:
     return AgentId(message.agent_id.value), ExecutorId(message.executor_id.value)
+
+
+ItemT = TypeVar("ItemT")
+
+
+class Inbox(Generic[ItemT]):
+    def __init__(self, items_max: int) -> None:
+        self._items_max = items_max
+        self._items: deque[ItemT] = deque()
+        self._own: deque[ItemT] = deque()
+        self._changed = asyncio.Event()
+        self._has_room = asyncio.Event()
+        self._has_room.set()
+        self._is_closed = False
+
+    async def put(self, item: ItemT) -> None:
+        """Add an event from the leader, waiting while the queue is full."""
+        while len(self._items) >= self._items_max and not self._is_closed:
+            self._has_room.clear()
+            await self._has_room.wait()
+        self._items.append(item)
+        self._changed.set()
+
+    def put_own(self, item: ItemT) -> None:
+        """Add an event of the driver itself, ahead of the others and without a limit."""
+        self._own.append(item)
+        self._changed.set()
+
+    async def take(self) -> ItemT | None:
+        """Return the next event, or None after `close`, even if events remain."""
+        while not self._is_closed:
+            if self._own:
+                return self._own.popleft()
+            if self._items:
+                self._has_room.set()
+                return self._items.popleft()
+            self._changed.clear()
+            await self._changed.wait()
+        return None
+
+    def close(self) -> None:
+        self._is_closed = True
+        self._changed.set()
+        self._has_room.set()

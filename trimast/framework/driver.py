@@ -12,32 +12,33 @@ from typing import Final, Self
 
 from msgspec.structs import replace
 
-from trimast.edge.clock import monotonic_ms
-from trimast.edge.leader_finder import LeaderAddress, LeaderFinder
-from trimast.edge.next_leader import next_leader
 from trimast.framework import calls
 from trimast.framework.callbacks import Callbacks
-from trimast.framework.delivery import Delivery, EventReceived, LeaderMissing, Notice, StreamClosed
-from trimast.framework.driver_settings import DriverSettings, framework_info
-from trimast.framework.ended_leaders import LeaderCrashDetector
-from trimast.framework.inbox import Inbox
+from trimast.framework.delivery import (
+    Delivery,
+    EventReceived,
+    Inbox,
+    LeaderMissing,
+    Notice,
+    StreamClosed,
+)
+from trimast.framework.failover import LeaderCrashDetector, search_leader, tear_down
 from trimast.framework.known_operations import KnownOperations
 from trimast.framework.known_tasks import KnownTasks
 from trimast.framework.launch import Launch
-from trimast.framework.launching import LaunchSender
-from trimast.framework.leader_search import search_leader
+from trimast.framework.launch_queue import LaunchSender
+from trimast.framework.settings import DriverSettings, framework_info
 from trimast.framework.subscription import Subscription
 from trimast.framework.subscription_state import SubscriptionState
-from trimast.framework.teardown import tear_down
 from trimast.model.backoff import retry_delay_ms
-from trimast.model.executor import ExecutorInfo, ExecutorKind
-from trimast.model.framework import FrameworkInfo
+from trimast.model.framework import REFUSE_DEFAULT_MS, FrameworkInfo, Offer
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OperationId, TaskId
-from trimast.model.offer import REFUSE_DEFAULT_MS, Offer
-from trimast.model.operation import Operation
-from trimast.model.operation_update import OperationUpdate
+from trimast.model.operation import Operation, OperationUpdate
 from trimast.model.status_update import StatusUpdate
-from trimast.model.task import TaskInfo
+from trimast.model.task import ExecutorInfo, ExecutorKind, TaskInfo
+from trimast.net.failover import next_leader
+from trimast.net.leader_finder import LeaderAddress, LeaderFinder
+from trimast.process.clock import monotonic_ms
 
 RECONNECT_FIRST_MS: Final = 20
 RECONNECT_MAX_MS: Final = 2_000

@@ -13,16 +13,16 @@ import aiohttp
 
 from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.executor.executor_pb2 import Call, Event
-from trimast.edge.clock import monotonic_ms, wall_ms
-from trimast.edge.mesos.json_reading import message_from_json
-from trimast.edge.mesos.json_writing import message_to_json
-from trimast.edge.mesos.recordio import RecordReader
-from trimast.edge.wire.status_codec import task_state_to_proto
-from trimast.edge.wire.task_codec import task_info_from_proto
 from trimast.framework.callbacks import Done, maybe_await
+from trimast.mesos.codecs.statuses import task_state_to_proto
+from trimast.mesos.codecs.tasks import task_info_from_proto
+from trimast.mesos.json_parser import message_from_json
+from trimast.mesos.json_writer import message_to_json
+from trimast.mesos.recordio import RecordReader
 from trimast.model.ids import ExecutorId, FrameworkId, TaskId
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
+from trimast.process.clock import monotonic_ms, wall_ms
 
 PATH: Final = "/api/v1/executor"
 RETRY_S: Final = 0.25

@@ -3,8 +3,7 @@
 from collections.abc import Iterable
 
 from trimast.model.ids import AgentId, FrameworkId, OperationId
-from trimast.model.operation import Operation
-from trimast.model.operation_update import OperationState, OperationUpdate
+from trimast.model.operation import Operation, OperationState, OperationUpdate
 
 
 class KnownOperations:

@@ -3,11 +3,10 @@
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
-from trimast.model.executor import ExecutorInfo
+from trimast.model.framework import REFUSE_DEFAULT_MS
 from trimast.model.ids import AgentId, OfferId
-from trimast.model.offer import REFUSE_DEFAULT_MS
 from trimast.model.operation import Operation
-from trimast.model.task import TaskInfo
+from trimast.model.task import ExecutorInfo, TaskInfo
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,9 +6,9 @@ from typing import Final
 
 from trimast.framework.callbacks import Done
 from trimast.framework.driver import SchedulerDriver
+from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OfferId
-from trimast.model.offer import Offer
-from trimast.model.operation_update import OperationUpdate
+from trimast.model.operation import OperationUpdate
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 

@@ -11,9 +11,9 @@ import grpc.aio
 from protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 from protos.trimast.v1 import scheduler_link_pb2_grpc
 from protos.trimast.v1.scheduler_link_pb2 import Calls, Events, StateCheck
-from trimast.edge.next_leader import Failure, Heartbeats, failure_of
-from trimast.edge.wire.batches import in_batches
-from trimast.framework.driver_settings import DriverSettings
+from trimast.framework.settings import DriverSettings
+from trimast.net.failover import Failure, Heartbeats, failure_of
+from trimast.net.messages import in_batches
 
 REFUSING_CODES: Final = frozenset(
     {

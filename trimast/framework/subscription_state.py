@@ -7,12 +7,12 @@ from typing import Final
 
 from protos.mesos.v1.scheduler.scheduler_pb2 import Call
 from trimast.framework import calls
-from trimast.framework.driver_settings import DriverSettings
 from trimast.framework.known_tasks import KnownTasks
+from trimast.framework.settings import DriverSettings
 from trimast.framework.subscription import Subscription
 from trimast.model.backoff import retry_delay_ms
+from trimast.model.framework import Offer
 from trimast.model.ids import FrameworkId, OfferId, TaskId
-from trimast.model.offer import Offer
 from trimast.model.task_lifecycle import TaskState
 
 CHECKED_TASKS_MAX: Final = 5_000

@@ -15,13 +15,13 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from trimast.jobs.calls.executor import Executor
-    from trimast.jobs.calls.mapping import as_completed, map, results  # noqa: A004 - Its own name.
+    from trimast.jobs.calls.parallel_map import as_completed, map, results  # noqa: A004 - Its own name.
     from trimast.jobs.errors import ClusterError, JobFailed, NeverStarts
     from trimast.jobs.job import Failure, Instance, Job, Progress, submit
 else:
     _MODULES = {
         "calls.executor": ("Executor",),
-        "calls.mapping": ("as_completed", "map", "results"),
+        "calls.parallel_map": ("as_completed", "map", "results"),
         "errors": ("ClusterError", "JobFailed", "NeverStarts"),
         "job": ("Failure", "Instance", "Job", "Progress", "submit"),
     }

@@ -11,19 +11,19 @@ import grpc
 import grpc.aio
 
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc, jobs_pb2, jobs_pb2_grpc
-from trimast.edge.content import store_content
-from trimast.edge.http_peer import HttpPeer
-from trimast.edge.leader_finder import LeaderFinder
-from trimast.edge.next_leader import Outcome, query_leader, submit_to_leader
-from trimast.jobs.at_home import resolve_client_fields
-from trimast.jobs.bundling import bundle
+from trimast.jobs.bundle import bundle
 from trimast.jobs.description import NewName, check_description
-from trimast.jobs.polling import long_poll_waits_s
-from trimast.model.job_names import LAST
-from trimast.model.resources_text import resources_from_text
+from trimast.jobs.environment import resolve_client_fields
+from trimast.jobs.poll import long_poll_waits_s
+from trimast.model.jobs.names import LAST
+from trimast.model.resource_syntax import resources_from_text
+from trimast.net.content import store_content
+from trimast.net.failover import Outcome, query_leader, submit_to_leader
+from trimast.net.http_peer import HttpPeer
+from trimast.net.leader_finder import LeaderFinder
 
-if TYPE_CHECKING:  # See `http_peer.py`.
-    from trimast.edge.tls.own_identity import OwnIdentity
+if TYPE_CHECKING:  # See `trimast/net/http_peer.py`.
+    from trimast.auth.own_identity import OwnIdentity
 
 _Reply = TypeVar("_Reply")
 _Request = Callable[[jobs_pb2_grpc.JobsStub], Awaitable[_Reply]]

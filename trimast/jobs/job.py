@@ -7,16 +7,21 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from protos.trimast.v1 import jobs_pb2
-from trimast.edge.http_peer import HttpPeer
-from trimast.jobs.blocking import call_cluster
+from trimast.jobs.background_loop import call_cluster
 from trimast.jobs.client import JobClient
 from trimast.jobs.description import new_name
 from trimast.jobs.errors import JobFailed, remedy_for, warn_about
-from trimast.jobs.fetching import fetch_files
 from trimast.jobs.masters import parse_addresses
-from trimast.jobs.outputs import Outputs, collect_outputs, validate_complete, validate_untruncated
-from trimast.model.job_spec import ClientJobSpec
+from trimast.jobs.outputs import (
+    Outputs,
+    collect_outputs,
+    fetch_files,
+    validate_complete,
+    validate_untruncated,
+)
+from trimast.model.jobs.spec import ClientJobSpec
 from trimast.model.specs import fields_of
+from trimast.net.http_peer import HttpPeer
 
 _Result = TypeVar("_Result")
 

@@ -13,7 +13,7 @@ from typing import Any
 from joblib import register_parallel_backend
 from joblib._parallel_backends import ParallelBackendBase
 
-from trimast.jobs.blocking import call_cluster
+from trimast.jobs.background_loop import call_cluster
 from trimast.jobs.calls.executor import Executor
 
 

@@ -6,9 +6,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from trimast.cli.local_cluster.cluster_file import BadClusterFile, default_folder, load
-from trimast.edge.tls.identity_folder import masters_in
-from trimast.edge.tls.known_clusters import IDENTITY_VARIABLE, known_clusters
+from trimast.auth.identity_directory import masters_in
+from trimast.auth.known_clusters import IDENTITY_VARIABLE, known_clusters
+from trimast.local.cluster_file import BadClusterFile, default_folder, load
 
 MASTERS_VARIABLE: Final = "TRIMAST_MASTERS"
 ADDRESS_DEFAULT: Final = "127.0.0.1:5052"

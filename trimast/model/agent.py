@@ -1,11 +1,13 @@
-"""An agent: a machine that runs tasks."""
+"""An agent: a machine that runs tasks, with its persistent volumes and its task digest."""
 
-from collections.abc import Iterator
+import hashlib
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from msgspec.structs import replace
 
 from trimast.model.attributes import Attribute
+from trimast.model.ids import FrameworkId, TaskId
 from trimast.model.resources import NOTHING, Resources, milli_text
 from trimast.model.value import Value
 
@@ -106,3 +108,41 @@ class BrokenGpu(Value):
 
     gpu: str
     why: str
+
+
+class HeldVolume(Value, order=True):
+    """A volume on an agent. `fence`, the log index of its CREATE, distinguishes reused names."""
+
+    role: str
+    persistence_id: str
+    fence: int
+
+
+class VolumeRecord(Value):
+    """A volume in the registry.
+
+    Attributes:
+        is_doomed: It was destroyed, but its agent has not confirmed the removal yet.
+    """
+
+    volume: HeldVolume
+    is_doomed: bool = False
+
+
+class HeldTask(Value, order=True):
+    """A task in an agent's inventory. `fence` is the log index of the accept that launched it."""
+
+    framework_id: FrameworkId
+    task_id: TaskId
+    fence: int
+
+
+def inventory_digest(tasks: Iterable[HeldTask]) -> bytes:
+    """Return a 32-byte digest that does not depend on the order of the tasks.
+
+    The encoding is unambiguous because ids contain no control characters.
+    """
+    digest = hashlib.sha256()
+    for task in sorted(tasks):
+        digest.update(f"{task.framework_id}\n{task.task_id}\n{task.fence}\n".encode())
+    return digest.digest()

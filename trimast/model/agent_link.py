@@ -7,7 +7,7 @@ an effect of the agent's core and an event for the leader's core.
 from typing import NewType
 
 from trimast.model.access import AccessRules
-from trimast.model.agent import AgentInfo, BrokenGpu
+from trimast.model.agent import AgentInfo, BrokenGpu, HeldTask, HeldVolume, VolumeRecord
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import (
     AgentId,
@@ -18,11 +18,9 @@ from trimast.model.ids import (
     TaskId,
     TaskKey,
 )
-from trimast.model.inventory import HeldTask
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task import TaskInfo
 from trimast.model.value import Value
-from trimast.model.volume import HeldVolume, VolumeRecord
 
 LinkId = NewType("LinkId", int)
 """The number of a connection. Agent and master number their connections independently."""
@@ -190,7 +188,7 @@ class Hello(Value):
 
     Attributes:
         agent_id: None if the agent was never registered.
-        digest: The digest of its tasks; see `trimast.model.inventory`.
+        digest: The digest of its tasks; see `trimast.model.agent`.
         epoch_seen: The highest epoch from which it has accepted an order.
         is_short_of_space: See `DiskSpace`.
         ip_address: Its source address as the master sees it; "" if unknown.

@@ -1,7 +1,180 @@
-"""A command to execute: program, arguments, environment and user."""
+"""A command to execute, and the URIs that are fetched into its sandbox first."""
 
-from trimast.model.uri import Uri
+import re
+from enum import StrEnum
+from typing import Final
+from urllib.parse import urlsplit
+
 from trimast.model.value import Value
+
+SCHEMES: Final = ("http", "https", "file", "trimast")
+STORED_FILE_URI: Final = "trimast:"
+"""The URI of a file that the masters store. Its checksum identifies the file."""
+URIS_MAX: Final = 256
+VALUE_CHARS_MAX: Final = 8 * 1024
+NAME_BYTES_MAX: Final = 255
+RESERVED_NAMES: Final = frozenset({"stdout", "stderr"})
+_HEX_DIGITS: Final = {"sha256": 64, "sha512": 128}
+
+
+class ArchiveKind(StrEnum):
+    TAR = "tar"
+    TAR_GZ = "tar.gz"
+    TAR_BZ2 = "tar.bz2"
+    TAR_XZ = "tar.xz"
+    ZIP = "zip"
+    GZ = "gz"
+
+
+_KIND_BY_ENDING: Final = {
+    ".tar": ArchiveKind.TAR,
+    ".tgz": ArchiveKind.TAR_GZ,
+    ".tar.gz": ArchiveKind.TAR_GZ,
+    ".tbz2": ArchiveKind.TAR_BZ2,
+    ".tar.bz2": ArchiveKind.TAR_BZ2,
+    ".txz": ArchiveKind.TAR_XZ,
+    ".tar.xz": ArchiveKind.TAR_XZ,
+    ".zip": ArchiveKind.ZIP,
+    ".gz": ArchiveKind.GZ,
+}
+
+
+class Uri(Value):
+    """A file to fetch into the sandbox.
+
+    Attributes:
+        value: An http, https, file or `trimast:` URI, or an absolute path. A fragment of the form
+            `#sha256=<hex>` or `#sha512=<hex>` is the expected checksum.
+        executable: Make the file executable, and do not extract it.
+        extract: Extract the file if it has the extension of an archive.
+        cache: Keep the file on the agent for other tasks.
+        output_file: The path in the sandbox; "" for the last component of the URI's path.
+    """
+
+    value: str
+    executable: bool = False
+    extract: bool = True
+    cache: bool = False
+    output_file: str = ""
+
+    @property
+    def path(self) -> str:
+        """Path of the file, relative to the sandbox."""
+        return self.output_file or _path_of(self.value).rpartition("/")[2]
+
+    @property
+    def source(self) -> str:
+        """The value without its checksum."""
+        return self.value.partition("#")[0]
+
+    @property
+    def checksum(self) -> tuple[str, str] | None:
+        """Name of the hash function, and the expected hash in lower-case hex digits."""
+        fragment = self.value.partition("#")[2]
+        name, _, digits = fragment.partition("=")
+        return (name, digits.lower()) if name in _HEX_DIGITS else None
+
+    @property
+    def archive_kind(self) -> ArchiveKind | None:
+        """The kind of archive to unpack; None if it is not unpacked."""
+        if self.executable or not self.extract:
+            return None
+        name = self.path.rpartition("/")[2].lower()
+        endings = [ending for ending in _KIND_BY_ENDING if name.endswith(ending)]
+        if not endings or name in endings:
+            return None
+        return _KIND_BY_ENDING[max(endings, key=len)]
+
+
+def validate_uri(uri: Uri) -> str | None:
+    """Return an error if the URI is invalid regardless of the agent, or None."""
+    value = uri.value
+    if not value:
+        return "a uri must have a value"
+    if len(value) > VALUE_CHARS_MAX:
+        return f"a uri has more than {VALUE_CHARS_MAX} characters"
+    if any(ord(character) < 0x20 or ord(character) == 0x7F for character in value):
+        return f"uri {redact_uri(value)} has a control character"
+    scheme = _scheme_of(value)
+    if scheme not in SCHEMES:
+        return (
+            f"uri {redact_uri(value)} has the scheme {scheme[:40]!r}; http, https, file and"
+            " absolute paths are supported"
+        )
+    try:
+        parts = urlsplit(value)
+        host, _ = parts.hostname, parts.port
+    except ValueError as error:
+        return f"uri {redact_uri(value)} cannot be read: {error}"
+    if scheme == "trimast":
+        if uri.source != STORED_FILE_URI or uri.checksum is None or uri.checksum[0] != "sha256":
+            return f"uri {redact_uri(value)} must look like {STORED_FILE_URI}#sha256=<hex>"
+    elif scheme != "file" and not host:
+        return f"uri {redact_uri(value)} names no host"
+    if scheme == "file" and host not in {None, "", "localhost"}:
+        return f"uri {redact_uri(value)} names a host; a file is one of the agent's own machine"
+    return _validate_checksum(value) or _validate_path(uri)
+
+
+def redact_uri(value: str) -> str:
+    """Return the URI shortened and redacted, for logs and errors that viewers can see.
+
+    The password, query and fragment are removed, since they may contain secrets.
+    """
+    bare = re.split("[?#]", value, maxsplit=1)[0]
+    value = value if bare == value else f"{bare}{value[len(bare)]}***"
+    scheme, separator, rest = value.partition("://")
+    authority, slash, path = rest.partition("/")
+    if separator and "@" in authority:
+        value = f"{scheme}://***@{authority.rpartition('@')[2]}{slash}{path}"
+    return repr(value if len(value) <= 200 else f"{value[:200]}...")
+
+
+def _scheme_of(value: str) -> str:
+    if value.startswith("/"):
+        return "file"
+    scheme, separator, _ = value.partition(":")
+    return scheme.lower() if separator else ""
+
+
+def _path_of(value: str) -> str:
+    bare = value.partition("#")[0]
+    if bare.startswith("/"):
+        return bare
+    try:
+        return urlsplit(bare).path
+    except ValueError:
+        return ""
+
+
+def _validate_checksum(value: str) -> str | None:
+    name, separator, digits = value.partition("#")[2].partition("=")
+    if not separator or not name.lower().startswith(("sha", "md5")):
+        return None  # Other fragments are not checksums.
+    if name not in _HEX_DIGITS:
+        return (
+            f"uri {redact_uri(value)} has a checksum {name[:20]!r}; sha256 and sha512 are supported"
+        )
+    if re.fullmatch(f"[0-9a-fA-F]{{{_HEX_DIGITS[name]}}}", digits) is None:
+        return f"uri {redact_uri(value)} needs {_HEX_DIGITS[name]} hexadecimal digits after {name}="
+    return None
+
+
+def _validate_path(uri: Uri) -> str | None:
+    path = uri.path
+    where = f"output_file {path[:200]!r}" if uri.output_file else f"uri {redact_uri(uri.value)}"
+    if not path:
+        return f"{where} does not end in a name; give it an output_file"
+    if path.startswith("/"):
+        return f"{where} must be a path below the sandbox, and not an absolute one"
+    for part in path.split("/"):
+        if part in {"", ".", ".."}:
+            return f"{where} must be a path below the sandbox, without {part!r} in it"
+        if "\0" in part or len(part.encode(errors="surrogatepass")) > NAME_BYTES_MAX:
+            return f"{where} contains an invalid file name"
+    if path in RESERVED_NAMES:
+        return f"{where} must not be {path}, which is what the task itself writes"
+    return None
 
 
 class CommandInfo(Value):

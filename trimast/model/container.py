@@ -1,8 +1,8 @@
-"""Container settings that a framework can choose for a task: image, volumes, network, limits."""
+"""The container settings of a task, and the status of its running container."""
 
 from typing import Final
 
-from trimast.model.job_choices import Network as Network
+from trimast.model.jobs.choices import Network as Network
 from trimast.model.value import Value
 
 _NAMES: Final = """
@@ -94,3 +94,17 @@ class ContainerInfo(Value):
     image: ImageInfo | None = None
     terminal: tuple[int, int] | None = None
     port_mappings: tuple[PortMapping, ...] = ()
+
+
+class ContainerStatus(Value):
+    """The runtime details of a task's container.
+
+    Attributes:
+        container_id: Assigned by the agent; unique for each launch in the cluster.
+        pid: The host pid of the first process or of the executor.
+        ip_address: "" if it is unknown or the task cannot be reached.
+    """
+
+    container_id: str
+    pid: int = 0
+    ip_address: str = ""

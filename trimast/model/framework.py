@@ -1,8 +1,11 @@
-"""A framework: a program that takes offers and launches tasks on them."""
+"""A framework, and the offers that it receives."""
 
 from collections.abc import Iterator
 from typing import Final
 
+from trimast.model.attributes import Attribute
+from trimast.model.ids import AgentId, FrameworkId, OfferId
+from trimast.model.resources import Resources
 from trimast.model.value import Value
 
 DEFAULT_ROLE = "*"
@@ -58,3 +61,26 @@ def validate_role(role: str) -> str | None:
         if part in {"", ".", "..", "*"} or part.startswith("-"):
             return "has a part that is empty, '.', '..', '*' or begins with '-'"
     return None
+
+
+REFUSE_DEFAULT_MS: Final = 5_000
+REFUSE_MAX_MS: Final = 365 * 24 * 60 * 60 * 1000
+
+
+class Offer(Value):
+    """Resources of one agent that are offered to one framework.
+
+    Attributes:
+        hostname, http_port, attributes: From the agent; the port is 0 without an HTTP server.
+        ip_address: The agent's address as the masters see it; "" if unknown.
+    """
+
+    offer_id: OfferId
+    framework_id: FrameworkId
+    agent_id: AgentId
+    resources: Resources
+    hostname: str = ""
+    http_port: int = 0
+    attributes: tuple[Attribute, ...] = ()
+    role: str = DEFAULT_ROLE
+    ip_address: str = ""

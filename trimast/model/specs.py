@@ -15,7 +15,7 @@ from typing import Annotated, Any, Final, Literal, NamedTuple, TypeVar, Union, g
 import msgspec
 from msgspec import Meta
 
-from trimast.model.text import is_writable
+from trimast.model.encodable import is_writable
 
 SHOWN_CHARS_MAX: Final = 80
 """Limit of the length of an invalid value in an error."""

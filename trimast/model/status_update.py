@@ -4,7 +4,7 @@ from enum import StrEnum
 from typing import Final
 
 from trimast.model.checks import CheckResult
-from trimast.model.container_status import ContainerStatus
+from trimast.model.container import ContainerStatus
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId
 from trimast.model.resources import Resources
 from trimast.model.task_lifecycle import TaskState

@@ -1,15 +1,90 @@
-"""A task as its framework describes it."""
+"""Tasks and executors as their framework describes them."""
 
+from enum import StrEnum
 from typing import Final
 
-from trimast.model.checks import Check, HealthCheck
+from msgspec.structs import replace
+
+from trimast.model.checks import Check, HealthCheck, ProbeKind
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, Network
-from trimast.model.discovery import DiscoveryInfo
-from trimast.model.executor import ExecutorInfo
-from trimast.model.ids import AgentId, TaskId
-from trimast.model.resources import Resources
+from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId
+from trimast.model.ports import as_resources
+from trimast.model.resource_kind import plain
+from trimast.model.resources import NOTHING, Resources
 from trimast.model.value import Value
+
+
+class Visibility(StrEnum):
+    """Named as in `mesos.v1.DiscoveryInfo.Visibility`."""
+
+    FRAMEWORK = "framework"
+    CLUSTER = "cluster"
+    EXTERNAL = "external"
+
+
+class NamedPort(Value):
+    """A port for service discovery.
+
+    Attributes:
+        protocol: For example "tcp".
+        visibility: None to use the visibility of the task.
+    """
+
+    number: int
+    name: str = ""
+    protocol: str = ""
+    visibility: Visibility | None = None
+    labels: tuple[tuple[str, str], ...] = ()
+
+
+class DiscoveryInfo(Value):
+    visibility: Visibility
+    name: str = ""
+    environment: str = ""
+    location: str = ""
+    version: str = ""
+    ports: tuple[NamedPort, ...] = ()
+    labels: tuple[tuple[str, str], ...] = ()
+
+
+class ExecutorKind(StrEnum):
+    """Named as in `mesos.v1.ExecutorInfo.Type`."""
+
+    CUSTOM = "custom"
+    """A program of the framework that uses the executor API."""
+    DEFAULT = "default"
+    """Built into the agent: runs groups of tasks."""
+
+
+class ExecutorInfo(Value):
+    """An executor as its framework describes it.
+
+    Attributes:
+        command: starts it; None for the built-in executor.
+        resources: for the executor itself, reserved once for all of its tasks.
+        framework_id: as sent by the framework; may be missing.
+        shutdown_grace_ms: from SHUTDOWN to kill -9; None is the agent's default.
+        labels, data, source, discovery: stored for the framework and not interpreted.
+    """
+
+    executor_id: ExecutorId
+    kind: ExecutorKind = ExecutorKind.CUSTOM
+    command: CommandInfo | None = None
+    resources: Resources = NOTHING
+    name: str = ""
+    framework_id: FrameworkId | None = None
+    shutdown_grace_ms: int | None = None
+    labels: tuple[tuple[str, str], ...] = ()
+    data: bytes = b""
+    source: str = ""
+    discovery: DiscoveryInfo | None = None
+
+    def is_same_as(self, other: "ExecutorInfo") -> bool:
+        """Return whether both describe the same executor, ignoring the descriptive fields."""
+        ignored = {"framework_id": None, "source": "", "discovery": None}
+        return replace(self, **ignored) == replace(other, **ignored)
+
 
 Limits = tuple[tuple[str, int | None], ...]
 """Limits of cpus and mem, sorted by name: thousandths, or None for unlimited."""
@@ -53,3 +128,35 @@ def network_of(task: TaskInfo) -> Network:
     if container is None:
         return Network.HOST
     return container.network if container.image is None else container.image.network
+
+
+# Refuses combinations of task settings that are valid only on their own.
+#
+# Applied to new launches and not to the log: entries there passed the rules of their release.
+
+
+def validate_task_settings(task: TaskInfo) -> str | None:
+    """Return an error if the task's settings conflict with each other, or None."""
+    health = None if task.health_check is None else task.health_check.check
+    checks = [check for check in (task.check, health) if check is not None]
+    if network_of(task) is Network.NONE and any(
+        check.probe.kind is not ProbeKind.COMMAND for check in checks
+    ):
+        return "Task in a network of its own cannot be checked by HTTP or TCP from outside of it"
+    return _validate_ports(task)
+
+
+def _validate_ports(task: TaskInfo) -> str | None:
+    """Return an error unless the task maps only host ports that it has as resources."""
+    mappings = () if task.container is None else task.container.port_mappings
+    if not mappings:
+        return None
+    if network_of(task) is not Network.BRIDGE:
+        return "Task's port mappings need the network 'bridge'"
+    own = plain(task.resources)
+    for each in mappings:
+        if not own.covers(as_resources([each.host_port])):
+            return f"Task maps port {each.host_port}, which is not among the ports it asks for"
+    if len({(each.host_port, each.protocol) for each in mappings}) < len(mappings):
+        return "Task maps a port of the machine twice"
+    return None

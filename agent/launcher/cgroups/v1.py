@@ -13,11 +13,10 @@ import time
 from collections.abc import Iterable
 from typing import Final
 
-from agent.launcher.cgroups.contract import CGROUP_1, LAUNCHER, PERIOD_US, Bounds, Memory, Usage
-from agent.launcher.cgroups.ending import kill_listed
 from agent.launcher.cgroups.files import (
     folders_below,
     folders_in,
+    kill_listed,
     make_folder,
     make_folders,
     open_folder,
@@ -27,6 +26,7 @@ from agent.launcher.cgroups.files import (
     remove_folder,
     write,
 )
+from agent.launcher.cgroups.interface import CGROUP_1, LAUNCHER, PERIOD_US, Bounds, Memory, Usage
 from agent.launcher.processes import cpu_ticks
 
 NEEDED: Final = ("memory", "cpu", "pids")

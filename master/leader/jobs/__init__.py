@@ -1,1 +1,1 @@
-"""Places, stops and reports instances of jobs, while this master leads."""
+"""The job scheduler: queues jobs, places their instances, and restarts or stops them."""

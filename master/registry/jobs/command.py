@@ -1,8 +1,10 @@
-"""Base of all commands about jobs."""
+"""The base class of job commands, and the check of a job against its owner's permissions."""
 
 from typing import Final
 
 from master.registry.command import Command
+from master.registry.jobs.records import JobRecord
+from trimast.model.access import Grant, Verb, validate_permission, validate_run
 
 _INSTANCES_EACH: Final = 3
 """Starting or finishing an instance costs about a third as much as a small command."""
@@ -19,3 +21,12 @@ def weight_of(instances: int) -> int:
 
 def format_numbers(numbers: tuple[int, ...]) -> str:
     return ", ".join(map(str, numbers))
+
+
+def validate_start(user: str, grant: Grant | None, job: JobRecord) -> str | None:
+    """Return an error if the user may not start instances of the job, or None."""
+    versions = (job.info, job.rejected, None if job.good is None else job.good.info)
+    unix_users = [info.template.command.user for info in versions if info is not None]
+    return validate_permission(user, grant, Verb.RUN) or validate_run(
+        user, grant, job.info.role, unix_users
+    )

@@ -1,14 +1,15 @@
-"""The registry's records of jobs. Frozen: a change creates a new record."""
+"""The immutable records of jobs, and estimates of their size in memory."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from enum import StrEnum
-from typing import Final
+from typing import Any, Final
 
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from trimast.model.command import CommandInfo
 from trimast.model.ids import AgentId, JobName
-from trimast.model.job import JobInfo
+from trimast.model.jobs.info import JobInfo
+from trimast.model.resources import Resources
 from trimast.model.value import Value
 
 _SHOWN_CHARS: Final = 100
@@ -238,3 +239,42 @@ class JobRecord(Value):
     def _again_wanted(self) -> int:
         """The bit set `again`, without the instances beyond a lowered `count`."""
         return self.again & ((1 << self.info.count) - 1) if self.again else 0
+
+
+_STRING_BYTES: Final = 56
+"""Python's overhead for a string, in addition to its characters."""
+
+
+def size_of(record: JobRecord) -> int:
+    """Return the estimated memory of a job in bytes, including all of its versions."""
+    good = None if record.good is None else record.good.info
+    return size_of_info(record.info) + size_of_info(good) + size_of_info(record.rejected)
+
+
+def size_of_info(info: JobInfo | None) -> int:
+    """Return the estimated memory of the strings in a job specification, in bytes.
+
+    The result affects `apply`, so a new job field may add to it only when the field is set.
+    """
+    return size_of_strings(info)
+
+
+def size_of_strings(value: Any) -> int:
+    """Return the estimated memory of the strings in any value, in bytes."""
+    if isinstance(value, tuple) and set(map(type, value)) == {str}:
+        return _STRING_BYTES * len(value) + _length("".join(value))  # There may be 200,000 items.
+    if type(value) is str:  # Enum members are excluded, because they need no extra memory.
+        return _STRING_BYTES + _length(value) if value else 0
+    if isinstance(value, bytes):
+        return len(value)
+    if isinstance(value, Resources):
+        return 0
+    if isinstance(value, Value):
+        return sum(map(size_of_strings, astuple(value)))
+    if isinstance(value, Iterable) and not isinstance(value, str):
+        return sum(map(size_of_strings, value))
+    return 0
+
+
+def _length(text: str) -> int:
+    return len(text) if text.isascii() else 4 * len(text)

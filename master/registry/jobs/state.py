@@ -7,12 +7,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from master.registry.indexes import drop_key
-from master.registry.jobs.records import Instance, JobRecord, JobState
-from master.registry.jobs.sizes import size_of
-from master.registry.undo import add, add_to
+from master.registry.collections import add, add_to, drop_key
+from master.registry.jobs.records import Instance, JobRecord, JobState, size_of
 from trimast.model.ids import AgentId, JobName
-from trimast.model.job import InstanceId
+from trimast.model.jobs.info import InstanceId
 
 ENDED_JOBS_MAX: Final = 1_000
 """How many finished jobs are kept. Beyond that, the user with the most loses their oldest."""
@@ -35,7 +33,7 @@ class JobsState:
             query them, and other jobs can depend on them.
         dependents: The jobs that depend on each job.
         past_of: The names in `past` by owner, oldest first.
-        sizes: The memory of each job in `records`, in bytes; see `sizes.py`.
+        sizes: The memory of each job in `records`, in bytes; see `records.py`.
         bytes_of: The sum of `sizes` for each owner.
         open_of: The number of unfinished jobs of each owner.
     """

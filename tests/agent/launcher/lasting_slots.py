@@ -3,9 +3,9 @@
 import os
 import sys
 
-from agent.launcher import slots
+from agent.launcher import starter
 from agent.launcher.__main__ import main
 
 if __name__ == "__main__":
-    vars(slots)["AGE_MAX_S"] = float(os.environ.get("AGE_MAX_S", 3_600))
+    vars(starter)["AGE_MAX_S"] = float(os.environ.get("AGE_MAX_S", 3_600))
     sys.exit(main(*sys.argv[1:]))

@@ -3,11 +3,11 @@
 import sys
 from pathlib import Path
 
-from agent.launcher import spawning
+from agent.launcher import fork
 from agent.launcher.__main__ import main
 
 if __name__ == "__main__":
     score = Path(sys.argv[1]).parents[1] / "score"
     score.write_text("0")
-    vars(spawning)["OOM_SCORE_ADJ"] = str(score)
+    vars(fork)["OOM_SCORE_ADJ"] = str(score)
     sys.exit(main(*sys.argv[1:]))

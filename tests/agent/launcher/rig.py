@@ -13,15 +13,15 @@ from typing import Any
 
 from msgspec.structs import fields
 
-from agent.codecs.journal_format import read_frames
-from agent.codecs.json_codec import encode
 from agent.launcher import messages
-from agent.launcher.cgroups.contract import PROCESS
+from agent.launcher.cgroups.interface import PROCESS
 from agent.launcher.journal import RECORDS, Record
+from agent.launcher.journal_format import read_frames
+from agent.launcher.json_codec import encode
 from agent.launcher.processes import process_facts
 from agent.launcher.wire import LENGTH_BYTES, REPORTS, SOCKET_NAME, FrameReader
-from trimast.edge.own_modules import isolated_module_command
 from trimast.model.ids import FrameworkId, LaunchId, TaskId, TaskKey
+from trimast.process.modules import isolated_module_command
 
 BOUNDS = {"cpu_shares": 102, "mem_bytes": 32 << 20, "mem_soft_bytes": 32 << 20, "pids_max": 100}
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.agent.launcher.rig import BOUNDS, Plain, Rig
-from tests.agent.launcher.test_executing import output, start
+from tests.agent.launcher.test_exec import output, start
 
 ZERO, FULL = [1, 5], [1, 7]
 OPEN_ONES = "for name in zero full; do (: < /dev/$name) 2> /dev/null && echo $name; done; true"

@@ -5,7 +5,6 @@ from pathlib import Path
 
 import pytest
 
-from agent.codecs.journal_format import JournalVersionError, frame
 from agent.launcher.journal import (
     NAME,
     Journal,
@@ -14,10 +13,11 @@ from agent.launcher.journal import (
     marked_record,
     started_record,
 )
+from agent.launcher.journal_format import JournalVersionError, frame
 from agent.launcher.launch import Launch
 from agent.launcher.messages import LaunchPhase
-from tests.agent.edge.test_work_dir import INCOMPATIBLE_JOURNAL
 from tests.agent.launcher.rig import launch_id
+from tests.agent.server.test_work_dir import INCOMPATIBLE_JOURNAL
 from trimast.model.ids import LaunchId
 
 FIRST = Launch(launch_id("first"), LaunchPhase.RUNNING, 11, 1, "boot", "/box")

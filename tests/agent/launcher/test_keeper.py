@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from agent.codecs.journal_format import frame, read_frames
-from agent.codecs.json_codec import encode
-from agent.launcher.cgroups.contract import PROCESS
+from agent.launcher.cgroups.interface import PROCESS
 from agent.launcher.journal import starting_record
+from agent.launcher.journal_format import frame, read_frames
+from agent.launcher.json_codec import encode
 from agent.launcher.orphans import CHILDREN, ORPHANS
 from agent.launcher.proc_stat import PARENT, boot_id, mark_of, stat_of
 from tests.agent.cgroup_root import cgroup_root

@@ -10,7 +10,7 @@ from agent.launcher.launch import launch_of_child, report_of
 from agent.launcher.messages import LaunchPhase, StartTask
 from agent.launcher.processes import process_facts
 from tests.agent.launcher.rig import launch_id
-from trimast.edge.system_calls import pidfd_send_signal
+from trimast.process.system_calls import pidfd_send_signal
 
 
 @pytest.fixture

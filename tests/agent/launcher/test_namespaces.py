@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from tests.agent.launcher.rig import Rig, await_that
-from tests.agent.launcher.test_executing import output
-from tests.agent.launcher.test_vforking import ended
+from tests.agent.launcher.test_exec import output
+from tests.agent.launcher.test_vfork import ended
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can create namespaces")
 

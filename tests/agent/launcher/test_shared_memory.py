@@ -2,6 +2,8 @@
 
 import os
 import signal
+import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -9,7 +11,7 @@ import pytest
 
 from agent.launcher.shared_memory import PrivateShm
 from tests.agent.launcher.rig import Rig
-from tests.agent.launcher.test_vforking import WITH_A_LIMIT, ended
+from tests.agent.launcher.test_vfork import WITH_A_LIMIT, ended
 
 WAYS = pytest.mark.parametrize("box", [{}, WITH_A_LIMIT], ids=["vforked", "forked"])
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can create namespaces")
@@ -73,3 +75,16 @@ def test_without_the_right_to_it_the_reason_is_known() -> None:
     assert bool(own.error) is (os.geteuid() != 0)
     with own.for_children(is_wanted=os.geteuid() != 0):
         pass
+
+
+def answer_to(action: str) -> str:
+    """In a process of its own, since the one of the tests has threads, and must not fork."""
+    code = "import os; from agent.launcher.shared_memory import try_in_child\n"
+    code += f"print(try_in_child(lambda: {action}))"
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    return done.stdout.strip()
+
+
+def test_the_reason_is_that_of_the_failure() -> None:
+    assert answer_to("os.chdir('/')") == "None"
+    assert "No such file or directory" in answer_to("os.chdir('/missing')")

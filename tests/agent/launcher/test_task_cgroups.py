@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher.cgroups.contract import CGROUP_1, CGROUP_2, PROCESS
+from agent.launcher.cgroups.interface import CGROUP_1, CGROUP_2, PROCESS
 from tests.agent.launcher.rig import BOUNDS, Plain, Rig, await_that, groups_of, is_alive, kind_of
 
 

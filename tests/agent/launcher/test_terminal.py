@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher.process_context import context_of
+from agent.launcher.exec import context_of
 from agent.launcher.terminal import input_frame, resize_frame
 from tests.agent.launcher.rig import Plain, Rig, await_that
 

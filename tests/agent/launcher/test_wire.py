@@ -6,11 +6,11 @@ from typing import get_args
 import pytest
 from msgspec.structs import replace
 
-from agent.codecs.json_codec import Decoder, encode
 from agent.launcher import messages as msg
-from agent.launcher.bridging import Bridge
-from agent.launcher.cgroups.contract import Bounds, Usage
+from agent.launcher.bridge import Bridge
+from agent.launcher.cgroups.interface import Bounds, Usage
 from agent.launcher.journal import LaunchEnded, LaunchForgotten, LaunchSignalled, LaunchStarted
+from agent.launcher.json_codec import Decoder, encode
 from agent.launcher.orphans import Orphan, OrphanExit
 from agent.launcher.wire import MESSAGE_BYTES_MAX, ORDERS, REPORTS, FrameReader, to_frame
 from tests.agent.launcher.rig import launch_id

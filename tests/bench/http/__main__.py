@@ -25,10 +25,10 @@ from tests.bench.http.frameworks import (
     over_http,
 )
 from tests.bench.replication.measured import percentile
-from trimast.cli.local_cluster.cluster_file import Master
-from trimast.cli.local_cluster.leader import leader_of
-from trimast.cli.local_cluster.lifecycle import bring_down, bring_up
-from trimast.edge.mesos.calls import JSON, PROTOBUF
+from trimast.local.cluster_file import Master
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import bring_down, bring_up
+from trimast.mesos.calls import JSON, PROTOBUF
 
 RESOURCES: Final = "cpus:4;mem:4096;disk:1024"
 CONNECTIONS: Final = 16

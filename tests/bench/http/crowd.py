@@ -11,7 +11,7 @@ import psutil
 
 from tests.bench.http.calling import request
 from tests.bench.http.frameworks import PATH, HttpFramework, over_http, subscribe_call
-from trimast.edge.mesos.calls import JSON, encoded
+from trimast.mesos.calls import JSON, encoded
 
 _AT_ONCE: Final = 50
 _DESCRIPTORS: Final = 16_384

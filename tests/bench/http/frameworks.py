@@ -10,10 +10,10 @@ from typing import Final, Protocol
 from protos.mesos.v1.scheduler import scheduler_pb2
 from protos.trimast.v1 import scheduler_link_pb2_grpc
 from tests.bench.http.calling import Caller, request
-from trimast.edge.grpc_channel import open_channel
-from trimast.edge.mesos.calls import JSON, encoded
-from trimast.edge.mesos.json_reading import message_from_json
-from trimast.edge.mesos.recordio import RecordReader
+from trimast.mesos.calls import JSON, encoded
+from trimast.mesos.json_parser import message_from_json
+from trimast.mesos.recordio import RecordReader
+from trimast.net.grpc_channel import open_channel
 
 _Call = scheduler_pb2.Call
 _Event = scheduler_pb2.Event

@@ -9,10 +9,10 @@ from typing import Any, Final
 from tests.bench.agent import OneByOne
 from tests.bench.pauses import restore_all, write_crowded
 from tests.bench.replication.measured import percentile
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.leader import leader_of
-from trimast.cli.local_cluster.lifecycle import bring_down, bring_up
 from trimast.framework import SchedulerDriver
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import bring_down, bring_up
 
 AGENTS: Final = 1_000
 TASKS: Final = 10_000

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 
 import grpc
 
-from replication.engine.disk import entry
+from replication.storage import entry
 from tests.bench.replication.cluster import Cluster, unary
 from tests.bench.replication.measured import Measured, measured
 from tests.bench.replication.replicas import Replicas

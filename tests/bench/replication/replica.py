@@ -11,9 +11,9 @@ import grpc
 import structlog
 
 from replication.config import PeerAddress, ReplicationConfig
-from replication.engine.fail_stop import Fatal
-from replication.engine.raft import proposals
-from replication.engine.raft_log import RaftLog
+from replication.node.fail_stop import Fatal
+from replication.node.raft_log import RaftLog
+from replication.raft import proposals
 from tests.bench.replication.counting import Counting
 from tests.bench.replication.service import Service
 

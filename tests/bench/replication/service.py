@@ -12,9 +12,9 @@ from typing import Any, Final
 
 import grpc
 
-from replication.engine.disk import entry
-from replication.engine.raft_log import RaftLog
+from replication.node.raft_log import RaftLog
 from replication.replicated_log import Committed, ProposalOutcome
+from replication.storage import entry
 from tests.bench.replication.measured import measured
 from tests.bench.replication.profiling import profiled
 from tests.bench.replication.proposing import Proposing

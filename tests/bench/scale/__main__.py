@@ -24,7 +24,7 @@ from tests.bench.scale.stalls import Stalls
 from tests.bench.scale.submitting import jobs
 from tests.bench.scale.watching import watching
 from tests.bench.scale.working import decline, idle, launches, memory, mesos_launches
-from trimast.edge.open_files import raise_open_files_limit
+from trimast.net.open_files import raise_open_files_limit
 
 Results = AsyncIterator[dict[str, Any]]
 

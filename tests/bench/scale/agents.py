@@ -25,13 +25,12 @@ from protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc
 from tests.bench.crowded import FRAMEWORKS, agent_id_of, agent_info, held_by
 from tests.bench.scale.figures import publish
 from tests.bench.scale.links import FollowerLink, credentials_in
-from trimast.edge.leader_finder import LeaderAddress, LeaderFinder, NoLeader
-from trimast.edge.leader_watch import wait_for_later_epoch
-from trimast.edge.next_leader import ASK_FOR_S, OVERDUE_INTERVALS
-from trimast.edge.open_files import raise_open_files_limit
-from trimast.edge.wire.agent_codec import agent_info_to_proto
+from trimast.mesos.codecs.agents import agent_info_to_proto
 from trimast.model.backoff import retry_delay_ms
 from trimast.model.ids import FrameworkId, TaskId
+from trimast.net.failover import ASK_FOR_S, OVERDUE_INTERVALS, wait_for_later_epoch
+from trimast.net.leader_finder import LeaderAddress, LeaderFinder, NoLeader
+from trimast.net.open_files import raise_open_files_limit
 
 FIRST_WAIT_MS: Final = 50
 MOST_WAIT_MS: Final = 2_000
@@ -322,7 +321,7 @@ class Agent:
 
 
 def digest_of(held: dict[Key, int]) -> bytes:
-    """Like `trimast.model.inventory.inventory_digest`, but without an object for each task."""
+    """Like `trimast.model.agent.inventory_digest`, but without an object for each task."""
     lines = [f"{key[0]}\n{key[1]}\n{fence}\n" for key, fence in sorted(held.items())]
     return hashlib.sha256("".join(lines).encode()).digest()
 

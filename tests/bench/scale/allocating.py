@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from time import process_time
 from typing import Any, Final
 
-from master.allocator.allocating import Allocator
+from master.leader.allocator.allocator import Allocator
 from master.registry.records import Participant
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.resources import Resources

@@ -10,10 +10,10 @@ from typing import Final
 import grpc.aio
 
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
-from trimast.edge.grpc_channel import CHANNEL_OPTIONS
-from trimast.edge.leader_finder import LeaderAddress
-from trimast.edge.leader_watch import CONNECT_WITHIN_S
 from trimast.model.identity import MASTER_HOST
+from trimast.net.failover import CONNECT_WITHIN_S
+from trimast.net.grpc_channel import CHANNEL_OPTIONS
+from trimast.net.leader_finder import LeaderAddress
 
 _OWN_CONNECTION: Final = ("grpc.use_local_subchannel_pool", 1)
 

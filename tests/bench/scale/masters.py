@@ -13,16 +13,10 @@ import grpc.aio
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.bench.pauses import restore_all
 from tests.bench.processes import cpu_s
-from trimast.cli.local_cluster.cluster_file import ClusterFile, Master
-from trimast.cli.local_cluster.lifecycle import (
-    bring_down,
-    bring_up,
-    cluster_in,
-    kill_member,
-    start_one,
-)
-from trimast.edge.leader_finder import LeaderAddress, LeaderFinder, NoLeader
-from trimast.edge.own_modules import IMPORT_ROOT
+from trimast.local.cluster_file import ClusterFile, Master
+from trimast.local.lifecycle import bring_down, bring_up, cluster_in, kill_member, start_one
+from trimast.net.leader_finder import LeaderAddress, LeaderFinder, NoLeader
+from trimast.process.modules import IMPORT_ROOT
 
 _START_WITHIN_S: Final = 300.0
 _FIND_WITHIN_S: Final = 10.0

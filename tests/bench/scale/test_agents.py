@@ -1,6 +1,6 @@
 from tests.bench.crowded import agent_id_of, crowded_registry, held_by
 from tests.bench.scale.agents import digest_of
-from trimast.model.inventory import HeldTask, inventory_digest
+from trimast.model.agent import HeldTask, inventory_digest
 
 
 def test_simulated_agents_hold_what_the_crowded_registry_says() -> None:

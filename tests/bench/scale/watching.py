@@ -17,7 +17,7 @@ from tests.bench.scale.masters import Masters
 from tests.bench.scale.simulators import Simulator
 from tests.bench.scale.watchers import EVENTS
 from tests.bench.scale.working import with_agents
-from trimast.edge.leader_finder import LeaderFinder
+from trimast.net.leader_finder import LeaderFinder
 
 COMMIT_EVERY_S: Final = 0.01
 

@@ -21,7 +21,7 @@ from random import Random
 from tempfile import TemporaryDirectory
 from typing import Final
 
-from trimast.cli.local_cluster.free_ports import free_ports
+from trimast.local.lifecycle import free_ports
 
 FOLDER: Final = Path(os.environ.get("REAL_MESOS") or Path(sys.prefix) / "mesos")
 """Holds the installation, 280 MB."""

@@ -16,8 +16,8 @@ from tests.conformance.against_mesos.comparing import Difference, compare, rows_
 from tests.conformance.against_mesos.side import Side
 from tests.conformance.against_mesos.task_settings import try_settings
 from tests.integration.conftest import end_cluster
-from trimast.cli.local_cluster.lifecycle import bring_up
-from trimast.cli.local_cluster.starting import SETTINGS_NAME
+from trimast.local.lifecycle import bring_up
+from trimast.local.startup import SETTINGS_NAME
 
 SETTINGS: Final = f"""
 [master]

@@ -14,12 +14,12 @@ from random import Random
 
 import pytest
 
-from tests.agent.edge.containerizer.container_node import real_rules, why_no_real_podman
+from tests.agent.runtime.container_node import real_rules, why_no_real_podman
 from tests.conformance.airflow import installing
 from tests.conformance.outages import killed_leaders, proxy_to
 from tests.integration.conftest import StartCluster
-from trimast.cli.local_cluster.free_ports import free_ports
-from trimast.cli.local_cluster.starting import SETTINGS_NAME
+from trimast.local.lifecycle import free_ports
+from trimast.local.startup import SETTINGS_NAME
 
 HERE = Path(__file__).parent
 IMAGE = "localhost/trimast-test-airflow"

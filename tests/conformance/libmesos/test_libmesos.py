@@ -20,9 +20,8 @@ from tests.conformance.libmesos import installing
 from tests.conformance.outages import LEADER_WITHIN_S, killed_leaders, proxy_to
 from tests.conformance.zookeeper_ports import start_with_zookeeper_ports, zookeeper_address
 from tests.integration.conftest import StartCluster
-from trimast.cli.local_cluster.free_ports import free_ports
-from trimast.cli.local_cluster.leader import leader_of
-from trimast.cli.local_cluster.lifecycle import kill_member
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import free_ports, kill_member
 
 HERE = Path(__file__).parent
 TASKS = 200

@@ -20,9 +20,9 @@ import pytest
 from tests.conformance.pymesos import installing
 from tests.conformance.zookeeper_ports import start_with_zookeeper_ports, zookeeper_address
 from tests.integration.conftest import StartCluster
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.leader import leader_of
-from trimast.cli.local_cluster.lifecycle import cluster_in, kill_member, revive
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import cluster_in, kill_member, revive
 
 HERE = Path(__file__).parent
 TASKS = 40

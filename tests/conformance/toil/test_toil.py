@@ -14,8 +14,8 @@ import pytest
 from tests.conformance.outages import LEADER_WITHIN_S, killed_leaders, proxy_to
 from tests.conformance.toil import installing
 from tests.integration.conftest import StartCluster
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.leader import leader_of
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.failover import leader_of
 
 HERE = Path(__file__).parent
 JOBS = 30

@@ -17,8 +17,8 @@ from tests.fuzz.whole_way.live_framework import LiveFramework
 from tests.fuzz.whole_way.requests import KnownIds, Port, Request
 from tests.fuzz.whole_way.sending import Answer, Sender
 from tests.fuzz.whole_way.tracebacks import Logs
-from trimast.cli.local_cluster.cluster_file import ClusterFile
-from trimast.cli.local_cluster.lifecycle import bring_down, bring_up
+from trimast.local.cluster_file import ClusterFile
+from trimast.local.lifecycle import bring_down, bring_up
 
 RESOURCES: Final = "cpus:4;mem:2048;disk:1024;ports:[31000-31999]"
 LASTING: Final = "lasting"

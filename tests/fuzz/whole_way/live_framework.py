@@ -12,8 +12,8 @@ from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.scheduler import scheduler_pb2
 from tests.fuzz.whole_way.requests import KnownIds
 from tests.fuzz.whole_way.scheduler_calls import Call, launch, of_framework, subscribe
-from trimast.edge.mesos.recordio import RecordReader
-from trimast.edge.wire.status_codec import task_state_from_number
+from trimast.mesos.codecs.statuses import task_state_from_number
+from trimast.mesos.recordio import RecordReader
 
 _PROTOBUF = "application/x-protobuf"
 _Event = scheduler_pb2.Event

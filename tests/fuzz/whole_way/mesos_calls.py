@@ -11,7 +11,7 @@ from tests.fuzz.whole_way.changing_documents import change_document, document_to
 from tests.fuzz.whole_way.changing_messages import change_message, message_to_bytes
 from tests.fuzz.whole_way.requests import HttpRequest, KnownIds, Port
 from tests.fuzz.whole_way.scheduler_calls import add_reserved_disk, add_volume, scheduler_call
-from trimast.edge.mesos.json_writing import message_to_json
+from trimast.mesos.json_writer import message_to_json
 
 _OPERATOR: Final = "/api/v1"
 

@@ -11,9 +11,9 @@ import grpc.aio
 from aiohttp import ClientError, ClientSession, ClientTimeout, WSMsgType
 from yarl import URL
 
-from master.edge.jobs.waiting import WAIT_MAX_MS
+from master.api.job_requests import WAIT_MAX_MS
 from tests.fuzz.whole_way.requests import GrpcRequest, HttpRequest, PageQuestion, Port, Request
-from trimast.cli.local_cluster.cluster_file import Master
+from trimast.local.cluster_file import Master
 
 ANSWER_WITHIN_S: Final = 10.0 + WAIT_MAX_MS / 1000
 """A request may ask the master to wait for the end of a job."""

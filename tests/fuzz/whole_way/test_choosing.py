@@ -2,14 +2,14 @@
 
 from typing import Final
 
-from master.edge.access.methods import FOR_AGENTS, FOR_ALL, FOR_MACHINES, VERBS
+from master.auth.permissions import FOR_AGENTS, FOR_ALL, FOR_MACHINES, VERBS
 from tests.fuzz.whole_way.choosing import request_of
 from tests.fuzz.whole_way.grpc_calls import METHODS
 from tests.fuzz.whole_way.odd_values import NUMBERS, OTHERS, TEXTS
 from tests.fuzz.whole_way.requests import GrpcRequest, KnownIds, Request
 from tests.fuzz.whole_way.valid_jobs import JOBS
-from trimast.model.job_spec import JobSpec
-from trimast.model.job_text import job_from_fields
+from trimast.model.jobs.parser import job_from_fields
+from trimast.model.jobs.spec import JobSpec
 
 REQUESTS: Final = 2_000
 

@@ -5,10 +5,10 @@ import time
 from datetime import UTC, datetime
 
 from tests.integration.reported.reports import Seen, User, report
-from trimast.cli.local_cluster.lifecycle import kill_member
-from trimast.cli.local_cluster.processes import send, wait_gone
-from trimast.model.cron import Cron, next_due_ms
-from trimast.model.job_choices import Overlap
+from trimast.local.lifecycle import kill_member
+from trimast.local.processes import send, wait_gone
+from trimast.model.jobs.choices import Overlap
+from trimast.model.jobs.cron import Cron, next_due_ms
 
 
 @report(3, is_slow=True)

@@ -17,11 +17,10 @@ from tests.master.led_cluster import (
 )
 from trimast.model.agent_link import Inventory, LinkId, RunTask
 from trimast.model.command import CommandInfo
-from trimast.model.executor import ExecutorInfo, ExecutorKind
 from trimast.model.ids import ExecutorId, TaskId
 from trimast.model.resources import NOTHING, Resources
 from trimast.model.status_update import StatusReason
-from trimast.model.task import NO_COMMAND
+from trimast.model.task import NO_COMMAND, ExecutorInfo, ExecutorKind
 from trimast.model.task_lifecycle import TaskState
 
 SECOND = TaskId("t2")

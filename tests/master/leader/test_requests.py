@@ -5,11 +5,11 @@ import dataclasses
 from msgspec.structs import replace
 
 from master.leader import events as ev
+from master.leader.presence import StreamId
 from master.leader.requests import request_digest, request_number
-from master.presence.frameworks import StreamId
 from master.registry.agents import AdmitAgent, DrainAgent
-from master.registry.launches import LaunchTask
 from master.registry.outcome import APPLIED
+from master.registry.tasks import LaunchTask
 from tests.master.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, FRAMEWORK_INFO, TASK, a_task
 from trimast.model.agent_link import LinkId
 from trimast.model.ids import AgentId, OfferId, TaskId

@@ -14,17 +14,17 @@ import pytest
 
 from master.leader import effects as fx
 from master.leader import events as ev
-from master.presence.frameworks import StreamId
-from master.registry.jobs.submitting import SubmitJob
+from master.leader.presence import StreamId
+from master.registry.jobs.submission import SubmitJob
 from tests.bench.crowded import crowded_registry
 from tests.master.job_cluster import an_agent
 from tests.master.led_cluster import LedCluster, a_report
 from trimast.model import agent_link
+from trimast.model.agent import HeldTask, inventory_digest
 from trimast.model.agent_link import KillTask, LinkId
 from trimast.model.ids import AgentId, FrameworkId
-from trimast.model.inventory import HeldTask, inventory_digest
-from trimast.model.job import JOBS
-from trimast.model.job_text import job_from_fields
+from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.parser import job_from_fields
 from trimast.model.task_lifecycle import TaskState
 
 TASKS: Final = 100_000

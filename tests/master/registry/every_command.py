@@ -13,7 +13,7 @@ from master.registry.agents import (
     TrustAgent,
 )
 from master.registry.command import Command
-from master.registry.epochs import BeginEpoch, ConfirmQuorum
+from master.registry.epochs import BeginEpoch, ConfirmQuorum, RecordInternalError
 from master.registry.failovers import Reconnection, Reconnections, RecordFailover
 from master.registry.frameworks import (
     AdmitFramework,
@@ -21,23 +21,28 @@ from master.registry.frameworks import (
     RemoveFramework,
     RetireTasks,
 )
-from master.registry.internal_errors import RecordInternalError
-from master.registry.jobs.lining_up import PrefetchInstances, PrefetchQueue
+from master.registry.jobs.cron import RunCronJob
 from master.registry.jobs.records import StopReason
-from master.registry.jobs.reporting import UpdateInstanceStatuses
-from master.registry.jobs.schedules import RunCronJob
-from master.registry.jobs.starting import AgentAssignment, StartInstances
-from master.registry.jobs.stopping import StopInstances
-from master.registry.jobs.submitting import ControlJob, JobAction, SubmitJob
-from master.registry.jobs.updating import FinishUpdate
-from master.registry.launches import LaunchGroup, LaunchTask
+from master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
+from master.registry.jobs.starts import (
+    AgentAssignment,
+    PrefetchInstances,
+    PrefetchQueue,
+    StartInstances,
+)
+from master.registry.jobs.submission import ControlJob, FinishUpdate, JobAction, SubmitJob
 from master.registry.maintenance import ScheduleMaintenance, SetMachineMode
-from master.registry.operations import AcknowledgeOperation
 from master.registry.records import Drain, MachineId, MachineRecord
-from master.registry.reservations import ConvertResources, RemoveDestroyedVolumes
+from master.registry.reservations import (
+    AcknowledgeOperation,
+    ConvertResources,
+    RemoveDestroyedVolumes,
+)
 from master.registry.roles import RoleChange, SetRoles
 from master.registry.tasks import (
     AcknowledgeStatusUpdate,
+    LaunchGroup,
+    LaunchTask,
     MarkTaskGone,
     RequestKill,
     UpdateTaskStatus,
@@ -53,19 +58,17 @@ from tests.master.led_cluster import (
     a_report,
     a_task,
 )
-from tests.master.registry.access.commands import ACCESS_COMMANDS
-from trimast.framework.reserving import reserve, tracked
-from trimast.model.agent import BrokenGpu
+from tests.master.registry.commands import ACCESS_COMMANDS
+from trimast.framework.operations import reserve, tracked
+from trimast.model.agent import BrokenGpu, HeldVolume
 from trimast.model.command import CommandInfo
-from trimast.model.executor import ExecutorInfo, ExecutorKind
 from trimast.model.ids import AgentId, ExecutorId, JobName, MasterId, OperationId, TaskId
-from trimast.model.job import JOBS
-from trimast.model.job_text import job_from_fields
-from trimast.model.quantities import Quantities, Quantity
+from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.parser import job_from_fields
+from trimast.model.resource_syntax import Quantities, Quantity
 from trimast.model.status_update import StatusSource, StatusUpdate
-from trimast.model.task import NO_COMMAND
+from trimast.model.task import NO_COMMAND, ExecutorInfo, ExecutorKind
 from trimast.model.task_lifecycle import TaskState
-from trimast.model.volume import HeldVolume
 
 JOB: Final = JobName("job")
 FULL_JOB: Final = job_from_fields(

@@ -15,11 +15,15 @@ from master.registry.frameworks import (
     RemoveFramework,
     RetireTasks,
 )
-from master.registry.launches import LaunchTask
 from master.registry.outcome import APPLIED, Applied, Outcome
 from master.registry.records import FrameworkState, KillRequest
 from master.registry.state import COMPLETED_TASKS_MAX, RegistryState
-from master.registry.tasks import AcknowledgeStatusUpdate, MarkTaskGone, UpdateTaskStatus
+from master.registry.tasks import (
+    AcknowledgeStatusUpdate,
+    LaunchTask,
+    MarkTaskGone,
+    UpdateTaskStatus,
+)
 from tests.master.led_cluster import (
     AGENT,
     AGENT_INFO,

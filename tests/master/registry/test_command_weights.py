@@ -1,11 +1,11 @@
 """Commands about many instances weigh more than small ones."""
 
-from master.edge.replication_settings import COMMANDS_PER_ITERATION_MAX
 from master.registry.epochs import BeginEpoch
 from master.registry.jobs.records import StopReason
-from master.registry.jobs.starting import AgentAssignment, StartInstances
-from master.registry.jobs.stopping import StopInstances
-from master.registry.launches import LaunchGroup
+from master.registry.jobs.reports import StopInstances
+from master.registry.jobs.starts import AgentAssignment, StartInstances
+from master.registry.tasks import LaunchGroup
+from master.server.replication_settings import COMMANDS_PER_ITERATION_MAX
 from tests.master.led_cluster import FRAMEWORK, a_task
 from trimast.model.ids import AgentId, JobName, MasterId
 

@@ -6,8 +6,8 @@ from master.registry.outcome import APPLIED, Outcome
 from master.registry.records import RoleRecord
 from master.registry.roles import RoleChange, SetRoles, change_from_fields
 from tests.master.registry.test_apply import Story
-from trimast.model.quantities import NO_QUANTITIES, Quantities, Quantity
 from trimast.model.refusal import Refused
+from trimast.model.resource_syntax import NO_QUANTITIES, Quantities, Quantity
 
 
 def cpus(milli: int) -> Quantities:

@@ -2,13 +2,12 @@
 
 from msgspec.structs import replace
 
-from master.presence.frameworks import StreamId
+from master.leader.presence import StreamId
 from master.registry.agents import AdmitAgent, MarkAgentUnreachable
 from master.registry.command import Command, Entry
 from master.registry.frameworks import AdmitFramework, MarkFrameworkDisconnected, RemoveFramework
-from master.registry.launches import LaunchGroup, LaunchTask
 from master.registry.outcome import APPLIED, Applied, Outcome, refused
-from master.registry.tasks import AcknowledgeStatusUpdate, UpdateTaskStatus
+from master.registry.tasks import AcknowledgeStatusUpdate, LaunchGroup, LaunchTask, UpdateTaskStatus
 from master.views.cluster_events import (
     AgentRemoved,
     ClusterEvent,
@@ -32,7 +31,7 @@ from tests.master.led_cluster import (
     a_task,
 )
 from trimast.model.ids import TaskId, TaskKey
-from trimast.model.job import JOBS
+from trimast.model.jobs.info import JOBS
 from trimast.model.refusal import RefusalReason
 from trimast.model.task_lifecycle import TaskState
 

@@ -11,7 +11,7 @@ from master.leader.events import (
 from master.registry.agents import DrainAgent
 from master.registry.records import Drain
 from master.views.offer_reasons import reasons, verdicts
-from tests.master.leader.test_operator_reservations import ask
+from tests.master.leader.test_operator_commands import ask
 from tests.master.led_cluster import (
     AGENT,
     FRAMEWORK,

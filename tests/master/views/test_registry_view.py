@@ -1,16 +1,23 @@
 """A view does not change after it was taken."""
 
-from master.leader.events import AgentDisconnected, TeardownRequested
+from dataclasses import replace
+
+from master.leader.events import AgentDisconnected, ReportAcknowledged, TeardownRequested
 from master.registry.records import AgentState
-from master.views.registry_view import take_view
+from master.views.registry_view import STEP, Groups, RegistryView, group, statuses_of, take_view
 from tests.master.led_cluster import (
     AGENT,
     FRAMEWORK,
     LINK,
     STREAM,
+    TASK,
     a_cluster_with_agent_and_framework,
+    a_report,
+    updates_in,
 )
-from trimast.model.job import JOBS
+from trimast.mesos.codecs.statuses import status_to_proto
+from trimast.model.ids import TaskKey
+from trimast.model.jobs.info import JOBS
 from trimast.model.task_lifecycle import TaskState
 
 
@@ -39,3 +46,65 @@ def test_later_changes_do_not_affect_a_view() -> None:
     assert later.known_agents == []
     assert [later.state_of(task) for task in later.tasks] == [TaskState.UNREACHABLE]
     assert later.framework_of(FRAMEWORK) is later.completed_frameworks[FRAMEWORK]
+
+
+def grouped(view: RegistryView) -> tuple[Groups, int]:
+    """Also returns the number of pauses."""
+    grouping, turns = group(view), 0
+    while True:
+        try:
+            next(grouping)
+        except StopIteration as stop:
+            return stop.value, turns
+        turns += 1
+
+
+def test_active_unreachable_and_completed_are_kept_apart() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    fence = cluster.running_task()
+    groups, _ = grouped(take_view(cluster.leader.state))
+    assert [t.info.task_id for t in groups.active[FRAMEWORK]] == [TASK]
+    cluster.feed(AgentDisconnected(LINK))
+    cluster.wait(40_000)
+    groups, _ = grouped(take_view(cluster.leader.state))
+    assert not groups.active
+    assert [t.info.task_id for t in groups.unreachable[FRAMEWORK]] == [TASK]
+    cluster.agent_connects()
+    cluster.report(a_report(TaskState.FINISHED, 2, fence=fence))
+    for sequence in (1, 2):
+        uuid = a_report(TaskState.FINISHED, sequence, fence=fence).uuid
+        cluster.feed(ReportAcknowledged(STREAM, TASK, uuid))
+    groups, _ = grouped(take_view(cluster.leader.state))
+    assert not groups.active
+    assert [t.info.task_id for t in groups.completed[FRAMEWORK]] == [TASK]
+
+
+def test_many_tasks_are_grouped_with_pauses() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.running_task()
+    view = take_view(cluster.leader.state)
+    many = replace(view, tasks=view.tasks * (3 * STEP))
+    groups, turns = grouped(many)
+    assert (len(groups.active[FRAMEWORK]), turns) == (3 * STEP, 3)
+
+
+def test_offers_go_to_their_framework() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    offer = cluster.next_offer()
+    groups, _ = grouped(take_view(cluster.leader.state))
+    assert groups.offers == {FRAMEWORK: [offer]}
+
+
+def test_listings_and_frameworks_learn_since_when_a_task_is_unreachable() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.running_task()
+    registry = cluster.registry
+    task = registry.tasks[TaskKey(FRAMEWORK, TASK)]
+    assert statuses_of(task, registry.agents[AGENT]) == task.statuses
+    cluster.feed(AgentDisconnected(LINK))
+    [told] = [each for each in updates_in(cluster.wait(62_000)) if not each.uuid]
+    listed = statuses_of(task, registry.agents[AGENT])[-1]
+    since_ns = registry.agents[AGENT].changed_at_ms * 10**6
+    for update in (told, listed):
+        assert update.state is TaskState.UNREACHABLE
+        assert status_to_proto(update).unreachable_time.nanoseconds == since_ns > 0

@@ -3,13 +3,13 @@
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from agent import effects as fx
-from agent import events as ev
-from agent.checkpoints.records import AgentRegistered, Record
-from agent.dispatch import Agent
-from agent.edge.link_codec import message_to_protos, order_from_proto
-from agent.recovering import recover
-from agent.state import AgentRules
+from agent.core import effects as fx
+from agent.core import events as ev
+from agent.core.dispatch import Agent
+from agent.core.records import AgentRegistered, Record
+from agent.core.recovery import recover
+from agent.core.state import AgentRules
+from agent.server.link_codec import message_to_protos, order_from_proto
 from protos.trimast.v1 import agent_link_pb2
 from tests.simulation.cluster.processes import Launch, Processes
 from tests.simulation.cluster.world import Pipe, World

@@ -15,10 +15,10 @@ CORES: Final = tuple(
     f"master.{part}" for part in ("allocator", "jobs", "leader", "offers", "presence", "registry")
 )
 SPARED: Final = (
-    "master.leader.taking_over",
+    "master.leader.takeover",
     "master.registry.apply",
     "master.registry.epochs",
-    "master.registry.undo",
+    "master.registry.collections",
 )
 """What recovery itself relies on."""
 CALLS_MOST: Final = 30

@@ -9,14 +9,15 @@ from msgspec.structs import replace
 from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.scheduler import scheduler_pb2
 from tests.simulation.cluster.world import Pipe, World
-from trimast.edge.wire.offer_codec import offer_from_proto
-from trimast.edge.wire.status_codec import status_from_proto
-from trimast.edge.wire.task_codec import task_info_to_proto
+from trimast.mesos.codecs.offers import offer_from_proto
+from trimast.mesos.codecs.statuses import status_from_proto
+from trimast.mesos.codecs.tasks import task_info_to_proto
+from trimast.model.command import CommandInfo
+from trimast.model.framework import Offer
 from trimast.model.ids import FrameworkId, OfferId, TaskId
-from trimast.model.offer import Offer
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusUpdate
-from trimast.model.task import CommandInfo, TaskInfo
+from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
 
 Call = scheduler_pb2.Call

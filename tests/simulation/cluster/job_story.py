@@ -3,11 +3,11 @@
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from agent.effects import StartProcess
+from agent.core.effects import StartProcess
 from master.leader.events import CommandRequested
 from master.registry.command import Command
 from master.registry.jobs.records import JobRecord
-from master.registry.jobs.submitting import ControlJob, JobAction, SubmitJob
+from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from master.registry.records import AgentState
 from master.registry.roles import RoleChange, SetRoles
 from master.registry.state import RegistryState
@@ -15,10 +15,10 @@ from tests.simulation.cluster.framework_actor import FrameworkActor
 from tests.simulation.cluster.processes import TASK_MOST_MS
 from tests.simulation.cluster.story import TROUBLE_MS, Story
 from trimast.model.ids import AgentId, FrameworkId, JobName
-from trimast.model.job import JOBS, InstanceId
-from trimast.model.job_text import job_from_fields
+from trimast.model.jobs.info import JOBS, InstanceId
+from trimast.model.jobs.parser import job_from_fields
 from trimast.model.ports import ports_in
-from trimast.model.quantities import Quantities, Quantity
+from trimast.model.resource_syntax import Quantities, Quantity
 
 SURE, FLAKY, ONCE, SERVICE, GANG, SCHEDULE, QUICK = (
     JobName(name) for name in ("sure", "flaky", "once", "service", "gang", "schedule", "quick")

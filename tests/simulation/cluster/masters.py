@@ -5,16 +5,16 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from master.edge.registry_codec import command_to_bytes
-from master.edge.registry_log import RegistryLog
 from master.leader.dispatch import Leader
 from master.leader.effects import LeaderEffect, Propose
 from master.leader.events import CommandDecided, DeadlinePassed, LeaderEvent
 from master.leader.settings import LeaderSettings
-from master.leader.taking_over import take_over
+from master.leader.takeover import take_over
 from master.registry.command import Entry
 from master.registry.epochs import BeginEpoch
 from master.registry.outcome import Applied
+from master.server.registry_codec import command_to_bytes
+from master.server.registry_log import RegistryLog
 from tests.simulation.cluster.bugs import Bug, Bugs, no_bugs
 from tests.simulation.cluster.world import World
 from trimast.model.ids import MasterId

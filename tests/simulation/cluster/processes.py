@@ -5,8 +5,8 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
-from agent.effects import FindProcess, StartProcess
-from agent.events import AgentEvent, ProcessExited, ProcessMissing, ProcessStarted, StartFailed
+from agent.core.effects import FindProcess, StartProcess
+from agent.core.events import AgentEvent, ProcessExited, ProcessMissing, ProcessStarted, StartFailed
 from tests.simulation.cluster.world import World
 from trimast.model.ids import TaskKey
 from trimast.model.resources import NOTHING, Resources, total_of

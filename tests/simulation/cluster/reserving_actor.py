@@ -6,14 +6,15 @@ from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.scheduler import scheduler_pb2
 from tests.simulation.cluster.framework_actor import FrameworkActor
 from tests.simulation.cluster.world import Pipe
-from trimast.edge.wire.offer_codec import offer_from_proto
-from trimast.edge.wire.operation_codec import operation_to_proto
-from trimast.edge.wire.operation_update_codec import operation_update_from_proto
-from trimast.framework.reserving import reserve, reserved_in, tracked, unreserve
+from trimast.framework.operations import reserve, reserved_in, tracked, unreserve
+from trimast.mesos.codecs.offers import (
+    offer_from_proto,
+    operation_to_proto,
+    operation_update_from_proto,
+)
+from trimast.model.framework import Offer
 from trimast.model.ids import OperationId
-from trimast.model.offer import Offer
-from trimast.model.operation import Operation, OperationKind
-from trimast.model.operation_update import OperationState, OperationUpdate
+from trimast.model.operation import Operation, OperationKind, OperationState, OperationUpdate
 from trimast.model.resources import NOTHING, Resources
 
 Call = scheduler_pb2.Call

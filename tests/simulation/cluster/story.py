@@ -4,11 +4,11 @@ from collections.abc import Hashable
 from dataclasses import dataclass, field
 from random import Random
 
-from master.edge.agent_link_codec import event_from_message, messages_from_orders
-from master.edge.scheduler_codec import error_event, event_from_call, event_from_effect
 from master.leader import effects as fx
 from master.leader.events import AgentDisconnected, FrameworkDisconnected, StreamDrained
-from master.presence.frameworks import StreamId
+from master.leader.presence import StreamId
+from master.mesos.scheduler_codec import error_event, event_from_call, event_from_effect
+from master.server.agent_service import event_from_message, messages_from_orders
 from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.scheduler import scheduler_pb2
 from protos.trimast.v1 import agent_link_pb2

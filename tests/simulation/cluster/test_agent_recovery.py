@@ -1,6 +1,6 @@
 """Mesos' own tests of agent recovery, by name, with a cluster, two agents and a framework.
 
-The number is that of the scenario. Executors are covered in `tests/agent/executors/`, and real
+The number is that of the scenario. Executors are covered in `tests/agent/core/executors/`, and real
 processes in `tests/integration/`.
 """
 

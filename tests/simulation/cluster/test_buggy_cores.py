@@ -8,7 +8,7 @@ from random import Random
 import pytest
 import structlog
 
-from master.edge import registry_log
+from master.server import registry_log
 from tests.simulation.cluster.bugs import Bugs
 from tests.simulation.cluster.job_story import JobStory
 from tests.simulation.cluster.story import Story

@@ -11,7 +11,7 @@ from hashlib import blake2b
 
 import pytest
 
-from master.edge.registry_log import RegistryLog
+from master.server.registry_log import RegistryLog
 from tests.simulation.cluster.story import Story
 
 SEEDS = range(8)

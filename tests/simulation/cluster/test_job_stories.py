@@ -8,13 +8,13 @@ from functools import cache
 
 import pytest
 
-from master.leader.jobs import stopping as stopping_by_leader
-from master.offers.ledger import OfferLedger
+from master.leader.allocator.ledger import OfferLedger
+from master.leader.jobs import stops as stopping_by_leader
 from master.registry.command import Commit
-from master.registry.jobs import lifecycle, reporting, stopping, together
+from master.registry.jobs import lifecycle, reports
 from master.registry.jobs.lifecycle import End
 from master.registry.jobs.records import JobState
-from master.registry.jobs.starting import StartInstances
+from master.registry.jobs.starts import StartInstances
 from master.registry.outcome import Outcome
 from master.registry.records import Participant, TaskRecord
 from master.registry.state import RegistryState
@@ -32,7 +32,7 @@ from tests.simulation.cluster.job_story import (
 from tests.simulation.cluster.test_cluster_stories import SEED, SEEDS
 from tests.simulation.seeds import with_long
 from trimast.model.ids import JobName, TaskId, TaskKey
-from trimast.model.job import JOBS
+from trimast.model.jobs.info import JOBS
 from trimast.model.resources import Resources, total_of
 
 
@@ -99,9 +99,9 @@ def replaced_tasks_go_on(patch: pytest.MonkeyPatch) -> None:
     def careless(state: RegistryState, task_id: TaskId) -> TaskRecord:
         return state.tasks[TaskKey(JOBS, task_id)]
 
-    patch.setattr(stopping, "stop_task", careless)
-    patch.setattr(reporting, "stop_task", careless)
-    patch.setattr(together, "stop_task", careless)
+    patch.setattr(reports, "stop_task", careless)
+    patch.setattr(reports, "stop_task", careless)
+    patch.setattr(lifecycle, "stop_task", careless)
     patch.setattr(stopping_by_leader, "kill_tasks", lambda *_: [])
 
 

@@ -5,10 +5,10 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
-from agent.effects import FindProcess, WriteRecords
-from agent.events import ProcessMissing, RecordsWritten
-from master.edge import registry_log
-from master.leader import delivering, registering, subscribing
+from agent.core.effects import FindProcess, WriteRecords
+from agent.core.events import ProcessMissing, RecordsWritten
+from master.leader.agents import registration
+from master.leader.frameworks import status_updates, subscription
 from master.registry.apply import apply
 from master.registry.command import Commit, Entry
 from master.registry.epochs import BeginEpoch
@@ -16,6 +16,7 @@ from master.registry.outcome import Outcome
 from master.registry.records import TaskRecord
 from master.registry.state import RegistryState
 from master.registry.tasks import UpdateTaskStatus
+from master.server import registry_log
 from tests.simulation.cluster.agent_actor import AgentActor
 from tests.simulation.cluster.processes import Processes
 from tests.simulation.cluster.test_cluster_stories import (
@@ -45,13 +46,13 @@ def commands_of_any_epoch(patch: pytest.MonkeyPatch) -> None:
 
 def launches_are_not_repeated(patch: pytest.MonkeyPatch) -> None:
     """Do not send a launch again that the agent did not receive."""
-    patch.setattr(registering, "run_task", lambda *_: None)
+    patch.setattr(registration, "run_task", lambda *_: None)
 
 
 def reports_are_sent_once(patch: pytest.MonkeyPatch) -> None:
     """Send each update to the framework once only."""
-    patch.setattr(subscribing, "deliver_all", lambda *_: [])
-    patch.setattr(delivering, "_waiting_report", lambda *_: None)
+    patch.setattr(subscription, "deliver_all", lambda *_: [])
+    patch.setattr(status_updates, "_waiting_report", lambda *_: None)
 
 
 def resources_are_kept(patch: pytest.MonkeyPatch) -> None:

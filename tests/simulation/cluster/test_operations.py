@@ -9,7 +9,7 @@ from tests.simulation.cluster.reserving_actor import ReservingActor
 from tests.simulation.cluster.story import Story
 from tests.simulation.cluster.test_agent_recovery import Stage
 from trimast.model.ids import FrameworkId, OperationId
-from trimast.model.operation_update import OperationState
+from trimast.model.operation import OperationState
 from trimast.model.resources import NOTHING, Resources, total_of
 
 OPERATION = OperationId("op-1")

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from master.leader import accept_steps, long_answers, tearing_down
+from master.leader.frameworks import accept_steps, paced_responses, subscription
 from tests.simulation.cluster.test_cluster_stories import (
     test_every_launch_ends_once_and_all_resources_are_freed as story_holds,
 )
@@ -18,9 +18,9 @@ SEEDS = range(1_000, 1_015)
 
 @pytest.fixture(autouse=True)
 def one_by_one(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    monkeypatch.setattr(long_answers, "PORTION_EFFECTS_MAX", 1)
+    monkeypatch.setattr(paced_responses, "PORTION_EFFECTS_MAX", 1)
     monkeypatch.setattr(accept_steps, "LAUNCHES_MAX", 1)
-    monkeypatch.setattr(tearing_down, "RETIRED_MAX", 1)
+    monkeypatch.setattr(subscription, "RETIRED_MAX", 1)
     told.cache_clear()
     yield
     told.cache_clear()

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator
 
-from replication.engine.disk import entry
+from replication.storage import entry
 
 
 class CapturedCommands:

@@ -19,8 +19,7 @@ from pysyncobj import FAIL_REASON, SyncObjConf, replicated, syncobj
 from pysyncobj.journal import Journal
 from pysyncobj.transport import Transport
 
-from replication.engine.link.messages import ReplicaInfo
-from replication.engine.raft.core import Voter
+from replication.raft.core import Voter
 from replication.replicated_log import (
     Committed,
     LogStatus,
@@ -30,6 +29,7 @@ from replication.replicated_log import (
     ReadReady,
     TransferListener,
 )
+from replication.transport.messages import ReplicaInfo
 from tests.simulation.raft.disk import SimDisk
 from tests.simulation.raft.ledger import Violation
 from tests.simulation.raft.replica import Replica

@@ -5,18 +5,18 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from replication.config import PeerAddress, ReplicationConfig
-from replication.engine.disk.identity import IdentityFile
-from replication.engine.disk.job_queue import Job
-from replication.engine.disk.wal_flush import Flush
-from replication.engine.engine import Engine
-from replication.engine.fail_stop import FailStop, Fatal
-from replication.engine.link.messages import ReplicaInfo
-from replication.engine.members.membership_store import MembershipStore
-from replication.engine.members.repairing import open_log
-from replication.engine.raft.listening_clock import ListeningClock
 from replication.membership import ChangeListener, MembershipChange
+from replication.node.engine import Engine
+from replication.node.fail_stop import FailStop, Fatal
+from replication.node.listening_clock import ListeningClock
 from replication.observer import NullObserver
+from replication.reconfiguration.repair import open_log
+from replication.reconfiguration.store import MembershipStore
 from replication.replicated_log import ProposalOutcome, ReadListener, TransferListener
+from replication.storage.identity import IdentityFile
+from replication.storage.job_queue import Job
+from replication.storage.wal_segments import Flush
+from replication.transport.messages import ReplicaInfo
 from tests.simulation.raft.disk import PowerLoss, SimDisk
 from tests.simulation.raft.recorded_state import RecordedState
 

@@ -2,7 +2,7 @@
 
 from random import Random
 
-from replication.engine.disk.wal_records import synced_positions_after
+from replication.storage.wal_format import synced_positions_after
 from tests.simulation.raft.disk import SimDisk
 
 

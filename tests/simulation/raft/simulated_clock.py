@@ -4,7 +4,7 @@ import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from replication.engine.pinned import syncobj
+from replication.pinned import syncobj
 
 
 class _NoPoller:

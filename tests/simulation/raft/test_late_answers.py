@@ -9,9 +9,9 @@ from itertools import product
 
 import pytest
 
-from replication.engine.link.messages import Envelope, Matched
-from replication.engine.members.raft_instance import RaftInstance
+from replication.reconfiguration.raft_instance import RaftInstance
 from replication.replicated_log import Committed, ProposalOutcome
+from replication.transport.messages import Envelope, Matched
 from tests.simulation.raft.ledger import Violation
 from tests.simulation.raft.world import World, simulated
 

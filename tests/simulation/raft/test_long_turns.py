@@ -2,7 +2,7 @@
 
 import pytest
 
-from replication.engine.raft.listening_clock import ListeningClock
+from replication.node.listening_clock import ListeningClock
 from tests.simulation.raft.world import World, simulated
 
 

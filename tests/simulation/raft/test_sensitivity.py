@@ -5,21 +5,21 @@ from typing import Any
 
 import pytest
 
-from replication.engine.disk import wal
-from replication.engine.disk.snapshot_file import SnapshotInfo, SnapshotReader
-from replication.engine.disk.snapshot_store import SnapshotStore
-from replication.engine.disk.wal import Wal
-from replication.engine.engine import Engine
-from replication.engine.fail_stop import FatalCause
-from replication.engine.members.membership_store import MembershipStore
-from replication.engine.members.rollback_detector import RollbackDetector
-from replication.engine.raft.applying import Applier
-from replication.engine.raft.following import Follower
-from replication.engine.raft.leading import Replicator
-from replication.engine.raft.receiving_snapshots import SnapshotReceiver
-from replication.engine.raft.sending_snapshots import SnapshotSender
 from replication.membership import Configuration
+from replication.node.engine import Engine
+from replication.node.fail_stop import FatalCause
+from replication.raft.applier import Applier
+from replication.raft.follower import Follower
+from replication.raft.leader import Replicator
+from replication.raft.snapshot_receiver import SnapshotReceiver
+from replication.raft.snapshot_sender import SnapshotSender
+from replication.reconfiguration.handshake import RollbackDetector
+from replication.reconfiguration.store import MembershipStore
 from replication.state_machine import Restoration
+from replication.storage import wal
+from replication.storage.snapshot_file import SnapshotInfo, SnapshotReader
+from replication.storage.snapshot_store import SnapshotStore
+from replication.storage.wal import Wal
 from tests.simulation.raft.ledger import Violation
 from tests.simulation.raft.nemesis import Story
 from tests.simulation.raft.profiles import PROFILES, Profile

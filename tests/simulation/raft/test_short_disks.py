@@ -2,8 +2,8 @@
 
 import pytest
 
-from replication.engine.members.raft_instance import RaftInstance
-from replication.engine.raft.transferring import LeadershipTransfer
+from replication.raft.leadership_transfer import LeadershipTransfer
+from replication.reconfiguration.raft_instance import RaftInstance
 from replication.replicated_log import Committed
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated

@@ -21,10 +21,10 @@ An entry is written as index/term.
 from collections.abc import Callable
 from contextlib import ExitStack
 
-from replication.engine.disk import entry
-from replication.engine.link import messages as msg
-from replication.engine.link import wire
 from replication.replicated_log import Committed, ProposalOutcome, TransferOutcome
+from replication.storage import entry
+from replication.transport import messages as msg
+from replication.transport import wire
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from trimast.edge.own_modules import child_environment
+from trimast.process.modules import child_environment
 
 ROOT = Path(__file__).parents[3]
 LIMIT_S = 60.0

@@ -11,8 +11,8 @@ import pytest
 
 from tests.trimast.cli.command import ROOT, Ended, trimast
 from tests.trimast.framework.fake_master import FakeMaster, run
-from trimast.cli.jobs import COUNTS
-from trimast.cli.local_cluster.cluster_file import plan_cluster, save
+from trimast.cli.job.listing import COUNTS
+from trimast.local.cluster_file import plan_cluster, save
 
 
 def ended(*arguments: str, **variables: str) -> Ended:
@@ -41,7 +41,7 @@ def test_help_needs_neither_grpc_nor_rich() -> None:
 
 HEAVY = {
     *("aiohttp", "asyncio", "cronsim", "cryptography", "ctypes", "email", "google.protobuf"),
-    *("grpc", "http.client", "logging", "msgspec", "rich", "structlog", "trimast.model.job"),
+    *("grpc", "http.client", "logging", "msgspec", "rich", "structlog", "trimast.model.jobs.info"),
     "urllib.request",
 }
 """Modules that take long to import. Short commands are called in loops."""
@@ -83,7 +83,7 @@ def test_short_commands_import_little(command: str, tmp_path: Path) -> None:
     script = (
         "import sys\n"
         "from trimast.cli.__main__ import cli\n"
-        "import trimast.edge.tls.client_context\n"  # With certificates as well.
+        "import trimast.auth.client_context\n"  # With certificates as well.
         "assert not cli.main(sys.argv[2:], standalone_mode=False)\n"
         "sys.exit(' '.join(set(sys.argv[1].split()) & set(sys.modules)))\n"
     )

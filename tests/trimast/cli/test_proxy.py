@@ -9,10 +9,10 @@ from aiohttp import web
 from click.testing import CliRunner
 
 from trimast.cli import proxy as subject
-from trimast.cli import silent_master
-from trimast.cli.connecting import Masters
+from trimast.cli.connection import Masters
 from trimast.cli.proxy import Forwarder
-from trimast.edge.http_server import HttpServer, new_application
+from trimast.mesos.proxy import liveness
+from trimast.net.http_server import HttpServer, new_application
 
 
 @pytest.mark.parametrize(("method", "left"), [("POST", 2), ("PUT", 2), ("GET", 0)])
@@ -54,8 +54,8 @@ def test_a_request_without_an_answer_is_repeated_only_if_it_reads(method: str, l
 def test_a_frozen_master_is_passed_over_and_a_slow_one_is_not(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(silent_master, "PROBE_INTERVAL_S", 0)
-    monkeypatch.setattr(silent_master, "PROBE_TIMEOUT_S", 1.0)
+    monkeypatch.setattr(liveness, "PROBE_INTERVAL_S", 0)
+    monkeypatch.setattr(liveness, "PROBE_TIMEOUT_S", 1.0)
 
     async def main() -> None:
         asked: asyncio.Queue[None] = asyncio.Queue()

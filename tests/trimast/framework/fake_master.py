@@ -10,10 +10,10 @@ from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc, jobs_pb2_grpc, scheduler_link_pb2_grpc
 from protos.trimast.v1.scheduler_link_pb2 import Calls, Events, StateCheck
-from trimast.edge.wire.offer_codec import offer_to_proto
-from trimast.edge.wire.status_codec import status_to_proto
+from trimast.mesos.codecs.offers import offer_to_proto
+from trimast.mesos.codecs.statuses import status_to_proto
+from trimast.model.framework import Offer
 from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId
-from trimast.model.offer import Offer
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason, StatusSource, StatusUpdate
 from trimast.model.task_lifecycle import TaskState

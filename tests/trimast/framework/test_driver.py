@@ -7,7 +7,6 @@ import pytest
 from protos.mesos.v1.scheduler.scheduler_pb2 import Call
 from tests.trimast.framework.fake_master import FRAMEWORK, FakeMaster, an_update, run, uuid
 from tests.trimast.framework.recorder import Recorder, driver_of, launch_one, subscribe, wait_in
-from trimast.edge.leader_finder import NoLeader
 from trimast.framework import (
     DriverSettings,
     FrameworkRefused,
@@ -17,6 +16,7 @@ from trimast.framework import (
     TaskState,
     command_task,
 )
+from trimast.net.leader_finder import NoLeader
 
 
 def test_the_leader_is_found_through_any_master() -> None:

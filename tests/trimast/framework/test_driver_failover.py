@@ -10,8 +10,8 @@ from tests.trimast.framework.fake_master import (
     uuid,
 )
 from tests.trimast.framework.recorder import Recorder, driver_of, launch_one, subscribe
-from trimast.edge.wire.status_codec import task_state_from_number
 from trimast.framework import SchedulerDriver, TaskState
+from trimast.mesos.codecs.statuses import task_state_from_number
 
 
 def test_a_framework_reconnects_with_its_id() -> None:

@@ -3,9 +3,9 @@
 from msgspec.structs import replace
 
 from trimast.framework.known_operations import KnownOperations, make_dropped_updates
-from trimast.framework.reserving import reserve, tracked
+from trimast.framework.operations import reserve, tracked
 from trimast.model.ids import AgentId, FrameworkId, OperationId
-from trimast.model.operation_update import OperationState, OperationUpdate
+from trimast.model.operation import OperationState, OperationUpdate
 
 FRAMEWORK, AGENT, OPERATION = FrameworkId("f"), AgentId("a"), OperationId("op-1")
 FINISHED = OperationUpdate(FRAMEWORK, OPERATION, AGENT, OperationState.FINISHED, uuid=b"u" * 16)

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.trimast.framework.fake_master import AGENT, an_update, uuid
-from trimast.framework.command_task import command_task
+from trimast.framework.builders import command_task
 from trimast.framework.known_tasks import LOSSES_MAX, KnownTasks, Verdict
 from trimast.framework.launch import Launch
 from trimast.model.ids import AgentId, OfferId, TaskId

@@ -1,137 +1,27 @@
-"""A scheduler receives the results of its operations, also after a failover."""
-
-import asyncio
-
-from protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
-from tests.trimast.framework.fake_master import AGENT, FRAMEWORK, FakeMaster, FakeStream, run
-from trimast.edge.wire.operation_update_codec import operation_update_to_proto
-from trimast.framework import (
-    Offer,
-    OperationId,
-    OperationState,
-    OperationUpdate,
-    Scheduler,
-    SchedulerDriver,
+from trimast.framework.operations import (
+    create_volume,
+    destroy_volumes,
     reserve,
-    tracked,
+    reserved_in,
+    volume_ids,
+    volumes_in,
 )
-
-OPERATION = OperationId("op-1")
-RESERVE = tracked(reserve("db", cpus=1), OPERATION)
-FINISHED = OperationUpdate(FRAMEWORK, OPERATION, AGENT, OperationState.FINISHED, uuid=b"u" * 16)
-UNKNOWN_OTHER = OperationUpdate(FRAMEWORK, OperationId("other"), AGENT, OperationState.UNKNOWN)
-UNKNOWN = OperationUpdate(FRAMEWORK, OPERATION, AGENT, OperationState.UNKNOWN)
+from trimast.model.resources import Resources
 
 
-class Reserving(Scheduler):
-    """Reserves resources of every offer, and records updates about that."""
-
-    def __init__(self) -> None:
-        self.heard: asyncio.Queue[OperationUpdate] = asyncio.Queue()
-        self.offered: list[Offer] = []
-
-    def offers(self, driver: SchedulerDriver, offers: object) -> None:
-        self.offered += offers  # type: ignore[arg-type]
-        driver.launch(self.offered[-1], [], operations=[RESERVE])
-
-    def operation_update(self, driver: SchedulerDriver, update: OperationUpdate) -> None:
-        self.heard.put_nowait(update)
-
-    async def hears(self) -> OperationUpdate:
-        async with asyncio.timeout(5):
-            return await self.heard.get()
+def test_amounts_are_those_of_the_role() -> None:
+    assert str(reserve("db", cpus=0.5, disk_mib=64).resources) == "cpus(db):0.5;disk(db):64"
+    assert str(reserve("db", cpus=1, principal="me").resources) == "cpus(db,me):1"
 
 
-def a_driver(scheduler: Scheduler, master: FakeMaster) -> SchedulerDriver:
-    return SchedulerDriver(scheduler, "f", master.address)
-
-
-def tell(stream: FakeStream, update: OperationUpdate) -> None:
-    event = Event(type=Event.UPDATE_OPERATION_STATUS)
-    event.update_operation_status.status.CopyFrom(operation_update_to_proto(update))
-    stream.say(event)
-
-
-async def begun(master: FakeMaster) -> FakeStream:
-    stream = await master.stream()
-    stream.subscribed()
-    stream.offer("o1")
-    [operation] = (await stream.next(Call.ACCEPT)).accept.operations
-    assert operation.id.value == OPERATION
-    return stream
-
-
-def test_a_repeated_update_is_reported_once_and_acknowledged_again() -> None:
-    async def story() -> None:
-        scheduler = Reserving()
-        async with FakeMaster() as master, a_driver(scheduler, master):
-            stream = await begun(master)
-            for _ in range(2):
-                tell(stream, FINISHED)
-                call = await stream.next(Call.ACKNOWLEDGE_OPERATION_STATUS)
-                told = call.acknowledge_operation_status
-                assert (told.operation_id.value, told.uuid) == (OPERATION, FINISHED.uuid)
-                assert told.agent_id.value == AGENT
-            assert await scheduler.hears() == FINISHED
-            assert scheduler.heard.empty()
-
-    run(story())
-
-
-def test_with_explicit_acknowledgements_the_driver_sends_none() -> None:
-    async def story() -> None:
-        scheduler = Reserving()
-        async with (
-            FakeMaster() as master,
-            SchedulerDriver(scheduler, "f", master.address, acknowledge=False) as driver,
-        ):
-            stream = await begun(master)
-            driver.reconcile_operations(["other"])
-            await stream.next(Call.RECONCILE_OPERATIONS)
-            tell(stream, FINISHED)
-            update = await scheduler.hears()
-            tell(stream, FINISHED)
-            tell(stream, UNKNOWN_OTHER)  # The scheduler has requested this answer.
-            await scheduler.hears()
-            driver.revive()
-            driver.acknowledge_operation(update)
-            kinds = [(await stream.next_of_all()).type for _ in range(2)]
-            assert kinds == [Call.REVIVE, Call.ACKNOWLEDGE_OPERATION_STATUS], "and not before"
-            tell(stream, FINISHED)
-            await stream.next(Call.ACKNOWLEDGE_OPERATION_STATUS)
-
-    run(story())
-
-
-def test_operations_that_may_be_lost_are_reconciled_after_a_failover() -> None:
-    async def story() -> None:
-        scheduler = Reserving()
-        async with FakeMaster() as master, a_driver(scheduler, master):
-            (await begun(master)).end()
-            stream = await master.stream()
-            stream.subscribed()
-            call = await stream.next(Call.RECONCILE_OPERATIONS)
-            asked = [each.operation_id.value for each in call.reconcile_operations.operations]
-            assert asked == [OPERATION]
-            tell(stream, UNKNOWN)
-            assert await scheduler.hears() == UNKNOWN
-
-    run(story())
-
-
-def test_operations_can_be_reconciled_at_any_time() -> None:
-    async def story() -> None:
-        scheduler = Reserving()
-        async with (
-            FakeMaster() as master,
-            SchedulerDriver(scheduler, "f", master.address) as driver,
-        ):
-            stream = await begun(master)
-            driver.reconcile_operations()
-            call = await stream.next(Call.RECONCILE_OPERATIONS)
-            assert not call.reconcile_operations.operations
-            driver.reconcile_operations(["other"])
-            call = await stream.next(Call.RECONCILE_OPERATIONS)
-            assert call.reconcile_operations.operations[0].operation_id.value == "other"
-
-    run(story())
+def test_an_offer_is_split_into_its_parts() -> None:
+    free = Resources.of({"cpus": 1000})
+    reserved = reserve("db", mem_mib=32).resources
+    one = create_volume("db", "a", "data", disk_mib=8).resources
+    other = create_volume("db", "b", "data", disk_mib=8).resources
+    offered = free + reserved + one + other
+    assert reserved_in(offered) == reserved
+    assert volumes_in(offered) == one + other
+    assert volumes_in(offered, "b") == other
+    assert volume_ids(offered) == ["a", "b"]
+    assert destroy_volumes(one).converted == reserve("db", disk_mib=8).resources

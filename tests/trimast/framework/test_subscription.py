@@ -8,7 +8,7 @@ import grpc.aio
 from protos.mesos.v1.scheduler.scheduler_pb2 import Call
 from protos.trimast.v1.scheduler_link_pb2 import Calls
 from trimast.framework import calls
-from trimast.framework.driver_settings import DriverSettings
+from trimast.framework.settings import DriverSettings
 from trimast.framework.subscription import Subscription
 from trimast.model.ids import FrameworkId, TaskId
 from trimast.model.task_lifecycle import TaskState

@@ -10,10 +10,10 @@ import pytest
 
 from protos.trimast.v1 import jobs_pb2, jobs_pb2_grpc
 from tests.trimast.framework.fake_master import FakeMaster, run
-from trimast.edge.next_leader import LeadersFailed
 from trimast.jobs import submit
 from trimast.jobs.client import JobClient
 from trimast.jobs.description import new_name
+from trimast.net.failover import LeadersFailed
 
 Context = grpc.aio.ServicerContext[Any, Any]
 ENDED = grpc.StatusCode.UNAVAILABLE, "Socket closed"

@@ -10,8 +10,8 @@ from tests.trimast.jobs.test_client import leader
 from trimast.jobs import NeverStarts, submit
 from trimast.jobs.description import new_name
 from trimast.jobs.job import description
-from trimast.model.job_names import validate_job_name
-from trimast.model.job_spec import ClientJobSpec
+from trimast.model.jobs.names import validate_job_name
+from trimast.model.jobs.spec import ClientJobSpec
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Python finds the cluster as the command line does; tests/trimast/cli/test_connecting.py has the
+"""Python finds the cluster as the command line does; tests/trimast/cli/test_connection.py has the
 whole order."""
 
 import pytest

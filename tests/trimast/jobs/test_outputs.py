@@ -10,18 +10,17 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from agent.edge.sandbox.job_files_page import add_job_files_route
-from agent.edge.sandbox.sandboxes import Sandboxes
+from agent.sandbox.job_files import add_job_files_route
+from agent.sandbox.sandboxes import Sandboxes
 from protos.trimast.v1.jobs_pb2 import JobRow
-from tests.agent.edge.sandbox.test_job_files_page import sandbox
-from trimast.edge.access.principal import ANYBODY, Principal, acting_for
-from trimast.edge.http_peer import HttpPeer
-from trimast.edge.http_server import HttpServer
+from tests.agent.sandbox.test_job_files import sandbox
+from trimast.auth.principal import ANYBODY, Principal, acting_for
 from trimast.jobs.errors import JobFailed
-from trimast.jobs.fetching import fetch_files
-from trimast.jobs.outputs import collect_outputs, list_files
+from trimast.jobs.outputs import collect_outputs, fetch_files, list_files
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
+from trimast.net.http_peer import HttpPeer
+from trimast.net.http_server import HttpServer
 
 JOB = JobRow(name="job", done=2)
 NOWHERE = HttpPeer("127.0.0.1:1")

@@ -1,7 +1,7 @@
 import pytest
 
-from trimast.framework.reserving import create_volume, destroy_volumes, reserve, unreserve
-from trimast.model.operation import Operation, OperationKind, validate_operation
+from trimast.framework.operations import create_volume, destroy_volumes, reserve, unreserve
+from trimast.model.operation import Operation, OperationKind, OperationState, validate_operation
 from trimast.model.resource_kind import plain
 from trimast.model.resources import NOTHING, Resources
 
@@ -47,3 +47,12 @@ def test_impossible_operations_are_refused_with_the_reason(
     operation: Operation, fault: str
 ) -> None:
     assert fault in (validate_operation(operation) or "")
+
+
+def test_pending_operations_are_not_terminal() -> None:
+    open_states = [state for state in OperationState if not state.is_terminal]
+    assert open_states == [
+        OperationState.PENDING,
+        OperationState.UNREACHABLE,
+        OperationState.RECOVERING,
+    ]

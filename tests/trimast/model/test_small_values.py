@@ -4,10 +4,10 @@ from random import Random
 
 import pytest
 
+from trimast.model.agent import HeldTask, inventory_digest
 from trimast.model.attributes import Attribute, attributes_from_text
 from trimast.model.backoff import retry_delay_ms
 from trimast.model.ids import FrameworkId, TaskId, validate_id
-from trimast.model.inventory import HeldTask, inventory_digest
 
 
 @pytest.mark.parametrize("text", ["a", "task-1", "ünï.côde", "x" * 255, "a b"])

@@ -8,21 +8,21 @@ from typing import Final
 
 import click
 
-from trimast.cli.access.requests import new_token, show_access
-from trimast.cli.connecting import TIMEOUT_DEFAULT_S, Masters
-from trimast.cli.failing import InvalidUsage, run_async
-from trimast.cli.machines.folders import (
+from trimast.auth.bootstrap import bootstrap_identities
+from trimast.auth.identity_directory import CERTIFICATE_FILE
+from trimast.auth.known_clusters import clusters_folder
+from trimast.cli.auth.requests import new_token, show_access
+from trimast.cli.connection import TIMEOUT_DEFAULT_S, Masters
+from trimast.cli.errors import InvalidUsage, run_async
+from trimast.cli.machines.directories import (
     address_option,
     addresses_at,
     detect_address,
     folder_option,
     machine,
 )
-from trimast.cli.machines.given_token import format_token_command
-from trimast.cli.machines.starting import start, start_command
-from trimast.edge.tls.files import CERTIFICATE_FILE
-from trimast.edge.tls.founding import bootstrap_identities
-from trimast.edge.tls.known_clusters import clusters_folder
+from trimast.cli.machines.startup import start, start_command
+from trimast.cli.machines.token_input import format_token_command
 from trimast.model.access import Level
 from trimast.model.identity import IdentityKind, is_name
 

@@ -5,8 +5,18 @@ from typing import Final
 
 import click
 
-from trimast.cli.failing import Failed, InvalidUsage, run_async
-from trimast.cli.machines.folders import (
+from trimast.auth.enrollment import CannotEnroll, Enrolled, load_or_create_key
+from trimast.auth.enrollment import join as enroll
+from trimast.auth.identity_directory import (
+    AUTHORITY_FILE,
+    CERTIFICATE_FILE,
+    SEAL_FILE,
+    write_identity,
+    write_private,
+)
+from trimast.auth.own_identity import OwnIdentity
+from trimast.cli.errors import Failed, InvalidUsage, run_async
+from trimast.cli.machines.directories import (
     AGENT_PORT,
     Machine,
     address_option,
@@ -16,14 +26,9 @@ from trimast.cli.machines.folders import (
     machine,
     start_option,
 )
-from trimast.cli.machines.given_token import read_token, token_argument
-from trimast.cli.machines.more_masters import admit_masters
-from trimast.cli.machines.starting import start, start_command
-from trimast.edge.tls.enrolling import CannotEnroll, Enrolled, load_or_create_key
-from trimast.edge.tls.enrolling import join as enroll
-from trimast.edge.tls.files import AUTHORITY_FILE, CERTIFICATE_FILE, SEAL_FILE
-from trimast.edge.tls.identity_folder import write_identity, write_private
-from trimast.edge.tls.own_identity import OwnIdentity
+from trimast.cli.machines.promotion import admit_masters
+from trimast.cli.machines.startup import start, start_command
+from trimast.cli.machines.token_input import read_token, token_argument
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import JoinToken
 

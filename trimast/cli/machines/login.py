@@ -2,14 +2,14 @@
 
 import click
 
-from trimast.cli.failing import Failed, InvalidUsage, run_async
-from trimast.cli.machines.given_token import read_token, token_argument
-from trimast.edge.tls.authority import key_to_pem, new_key
-from trimast.edge.tls.enrolling import CannotEnroll
-from trimast.edge.tls.enrolling import join as enroll
-from trimast.edge.tls.identity_folder import write_identity
-from trimast.edge.tls.known_clusters import clusters_folder
-from trimast.edge.tls.own_identity import identity_in
+from trimast.auth.authority import key_to_pem, new_key
+from trimast.auth.enrollment import CannotEnroll
+from trimast.auth.enrollment import join as enroll
+from trimast.auth.identity_directory import write_identity
+from trimast.auth.known_clusters import clusters_folder
+from trimast.auth.own_identity import identity_in
+from trimast.cli.errors import Failed, InvalidUsage, run_async
+from trimast.cli.machines.token_input import read_token, token_argument
 from trimast.model.identity import IdentityKind
 
 

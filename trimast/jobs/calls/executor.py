@@ -8,7 +8,7 @@ from concurrent.futures import Future
 from functools import partial
 from typing import Any, Final, ParamSpec, TypeVar
 
-from trimast.jobs.calls.mapping import completed
+from trimast.jobs.calls.parallel_map import completed
 
 GATHER_S: Final = 0.05
 """Calls that are submitted within this time become one job."""

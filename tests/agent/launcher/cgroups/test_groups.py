@@ -9,9 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher.cgroups.contract import PROCESS, Bounds, Groups
-from agent.launcher.cgroups.finding import cgroup_mounts
-from agent.launcher.cgroups.no_cgroups import NoGroups
+from agent.launcher.cgroups.detection import NoGroups, cgroup_mounts
+from agent.launcher.cgroups.interface import PROCESS, Bounds, Groups
 from agent.launcher.cgroups.v1 import V1Groups
 from agent.launcher.cgroups.v2 import V2Groups
 from tests.agent.cgroup_root import cgroup_root

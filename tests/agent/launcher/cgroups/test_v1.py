@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher.cgroups.contract import Bounds
-from agent.launcher.cgroups.finding import cgroup_mounts
+from agent.launcher.cgroups.detection import cgroup_mounts
+from agent.launcher.cgroups.interface import Bounds
 from agent.launcher.cgroups.v1 import NEEDED, WITH_SWAP, V1Groups
 from tests.agent.cgroup_root import cgroup_root
 

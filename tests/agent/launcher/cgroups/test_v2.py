@@ -5,8 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher.cgroups.contract import Bounds
-from agent.launcher.cgroups.v2 import V2Groups, weight_of
+from agent.launcher.cgroups.files import open_folder
+from agent.launcher.cgroups.interface import Bounds
+from agent.launcher.cgroups.v2 import V2Groups, close_devices, weight_of
 from tests.agent.launcher.cgroups.fake_cgroup2 import FakeCgroup2
 
 
@@ -92,3 +93,18 @@ def test_the_launchers_own_cgroup_is_not_listed(mount: Path) -> None:
     assert str(os.getpid()) in text(mount, "cgroup.procs", "trimast/a/launcher").split()
     groups.close()
     assert not (mount / "trimast").exists()
+
+
+def test_a_filter_that_cannot_be_attached_raises_an_error_and_leaks_no_file(tmp_path: Path) -> None:
+    no_cgroup = open_folder(str(tmp_path))
+    try:
+        before = programs_open()
+        with pytest.raises(OSError, match="Errno"):
+            close_devices(no_cgroup, [(1, 5)])
+        assert programs_open() == before
+    finally:
+        os.close(no_cgroup)
+
+
+def programs_open() -> int:
+    return sum("bpf-prog" in os.path.realpath(file) for file in Path("/proc/self/fd").iterdir())

@@ -2,20 +2,20 @@
 
 import pytest
 
-from master.edge.registry_codec import SnapshotDecoder, snapshot_chunks
-from master.leader.proposing import propose
+from master.leader.effects import propose
 from master.registry.agents import DrainAgent
 from master.registry.jobs.records import JobState
-from master.registry.jobs.starting import AgentAssignment, StartInstances
-from master.registry.jobs.submitting import ControlJob, JobAction, SubmitJob
+from master.registry.jobs.starts import AgentAssignment, StartInstances
+from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from master.registry.records import Drain
-from master.registry.restored_cluster import begin_restored_cluster
+from master.registry.restore import begin_restored_cluster
 from master.registry.snapshot import capture
+from master.server.registry_codec import SnapshotDecoder, snapshot_chunks
 from master.views.job_rows import explanation
 from tests.master.job_cluster import JobCluster, an_agent
 from trimast.model.agent_link import StatusReports
 from trimast.model.ids import AgentId
-from trimast.model.job_text import job_from_fields
+from trimast.model.jobs.parser import job_from_fields
 from trimast.model.task_lifecycle import TaskState
 
 FIELDS = {"name": "job", "command": ["true"], "cpus": 1, "memory": 100}

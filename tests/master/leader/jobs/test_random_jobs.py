@@ -7,16 +7,16 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from master.jobs.fitting import count_fitting
+from master.leader.jobs.feasibility import count_fitting
 from master.registry.agents import DrainAgent
-from master.registry.jobs.submitting import JobAction
+from master.registry.jobs.submission import JobAction
 from master.registry.records import Drain
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.led_cluster import SETTINGS
 from trimast.model.agent import AgentInfo
 from trimast.model.attributes import Attribute
 from trimast.model.ids import AgentId, JobName
-from trimast.model.job import JobInfo
+from trimast.model.jobs.info import JobInfo
 from trimast.model.ports import ports_in
 from trimast.model.task_lifecycle import TaskState
 

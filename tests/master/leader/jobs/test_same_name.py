@@ -3,8 +3,8 @@
 import pytest
 
 from master.registry.jobs.records import JobState, StopReason
-from master.registry.jobs.stopping import StopInstances
-from master.registry.jobs.submitting import JobAction
+from master.registry.jobs.reports import StopInstances
+from master.registry.jobs.submission import JobAction
 from tests.master.job_cluster import JobCluster, an_agent
 from trimast.model.ids import AgentId
 from trimast.model.task_lifecycle import TaskState

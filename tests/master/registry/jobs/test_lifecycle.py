@@ -13,8 +13,8 @@ from master.registry.jobs.lifecycle import (
 )
 from master.registry.jobs.records import Instance, StopReason
 from trimast.model.ids import AgentId
-from trimast.model.job import JobInfo
-from trimast.model.job_text import job_from_fields
+from trimast.model.jobs.info import JobInfo
+from trimast.model.jobs.parser import job_from_fields
 
 AGENT = AgentId("a1")
 BATCH = job_from_fields({"name": "j", "command": ["x"], "retries": 1})

@@ -2,12 +2,12 @@
 
 import pytest
 
-from master.edge.registry_codec import SnapshotDecoder, snapshot_chunks
-from master.registry.jobs.submitting import ControlJob, JobAction, SubmitJob
+from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from master.registry.snapshot import capture
-from tests.master.registry.access.test_owners import JOB, Cluster
+from master.server.registry_codec import SnapshotDecoder, snapshot_chunks
+from tests.master.registry.test_ownership import JOB, Cluster
 from trimast.model.ids import JobName
-from trimast.model.job_text import job_from_fields
+from trimast.model.jobs.parser import job_from_fields
 
 
 @pytest.fixture(autouse=True)

@@ -1,0 +1,215 @@
+"""Decides who may use the agent's HTTP port, also while no master leads."""
+
+import asyncio
+from collections.abc import Iterable
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import structlog
+from aiohttp import web
+from prometheus_client import CollectorRegistry
+
+from agent.auth.owners import OrderedLaunches, RequestOwners
+from agent.config import AgentConfig
+from agent.launcher.json_codec import DecodeError, Decoder, encode
+from agent.mesos.executor_api import PATHS as EXECUTOR_PATHS
+from trimast.auth.access_log import AccessLog
+from trimast.auth.call_limits import ClientCalls
+from trimast.auth.hash_chain import ChainedFile
+from trimast.auth.http_guard import HttpAccess, Routes, restrict_to_local_users
+from trimast.auth.identity_directory import write_private
+from trimast.auth.local_users import LocalUsers
+from trimast.model.access import FULL_ACCESS, NO_RULES, AccessRules, Grant, Verb
+from trimast.model.agent_link import RunTask
+from trimast.model.identity import IdentityKind
+from trimast.net.http_server import json_error
+
+if TYPE_CHECKING:  # Agents without a certificate save 4 MiB if they do not import `cryptography`.
+    from trimast.auth.own_identity import OwnIdentity
+
+
+class AgentAccess:
+    """Authentication and authorization for the agent's HTTP port.
+
+    Args:
+        folder: The directory for the access rules and the access log.
+
+    Attributes:
+        identity: The agent's certificate, or None if callers are identified as local users.
+
+    Raises:
+        TlsFilesRefused: The identity cannot be loaded.
+    """
+
+    def __init__(self, config: AgentConfig, folder: Path) -> None:
+        self._allow_users = config.allow_users
+        self.identity = None if config.identity is None else _load_identity(config.identity)
+        self._rules = RulesFile(folder)
+        self._access_log = AccessLog(folder)
+        self._ordered = OrderedLaunches()
+        self._client_calls = ClientCalls(config.client_calls_max)
+        self._http: HttpAccess | None = None
+
+    def guard(
+        self,
+        app: web.Application,
+        registry: CollectorRegistry,
+        owners: RequestOwners,
+    ) -> None:
+        """Add the access checks and the audit endpoints to the HTTP server."""
+        app.on_startup.append(AGENT_ROUTES.check)
+        self._access_log.mount(app)
+        add_audit_routes(app, self._access_log.file)
+        if self.identity is None:
+            # Executors run as other users, and authenticate with tokens.
+            restrict_to_local_users(
+                app, LocalUsers(self._allow_users, registry), open_paths=EXECUTOR_PATHS
+            )
+            return
+        from trimast.auth.identification import Identifier
+
+        cluster = self.identity.identity.cluster
+        identifier = Identifier(cluster, self._rules, now=lambda: datetime.now(UTC))
+        self._http = HttpAccess(
+            identifier,
+            AGENT_ROUTES,
+            owner_of=owners.owner_of_request,
+            is_missing=owners.is_missing,
+        )
+        app.middlewares.append(self._http.middleware)
+        app.middlewares.append(self._client_calls.middleware)
+
+    def keep(self, rules: AccessRules) -> None:
+        """Apply and store the access rules from the masters."""
+        self._rules.keep(rules)
+        if self.identity is not None and rules.authorities_pem:
+            self.identity.trust(rules.authorities_pem)
+        if self._http is not None:
+            self._http.close_outdated_connections()
+
+    def record_owners(self, runs: Iterable[RunTask]) -> None:
+        """Record the owners of tasks that a master has ordered to run."""
+        if self.identity is not None:
+            self._ordered.note(runs)
+
+    def owner_of_launch(self, fence: int) -> str:
+        """Return the user who started a launch's framework or job; "" if owners are not tracked."""
+        return self._ordered.owner_of(fence)
+
+
+def _load_identity(folder: Path) -> "OwnIdentity":
+    from trimast.auth.own_identity import OwnIdentity
+
+    return OwnIdentity(folder)
+
+
+AGENT_ROUTES: Final = Routes(
+    [
+        ("/(health|ready|version)(/.*)?", "", None),
+        ("/files/debug(/.*)?", "", Verb.VIEW),  # Lists only what the user may read.
+        ("/(sandbox|jobs|files)/.*", "", Verb.LOGS),
+        ("/(exec|attach)/.*", "", Verb.EXEC),
+        # Calls that read files or run commands are checked by their handlers.
+        ("/api/v1(/.*)?", "", Verb.VIEW),
+        ("/(state|flags|help|metrics|containers|monitor|system|logging)(/.*)?", "", Verb.VIEW),
+        ("/usage/.*|/isolation", "GET HEAD", Verb.VIEW),
+        ("/audit(/check)?", "GET HEAD", Verb.OPERATE),
+    ]
+)
+
+
+# Serves the agent's access log at `GET /audit`, and verifies it at `GET /audit/check`.
+#
+# `by` selects the entries of one user, and `last` the newest ones. The response has one JSON object
+# per line.
+
+LINES_PER_CHUNK: Final = 1_000
+
+
+def add_audit_routes(app: web.Application, file: ChainedFile) -> None:
+    async def entries(request: web.Request) -> web.StreamResponse:
+        by, last = request.query.get("by", ""), request.query.get("last", "0")
+        if not last.isdecimal() or len(last) > 9:
+            return json_error(400, "last must be a number")
+        try:
+            found = await asyncio.to_thread(lambda: list(file.lines(by, int(last))))
+        except OSError as error:
+            return json_error(500, f"the access log is unreadable: {error}")
+        response = web.StreamResponse(headers={"Content-Type": "application/x-ndjson"})
+        await response.prepare(request)
+        for start in range(0, len(found), LINES_PER_CHUNK):
+            await response.write(b"".join(found[start : start + LINES_PER_CHUNK]))
+        await response.write_eof()
+        return response
+
+    async def check(_request: web.Request) -> web.Response:
+        try:
+            checked = await asyncio.to_thread(file.check())
+        except OSError as error:
+            return json_error(500, f"the access log is unreadable: {error}")
+        return web.json_response({"entries": checked.lines, "faults": checked.faults})
+
+    app.router.add_get("/audit", entries)
+    app.router.add_get("/audit/check", check)
+
+
+log = structlog.get_logger()
+
+NAME: Final = "access"
+_DECODER: Final = Decoder[AccessRules](AccessRules)
+
+
+class RulesFile:
+    """The stored access rules.
+
+    Args:
+        folder: An existing directory for the file.
+    """
+
+    def __init__(self, folder: Path) -> None:
+        self._path = folder / NAME
+        self._apply(self._read())
+
+    @property
+    def rules(self) -> AccessRules:
+        return self._rules
+
+    def keep(self, rules: AccessRules) -> None:
+        """Apply the rules and write them to disk."""
+        if rules == self._rules:
+            return  # Every leader sends them.
+        self._apply(rules)
+        try:
+            write_private(self._path, encode(rules))
+        except OSError as error:
+            log.error("access_rules_not_written", path=str(self._path), error=str(error))
+
+    def knows(self, kind: IdentityKind, name: str, key: bytes) -> bool:
+        """Return whether a certificate for this name and key is accepted.
+
+        Without rules, every certificate of the authority is accepted: either the authority is kept
+        offline, or this agent is new and has no tasks. The rules do not list agents, which have no
+        permissions here.
+        """
+        is_listed = self._names_of_keys.get(key) == (kind, name)
+        return is_listed or kind is IdentityKind.AGENT or not self._rules.version
+
+    def grant_of(self, client: str) -> Grant | None:
+        return self._grants.get(client) if self._rules.version else FULL_ACCESS
+
+    def _apply(self, rules: AccessRules) -> None:
+        self._rules = rules
+        self._names_of_keys = {
+            key: (each.kind, each.name) for each in rules.identities for key in each.keys
+        }
+        self._grants = dict(rules.grants)
+
+    def _read(self) -> AccessRules:
+        try:
+            return _DECODER.decode(self._path.read_bytes())
+        except FileNotFoundError:
+            return NO_RULES
+        except (OSError, DecodeError) as error:
+            log.error("access_rules_unreadable", path=str(self._path), error=str(error))
+            return NO_RULES

@@ -1,0 +1,64 @@
+"""Gets the certificate of a new agent with a join token."""
+
+import asyncio
+from pathlib import Path
+from typing import Final
+
+import structlog
+from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
+
+from agent.config import AgentConfig
+from agent.core.records import AgentRegistered
+from agent.server.journal import read_journal
+from trimast.auth.enrollment import CannotEnroll, Enrolled, join, load_or_create_key
+from trimast.auth.identity_directory import CERTIFICATE_FILE, TlsFilesRefused, write_identity
+from trimast.model.join_token import BadToken, JoinToken, parse_token
+
+log = structlog.get_logger()
+
+RETRY_S: Final = 2.0
+
+
+async def join_if_new(config: AgentConfig, journal: Path) -> None:
+    """Obtain a certificate if the agent has none, retrying until the masters are reachable.
+
+    Args:
+        journal: The agent's journal. If it has an agent id, the certificate is issued for that id.
+
+    Raises CheckpointsUnusable, TlsFilesRefused.
+    """
+    folder = config.identity
+    if folder is None or not config.join or (folder / CERTIFICATE_FILE).exists():
+        return
+    try:
+        token = parse_token(_read_token(config.join))
+    except (BadToken, OSError) as error:
+        raise TlsFilesRefused(f"join: {error}") from error
+    enrolled = await _join(token, load_or_create_key(folder), _read_agent_id(journal))
+    write_identity(
+        folder,
+        authorities_pem=enrolled.authorities_pem,
+        certificate_pem=enrolled.certificate_pem,
+        masters=enrolled.masters,
+    )
+    log.info("joined", masters=", ".join(enrolled.masters))
+
+
+async def _join(token: JoinToken, key: EllipticCurvePrivateKey, name: str) -> Enrolled:
+    while True:
+        try:
+            return await join(token, key, name=name)
+        except CannotEnroll as error:
+            log.warning("waiting_to_join", why=str(error))
+            await asyncio.sleep(RETRY_S)
+
+
+def _read_agent_id(journal: Path) -> str:
+    """Return the agent id in the journal, or "" for a new agent."""
+    ids = [each.agent_id for each in read_journal(journal) if isinstance(each, AgentRegistered)]
+    return ids[-1] if ids else ""
+
+
+def _read_token(token_or_file: str) -> str:
+    is_file = "@" not in token_or_file
+    return Path(token_or_file).read_text(encoding="ascii") if is_file else token_or_file

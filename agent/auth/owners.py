@@ -1,0 +1,82 @@
+"""Finds the user who owns the launch that a request refers to."""
+
+import re
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+from aiohttp import web
+
+from agent.sandbox.files import PathLookup
+from agent.sandbox.sandboxes import Sandboxes, owner_of
+from trimast.model.agent_link import RunTask
+from trimast.model.ids import FrameworkId, TaskId, TaskKey
+
+ORDERED_MAX: Final = 20_000
+UNKNOWN: Final = ""
+_FENCE: Final = re.compile(r"[0-9]{1,19}", re.ASCII)
+
+
+class OrderedLaunches:
+    """The owners of the most recently ordered launches, which may not have a sandbox yet."""
+
+    def __init__(self) -> None:
+        self._owners: dict[int, str] = {}
+
+    def note(self, runs: Iterable[RunTask]) -> None:
+        for run in runs:
+            if run.owner:
+                self._owners[run.fence] = run.owner
+        while len(self._owners) > ORDERED_MAX:
+            del self._owners[next(iter(self._owners))]
+
+    def owner_of(self, fence: int) -> str:
+        """Return the owner of all tasks of a launch, or "" if it is unknown."""
+        return self._owners.get(fence, UNKNOWN)
+
+
+class RequestOwners:
+    def __init__(self, sandboxes: Sandboxes, paths: PathLookup) -> None:
+        self._sandboxes = sandboxes
+        self._paths = paths
+
+    def owner_of_request(self, request: web.Request) -> str | None:
+        """Return the owner of the launch that the request's handler will find.
+
+        Return None if the request refers to no launch or to several. In the latter case, the
+        handler omits the launches that the user may not read.
+        """
+        names = request.match_info
+        if "task_id" in names:
+            if request.path.startswith("/sandbox/") and "file" not in names:
+                return None
+        elif "name" in names or "/files/" not in request.path:
+            return None
+        sandbox = self._sandbox_of(request)
+        return UNKNOWN if sandbox is None else owner_of(sandbox)
+
+    def is_missing(self, request: web.Request) -> bool:
+        """Return whether the request names a task without a sandbox on this agent.
+
+        Other unknown paths, such as /etc/passwd, do not count: a well-behaved client never sends
+        them.
+        """
+        path = request.query.get("path", "")
+        names_task = "task_id" in request.match_info or path.startswith("/frameworks/")
+        return names_task and self._sandbox_of(request) is None
+
+    def _sandbox_of(self, request: web.Request) -> Path | None:
+        names = request.match_info
+        if "task_id" not in names:
+            resolved = self._paths.find(request.query.get("path", ""), _parse_fence(request))
+            return None if resolved is None else resolved.sandbox
+        # Only output can be requested for an earlier launch. Commands run in the newest one.
+        is_output = request.path.startswith("/sandbox/")
+        key = TaskKey(FrameworkId(names["framework_id"]), TaskId(names["task_id"]))
+        return self._sandboxes.find(key, _parse_fence(request) if is_output else None)
+
+
+def _parse_fence(request: web.Request) -> int | None:
+    """Return the requested fence, or None for the newest launch. Handlers reject non-numbers."""
+    text = request.query.get("fence", "")
+    return int(text) or None if _FENCE.fullmatch(text) else None

@@ -1,1 +1,0 @@
-"""Formats that agents and their launchers share: journal frames and JSON values."""

@@ -1,0 +1,1 @@
+"""The agent's deterministic core: decides when tasks start, stop and report."""

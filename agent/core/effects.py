@@ -1,0 +1,224 @@
+"""Effects: the actions that the agent's core requests from its I/O layer."""
+
+from agent.core.executor_messages import ExecutorMessage
+from agent.core.log_effects import (
+    LogExecutorEvent,
+    LogRegistered,
+    LogReportsAcknowledged,
+    LogTaskFinished,
+    LogTaskRecovered,
+    RefuseOrder,
+)
+from agent.core.records import Record
+from agent.core.tasks.task import ProbePurpose
+from trimast.model.access import AccessRules
+from trimast.model.agent import VolumeRecord
+from trimast.model.agent_link import AgentMessage, LinkId
+from trimast.model.checks import Probe
+from trimast.model.ids import AgentId, ExecutorId, ExecutorKey, LaunchId, TaskKey
+from trimast.model.resource_kind import VolumeName
+from trimast.model.resources import Resources
+from trimast.model.task import Limits, TaskInfo
+from trimast.model.value import Value
+
+
+class OpenLink(Value):
+    """Find the leader and connect to it, retrying until a link is open.
+
+    Attributes:
+        epoch_min: The lowest acceptable epoch. Leaders of earlier epochs are deposed.
+    """
+
+    epoch_min: int
+
+
+class CloseLink(Value):
+    link_id: LinkId
+    why: str
+
+
+class WriteRecords(Value):
+    """Append records to the journal in order. `RecordsWritten` follows once they are on disk."""
+
+    batch_id: int
+    records: tuple[Record, ...]
+
+
+class StartProcess(Value):
+    """Start a process. This is emitted at most once for each key and fence.
+
+    Attributes:
+        group: Tasks with the same group and fence share a directory.
+        predecessor: The launch that must succeed first, or None to start immediately.
+        gpus: The indexes of the GPUs assigned to the process.
+        is_executor: True for an executor, whose tasks may get more GPUs later.
+    """
+
+    agent_id: AgentId
+    key: TaskKey
+    fence: int
+    task: TaskInfo
+    user: str
+    group: ExecutorId | None = None
+    predecessor: LaunchId | None = None
+    gpus: tuple[str, ...] = ()
+    is_executor: bool = False
+
+
+class FindProcess(Value):
+    """Find out what happened to a process from before a restart of the agent.
+
+    Attributes:
+        pid, start_ticks, boot_id: identify the process; pid is 0 if it was not recorded.
+    """
+
+    agent_id: AgentId
+    key: TaskKey
+    fence: int
+    pid: int = 0
+    start_ticks: int = 0
+    boot_id: str = ""
+
+
+class TerminateProcess(Value):
+    """Send SIGTERM to all processes of a task.
+
+    Attributes:
+        by_order: True if a framework killed the task, False if the agent is stopping.
+    """
+
+    key: TaskKey
+    fence: int
+    by_order: bool = True
+
+
+class KillProcess(Value):
+    """Send SIGKILL to all processes of a task."""
+
+    key: TaskKey
+    fence: int
+
+
+class PauseProcess(Value):
+    """Pause or resume all processes of a task. `ProcessPaused` follows."""
+
+    key: TaskKey
+    fence: int
+    paused: bool
+
+
+class ResizeProcess(Value):
+    """Change the limits of a running process."""
+
+    key: TaskKey
+    fence: int
+    resources: Resources
+    limits: Limits
+
+
+class CancelStart(Value):
+    """Cancel a pending start. `StartFailed` follows unless the process has already started."""
+
+    key: TaskKey
+    fence: int
+
+
+class ReleaseSandbox(Value):
+    """Allow garbage collection of a sandbox, because the masters know that its task finished."""
+
+    key: TaskKey
+    fence: int
+
+
+class ExitAgent(Value):
+    exit_code: int
+    why: str
+
+
+class SaveAccessRules(Value):
+    """Apply access rules to the HTTP server, and persist them across restarts."""
+
+    rules: AccessRules
+
+
+class ReconcileVolumes(Value):
+    """Create or destroy persistent volumes, as each record says."""
+
+    volumes: tuple[VolumeRecord, ...]
+
+
+class LinkVolumes(Value):
+    """Link volumes into the sandbox of an executor. `VolumesLinked` follows.
+
+    Attributes:
+        key, fence: Identify the task that uses the volumes.
+        volumes: Pairs of the reservation's role and the volume name.
+    """
+
+    agent_id: AgentId
+    key: TaskKey
+    fence: int
+    executor: ExecutorKey
+    executor_fence: int
+    volumes: tuple[tuple[str, VolumeName], ...]
+
+
+class SendToExecutor(Value):
+    key: ExecutorKey
+    stream_id: int
+    message: ExecutorMessage
+
+
+class CloseExecutorStream(Value):
+    key: ExecutorKey
+    stream_id: int
+
+
+class RunProbe(Value):
+    """Run a check once. `ProbeCompleted` follows, at the latest after the timeout.
+
+    Attributes:
+        environment, user, group: The context in which a command check runs.
+        address: The task's IP address, or "" if it uses the host's.
+    """
+
+    agent_id: AgentId
+    key: TaskKey
+    fence: int
+    of: ProbePurpose
+    number: int
+    probe: Probe
+    timeout_ms: int
+    environment: tuple[tuple[str, str], ...] = ()
+    user: str = ""
+    group: ExecutorId | None = None
+    address: str = ""
+
+
+AgentEffect = (
+    AgentMessage
+    | OpenLink
+    | CloseLink
+    | WriteRecords
+    | StartProcess
+    | FindProcess
+    | CancelStart
+    | TerminateProcess
+    | KillProcess
+    | PauseProcess
+    | ResizeProcess
+    | RefuseOrder
+    | LogRegistered
+    | LogTaskRecovered
+    | LogTaskFinished
+    | LogReportsAcknowledged
+    | ReleaseSandbox
+    | ExitAgent
+    | LinkVolumes
+    | SendToExecutor
+    | CloseExecutorStream
+    | LogExecutorEvent
+    | RunProbe
+    | ReconcileVolumes
+    | SaveAccessRules
+)

@@ -1,0 +1,307 @@
+"""Events: what happens to the agent, and the orders that it receives from masters."""
+
+from enum import StrEnum
+
+from agent.core.executor_messages import ExecutorStatus
+from agent.core.tasks.task import OverDisk, ProbePurpose
+from trimast.model import agent_link
+from trimast.model.access import AccessRules
+from trimast.model.agent import BrokenGpu, HeldVolume
+from trimast.model.agent_link import KillTask, LinkId, PauseTask, RunTask
+from trimast.model.checks import CheckResult
+from trimast.model.ids import ExecutorKey, TaskId, TaskKey
+from trimast.model.value import Value
+
+
+class LinkOpened(Value):
+    """A stream to the leading master was opened. Each link has a new number."""
+
+    link_id: LinkId
+
+
+class LinkClosed(Value):
+    link_id: LinkId
+    why: str
+
+
+class RunTasks(Value):
+    tasks: tuple[RunTask, ...]
+
+
+class KillTasks(Value):
+    tasks: tuple[KillTask, ...]
+
+
+class PauseTasks(Value):
+    tasks: tuple[PauseTask, ...]
+
+
+class UnreadableOrder(Value):
+    """An order that this version cannot decode, in whole or in part.
+
+    Attributes:
+        faults: An error message for each part that was skipped.
+        rest: The decodable remainder, or None if there is none.
+    """
+
+    faults: tuple[str, ...]
+    rest: "Order | None" = None
+
+
+Order = (
+    agent_link.Welcome
+    | RunTasks
+    | KillTasks
+    | PauseTasks
+    | agent_link.ReportsTaken
+    | agent_link.Ping
+    | agent_link.AgentRejected
+    | agent_link.ExecutorMessage
+    | agent_link.ShutDownExecutor
+    | agent_link.FrameworkChanged
+    | agent_link.KeepVolumes
+    | AccessRules
+    | UnreadableOrder
+)
+
+
+class OrderReceived(Value):
+    link_id: LinkId
+    epoch: int
+    order: Order
+
+
+class RecordsWritten(Value):
+    """Every batch of records up to this one is on disk."""
+
+    batch_id: int
+
+
+class StopReason(StrEnum):
+    """The reason why a process was first asked to terminate. The launcher stores it."""
+
+    BY_ORDER = "by_order"
+    AGENT_STOPS = "to_stop"
+
+
+class ProcessStarted(Value):
+    """The process is running: it just started, or was found again after an agent restart.
+
+    Attributes:
+        asked: Set if the process was asked to terminate before the restart.
+        address: The task's own IP address, or "" if it has none.
+    """
+
+    key: TaskKey
+    fence: int
+    pid: int
+    start_ticks: int
+    asked: StopReason | None = None
+    address: str = ""
+
+
+class ProcessPaused(Value):
+    """All processes of a task were paused, or resumed if `paused` is False."""
+
+    key: TaskKey
+    fence: int
+    paused: bool
+
+
+class StartFailed(Value):
+    """The process could not start. No other event about it follows.
+
+    Attributes:
+        is_revoked: True if the start was cancelled or the task's predecessor did not succeed.
+    """
+
+    key: TaskKey
+    fence: int
+    why: str
+    is_revoked: bool = False
+
+
+class MemoryExceeded(Value):
+    """The memory statistics of a task that exceeded its limit, in bytes.
+
+    Attributes:
+        limit: None if the limit has since been removed.
+        usage: The usage of the remaining processes when the main process exited.
+    """
+
+    limit: int | None
+    usage: int
+    peak: int
+
+
+class ProcessExited(Value):
+    """All processes of the task have exited. Either `exit_code` or `signal` is set.
+
+    Attributes:
+        memory: Set if the kernel killed a process for exceeding the memory limit.
+    """
+
+    key: TaskKey
+    fence: int
+    exit_code: int | None
+    signal: int | None
+    memory: MemoryExceeded | None = None
+
+
+class VanishReason(StrEnum):
+    """Why the exit status of a process is unknown."""
+
+    LAUNCHER_DIED = "launcher_died"
+    MACHINE_RESTARTED = "machine_restarted"
+    RECORDS_DAMAGED = "records_damaged"
+
+
+class ProcessVanished(Value):
+    """The process has exited, and its exit status is unknown."""
+
+    key: TaskKey
+    fence: int
+    why: VanishReason
+
+
+class ProcessMissing(Value):
+    """The process was never started, and never will be."""
+
+    key: TaskKey
+    fence: int
+
+
+class DiskExceeded(Value):
+    """The sandbox of a task exceeds the disk space that the task requested."""
+
+    key: TaskKey
+    fence: int
+    over: OverDisk
+
+
+class DiskSpaceChanged(Value):
+    """The work directory's disk has become too full for new tasks, or has recovered.
+
+    Attributes:
+        shortage: A description of the free and required space, or "" if there is enough.
+    """
+
+    shortage: str
+
+
+class GpusChecked(Value):
+    """A GPU health check has completed.
+
+    Attributes:
+        broken: The GPUs that must not get new tasks.
+        places: The known topology path of each GPU; see `gpus.py`.
+    """
+
+    broken: tuple[BrokenGpu, ...]
+    places: tuple[tuple[str, tuple[str, ...]], ...] = ()
+
+
+class VolumesGone(Value):
+    """Volumes were destroyed, as ordered."""
+
+    volumes: tuple[HeldVolume, ...]
+
+
+class VolumesLinked(Value):
+    """The volumes of a task were linked into the sandbox of its executor.
+
+    Attributes:
+        why_not: The error message if linking failed, otherwise "".
+    """
+
+    key: TaskKey
+    fence: int
+    why_not: str = ""
+
+
+class StopRequested(Value):
+    """An operator has asked the agent to stop.
+
+    Attributes:
+        end_tasks: True to terminate all tasks first; otherwise they keep running.
+    """
+
+    end_tasks: bool = False
+
+
+class DeadlinePassed(Value):
+    """The time that `next_deadline_ms` last returned has come."""
+
+
+class ExecutorSubscribed(Value):
+    """An executor has opened its event stream.
+
+    Attributes:
+        tasks: The tasks for which the executor has no acknowledged status.
+        statuses: The statuses that it has sent but that were not acknowledged.
+    """
+
+    key: ExecutorKey
+    stream_id: int
+    tasks: frozenset[TaskId] = frozenset()
+    statuses: tuple[ExecutorStatus, ...] = ()
+
+
+class ExecutorUnsubscribed(Value):
+    key: ExecutorKey
+    stream_id: int
+
+
+class ExecutorReported(Value):
+    key: ExecutorKey
+    status: ExecutorStatus
+
+
+class ExecutorMessageReceived(Value):
+    """An executor has sent a message for its framework."""
+
+    key: ExecutorKey
+    data: bytes
+
+
+class ProbeCompleted(Value):
+    """A check has completed.
+
+    Attributes:
+        number: The number from `RunProbe`.
+        detail: A description of why the task is unhealthy.
+    """
+
+    key: TaskKey
+    fence: int
+    of: ProbePurpose
+    number: int
+    result: CheckResult
+    is_healthy: bool
+    detail: str = ""
+
+
+AgentEvent = (
+    LinkOpened
+    | LinkClosed
+    | OrderReceived
+    | RecordsWritten
+    | ProcessStarted
+    | ProcessPaused
+    | StartFailed
+    | ProcessExited
+    | ProcessVanished
+    | ProcessMissing
+    | DiskExceeded
+    | DiskSpaceChanged
+    | GpusChecked
+    | VolumesGone
+    | VolumesLinked
+    | ExecutorSubscribed
+    | ExecutorUnsubscribed
+    | ExecutorReported
+    | ExecutorMessageReceived
+    | ProbeCompleted
+    | StopRequested
+    | DeadlinePassed
+)

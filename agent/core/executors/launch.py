@@ -1,0 +1,274 @@
+"""Starts executors, hands tasks to them, and adjusts their resource limits."""
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from agent.core.effects import AgentEffect, LinkVolumes, ResizeProcess, SendToExecutor, StartProcess
+from agent.core.events import ProcessStarted, StopReason, VolumesLinked
+from agent.core.executor_messages import Launch, LaunchGroup
+from agent.core.executors.executor import Executor, ExecutorMetadata
+from agent.core.executors.shutdown import (
+    executor_environment,
+    force_when_due,
+    shut_down,
+    shutdown_grace_ms,
+    terminate,
+)
+from agent.core.gpus import TooFewGpus, choose_gpus, gpu_labels, gpu_variables
+from agent.core.log_effects import LogExecutorEvent
+from agent.core.records import ExecutorAccepted, ProcessSpawned, Record
+from agent.core.state import AgentState, Stamps
+from agent.core.tasks.reports import end_by_agent
+from agent.core.tasks.task import Kill, Phase, Task
+from agent.core.timers import Timer, TimerKind
+from agent.core.write_ahead import write
+from trimast.model.agent_link import RunTask
+from trimast.model.framework import FrameworkInfo
+from trimast.model.ids import ExecutorKey, TaskId
+from trimast.model.resource_kind import only_volumes, volumes_in
+from trimast.model.resource_syntax import resources_from_text
+from trimast.model.resources import NOTHING, Resources, total_of
+from trimast.model.status_update import StatusReason
+from trimast.model.task import Limits, TaskInfo
+from trimast.model.task_lifecycle import TaskState
+
+
+def assign_executor(
+    state: AgentState, run: RunTask, task: Task, stamps: Stamps
+) -> tuple[list[Record], str]:
+    """Assign a new task to its executor, creating the executor if necessary.
+
+    Returns:
+        The records to write with the task's record, and a rejection message or "". The task is
+            rejected if its executor lacks GPUs, is shutting down, or differs from one with the same
+            id.
+    """
+    info = run.task.executor
+    assert info is not None
+    key = ExecutorKey(run.key.framework_id, info.executor_id)
+    executor = state.executors.get(key)
+    if _has_lost_its_group(state, task):
+        return [], "Another task of its group has ended"
+    if executor is None:
+        try:
+            gpus = choose_gpus(state, info.resources)
+        except TooFewGpus as error:
+            return [], f"Its executor cannot start: {error}"
+        framework = run.framework or FrameworkInfo(name="")
+        metadata = ExecutorMetadata(
+            info, framework, run.user, stamps.token(), state.info.boot_id, run.ends_with_agent, gpus
+        )
+        executor = Executor(key, run.fence, Phase.ACCEPTED, metadata)
+        state.executors[key] = executor
+        executor.tasks[task.key] = None
+        return [ExecutorAccepted(key, run.fence, metadata)], ""
+    executor.tasks[task.key] = None
+    executor.is_resized = True
+    state.timers.cancel(Timer(TimerKind.EXECUTOR_IDLE, key))
+    if executor.ending is None and executor.metadata.info.is_same_as(info):
+        return [], ""
+    return [], "An executor with the same id still runs, and is ending or has another description"
+
+
+def _has_lost_its_group(state: AgentState, task: Task) -> bool:
+    """Return whether another task of the group has finished, as after an agent crash."""
+    if task.launched_with is None:
+        return False
+    framework_id, _, fence = task.launched_with
+    is_settled = any(
+        ended == fence and key.framework_id == framework_id for key, ended in state.ended.items()
+    )
+    return is_settled or any(
+        other.launched_with == task.launched_with and not other.is_live
+        for other in state.tasks.values()
+    )
+
+
+def dispatch_to_executor(state: AgentState, task: Task) -> list[AgentEffect]:
+    """Start the task's executor or deliver the task to it, once the task's record is on disk."""
+    executor = executor_of(state, task)
+    task.phase = Phase.STARTING
+    if executor.phase is Phase.ACCEPTED:
+        return _start(state, executor)
+    return deliver_waiting(state, executor)
+
+
+def deliver_waiting(state: AgentState, executor: Executor) -> list[AgentEffect]:
+    """Send waiting tasks to their executor, if it is subscribed."""
+    effects: list[AgentEffect] = []
+    if executor.stream_id is None or executor.ending is not None:
+        return effects
+    groups: dict[int, list[Task]] = {}
+    for key in executor.tasks:
+        task = state.tasks[key]
+        if task.phase is not Phase.STARTING:
+            continue
+        if _lacks_volumes(task):
+            effects += _link(state, executor, task)
+            continue
+        if task.metadata.group_size:
+            groups.setdefault(task.fence, []).append(task)
+            continue
+        message = Launch(_mark_delivered(task))
+        effects.append(SendToExecutor(executor.key, executor.stream_id, message))
+    for tasks in groups.values():
+        if len(tasks) == tasks[0].metadata.group_size:  # Otherwise some have not arrived yet.
+            launch_group = LaunchGroup(tuple(map(_mark_delivered, tasks)))
+            effects.append(SendToExecutor(executor.key, executor.stream_id, launch_group))
+    return effects
+
+
+def _lacks_volumes(task: Task) -> bool:
+    assert task.info is not None
+    return not task.has_volumes and bool(volumes_in(task.info.resources))
+
+
+def _link(state: AgentState, executor: Executor, task: Task) -> list[AgentEffect]:
+    """Request the links to a task's volumes, at most once."""
+    if task.wants_links:
+        return []
+    task.wants_links = True
+    assert state.agent_id is not None
+    assert task.info is not None
+    volumes = tuple(volumes_in(task.info.resources))
+    place = (executor.key, executor.fence)
+    return [LinkVolumes(state.agent_id, task.key, task.fence, *place, volumes)]
+
+
+def _mark_delivered(task: Task) -> TaskInfo:
+    assert task.info is not None
+    task.phase = Phase.RUNNING
+    return replace(task.info, labels=task.info.labels + gpu_labels(task.metadata.gpus))
+
+
+def executor_of(state: AgentState, task: Task) -> Executor:
+    executor_id = task.metadata.executor_id
+    assert executor_id is not None
+    return state.executors[ExecutorKey(task.key.framework_id, executor_id)]
+
+
+def _start(state: AgentState, executor: Executor) -> list[AgentEffect]:
+    assert state.agent_id is not None
+    info = executor.metadata.info
+    assert info.command is not None
+    executor.phase = Phase.STARTING
+    environment = executor_environment(state, executor) + info.command.environment
+    command = replace(info.command, environment=environment + gpu_variables(executor.metadata.gpus))
+    # The containerizer starts tasks, so the executor is described as one. Its limits include the
+    # resources of its tasks.
+    executor.is_resized = False
+    task_info = TaskInfo(
+        TaskId(info.executor_id),
+        info.name or info.executor_id,
+        state.agent_id,
+        share_of(state, executor) + only_volumes(info.resources),
+        command,
+        limits=limits_of(state, executor),
+    )
+    order = (
+        state.agent_id,
+        executor.key.process_key,
+        executor.fence,
+        task_info,
+        executor.metadata.user,
+    )
+    return [StartProcess(*order, gpus=executor.metadata.gpus, is_executor=True)]
+
+
+def on_executor_started(
+    state: AgentState, executor: Executor, event: ProcessStarted, now_ms: int
+) -> list[AgentEffect]:
+    is_recovered = executor.phase is Phase.RECOVERING
+    is_new = executor.pid == 0
+    executor.phase = Phase.RUNNING
+    executor.pid, executor.start_ticks = event.pid, event.start_ticks
+    executor.boot_id = state.info.boot_id
+    effects: list[AgentEffect] = [
+        LogExecutorEvent(executor.key, executor.fence, "found" if is_recovered else "started")
+    ]
+    if is_new:
+        place = (event.pid, event.start_ticks, executor.boot_id)
+        effects.append(
+            write(state, [ProcessSpawned(executor.key.process_key, executor.fence, *place)])
+        )
+    if executor.stream_id is None:
+        rules = state.rules
+        timeout_ms = rules.executor_return_ms if is_recovered else rules.executor_registration_ms
+        state.timers.set(Timer(TimerKind.EXECUTOR_SILENT, executor.key), now_ms + timeout_ms)
+    if event.asked is not None and executor.ending is None:
+        due_ms = now_ms + shutdown_grace_ms(state, executor)
+        executor.ending = Kill(due_ms, event.asked is StopReason.BY_ORDER)
+        return effects + force_when_due(state, executor, now_ms)
+    if executor.ending is not None:
+        return effects + terminate(state, executor, now_ms)
+    if not executor.tasks and not is_recovered:
+        return effects + shut_down(state, executor, now_ms, by_order=True)
+    return effects
+
+
+def on_volumes_linked(state: AgentState, event: VolumesLinked, stamps: Stamps) -> list[AgentEffect]:
+    """Deliver the task now that its volumes are in the sandbox of its executor."""
+    task = state.tasks.get(event.key)
+    if task is None or task.fence != event.fence or task.phase is not Phase.STARTING:
+        return []  # The task was killed in the meantime, or its executor has exited.
+    if not event.why_not:
+        task.has_volumes = True
+        return deliver_waiting(state, executor_of(state, task))
+    return end_by_agent(
+        state, stamps, task, TaskState.FAILED, StatusReason.CONTAINER_LAUNCH_FAILED, event.why_not
+    )
+
+
+LIMITED = ("cpus", "mem")
+
+
+def resize_executors(state: AgentState) -> list[AgentEffect]:
+    """Update the limits of executors whose tasks have changed.
+
+    This is called after every event, so that limits grow before an executor gets a new task.
+    """
+    effects: list[AgentEffect] = []
+    for executor in state.executors.values():
+        # If it is starting or recovering, its limits are set once it runs.
+        if executor.is_resized and executor.phase is Phase.RUNNING:
+            executor.is_resized = False
+            share, limits = share_of(state, executor), limits_of(state, executor)
+            effects.append(ResizeProcess(executor.key.process_key, executor.fence, share, limits))
+    return effects
+
+
+def share_of(state: AgentState, executor: Executor) -> Resources:
+    return executor.metadata.info.resources.amounts + total_of(
+        _resources_of(task).amounts for task in _tasks_of(state, executor)
+    )
+
+
+def limits_of(state: AgentState, executor: Executor) -> Limits:
+    """Return an executor's limits.
+
+    As in Mesos, if any task has a limit, the requests of the other tasks count as their limits.
+    """
+    tasks = [
+        (_resources_of(task), dict(task.metadata.limits)) for task in _tasks_of(state, executor)
+    ]
+    limits: list[tuple[str, int | None]] = []
+    for name in LIMITED:
+        if not any(name in own for _, own in tasks):
+            continue
+        parts = [own.get(name, resources.scalar_milli(name)) for resources, own in tasks]
+        known = [part for part in parts if part is not None]
+        total = executor.metadata.info.resources.scalar_milli(name) + sum(known)
+        limits.append((name, total if len(known) == len(parts) else None))
+    return tuple(limits)
+
+
+def _tasks_of(state: AgentState, executor: Executor) -> Iterator[Task]:
+    return (state.tasks[key] for key in executor.tasks)
+
+
+def _resources_of(task: Task) -> Resources:
+    if task.info is not None:
+        return task.info.resources
+    text = task.metadata.resources
+    return resources_from_text(text) if ":" in text else NOTHING

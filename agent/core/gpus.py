@@ -1,0 +1,122 @@
+"""Assigns GPUs to tasks, and prefers GPUs with a fast interconnect.
+
+A task keeps its GPUs until it finishes, even across agent restarts.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from agent.core.effects import AgentEffect
+from agent.core.events import GpusChecked
+from agent.core.state import AgentState
+from trimast.model.agent_link import BrokenGpus
+from trimast.model.resources import Resources
+from trimast.model.status_update import GPUS_LABEL
+from trimast.model.task import TaskInfo
+
+GPU_VARIABLES: Final = (
+    "TRIMAST_GPUS",
+    "CUDA_VISIBLE_DEVICES",
+    "NVIDIA_VISIBLE_DEVICES",
+    "ROCR_VISIBLE_DEVICES",
+)
+"""CUDA, the container tools of NVIDIA, and ROCm each read one of these."""
+
+
+class TooFewGpus(Exception):
+    """Fewer GPUs are free than the task needs."""
+
+
+def on_gpus_checked(state: AgentState, event: GpusChecked) -> list[AgentEffect]:
+    """Record the result of a GPU check.
+
+    Tasks on a broken GPU keep running: they may no longer need it, or may save their work.
+    """
+    state.gpu_places = dict(event.places)
+    if event.broken == state.broken_gpus:
+        return []
+    state.broken_gpus = event.broken
+    if state.link is None:
+        return []  # The next hello contains them.
+    return [BrokenGpus(state.link.link_id, event.broken)]
+
+
+def choose_gpus(state: AgentState, needed: Resources) -> tuple[str, ...]:
+    """Return free, healthy GPUs that are close to each other, or raise TooFewGpus.
+
+    The result is empty if the agent only counts `gpus` and manages no devices.
+    """
+    number = -(-needed.amounts.scalar_milli("gpus") // 1_000)
+    if not number or not state.rules.gpus:
+        return ()
+    unavailable = gpus_in_use(state).union(each.gpu for each in state.broken_gpus)
+    free = [gpu for gpu in state.rules.gpus if gpu not in unavailable]
+    if len(free) < number:
+        why = f"{number} GPUs are needed, and the agent has {len(free)} free ones"
+        raise TooFewGpus(f"{why} that work" if state.broken_gpus else why)
+    return nearest(free, number, state.gpu_places)
+
+
+def gpus_in_use(state: AgentState) -> set[str]:
+    of_tasks = {gpu for task in state.tasks.values() if task.is_live for gpu in task.metadata.gpus}
+    return of_tasks.union(*(executor.metadata.gpus for executor in state.executors.values()))
+
+
+def gpu_variables(gpus: tuple[str, ...]) -> tuple[tuple[str, str], ...]:
+    """Return the environment variables for a task with these GPUs.
+
+    By default, CUDA numbers the fastest GPU first. NVIDIA's other tools, including those that give
+    containers their devices, use PCI bus order.
+    """
+    if not gpus:
+        return ()
+    return (
+        ("CUDA_DEVICE_ORDER", "PCI_BUS_ID"),
+        *((name, ",".join(gpus)) for name in GPU_VARIABLES),
+    )
+
+
+def hiding_variables(state: AgentState, info: TaskInfo) -> tuple[tuple[str, str], ...]:
+    """Return the environment variables that hide all GPUs from a task that requested none.
+
+    CUDA and ROCm would otherwise use the first GPU. A container sees only its own devices anyway.
+    """
+    has_image = info.container is not None and info.container.image is not None
+    if not state.rules.has_gpus or has_image or info.resources.amounts.scalar_milli("gpus"):
+        return ()
+    return tuple((name, "") for name in GPU_VARIABLES)
+
+
+def gpu_labels(gpus: tuple[str, ...]) -> tuple[tuple[str, str], ...]:
+    """Return the labels that list a task's GPUs in its reports and for its executor."""
+    return ((GPUS_LABEL, ",".join(gpus)),) if gpus else ()
+
+
+# Chooses GPUs that are close in the machine's topology, since they exchange data fastest.
+#
+# A GPU's place is its topology path: its NUMA node, followed by each PCI bridge. The longer the
+# common prefix of two paths, the closer the GPUs are.
+
+Place = tuple[str, ...]
+
+
+def nearest(free: Sequence[str], number: int, places: Mapping[str, Place]) -> tuple[str, ...]:
+    """Return the `number` closest free GPUs, or the first ones if the topology is unknown.
+
+    `free` must contain at least `number` GPUs. Among equally close groups, the one with the fewest
+    free GPUs around it wins, so that small tasks leave whole switches and nodes to large tasks.
+    """
+    by_prefix: dict[Place, list[str]] = {}
+    for gpu in free:
+        place = places.get(gpu, ())
+        for length in range(len(place) + 1):
+            by_prefix.setdefault(place[:length], []).append(gpu)
+
+    def rank(prefix: Place) -> tuple[int, list[int]]:
+        return -len(prefix), [
+            len(by_prefix[prefix[:length]]) for length in range(len(prefix), 0, -1)
+        ]
+
+    best = min((prefix for prefix, gpus in by_prefix.items() if len(gpus) >= number), key=rank)
+    chosen = sorted(by_prefix[best], key=lambda gpu: places.get(gpu, ()))[:number]
+    return tuple(gpu for gpu in free if gpu in chosen)

@@ -1,0 +1,50 @@
+"""Checks whether resources and attributes may change while tasks run."""
+
+from enum import StrEnum
+
+from agent.core.effects import AgentEffect
+from agent.core.records import AgentConfigured
+from agent.core.state import AgentState
+from agent.core.write_ahead import write
+from trimast.model.resource_syntax import resources_from_text
+
+
+class Reconfiguration(StrEnum):
+    """The changes that are allowed while tasks run. Without tasks, any change is allowed."""
+
+    EQUAL = "equal"
+    ADDITIVE = "additive"
+    ANY = "any"
+
+
+def forbidden_changes(state: AgentState, allowed: Reconfiguration) -> str:
+    """Return a description of the changes that are not allowed, or "" if there are none."""
+    before, now = state.described, _description(state)
+    has_tasks = any(task.is_live for task in state.tasks.values())
+    if before is None or before == now or not has_tasks or allowed is Reconfiguration.ANY:
+        return ""
+    errors: list[str] = []
+    had, has = resources_from_text(before.resources), state.info.resources
+    is_less = not has.covers(had)
+    if is_less or (allowed is Reconfiguration.EQUAL and has != had):
+        errors.append(f"resources were {before.resources} and are now {now.resources}")
+    old, new = set(before.attributes), set(now.attributes)
+    gone, added = sorted(old - new), sorted(new - old)
+    errors += [f"attribute {name}:{text} was removed" for name, text in gone]
+    if allowed is Reconfiguration.EQUAL:
+        errors += [f"attribute {name}:{text} is new" for name, text in added]
+    return "; ".join(errors)
+
+
+def describe(state: AgentState) -> list[AgentEffect]:
+    """Record resources and attributes, to compare them after the next restart."""
+    now = _description(state)
+    if now == state.described:
+        return []
+    state.described = now
+    return [write(state, [now])]
+
+
+def _description(state: AgentState) -> AgentConfigured:
+    attributes = tuple(sorted((a.name, a.text) for a in state.info.attributes))
+    return AgentConfigured(str(state.info.resources), attributes)

@@ -1,0 +1,201 @@
+"""The state of the agent's core."""
+
+from collections import deque
+from dataclasses import dataclass, field
+from typing import Final, Protocol
+
+from agent.core.events import OrderReceived
+from agent.core.executors.executor import Executor
+from agent.core.records import AgentConfigured, Record
+from agent.core.tasks.completed import Completed
+from agent.core.tasks.task import GroupName, Task
+from agent.core.timers import Timers
+from agent.core.users import EVERY_USER, TaskUsers
+from trimast.model.agent import AgentInfo, BrokenGpu
+from trimast.model.agent_link import LinkId
+from trimast.model.framework import FrameworkInfo
+from trimast.model.ids import AgentId, ExecutorKey, FrameworkId, MasterId, TaskKey
+from trimast.model.value import Value
+
+KNOWN_FRAMEWORKS_MAX: Final = 1_000
+
+
+class Stamps(Protocol):
+    """Sources of time and randomness. Tests and simulations replace them."""
+
+    def report_uuid(self) -> bytes:
+        """Return 16 bytes that are unique to one report."""
+
+    def token(self) -> str:
+        """Return a new secret for an executor."""
+
+    def wall_ms(self) -> int: ...
+
+
+class AgentRules(Value):
+    """The settings that the core needs; see `config.py`."""
+
+    kill_grace_ms: int = 3_000
+    link_timeout_ms: int = 10_000
+    resend_first_ms: int = 10_000
+    resend_most_ms: int = 600_000
+    stop_flush_ms: int = 2_000
+    ended_max: int = 10_000
+    held_orders_max: int = 1_000
+    executor_registration_ms: int = 300_000
+    executor_return_ms: int = 60_000
+    executor_shutdown_grace_ms: int = 5_000
+    executor_idle_ms: int = 60_000
+    task_users: TaskUsers = EVERY_USER
+    gpus: tuple[str, ...] = ()
+    has_gpus: bool = False
+    """True if the machine has GPUs, even if they belong to other agents."""
+    can_bridge: bool = False
+
+
+@dataclass(slots=True)
+class Link:
+    """The connection to the leader.
+
+    Attributes:
+        last_message_ms: When the last message from the master arrived.
+        master_id: Set once the master has registered the agent.
+    """
+
+    link_id: LinkId
+    last_message_ms: int
+    link_timeout_ms: int
+    master_id: MasterId | None = None
+
+
+@dataclass(slots=True)
+class Stopping:
+    """The progress of a graceful shutdown.
+
+    Attributes:
+        end_tasks: True to terminate all tasks as well.
+        flush_until_ms: The deadline for acknowledgements, set once no task is running.
+    """
+
+    exit_code: int
+    why: str
+    end_tasks: bool
+    give_up_ms: int
+    flush_until_ms: int | None = None
+    is_done: bool = False
+
+
+class EpochWritten(Value):
+    epoch: int
+
+
+class IdWritten(Value):
+    """The agent id is on disk.
+
+    Attributes:
+        link_id: The link to the master that assigned the id and is waiting for the inventory.
+    """
+
+    link_id: LinkId
+
+
+class StartAllowed(Value):
+    key: TaskKey
+    fence: int
+
+
+class ReportsWritten(Value):
+    key: TaskKey
+    fence: int
+    sequence: int
+
+
+class ExecutorEndWritten(Value):
+    key: TaskKey
+    fence: int
+
+
+Consequence = EpochWritten | IdWritten | StartAllowed | ReportsWritten | ExecutorEndWritten
+"""What the core does once a batch of records is on disk."""
+
+
+@dataclass(slots=True)
+class HeldReports:
+    """Reports about one task that a busy agent has not written yet; see
+    `agent/core/tasks/reports.py`.
+
+    Attributes:
+        rounds: The number of write rounds since the first of these reports was held.
+    """
+
+    records: list[Record] = field(default_factory=list)
+    consequences: list[Consequence] = field(default_factory=list)
+    rounds: int = 0
+
+
+@dataclass(slots=True)
+class AgentState:
+    """The complete state of the agent's core.
+
+    Attributes:
+        described: The recorded resources and attributes.
+        epoch_seen, epoch_written: The highest epoch received, and the highest epoch on disk.
+        held_orders: Orders whose epoch is not on disk yet.
+        tasks: Live tasks, and finished tasks with unacknowledged reports, oldest first.
+        executors: Each executor, from its first task until its process exits.
+        frameworks: The frameworks that sent tasks since the agent started, newest last.
+        disk_shortage: Why new tasks are rejected, or "" if the disk has enough space.
+        broken_gpus: The GPUs that get no new tasks.
+        gpu_places: The topology path of each GPU, where known.
+        endpoint: The `ip:port` at which executors reach the agent, or "" until it listens.
+        address: The address at which other machines reach this one, or "" if unknown.
+        broken_groups: Groups with a failed or killed task, whose other tasks must be killed.
+        by_uuid: The task of each unacknowledged report.
+        ended: A bounded mapping from forgotten tasks to their fences, oldest first.
+        completed: Details of recently finished tasks, for operators. Compaction drops them.
+        unwritten: Batches of records that are not on disk yet, oldest first.
+        held_reports: The reports that a busy agent writes after a short delay, by task.
+        holds_terminal_report: True if a held report is terminal.
+        terminal_written_ms: When held terminal reports were last written.
+        deferred: Records that nothing waits for. They are written with the next batch.
+    """
+
+    rules: AgentRules
+    info: AgentInfo
+    agent_id: AgentId | None = None
+    described: AgentConfigured | None = None
+    epoch_seen: int = 0
+    epoch_written: int = 0
+    link: Link | None = None
+    held_orders: deque[OrderReceived] = field(default_factory=deque)
+    tasks: dict[TaskKey, Task] = field(default_factory=dict)
+    executors: dict[ExecutorKey, Executor] = field(default_factory=dict)
+    frameworks: dict[FrameworkId, FrameworkInfo] = field(default_factory=dict, compare=False)
+    disk_shortage: str = ""
+    broken_gpus: tuple[BrokenGpu, ...] = ()
+    gpu_places: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    endpoint: str = ""
+    address: str = ""
+    broken_groups: list[GroupName] = field(default_factory=list)
+    by_uuid: dict[bytes, TaskKey] = field(default_factory=dict)
+    ended: dict[TaskKey, int] = field(default_factory=dict)
+    completed: Completed = field(default_factory=Completed, compare=False)
+    unwritten: deque[tuple[int, tuple[Consequence, ...]]] = field(default_factory=deque)
+    batch_id: int = 0
+    held_reports: dict[TaskKey, HeldReports] = field(default_factory=dict)
+    holds_terminal_report: bool = False
+    terminal_written_ms: int = -1_000_000
+    deferred: list[Record] = field(default_factory=list)
+    timers: Timers = field(default_factory=Timers)
+    stopping: Stopping | None = None
+
+    @property
+    def is_registered(self) -> bool:
+        """The agent is connected to a leader that has registered it."""
+        return self.link is not None and self.link.master_id is not None
+
+    def note_framework(self, framework_id: FrameworkId, info: FrameworkInfo) -> None:
+        self.frameworks.pop(framework_id, None)
+        self.frameworks[framework_id] = info
+        if len(self.frameworks) > KNOWN_FRAMEWORKS_MAX:
+            del self.frameworks[next(iter(self.frameworks))]

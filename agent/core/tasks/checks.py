@@ -1,0 +1,169 @@
+"""Schedules the checks of running tasks, reports their results, and kills unhealthy tasks."""
+
+from agent.core.effects import AgentEffect, RunProbe
+from agent.core.events import ProbeCompleted
+from agent.core.state import AgentState, Stamps
+from agent.core.tasks.kill import end_task, grace_of
+from agent.core.tasks.reports import make_report, write_report
+from agent.core.tasks.task import Phase, ProbePurpose, ProbeState, Task, TaskMonitoring
+from agent.core.timers import Timer, TimerKind
+from trimast.model.checks import Check, CheckResult, HealthCheck
+from trimast.model.status_update import StatusReason, StatusSource
+from trimast.model.task_lifecycle import TaskState
+
+TICK_MS = 10
+"""The unit of `start_ticks`: Linux reports start times in hundredths of a second."""
+
+TIMER_OF = {ProbePurpose.HEALTH: TimerKind.HEALTH_CHECK, ProbePurpose.CHECK: TimerKind.CHECK}
+
+
+def begin_watching(state: AgentState, task: Task, now_ms: int, *, is_recovered: bool) -> None:
+    """Start the timers for a task's checks and time limit.
+
+    Args:
+        is_recovered: True if the task was started before the agent restarted.
+    """
+    watch = task.metadata.watch
+    if watch is None:
+        return
+    if watch.check is not None and task.check is None:
+        task.check = CheckResult(watch.check.probe.kind)
+    began_ms = min(now_ms, task.start_ticks * TICK_MS) if is_recovered else now_ms
+    if watch.max_completion_ms is not None:
+        due_ms = began_ms + watch.max_completion_ms
+        state.timers.set(Timer(TimerKind.COMPLETION, task.key), due_ms)
+    for of in ProbePurpose:
+        check = _check_of(watch, of)
+        if check is not None:
+            task.probes[of] = ProbeState(began_ms)
+            delay_ms = 0 if is_recovered else check.delay_ms
+            state.timers.set(Timer(TIMER_OF[of], task.key), now_ms + delay_ms)
+
+
+def on_time_up(state: AgentState, task: Task, stamps: Stamps, now_ms: int) -> list[AgentEffect]:
+    """Kill a task that has reached its maximum run time."""
+    effects = end_task(state, task, grace_of(state, task), stamps, now_ms, by_order=False)
+    if task.kill is not None and not task.kill.by_order:
+        task.kill.verdict = StatusReason.MAX_COMPLETION_TIME_REACHED
+    return effects
+
+
+def is_time_up(task: Task, now_ms: int) -> bool:
+    """Return whether a recovered task has reached its maximum run time."""
+    watch = task.metadata.watch
+    if watch is None or watch.max_completion_ms is None:
+        return False
+    return task.start_ticks * TICK_MS + watch.max_completion_ms <= now_ms
+
+
+def on_probe_due(state: AgentState, task: Task, of: ProbePurpose, now_ms: int) -> list[AgentEffect]:
+    watch, probe_state = task.metadata.watch, task.probes.get(of)
+    if watch is None or probe_state is None or task.kill is not None:
+        return []  # It is being killed, so its health does not matter.
+    check = _check_of(watch, of)
+    assert check is not None
+    assert state.agent_id is not None
+    if task.is_paused:
+        # A paused task cannot respond.
+        state.timers.set(Timer(TIMER_OF[of], task.key), now_ms + check.interval_ms)
+        return []
+    probe_state.tries += 1
+    probe = RunProbe(
+        state.agent_id,
+        task.key,
+        task.fence,
+        of,
+        probe_state.tries,
+        check.probe,
+        check.timeout_ms,
+        watch.environment,
+        watch.user,
+        task.metadata.group,
+        task.address,
+    )
+    return [probe]
+
+
+def on_probe_completed(
+    state: AgentState, event: ProbeCompleted, stamps: Stamps, now_ms: int
+) -> list[AgentEffect]:
+    task = state.tasks.get(event.key)
+    if task is None or task.fence != event.fence or task.phase is not Phase.RUNNING:
+        return []
+    watch, probe_state = task.metadata.watch, task.probes.get(event.of)
+    if (
+        watch is None
+        or probe_state is None
+        or probe_state.tries != event.number
+        or task.kill is not None
+    ):
+        return []
+    check = _check_of(watch, event.of)
+    assert check is not None
+    state.timers.set(Timer(TIMER_OF[event.of], task.key), now_ms + check.interval_ms)
+    if event.of is ProbePurpose.CHECK:
+        return _record_result(state, task, event.result, stamps)
+    assert watch.health_check is not None
+    if event.is_healthy:
+        probe_state.failures, probe_state.was_healthy = 0, True
+        return _record_health(state, task, True, "", stamps)
+    return _record_failure(state, task, watch.health_check, event.detail, stamps, now_ms)
+
+
+def _record_failure(
+    state: AgentState,
+    task: Task,
+    health: HealthCheck,
+    detail: str,
+    stamps: Stamps,
+    now_ms: int,
+) -> list[AgentEffect]:
+    probe_state = task.probes[ProbePurpose.HEALTH]
+    if not probe_state.was_healthy and now_ms - probe_state.began_ms <= health.grace_ms:
+        return []
+    probe_state.failures += 1
+    effects = _record_health(state, task, False, detail, stamps)
+    if probe_state.failures >= health.failures_max:
+        grace_ms = grace_of(state, task)
+        effects += end_task(state, task, grace_ms, stamps, now_ms, by_order=True)
+    return effects
+
+
+def _record_health(
+    state: AgentState, task: Task, is_healthy: bool, detail: str, stamps: Stamps
+) -> list[AgentEffect]:
+    if task.healthy is is_healthy:
+        return []
+    task.healthy = is_healthy
+    reason = StatusReason.TASK_HEALTH_CHECK_STATUS_UPDATED
+    return _report(state, task, reason, detail, stamps)
+
+
+def _record_result(
+    state: AgentState, task: Task, result: CheckResult, stamps: Stamps
+) -> list[AgentEffect]:
+    if task.check == result:
+        return []
+    task.check = result
+    return _report(state, task, StatusReason.TASK_CHECK_STATUS_UPDATED, "", stamps)
+
+
+def _report(
+    state: AgentState, task: Task, reason: StatusReason, message: str, stamps: Stamps
+) -> list[AgentEffect]:
+    report = make_report(
+        state,
+        stamps,
+        task,
+        TaskState.RUNNING,
+        source=StatusSource.EXECUTOR,
+        reason=reason,
+        message=message,
+    )
+    return write_report(state, task, report)
+
+
+def _check_of(watch: TaskMonitoring, of: ProbePurpose) -> Check | None:
+    if of is ProbePurpose.CHECK:
+        return watch.check
+    return None if watch.health_check is None else watch.health_check.check

@@ -1,0 +1,128 @@
+"""Determines the terminal state of a task from how its process exited."""
+
+from signal import strsignal
+from typing import Final
+
+from agent.core.effects import AgentEffect
+from agent.core.events import ProcessExited, ProcessMissing, ProcessVanished, VanishReason
+from agent.core.state import AgentState, Stamps
+from agent.core.tasks.exceeded_limits import (
+    disk_limitation,
+    disk_message,
+    memory_limitation,
+    memory_message,
+)
+from agent.core.tasks.reports import end_by_agent, make_report, report_end
+from agent.core.tasks.task import Kill, Phase
+from trimast.model.status_update import StatusReason
+from trimast.model.task_lifecycle import TaskState
+
+
+def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -> list[AgentEffect]:
+    task = state.tasks[event.key]
+    assert task.fence == event.fence
+    assert task.phase is Phase.RUNNING
+    task_state, reason = _terminal_state(task.kill, event)
+    message = _describe_exit(event)
+    limitation = None
+    if reason is StatusReason.CONTAINER_LIMITATION_MEMORY and event.memory is not None:
+        limitation = memory_limitation(event.memory)
+    if task.kill is None and task.over_disk is not None:
+        task_state, reason = TaskState.FAILED, StatusReason.CONTAINER_LIMITATION_DISK
+        message = disk_message(task.over_disk)
+        limitation = disk_limitation(task.over_disk)
+    if task.kill is not None and task.kill.verdict is not None:
+        message += ", killed because its maximum run time was over"
+    elif task.kill is not None and not task.kill.by_order:
+        message += " because the agent was stopped"
+    report = make_report(
+        state,
+        stamps,
+        task,
+        task_state,
+        reason=reason,
+        message=message,
+        exit_code=event.exit_code,
+        signal=event.signal,
+        limitation=limitation,
+    )
+    return report_end(state, task, report)
+
+
+def on_process_vanished(
+    state: AgentState, event: ProcessVanished, stamps: Stamps
+) -> list[AgentEffect]:
+    """Report a task as FAILED if its executor is gone, or LOST after a reboot, as Mesos does."""
+    task = state.tasks[event.key]
+    assert task.fence == event.fence
+    assert task.phase in {Phase.STARTING, Phase.RECOVERING, Phase.RUNNING}
+    if task.kill is not None and task.kill.by_order:
+        task_state, reason = TaskState.KILLED, None
+    elif task.kill is not None and task.kill.verdict is not None:
+        task_state, reason = TaskState.FAILED, task.kill.verdict
+    elif task.kill is not None or event.why is VanishReason.MACHINE_RESTARTED:
+        task_state, reason = TaskState.LOST, StatusReason.AGENT_RESTARTED
+    else:
+        task_state, reason = TaskState.FAILED, StatusReason.EXECUTOR_TERMINATED
+    return end_by_agent(state, stamps, task, task_state, reason, _VANISH_MESSAGES[event.why])
+
+
+def on_process_missing(
+    state: AgentState, event: ProcessMissing, stamps: Stamps
+) -> list[AgentEffect]:
+    """Report a task that the agent had accepted but not yet started when it exited."""
+    task = state.tasks[event.key]
+    assert task.fence == event.fence
+    assert task.phase is Phase.RECOVERING
+    if task.metadata.boot_id != state.info.boot_id:
+        # It may have run: the launcher's records of starts do not survive a restart of the machine.
+        vanished = ProcessVanished(event.key, event.fence, VanishReason.MACHINE_RESTARTED)
+        return on_process_vanished(state, vanished, stamps)
+    was_killed = task.kill is not None and task.kill.by_order
+    return end_by_agent(
+        state,
+        stamps,
+        task,
+        TaskState.KILLED if was_killed else TaskState.DROPPED,
+        StatusReason.TASK_KILLED_DURING_LAUNCH if was_killed else StatusReason.AGENT_RESTARTED,
+        "The agent was restarted before it had started the task, which never ran",
+    )
+
+
+_VANISH_MESSAGES: Final = {
+    VanishReason.LAUNCHER_DIED: "The task has ended, but its exit status is unknown because its"
+    " launcher had died",
+    VanishReason.MACHINE_RESTARTED: "The task has ended because the machine was restarted",
+    VanishReason.RECORDS_DAMAGED: "The end of the task is unknown, because the records of its"
+    " launcher are damaged",
+}
+
+
+def _terminal_state(
+    kill: Kill | None, event: ProcessExited
+) -> tuple[TaskState, StatusReason | None]:
+    if kill is not None:
+        # This applies even with exit code 0, because the task may not have completed its work.
+        if kill.by_order:
+            return TaskState.KILLED, None
+        if kill.verdict is not None:
+            return TaskState.FAILED, kill.verdict
+        return TaskState.LOST, StatusReason.AGENT_RESTARTED
+    if event.exit_code == 0:
+        return TaskState.FINISHED, None
+    if event.memory is not None:
+        return TaskState.FAILED, StatusReason.CONTAINER_LIMITATION_MEMORY
+    return TaskState.FAILED, StatusReason.COMMAND_EXECUTOR_FAILED
+
+
+def _describe_exit(event: ProcessExited) -> str:
+    """Describe an exit with the same messages as Mesos."""
+    if event.memory is not None:
+        return f"{memory_message(event.memory)}; {_describe_main_exit(event)}"
+    return _describe_main_exit(event)
+
+
+def _describe_main_exit(event: ProcessExited) -> str:
+    if event.signal is None:
+        return f"Command exited with status {event.exit_code}"
+    return f"Command terminated with signal {strsignal(event.signal)}"

@@ -1,0 +1,182 @@
+"""Kills, pauses and resumes tasks and task groups."""
+
+from typing import Final
+
+from agent.core import effects as fx
+from agent.core.effects import AgentEffect, PauseProcess, SendToExecutor
+from agent.core.events import KillTasks, PauseTasks, ProcessPaused
+from agent.core.executor_messages import EndTask
+from agent.core.log_effects import OrderRefusal, RefuseOrder
+from agent.core.state import AgentState, Stamps
+from agent.core.tasks.reports import end_by_agent, make_report, write_report
+from agent.core.tasks.task import Kill, Phase, Task
+from agent.core.timers import Timer, TimerKind
+from trimast.model.ids import ExecutorKey
+from trimast.model.status_update import StatusReason
+from trimast.model.task_lifecycle import TaskState
+
+_DELIVERED: Final = {Phase.RUNNING, Phase.RECOVERING}
+
+
+def on_kill_tasks(
+    state: AgentState, order: KillTasks, epoch: int, stamps: Stamps, now_ms: int
+) -> list[fx.AgentEffect]:
+    effects: list[fx.AgentEffect] = []
+    for kill in order.tasks:
+        task = state.tasks.get(kill.key)
+        if task is None:
+            # The task is unknown or forgotten. If the master's registry still has it, only the
+            # inventory resolves the difference.
+            effects.append(RefuseOrder(OrderRefusal.TASK_UNKNOWN, epoch, kill.key))
+        elif kill.unless_started:
+            if task.predecessor is not None:
+                effects += revoke(state, task, stamps)
+        elif task.is_live:
+            if task.metadata.executor_id is not None and task.phase in _DELIVERED:
+                effects += _ask_executor(state, task, kill.grace_ms, now_ms)
+                continue
+            grace_ms = grace_of(state, task) if kill.grace_ms is None else kill.grace_ms
+            effects += end_task(state, task, grace_ms, stamps, now_ms, by_order=True)
+    return effects
+
+
+def end_task(
+    state: AgentState, task: Task, grace_ms: int, stamps: Stamps, now_ms: int, *, by_order: bool
+) -> list[fx.AgentEffect]:
+    """Terminate a task. If it is killed twice, the earlier deadline applies."""
+    is_waiting = task.metadata.executor_id is not None and task.phase is Phase.STARTING
+    if task.phase is Phase.ACCEPTED or is_waiting:
+        return _end_unstarted(state, task, stamps, by_order)
+    is_first = task.kill is None
+    due_ms = now_ms + grace_ms
+    if task.kill is None:
+        task.kill = Kill(due_ms, by_order)
+    else:
+        task.kill.due_ms = min(task.kill.due_ms, due_ms)
+        task.kill.by_order = task.kill.by_order or by_order
+    if task.phase is Phase.STARTING:
+        # If its process starts anyway, `terminate_started` terminates it.
+        return [fx.CancelStart(task.key, task.fence)] if is_first else []
+    if task.phase is Phase.RECOVERING:
+        return []  # `terminate_started` handles the process once it is found.
+    effects = [_terminate(task, task.kill)] if is_first else []
+    return effects + force_when_due(state, task, now_ms)
+
+
+def revoke(state: AgentState, task: Task, stamps: Stamps) -> list[fx.AgentEffect]:
+    """Return a prefetched task to the masters, unless it is already starting."""
+    if task.phase is not Phase.ACCEPTED:
+        task.is_revoked = True
+        return [fx.CancelStart(task.key, task.fence)]
+    reason, why = StatusReason.TASK_KILLED_DURING_LAUNCH, "Revoked before it was started"
+    return end_by_agent(state, stamps, task, TaskState.DROPPED, reason, why)
+
+
+def terminate_started(state: AgentState, task: Task, now_ms: int) -> list[fx.AgentEffect]:
+    """Terminate a process that just started or was found, if its task was killed meanwhile."""
+    if task.kill is None:
+        return []
+    return [_terminate(task, task.kill), *force_when_due(state, task, now_ms)]
+
+
+def on_kill_due(task: Task) -> list[fx.AgentEffect]:
+    assert task.kill is not None
+    return [fx.KillProcess(task.key, task.fence)]
+
+
+def force_when_due(state: AgentState, task: Task, now_ms: int) -> list[fx.AgentEffect]:
+    assert task.kill is not None
+    if task.kill.due_ms <= now_ms:
+        return on_kill_due(task)
+    state.timers.set(Timer(TimerKind.KILL, task.key), task.kill.due_ms)
+    return []
+
+
+def _terminate(task: Task, kill: Kill) -> fx.AgentEffect:
+    return fx.TerminateProcess(task.key, task.fence, kill.by_order)
+
+
+def _end_unstarted(
+    state: AgentState, task: Task, stamps: Stamps, by_order: bool
+) -> list[fx.AgentEffect]:
+    return end_by_agent(
+        state,
+        stamps,
+        task,
+        TaskState.KILLED if by_order else TaskState.LOST,
+        StatusReason.TASK_KILLED_DURING_LAUNCH if by_order else StatusReason.AGENT_RESTARTED,
+        "Killed before it was started" if by_order else "The agent was stopped",
+    )
+
+
+def grace_of(state: AgentState, task: Task) -> int:
+    own_ms = task.metadata.kill_grace_ms
+    return state.rules.kill_grace_ms if own_ms is None else own_ms
+
+
+def _ask_executor(
+    state: AgentState, task: Task, grace_ms: int | None, now_ms: int
+) -> list[fx.AgentEffect]:
+    """Let the executor kill its task. If it is not subscribed, it is asked once it subscribes.
+
+    Args:
+        grace_ms: None for the task's own, which the executor knows.
+    """
+    assert task.metadata.executor_id is not None
+    executor = state.executors[ExecutorKey(task.key.framework_id, task.metadata.executor_id)]
+    task.kill = task.kill or Kill(now_ms, by_order=True)
+    if executor.stream_id is None or task.phase is not Phase.RUNNING:
+        return []
+    message = EndTask(task.key.task_id, grace_ms)
+    return [SendToExecutor(executor.key, executor.stream_id, message)]
+
+
+# Kills the rest of a task group if one of its tasks fails or is killed.
+#
+# Once tasks have been delivered to a custom executor, that executor is responsible for them.
+
+
+def end_broken_groups(state: AgentState, stamps: Stamps, now_ms: int) -> list[AgentEffect]:
+    """Kill the remaining tasks of broken groups. This is called after every event."""
+    effects: list[AgentEffect] = []
+    while state.broken_groups:
+        name = state.broken_groups.pop()
+        rest = [
+            task
+            for task in state.tasks.values()
+            if task.group == name or (task.launched_with == name and not task.is_dispatched)
+        ]
+        for task in rest:
+            if task.is_live and task.kill is None:
+                grace_ms = grace_of(state, task)
+                effects += end_task(state, task, grace_ms, stamps, now_ms, by_order=True)
+    return effects
+
+
+PAUSED = "Paused"
+RESUMED = "Resumed"
+
+
+def on_pause_tasks(state: AgentState, order: PauseTasks, epoch: int) -> list[AgentEffect]:
+    effects: list[AgentEffect] = []
+    for pause in order.tasks:
+        task = state.tasks.get(pause.key)
+        if task is None:
+            effects.append(RefuseOrder(OrderRefusal.TASK_UNKNOWN, epoch, pause.key))
+        elif task.phase is not Phase.RUNNING or task.kill is not None:
+            effects.append(RefuseOrder(OrderRefusal.NOT_RUNNING, epoch, pause.key, task.fence))
+        else:
+            effects.append(PauseProcess(task.key, task.fence, pause.paused))
+    return effects
+
+
+def on_process_paused(state: AgentState, event: ProcessPaused, stamps: Stamps) -> list[AgentEffect]:
+    """Report a pause or resume as RUNNING with a message, because Mesos has no paused state."""
+    task = state.tasks[event.key]
+    assert task.fence == event.fence
+    if task.phase is not Phase.RUNNING or task.is_paused == event.paused:
+        return []
+    task.is_paused = event.paused
+    message = PAUSED if event.paused else RESUMED
+    report = make_report(state, stamps, task, TaskState.RUNNING, message=message)
+    return write_report(state, task, report)

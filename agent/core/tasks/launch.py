@@ -1,0 +1,260 @@
+"""Starts tasks: journals the order, waits for the fsync, then starts the process.
+
+A task and fence are started at most once, even if the order is repeated or the agent restarts.
+"""
+
+from functools import lru_cache
+
+from msgspec.structs import replace
+
+from agent.core import effects as fx
+from agent.core.events import ProcessStarted, RunTasks, StartFailed, StopReason
+from agent.core.executors.launch import assign_executor, dispatch_to_executor
+from agent.core.gpus import TooFewGpus, choose_gpus, gpu_variables, hiding_variables
+from agent.core.log_effects import LogTaskRecovered, OrderRefusal, RefuseOrder
+from agent.core.records import ProcessSpawned, Record, TaskAccepted
+from agent.core.state import AgentState, Consequence, ReportsWritten, Stamps, StartAllowed
+from agent.core.tasks.checks import begin_watching, is_time_up
+from agent.core.tasks.kill import force_when_due, grace_of, terminate_started
+from agent.core.tasks.reports import end_by_agent, forget, make_report, write_report
+from agent.core.tasks.task import Kill, Phase, Task, TaskMetadata, TaskMonitoring
+from agent.core.write_ahead import write
+from trimast.model.agent_link import RunTask
+from trimast.model.checks import CheckResult
+from trimast.model.container import Network
+from trimast.model.ids import LaunchId, TaskKey
+from trimast.model.jobs.info import JOBS
+from trimast.model.resource_kind import plain, without_volumes
+from trimast.model.resources import Resources
+from trimast.model.status_update import StatusReason
+from trimast.model.task import ExecutorKind, TaskInfo, network_of
+from trimast.model.task_lifecycle import TaskState
+
+_Rejection = tuple[TaskState, StatusReason, str]
+"""The terminal state, reason and message of a task that must not start."""
+
+
+def on_run_tasks(
+    state: AgentState, order: RunTasks, epoch: int, stamps: Stamps
+) -> list[fx.AgentEffect]:
+    effects: list[fx.AgentEffect] = []
+    records: list[Record] = []
+    consequences: list[Consequence] = []
+    refused: list[tuple[Task, _Rejection]] = []
+    for run in map(state.rules.task_users.with_default, order.tasks):
+        key, refusal = run.key, _refusal(state, run)
+        if refusal is not None:
+            effects.append(RefuseOrder(refusal, epoch, key, run.fence))
+            continue
+        settled = state.tasks.get(key)
+        if settled is not None:
+            # The id of a finished task is being reused. Masters allow that only once they know its
+            # terminal state, so its reports are no longer needed.
+            effects += forget(state, settled)
+        shortage = ""
+        try:
+            gpus = choose_gpus(state, run.task.resources)
+        except TooFewGpus as error:
+            gpus, shortage = (), str(error)
+        metadata = _metadata(state, run, gpus)
+        task = Task(key, run.fence, Phase.ACCEPTED, metadata=metadata, info=run.task, user=run.user)
+        task.role = run.role
+        task.predecessor = (
+            None if run.predecessor is None else TaskKey(key.framework_id, run.predecessor)
+        )
+        if run.framework is not None:
+            state.note_framework(key.framework_id, run.framework)
+        if run.task.check is not None:
+            task.check = CheckResult(run.task.check.probe.kind)
+        state.tasks[key] = task
+        records.append(TaskAccepted(key, run.fence, metadata=metadata))
+        rejection = _validate_start(state, run, shortage)
+        if rejection is not None:
+            refused.append((task, rejection))
+            continue
+        consequences.append(StartAllowed(key, run.fence))
+        if metadata.executor_id is None:
+            if key.framework_id != JOBS:
+                records.append(make_report(state, stamps, task, TaskState.STARTING))
+                consequences.append(ReportsWritten(key, run.fence, 1))
+        else:
+            # Its executor reports when it starts.
+            more, why = assign_executor(state, run, task, stamps)
+            records += more
+            if why:
+                refused.append((task, (TaskState.DROPPED, StatusReason.EXECUTOR_TERMINATED, why)))
+    if records:
+        effects.append(write(state, records, consequences))
+    # This comes last because batches must be written in the order in which they were created.
+    for task, end in refused:
+        effects += end_by_agent(state, stamps, task, *end)
+    return effects
+
+
+def _validate_start(state: AgentState, run: RunTask, shortage: str) -> _Rejection | None:
+    """Return the rejection of a task that must not start, or None.
+
+    Args:
+        shortage: A description of the resource that the agent lacks, or "".
+    """
+    if run.decode_error:
+        return TaskState.ERROR, StatusReason.TASK_INVALID, f"refused: {run.decode_error}"
+    if not shortage and state.disk_shortage:
+        shortage = f"The agent accepts no new tasks: {state.disk_shortage}"
+    if shortage:
+        return TaskState.DROPPED, StatusReason.CONTAINER_LAUNCH_FAILED, shortage
+    rejection = state.rules.task_users.validate_task(run)
+    return (TaskState.ERROR, StatusReason.TASK_UNAUTHORIZED, rejection) if rejection else None
+
+
+def start(state: AgentState, allowed: StartAllowed) -> list[fx.AgentEffect]:
+    """Start a task once its record is on disk."""
+    task = state.tasks.get(allowed.key)
+    if task is None or task.fence != allowed.fence or task.phase is not Phase.ACCEPTED:
+        return []  # Killed while it was being recorded.
+    if task.metadata.executor_id is not None:
+        return dispatch_to_executor(state, task)
+    assert state.agent_id is not None
+    assert task.info is not None
+    task.phase = Phase.STARTING
+    environment = task_environment(state, task.info, task.role, task.metadata.gpus)
+    task_info = replace(task.info, command=replace(task.info.command, environment=environment))
+    group, before = (
+        task.metadata.group,
+        None if task.predecessor is None else state.tasks.get(task.predecessor),
+    )
+    predecessor = None if before is None else LaunchId(before.key, before.fence)
+    order = (state.agent_id, task.key, task.fence, task_info, task.user, group, predecessor)
+    return [fx.StartProcess(*order, gpus=task.metadata.gpus)]
+
+
+def on_process_started(
+    state: AgentState, event: ProcessStarted, stamps: Stamps, now_ms: int
+) -> list[fx.AgentEffect]:
+    task = state.tasks[event.key]
+    assert task.fence == event.fence
+    assert task.phase in {Phase.STARTING, Phase.RECOVERING}
+    is_recovered = task.phase is Phase.RECOVERING
+    is_new = task.pid == 0
+    task.phase, task.predecessor = Phase.RUNNING, None
+    task.pid, task.start_ticks, task.boot_id = event.pid, event.start_ticks, state.info.boot_id
+    task.address = event.address
+    effects: list[fx.AgentEffect] = []
+    if is_recovered:
+        effects.append(LogTaskRecovered(task.key, task.fence, event.pid))
+    if is_new:
+        spawned = ProcessSpawned(task.key, task.fence, event.pid, event.start_ticks, task.boot_id)
+        running = make_report(state, stamps, task, TaskState.RUNNING)
+        effects += write_report(state, task, spawned, running)
+    begin_watching(state, task, now_ms, is_recovered=is_recovered)
+    if event.asked is not None and task.kill is None:
+        # SIGTERM was sent before the agent restarted. It is not repeated, because many programs
+        # exit immediately on a second SIGTERM.
+        task.kill = Kill(now_ms + grace_of(state, task), event.asked is StopReason.BY_ORDER)
+        if event.asked is StopReason.AGENT_STOPS and is_time_up(task, now_ms):
+            task.kill.verdict = StatusReason.MAX_COMPLETION_TIME_REACHED
+        return effects + force_when_due(state, task, now_ms)
+    return effects + terminate_started(state, task, now_ms)
+
+
+def on_start_failed(state: AgentState, event: StartFailed, stamps: Stamps) -> list[fx.AgentEffect]:
+    task = state.tasks[event.key]
+    assert task.fence == event.fence
+    assert task.phase in {Phase.STARTING, Phase.RECOVERING}
+    why = event.why
+    if task.kill is not None:
+        task_state, reason = TaskState.KILLED, StatusReason.TASK_KILLED_DURING_LAUNCH
+        why = "Killed before it was started" if event.is_revoked else why
+    elif event.is_revoked or task.is_revoked:
+        task_state, reason = TaskState.DROPPED, StatusReason.TASK_KILLED_DURING_LAUNCH
+    else:
+        task_state, reason = TaskState.FAILED, StatusReason.CONTAINER_LAUNCH_FAILED
+    return end_by_agent(state, stamps, task, task_state, reason, why)
+
+
+def _is_custom(run: RunTask) -> bool:
+    """Return whether a custom executor runs the task."""
+    executor = run.task.executor
+    return executor is not None and executor.kind is ExecutorKind.CUSTOM
+
+
+def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMetadata:
+    info, is_custom = run.task, _is_custom(run)
+    return TaskMetadata(
+        state.info.boot_id,
+        info.kill_grace_ms,
+        info.name,
+        _format_resources(info.resources),
+        run.ends_with_agent,
+        info.executor.executor_id if info.executor is not None and is_custom else None,
+        None if is_custom else _monitoring(state, run, gpus),
+        None if info.executor is None or is_custom else info.executor.executor_id,
+        info.limits if is_custom else (),
+        network_of(info) is not Network.HOST,
+        run.group_size if is_custom else 0,
+        gpus,
+    )
+
+
+@lru_cache(64)
+def _format_resources(resources: Resources) -> str:
+    """Format resources for the journal, without persistent volumes.
+
+    Volumes are outside the sandbox, so they do not count toward its disk limit.
+    """
+    return str(plain(without_volumes(resources)))
+
+
+def _monitoring(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMonitoring | None:
+    info = run.task
+    is_watched = info.check or info.health_check or info.max_completion_ms is not None
+    if not is_watched:
+        return None
+    environment = task_environment(state, info, run.role, gpus)
+    user = info.command.user or run.user
+    return TaskMonitoring(info.check, info.health_check, info.max_completion_ms, environment, user)
+
+
+def _refusal(state: AgentState, run: RunTask) -> OrderRefusal | None:
+    """Return the reason to ignore this order, or None if it is acceptable."""
+    if state.stopping is not None:
+        return OrderRefusal.STOPPING
+    if run.task.agent_id != state.agent_id and not run.decode_error:
+        return OrderRefusal.ANOTHER_AGENTS
+    if state.ended.get(run.key, 0) >= run.fence:
+        return OrderRefusal.ALREADY_ENDED
+    held = state.tasks.get(run.key)
+    if held is None:
+        return None
+    if held.fence == run.fence:
+        return OrderRefusal.ALREADY_HELD
+    if held.is_live or held.fence > run.fence:
+        return OrderRefusal.FENCE_DIFFERS
+    return None
+
+
+Environment = tuple[tuple[str, str], ...]
+
+
+def task_environment(
+    state: AgentState, info: TaskInfo, role: str, gpus: tuple[str, ...] = ()
+) -> Environment:
+    """Return a task's environment. Its own variables take precedence, except for GPU variables.
+
+    Args:
+        info: A task without a custom executor.
+        role: The role to which its resources were offered, or "" if unknown.
+    """
+    variables: list[tuple[str, str]] = []
+    if role:
+        variables.append(("MESOS_ALLOCATION_ROLE", role))
+    # As in Mesos, only for tasks of groups. Without the host's network a task has no address.
+    is_of_group = info.executor is not None
+    if is_of_group and network_of(info) is Network.HOST and state.address:
+        variables.append(("MESOS_CONTAINER_IP", state.address))
+    return (
+        *variables,
+        *info.command.environment,
+        *gpu_variables(gpus),
+        *hiding_variables(state, info),
+    )

@@ -1,0 +1,365 @@
+"""Creates, journals and batches status reports, and retries them until they are acknowledged."""
+
+from collections.abc import Iterable
+from typing import Final
+
+from agent.core import effects as fx
+from agent.core.container_ids import container_id
+from agent.core.effects import AgentEffect, SendToExecutor
+from agent.core.executor_messages import Acknowledged
+from agent.core.executors.executor import Executor
+from agent.core.gpus import gpu_labels
+from agent.core.log_effects import LogReportsAcknowledged, LogTaskFinished
+from agent.core.records import Record, ReportsAcknowledged, StatusReported
+from agent.core.state import AgentState, Consequence, HeldReports, ReportsWritten, Stamps
+from agent.core.tasks.task import Phase, Task
+from agent.core.timers import Timer, TimerKind
+from agent.core.write_ahead import write
+from trimast.model import agent_link
+from trimast.model.agent_link import ReportsTaken
+from trimast.model.container import ContainerStatus
+from trimast.model.ids import ExecutorKey, TaskKey
+from trimast.model.jobs.info import JOBS
+from trimast.model.resources import Resources
+from trimast.model.status_update import StatusReason, StatusSource, StatusUpdate
+from trimast.model.task_lifecycle import TaskState
+
+
+def make_report(
+    state: AgentState,
+    stamps: Stamps,
+    task: Task,
+    task_state: TaskState,
+    *,
+    source: StatusSource = StatusSource.EXECUTOR,
+    reason: StatusReason | None = None,
+    message: str = "",
+    exit_code: int | None = None,
+    signal: int | None = None,
+    limitation: Resources | None = None,
+) -> StatusReported:
+    """Create the next report about `task`. The caller must record it before it is sent."""
+    assert state.agent_id is not None
+    if task_state.is_terminal:
+        drop_superseded(state, task)
+    update = StatusUpdate(
+        framework_id=task.key.framework_id,
+        task_id=task.key.task_id,
+        agent_id=state.agent_id,
+        state=task_state,
+        source=source,
+        timestamp_ms=stamps.wall_ms(),
+        uuid=stamps.report_uuid(),
+        sequence=task.stream.made + 1,
+        fence=task.fence,
+        reason=reason,
+        message=_replace_surrogates(message),
+        exit_code=exit_code,
+        signal=signal,
+        executor_id=task.metadata.executor_id or task.metadata.group,
+        healthy=task.healthy,
+        check=task.check,
+        limitation=limitation,
+        is_paused=task.is_paused and task_state is TaskState.RUNNING,
+        container=status_of_task(state, task),
+        labels=gpu_labels(task.metadata.gpus),
+    )
+    task.stream.add(update)
+    task.state = task_state
+    state.by_uuid[update.uuid] = task.key
+    return StatusReported(update)
+
+
+def _replace_surrogates(message: str) -> str:
+    """Replace the surrogates of non-UTF-8 file names, which a report cannot contain."""
+    return message.encode("utf-8", "replace").decode("utf-8")
+
+
+def end_by_agent(
+    state: AgentState,
+    stamps: Stamps,
+    task: Task,
+    task_state: TaskState,
+    reason: StatusReason | None,
+    message: str,
+    *,
+    limitation: Resources | None = None,
+) -> list[fx.AgentEffect]:
+    """Mark a task as finished, and report that with the agent as the source."""
+    report = make_report(
+        state,
+        stamps,
+        task,
+        task_state,
+        source=StatusSource.AGENT,
+        reason=reason,
+        message=message,
+        limitation=limitation,
+    )
+    return report_end(state, task, report)
+
+
+def report_end(state: AgentState, task: Task, report: StatusReported) -> list[fx.AgentEffect]:
+    """Mark a task as finished, and write `report`, its terminal report."""
+    assert report.update.state.is_terminal
+    task.phase = Phase.ENDED
+    task.kill = None
+    state.timers.cancel(Timer(TimerKind.KILL, task.key))
+    if task.metadata.watch is not None:
+        for kind in (TimerKind.COMPLETION, TimerKind.HEALTH_CHECK, TimerKind.CHECK):
+            state.timers.cancel(Timer(kind, task.key))
+    if task.group is not None and report.update.state is not TaskState.FINISHED:
+        state.broken_groups.append(task.group)
+    if task.launched_with is not None:
+        state.broken_groups.append(task.launched_with)
+    executor = _executor_of(state, task)
+    if executor is not None:
+        executor.tasks.pop(task.key, None)
+        executor.is_resized = True
+    update = report.update
+    return [
+        LogTaskFinished(task.key, task.fence, update.state, update.message, update.reason),
+        *write_report(state, task, report),
+    ]
+
+
+def send_ready(state: AgentState, tasks: Iterable[Task], now_ms: int) -> list[fx.AgentEffect]:
+    """Send all reports about these tasks that are on disk and were not sent, in one message."""
+    link = state.link
+    if link is None or link.master_id is None:
+        return []  # They are sent once a master has registered the agent.
+    ready: list[StatusUpdate] = []
+    for task in tasks:
+        ready += task.stream.next_to_send()
+        state.timers.cancel(Timer(TimerKind.STARTING, task.key))
+        _schedule_resend(state, task, now_ms)
+    return [agent_link.StatusReports(link.link_id, tuple(ready))] if ready else []
+
+
+def resend_all(state: AgentState, now_ms: int) -> list[fx.AgentEffect]:
+    """Resend all unacknowledged reports, which a new leader may not have received."""
+    for task in state.tasks.values():
+        task.stream.attempts = 0
+        state.timers.cancel(Timer(TimerKind.RESEND, task.key))
+    return _send_again(state, state.tasks.values(), now_ms)
+
+
+def on_resend_due(state: AgentState, tasks: list[Task], now_ms: int) -> list[fx.AgentEffect]:
+    for task in tasks:
+        task.stream.attempts += 1
+    return _send_again(state, tasks, now_ms)
+
+
+def on_reports_acknowledged(state: AgentState, order: ReportsTaken) -> list[fx.AgentEffect]:
+    effects: list[fx.AgentEffect] = []
+    acknowledged: list[bytes] = []
+    for uuid in order.uuids:
+        key = state.by_uuid.get(uuid)
+        update = state.tasks[key].stream.take(uuid) if key is not None else None
+        if update is None or key is None:
+            continue  # Acknowledged before.
+        acknowledged.append(uuid)
+        del state.by_uuid[uuid]
+        if update.source is StatusSource.EXECUTOR:
+            effects += _acknowledge(state, state.tasks[key], uuid)
+        if update.state.is_terminal:
+            effects += forget(state, state.tasks[key], update)
+    if acknowledged:
+        # If this record is lost, the report is sent and acknowledged once more.
+        state.deferred.append(ReportsAcknowledged(tuple(acknowledged)))
+        effects.append(LogReportsAcknowledged(len(acknowledged)))
+    return effects
+
+
+def forget(state: AgentState, task: Task, last: StatusUpdate | None = None) -> list[fx.AgentEffect]:
+    """Forget a task whose terminal state the masters know.
+
+    Args:
+        last: The terminal report, if it was just acknowledged.
+    """
+    del state.tasks[task.key]
+    state.completed.add_task(task, last, is_executor_live=_executor_of(state, task) is not None)
+    state.held_reports.pop(task.key, None)
+    for update in task.stream.unacknowledged:
+        state.by_uuid.pop(update.uuid, None)
+    state.timers.cancel(Timer(TimerKind.RESEND, task.key))
+    state.timers.cancel(Timer(TimerKind.STARTING, task.key))
+    state.ended.pop(task.key, None)
+    state.ended[task.key] = task.fence
+    while len(state.ended) > state.rules.ended_max:
+        del state.ended[next(iter(state.ended))]
+    effects: list[fx.AgentEffect] = [fx.ReleaseSandbox(task.key, task.fence)]
+    if task.metadata.group and all(other.group != task.group for other in state.tasks.values()):
+        shared = ExecutorKey(task.key.framework_id, task.metadata.group).process_key
+        effects.append(fx.ReleaseSandbox(shared, task.fence))
+    return effects
+
+
+def _acknowledge(state: AgentState, task: Task, uuid: bytes) -> list[fx.AgentEffect]:
+    """Acknowledge a status to the task's executor, if the task has one."""
+    if task.metadata.executor_id is None:
+        return []
+    task.note_acknowledged(uuid)
+    executor = _executor_of(state, task)
+    if executor is None or executor.stream_id is None:
+        return []
+    message = Acknowledged(task.key.task_id, uuid)
+    return [SendToExecutor(executor.key, executor.stream_id, message)]
+
+
+def _executor_of(state: AgentState, task: Task) -> Executor | None:
+    executor_id = task.metadata.executor_id
+    if executor_id is None:
+        return None
+    return state.executors.get(ExecutorKey(task.key.framework_id, executor_id))
+
+
+def _send_again(state: AgentState, tasks: Iterable[Task], now_ms: int) -> list[fx.AgentEffect]:
+    link = state.link
+    if link is None or link.master_id is None:
+        return []
+    ready: list[StatusUpdate] = []
+    for task in tasks:
+        task.stream.rewind()
+        ready += task.stream.next_to_send()
+        _schedule_resend(state, task, now_ms)
+    return [agent_link.StatusReports(link.link_id, tuple(ready), again=True)] if ready else []
+
+
+def _schedule_resend(state: AgentState, task: Task, now_ms: int) -> None:
+    """Set the timer that resends unacknowledged reports with exponential backoff."""
+    timer = Timer(TimerKind.RESEND, task.key)
+    if not task.stream.unacknowledged or state.timers.is_set(timer):
+        return
+    delay_ms = state.rules.resend_first_ms << min(task.stream.attempts, 32)
+    state.timers.set(timer, now_ms + min(delay_ms, state.rules.resend_most_ms))
+
+
+# Delays reports briefly, so that the reports about one task travel together.
+#
+# Masters turn all reports about one task that arrive in one message into one entry of their log,
+# and every write of the agent's journal costs an fsync. So there are short delays:
+#
+# * STARTING is written with the launch, but sent with the next report. If there is none in time (an
+#   image is pulled, a file is fetched), STARTING is sent alone.
+# * A busy agent writes reports every 20 ms: those about finished tasks, and others once they
+#   have waited for two rounds. So all reports of a short task share one fsync and one message. On
+# an
+#   idle agent only STARTING waits.
+# * Reports about instances of jobs are always held like that, and only the newest is written,
+#   because no framework waits for each of them. But the end of one is written at once, unless
+# others were in
+#   the last 20 ms: its cores are idle until a master knows.
+# * The acknowledgement of a report is written with the next batch, or a second later.
+
+STARTING_DELAY_MS: Final = 50
+STARTING_DELAY_BUSY_MS: Final = 500
+"""The longer delay for a busy agent, on which starts queue up."""
+ROUND_MS: Final = 20
+ROUNDS_MAX: Final = 2
+BUSY_REPORTS: Final = 16
+"""An agent is busy while more reports than this are not acknowledged by a master."""
+ACK_DELAY_MS: Final = 1_000
+
+
+def write_report(state: AgentState, task: Task, *records: Record) -> list[AgentEffect]:
+    """Write `records`, the last of which is the newest report about `task`, then send it.
+
+    If earlier reports about the task are held, this one joins them even if the agent is idle again.
+    Otherwise it could be written and sent out of order.
+    """
+    reported = ReportsWritten(task.key, task.fence, task.stream.made)
+    held = state.held_reports.get(task.key)
+    if held is None:
+        if not _is_busy(state) and task.key.framework_id != JOBS:
+            return [write(state, records, [reported])]
+        held = state.held_reports[task.key] = HeldReports()
+    held.records += records
+    held.consequences.append(reported)
+    if task.state.is_terminal:
+        held.rounds = ROUNDS_MAX
+        state.holds_terminal_report = True
+    return []
+
+
+def drop_superseded(state: AgentState, task: Task) -> None:
+    """Discard the held reports about a job instance that is about to send its terminal report."""
+    held = state.held_reports.get(task.key)
+    if held is None or task.key.framework_id != JOBS:
+        return
+    for record in reversed(held.records):
+        if isinstance(record, StatusReported):
+            task.stream.withdraw(record.update)
+            del state.by_uuid[record.update.uuid]
+    held.records.clear()
+    held.consequences.clear()
+
+
+def waits_for_next_report(state: AgentState, task: Task, now_ms: int) -> bool:
+    """Return whether the newest report is STARTING, and if so, delay it until the next one."""
+    if task.state is not TaskState.STARTING:
+        return False
+    delay_ms = STARTING_DELAY_BUSY_MS if _is_busy(state) else STARTING_DELAY_MS
+    state.timers.set(Timer(TimerKind.STARTING, task.key), now_ms + delay_ms)
+    return True
+
+
+def set_delays(state: AgentState, now_ms: int) -> None:
+    """Set the timers that bound the delays. Called after every event."""
+    if state.held_reports and not state.timers.is_set(_ROUND):
+        state.timers.set(_ROUND, now_ms + ROUND_MS)
+    if state.holds_terminal_report:
+        state.timers.set(_ROUND, max(now_ms, state.terminal_written_ms + ROUND_MS))
+    if state.deferred and not state.timers.is_set(_DEFERRED):
+        state.timers.set(_DEFERRED, now_ms + ACK_DELAY_MS)
+
+
+def write_complete(state: AgentState, now_ms: int) -> list[AgentEffect]:
+    """Write the reports about finished tasks, and those that have waited long enough."""
+    if state.holds_terminal_report:
+        state.holds_terminal_report, state.terminal_written_ms = False, now_ms
+    due = [key for key, held in state.held_reports.items() if held.rounds >= ROUNDS_MAX]
+    for held in state.held_reports.values():
+        held.rounds += 1
+    return _write_held(state, due) if due else []
+
+
+def write_deferred(state: AgentState) -> list[AgentEffect]:
+    """Write the deferred records, unless a later batch has already included them."""
+    return [write(state, [])] if state.deferred else []
+
+
+def write_everything(state: AgentState) -> list[AgentEffect]:
+    """Write all held reports and deferred records."""
+    if not state.held_reports and not state.deferred:
+        return []
+    return _write_held(state, list(state.held_reports))
+
+
+def _write_held(state: AgentState, keys: list[TaskKey]) -> list[AgentEffect]:
+    records: list[Record] = []
+    consequences: list[Consequence] = []
+    for key in keys:
+        held = state.held_reports.pop(key)
+        records += held.records
+        consequences += held.consequences
+    return [write(state, records, consequences)]
+
+
+def _is_busy(state: AgentState) -> bool:
+    return len(state.by_uuid) > BUSY_REPORTS
+
+
+_ROUND: Final = Timer(TimerKind.HELD_REPORTS)
+_DEFERRED: Final = Timer(TimerKind.DEFERRED)
+
+
+def status_of_task(state: AgentState, task: Task) -> ContainerStatus:
+    address = task.address if task.metadata.has_own_network else state.address
+    return ContainerStatus(container_id(task.key, task.fence), task.pid, address)
+
+
+def status_of_executor(state: AgentState, executor: Executor) -> ContainerStatus:
+    """Return the container status of an executor, which its tasks share."""
+    name = container_id(executor.key.process_key, executor.fence)
+    return ContainerStatus(name, executor.pid, state.address)

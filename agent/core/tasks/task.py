@@ -1,0 +1,277 @@
+"""A task as its agent tracks it, with its stream of unacknowledged status updates."""
+
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import Final
+
+from msgspec.structs import replace
+
+from trimast.model.checks import Check, CheckResult, HealthCheck
+from trimast.model.ids import ExecutorId, FrameworkId, TaskKey
+from trimast.model.status_update import StatusReason, StatusUpdate
+from trimast.model.task import Limits, TaskInfo
+from trimast.model.task_lifecycle import TaskState
+from trimast.model.value import Value
+
+STATES_MAX: Final = 6
+
+
+@dataclass(slots=True)
+class UpdateStream:
+    """The reports about one task, which are sent in order and only after they are on disk.
+
+    Attributes:
+        made: The sequence number of the newest report, starting at 1.
+        written: Reports up to this sequence number are on disk.
+        sent: Reports up to this sequence number were sent over the current link.
+        attempts: The number of resends without an acknowledgement.
+        statuses: The newest report of each state since the agent started, without its data.
+    """
+
+    unacknowledged: list[StatusUpdate] = field(default_factory=list)
+    made: int = 0
+    written: int = 0
+    sent: int = 0
+    attempts: int = 0
+    statuses: tuple[StatusUpdate, ...] = field(default=(), compare=False)
+
+    @property
+    def settled(self) -> int:
+        """All reports up to this sequence number are acknowledged."""
+        return self.unacknowledged[0].sequence - 1 if self.unacknowledged else self.made
+
+    def add(self, update: StatusUpdate) -> None:
+        assert update.sequence == self.made + 1
+        self.made += 1
+        self.unacknowledged.append(update)
+        self._note(update)
+
+    def withdraw(self, update: StatusUpdate) -> None:
+        """Remove the newest report, which was neither written nor sent."""
+        assert self.written < update.sequence == self.made
+        self.made -= 1
+        self.unacknowledged.pop()
+
+    def restore(self, update: StatusUpdate) -> None:
+        """Add a report from the journal. Earlier ones are missing if they were acknowledged."""
+        if update.sequence > self.made:
+            self.made = self.written = update.sequence
+            self.unacknowledged.append(update)
+            self._note(update)
+
+    def mark_written(self, sequence: int) -> None:
+        """Record that the reports up to `sequence` are on disk."""
+        assert sequence <= self.made
+        self.written = max(self.written, sequence)
+
+    def next_to_send(self) -> list[StatusUpdate]:
+        """Return the unsent reports that are on disk, and mark them as sent."""
+        ready = [u for u in self.unacknowledged if self.sent < u.sequence <= self.written]
+        if ready:
+            self.sent = ready[-1].sequence
+        return ready
+
+    def rewind(self) -> None:
+        """Mark all unacknowledged reports as unsent."""
+        self.sent = 0
+
+    def take(self, uuid: bytes) -> StatusUpdate | None:
+        """Remove and return an acknowledged report, or None if it is unknown or not on disk."""
+        for index, update in enumerate(self.unacknowledged):
+            if update.uuid == uuid and update.sequence <= self.written:
+                return self.unacknowledged.pop(index)
+        return None
+
+    def _note(self, update: StatusUpdate) -> None:
+        before = self.statuses
+        if before and before[-1].state is update.state:
+            before = before[:-1]
+        bare = replace(update, data=b"") if update.data else update
+        self.statuses = (*before, bare)[-STATES_MAX:]
+
+
+GroupName = tuple[FrameworkId, ExecutorId, int]
+"""Framework, executor id and fence. Tasks of a group have the same fence."""
+
+
+class Phase(StrEnum):
+    ACCEPTED = "accepted"
+    """The task's record is being written. It must not start before the record is on disk."""
+    STARTING = "starting"
+    """The launcher was asked to start the process, which may already be running."""
+    RECOVERING = "recovering"
+    """The task predates an agent restart, and the agent is checking whether it still runs."""
+    RUNNING = "running"
+    ENDED = "ended"
+    """The terminal report exists but is not acknowledged yet."""
+
+
+@dataclass(slots=True)
+class Kill:
+    """A kill in progress.
+
+    Attributes:
+        due_ms: When SIGKILL follows.
+        by_order: True if a framework killed the task, False if the agent did.
+        verdict: Why the agent killed the task, unless it did so because it is stopping.
+    """
+
+    due_ms: int
+    by_order: bool
+    verdict: StatusReason | None = None
+
+
+class TaskMonitoring(Value):
+    """The checks and the time limit of a task.
+
+    Attributes:
+        environment, user: The context in which command checks run.
+    """
+
+    check: Check | None = None
+    health_check: HealthCheck | None = None
+    max_completion_ms: int | None = None
+    environment: tuple[tuple[str, str], ...] = ()
+    user: str = ""
+
+
+class OverDisk(Value):
+    """The size of a sandbox, and the disk space that the task requested."""
+
+    used_bytes: int
+    limit_bytes: int
+
+
+class TaskMetadata(Value):
+    """The part of a task's description that is recorded for a restart of the agent.
+
+    Attributes:
+        boot_id: the kernel's boot id when the task was accepted.
+        kill_grace_ms: the time between SIGTERM and SIGKILL; None for the agent's default.
+        resources: the task's resources, as a string.
+        ends_with_agent: True if the task's framework does not checkpoint.
+        executor_id: the custom executor that runs the task; None if it has its own process.
+        watch: the task's checks and time limit; None if it has neither.
+        group: the executor id of its task group, in which each task has its own process.
+        limits: the task's resource limits, recorded only if an executor runs it.
+        has_own_network: True if the task does not use the host's network.
+        group_size: the number of tasks that its executor must receive together; 0 for one task.
+        gpus: the numbers of the GPUs that are assigned to the task.
+    """
+
+    boot_id: str = ""
+    kill_grace_ms: int | None = None
+    name: str = ""
+    resources: str = ""
+    ends_with_agent: bool = False
+    executor_id: ExecutorId | None = None
+    watch: TaskMonitoring | None = None
+    group: ExecutorId | None = None
+    limits: Limits = ()
+    has_own_network: bool = False
+    group_size: int = 0
+    gpus: tuple[str, ...] = ()
+
+
+NO_METADATA: Final = TaskMetadata()
+ACKNOWLEDGED_MAX: Final = 1_000
+"""The number of acknowledged statuses to remember per task, in case its executor resends them."""
+
+
+class ProbePurpose(StrEnum):
+    HEALTH = "health"
+    CHECK = "check"
+
+
+@dataclass(slots=True)
+class ProbeState:
+    """The state of one of a task's checks.
+
+    Attributes:
+        tries: The number of probes started.
+        failures: The number of consecutive failures.
+        was_healthy: True if any probe has succeeded.
+    """
+
+    began_ms: int
+    tries: int = 0
+    failures: int = 0
+    was_healthy: bool = False
+
+
+@dataclass(slots=True)
+class Task:
+    """A task on this agent.
+
+    Attributes:
+        fence: The log index of the accept that launched it.
+        state: The state in its newest report.
+        metadata: The part of its description that is written to the journal.
+        info: Its full description, or None after an agent restart.
+        role: The role to which its resources were offered, or "" if unknown.
+        predecessor: The task whose resources it inherits, or None once it has them.
+        is_revoked: True if the masters revoked it. This has no effect once it has started.
+        over_disk: Set if the agent is killing it for exceeding its disk limit.
+        wants_links, has_volumes: Whether links to its volumes in its executor's sandbox were
+            requested, and whether they exist.
+        healthy, check: The latest results of its checks.
+        acknowledged: Acknowledged statuses that its executor may still resend.
+        pid, start_ticks, boot_id: Identify its main process; pid is 0 while there is none.
+        address: Its own IP address on the bridge network, or "" if it has none.
+    """
+
+    key: TaskKey
+    fence: int
+    phase: Phase
+    state: TaskState = TaskState.STAGING
+    metadata: TaskMetadata = NO_METADATA
+    info: TaskInfo | None = None
+    user: str = ""
+    role: str = ""
+    predecessor: TaskKey | None = None
+    is_revoked: bool = False
+    pid: int = 0
+    start_ticks: int = 0
+    boot_id: str = ""
+    address: str = ""
+    kill: Kill | None = None
+    is_paused: bool = False
+    over_disk: OverDisk | None = None
+    wants_links: bool = False
+    has_volumes: bool = False
+    healthy: bool | None = None
+    check: CheckResult | None = None
+    probes: dict[ProbePurpose, ProbeState] = field(default_factory=dict)
+    stream: UpdateStream = field(default_factory=UpdateStream)
+    acknowledged: dict[bytes, None] = field(default_factory=dict)
+
+    def note_acknowledged(self, uuid: bytes) -> None:
+        self.acknowledged[uuid] = None
+        while len(self.acknowledged) > ACKNOWLEDGED_MAX:
+            del self.acknowledged[next(iter(self.acknowledged))]
+
+    @property
+    def group(self) -> GroupName | None:
+        if self.metadata.group is None:
+            return None
+        return self.key.framework_id, self.metadata.group, self.fence
+
+    @property
+    def launched_with(self) -> GroupName | None:
+        """The group of tasks that its executor must receive together, if any."""
+        if self.metadata.executor_id is None or not self.metadata.group_size:
+            return None
+        return self.key.framework_id, self.metadata.executor_id, self.fence
+
+    @property
+    def is_dispatched(self) -> bool:
+        """Whether its process may have started, or its executor may have received it."""
+        return self.phase not in {Phase.ACCEPTED, Phase.STARTING}
+
+    @property
+    def is_live(self) -> bool:
+        return self.phase is not Phase.ENDED
+
+    @property
+    def holds_resources(self) -> bool:
+        return self.is_live and self.predecessor is None

@@ -1,0 +1,61 @@
+"""Queues records for the journal, with the consequences that must wait until they are on disk."""
+
+from collections.abc import Iterable
+
+from agent.core import records as rec
+from agent.core.effects import WriteRecords
+from agent.core.records import Record
+from agent.core.state import AgentState, Consequence
+
+
+def write(
+    state: AgentState, records: Iterable[Record], consequences: Iterable[Consequence] = ()
+) -> WriteRecords:
+    """Return the effect that writes these records, preceded by any deferred records.
+
+    Args:
+        consequences: Released once these records and all earlier ones are on disk.
+    """
+    deferred, state.deferred = state.deferred, []
+    state.batch_id += 1
+    state.unwritten.append((state.batch_id, tuple(consequences)))
+    return WriteRecords(state.batch_id, (*deferred, *records))
+
+
+def written(state: AgentState, batch_id: int) -> list[Consequence]:
+    """Remove and return the consequences of all batches up to `batch_id`, in order."""
+    consequences: list[Consequence] = []
+    while state.unwritten and state.unwritten[0][0] <= batch_id:
+        consequences += state.unwritten.popleft()[1]
+    return consequences
+
+
+def records_of(state: AgentState) -> list[rec.Record]:
+    """Return the records that reproduce the state, for compaction.
+
+    They include state that is not on disk yet. Its records may be appended again, which is
+    harmless.
+    """
+    records: list[rec.Record] = []
+    if state.agent_id is not None:
+        records.append(rec.AgentRegistered(state.agent_id))
+    if state.described is not None:
+        records.append(state.described)
+    if state.epoch_seen:
+        records.append(rec.EpochSeen(state.epoch_seen))
+    if state.ended:
+        records.append(rec.TasksForgotten(tuple(state.ended.items())))
+    for executor in state.executors.values():
+        records.append(rec.ExecutorAccepted(executor.key, executor.fence, executor.metadata))
+        if executor.pid:
+            place = (executor.pid, executor.start_ticks, executor.boot_id)
+            records.append(rec.ProcessSpawned(executor.key.process_key, executor.fence, *place))
+    for task in state.tasks.values():
+        records.append(rec.TaskAccepted(task.key, task.fence, task.stream.settled, task.metadata))
+        if task.is_live and task.pid:
+            process = (task.pid, task.start_ticks, task.boot_id)
+            records.append(rec.ProcessSpawned(task.key, task.fence, *process))
+        if task.acknowledged:
+            records.append(rec.StatusesAcknowledged(task.key, task.fence, tuple(task.acknowledged)))
+        records.extend(rec.StatusReported(update) for update in task.stream.unacknowledged)
+    return records

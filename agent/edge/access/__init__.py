@@ -1,1 +1,0 @@
-"""Identifies the clients of the agent's HTTP port, by the rules that masters send."""

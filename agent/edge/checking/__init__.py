@@ -1,1 +1,0 @@
-"""Runs the checks of tasks: commands, HTTP requests and TCP connections."""

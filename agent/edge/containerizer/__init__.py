@@ -1,1 +1,0 @@
-"""Runs tasks as processes or, if they have an image, as containers."""

@@ -1,1 +1,0 @@
-"""The executor API of Mesos."""

@@ -1,1 +1,0 @@
-"""Queries GPU drivers about their devices."""

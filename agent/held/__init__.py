@@ -1,1 +1,0 @@
-"""The agent's model of its tasks and executors."""

@@ -1,1 +1,0 @@
-"""Decides the limits of tasks from their resources."""

@@ -1,0 +1,238 @@
+"""Detects the machine's cgroup version, and removes the cgroups of abandoned launchers."""
+
+import contextlib
+import fcntl
+import os
+import time
+from collections.abc import Iterable, Iterator
+from typing import Final, NoReturn
+
+from agent.launcher.cgroups import v1, v2
+from agent.launcher.cgroups.files import (
+    folders_below,
+    folders_in,
+    open_folder,
+    read_numbers,
+    remove_folder,
+)
+from agent.launcher.cgroups.interface import LAUNCHER, PROCESS, Bounds, Groups, Memory, Usage
+from agent.launcher.cgroups.v1 import V1Groups
+from agent.launcher.cgroups.v2 import V2Groups
+from agent.launcher.log import log
+
+_SYSTEMD = "name=systemd"
+
+
+def find_groups(root: str) -> Groups:
+    """Return the best cgroup implementation that the launcher can use.
+
+    Args:
+        root: The path of the launcher's cgroups below each mount, like "trimast/0123abcd", or "" to
+            use no cgroups.
+    """
+    if not root:
+        return NoGroups("cgroups are not wanted")
+    with open("/proc/self/mountinfo", encoding="utf-8", errors="surrogateescape") as file:
+        unified, mounts = cgroup_mounts(file.read())
+    if not unified and not mounts:
+        return NoGroups("no cgroups are mounted on this machine")
+    why = ""
+    for make in (_find_v2, _find_v1):
+        try:
+            found = make(unified, mounts, root)
+        except OSError as error:
+            why = f"cgroups cannot be created: {error.strerror or error}: {error.filename}"
+            continue
+        if not isinstance(found, str):
+            return found
+        why = why or found
+    return NoGroups(why)
+
+
+def _find_v2(unified: str, mounts: dict[str, str], root: str) -> Groups | str:
+    if not unified:
+        return f"cgroup v1 lacks {_lacking(mounts, v1.NEEDED)}"
+    with open(os.path.join(unified, "cgroup.controllers"), encoding="ascii") as file:
+        lacking = _lacking(file.read().split(), v2.NEEDED)
+    if lacking:
+        return f"cgroup v2 lacks {lacking}"
+    with lock_mount(unified) as is_locked:
+        groups = V2Groups(unified, root)
+        groups.enter_own()
+        if is_locked:
+            _drop_abandoned([unified], root)
+    return groups
+
+
+def _find_v1(unified: str, mounts: dict[str, str], root: str) -> Groups | str:
+    lacking = _lacking(mounts, v1.NEEDED)
+    if lacking:
+        return f"cgroup v1 lacks {lacking}"
+    every_mount = hierarchies(unified, mounts)
+    with lock_mount(mounts["pids"]) as is_locked:
+        groups = V1Groups(mounts, root, own_place=mounts.get(_SYSTEMD, ""), hierarchies=every_mount)
+        groups.enter_own()
+        if is_locked:
+            _drop_abandoned(every_mount, root)
+    return groups
+
+
+def _drop_abandoned(hierarchies: list[str], root: str) -> None:
+    above, own = os.path.split(root)
+    try:
+        for name in drop_abandoned(
+            [os.path.join(mount_point, above) for mount_point in hierarchies], own
+        ):
+            log("abandoned_cgroups_removed", group=f"{above}/{name}")
+    except OSError as error:
+        log("abandoned_cgroups_not_removed", error=str(error))
+
+
+def _lacking(available: "dict[str, str] | list[str]", needed: tuple[str, ...]) -> str:
+    return ", ".join(name for name in needed if name not in available)
+
+
+def cgroup_mounts(mountinfo: str) -> tuple[str, dict[str, str]]:
+    """Return the cgroup v2 mount point (or ""), and the mount point of each v1 controller."""
+    unified = ""
+    mounts: dict[str, str] = {}
+    for line in mountinfo.splitlines():
+        before, _, after = line.partition(" - ")
+        mount_point, fields = before.split()[4], after.split()
+        if fields[0] == "cgroup2":
+            unified = unified or mount_point
+        elif fields[0] == "cgroup":
+            for option in fields[2].split(","):
+                mounts.setdefault(option, mount_point)
+    return unified, mounts
+
+
+def hierarchies(unified: str, mounts: dict[str, str]) -> list[str]:
+    """Return the distinct mount points in a result of `cgroup_mounts`."""
+    return sorted({*mounts.values(), unified} - {""})
+
+
+# Removes the cgroups of launchers that will never return, as after a work directory was deleted.
+#
+# A launcher that restarts removes its own: see `task_cgroups.py`. The cgroups of others are removed
+# once they are empty.
+
+LOCK_TIMEOUT_S: Final = 2.0
+_PAUSE_S: Final = 0.01
+
+
+@contextlib.contextmanager
+def lock_mount(mount: str) -> Iterator[bool]:
+    """Lock the cgroup mount, so that no other launcher removes our new, still empty cgroups.
+
+    Yields:
+        False if locking timed out, in which case nothing may be removed.
+    """
+    folder = open_folder(mount)
+    end_s = time.monotonic() + LOCK_TIMEOUT_S
+    try:
+        while not (is_locked := _try_to_lock(folder)) and time.monotonic() < end_s:
+            time.sleep(_PAUSE_S)
+        yield is_locked
+    finally:
+        os.close(folder)
+
+
+def drop_abandoned(parents: Iterable[str], own: str) -> list[str]:
+    """Remove abandoned cgroups, and return their names. Raises OSError.
+
+    The caller must hold `lock_mount`.
+
+    Args:
+        parents: The directory that holds the cgroups of all launchers, in each hierarchy.
+        own: The name of the calling launcher's cgroup.
+    """
+    opened = [open_folder(parent) for parent in dict.fromkeys(parents) if os.path.isdir(parent)]
+    try:
+        names = {name for parent in opened for name in folders_in(parent)} - {own}
+        dropped = [name for name in sorted(names) if _is_abandoned(opened, name)]
+        for name in dropped:
+            for parent in opened:
+                for folder in folders_below(parent, name):
+                    remove_folder(parent, folder)
+        return dropped
+    finally:
+        for parent in opened:
+            os.close(parent)
+
+
+def _try_to_lock(folder: int) -> bool:
+    try:
+        fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
+
+
+def _is_abandoned(parents: list[int], name: str) -> bool:
+    folders = [(parent, folder) for parent in parents for folder in folders_below(parent, name)]
+    if not any(folder == f"{name}/{LAUNCHER}" for _, folder in folders):
+        return False  # Not made by a launcher.
+    return not any(read_numbers(parent, f"{folder}/cgroup.procs") for parent, folder in folders)
+
+
+class NoGroups:
+    """The implementation of `Groups` without cgroups. `why` explains why they are unavailable."""
+
+    def __init__(self, why: str) -> None:
+        self.kind = PROCESS
+        self.why = why
+
+    def make(self, name: str, bounds: Bounds, *, with_cpu: bool = True) -> None:
+        self._refuse()
+
+    def bound_cpu(self, name: str, bounds: Bounds) -> None:
+        self._refuse()
+
+    def unbound_cpu(self, name: str, bounds: Bounds) -> None:
+        self._refuse()
+
+    def resize(self, name: str, bounds: Bounds) -> bool:
+        self._refuse()
+
+    def exists(self, name: str) -> bool:
+        return False
+
+    def enter(self, name: str, pid: int = 0) -> None:
+        self._refuse()
+
+    def members(self, name: str) -> list[int]:
+        return []
+
+    def is_clean(self, name: str, mem_bytes_max: int) -> bool:
+        return False
+
+    def kill_all(self, name: str) -> bool:
+        return True
+
+    def freeze(self, name: str, frozen: bool) -> None:
+        self._refuse()
+
+    def is_frozen(self, name: str) -> bool:
+        return False
+
+    def memory(self, name: str) -> Memory:
+        return Memory(None, 0, 0, 0)
+
+    def usage(self, name: str) -> Usage:
+        self._refuse()
+
+    def remove(self, name: str) -> bool:
+        return True
+
+    def names(self) -> list[str]:
+        return []
+
+    def enter_own(self) -> None:
+        pass
+
+    def close(self) -> None:
+        pass
+
+    def _refuse(self) -> NoReturn:
+        raise OSError(95, f"{os.strerror(95)}: {self.why}")

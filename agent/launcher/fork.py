@@ -1,0 +1,213 @@
+"""Starts tasks by fork, if their process needs setup before its program runs.
+
+No task runs before its pid is recorded. Each child waits at a gate, a pipe shared by the whole
+batch. The launcher records the pids and only then opens the gate. If it dies before that, the gate
+closes and the children exit without running their programs.
+
+Forking copies the launcher, so the launcher must stay small and its other threads must be idle.
+Tasks that need no setup are started by `vfork.py`, which is far cheaper.
+"""
+
+import os
+import resource
+import signal
+from collections.abc import Callable
+from typing import Final, NoReturn
+
+from agent.launcher.bridge import join_bridge
+from agent.launcher.launch import Launch, launch_of_child
+from agent.launcher.messages import Restrictions, StartTask, User
+from agent.launcher.namespaces import enter_new_namespaces
+from agent.launcher.restrictions import (
+    drop_privileges,
+    leave_keyring,
+    limit_capabilities,
+    limit_resources,
+)
+from agent.launcher.terminal import listen_for_agents, run_in_terminal
+
+BATCH_MAX: Final = 64
+"""How many tasks are forked before the gate opens."""
+UMASK: Final = 0o022
+OOM_SCORE_ADJ: Final = "/proc/self/oom_score_adj"
+_TMP: Final = ("/tmp/", "/var/tmp/")
+_GO: Final = b"!"
+_NOT_STARTED: Final = 127
+
+
+class Spawner:
+    """Forks the processes of tasks.
+
+    Args:
+        boot_id: The kernel's boot id.
+        enter: Moves the calling process into the named cgroup, or raises OSError.
+        can_own_shm: True if tasks can have a private /dev/shm and /tmp.
+        can_hide: True if /proc can hide other users' processes from a task.
+
+    Attributes:
+        limits: The soft and hard limit of open files for tasks.
+    """
+
+    def __init__(
+        self,
+        boot_id: str,
+        enter: Callable[[str], None],
+        *,
+        can_own_shm: bool,
+        can_hide: bool,
+    ) -> None:
+        self._boot_id = boot_id
+        self._can_own_shm = can_own_shm
+        self._can_hide = can_hide
+        self._enter = enter
+        self._gate = -1
+        self._opener = -1
+        self.limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+        # The launcher needs a file descriptor for each task, so it takes the hard limit for itself.
+        resource.setrlimit(resource.RLIMIT_NOFILE, (self.limits[1], self.limits[1]))
+
+    def fork_all(self, orders: list[StartTask]) -> list[Launch]:
+        """Fork children that wait at the gate. If this raises OSError, none of them ever runs."""
+        self._gate, self._opener = os.pipe2(os.O_CLOEXEC)
+        launches: list[Launch] = []
+        try:
+            launches.extend(self._fork(order) for order in orders)
+        except OSError:
+            self._close_gate()
+            for launch in launches:
+                os.waitpid(launch.pid, 0)
+                os.close(launch.errors)
+                os.close(launch.handle)
+            raise
+        return launches
+
+    def open_gate(self, count: int) -> None:
+        os.write(self._opener, _GO * count)
+        self._close_gate()
+
+    def _close_gate(self) -> None:
+        """Close the gate, which makes waiting children exit."""
+        os.close(self._opener)
+        os.close(self._gate)
+
+    def _fork(self, order: StartTask) -> Launch:
+        errors, errors_out = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
+        pid = os.fork()
+        if pid == 0:
+            self._run_child(order, errors_out)
+        os.close(errors_out)
+        launch = launch_of_child(order, pid, self._boot_id)
+        # Its start may still fail.
+        launch.is_reported, launch.errors = False, errors
+        return launch
+
+    def _run_child(self, order: StartTask, errors: int) -> NoReturn:
+        """Set up the forked process and exec the task's program."""
+        try:
+            os.setsid()
+            self._enter(order.cgroup)
+            # Close all of the launcher's files, especially the write end of the gate.
+            low, high = sorted((self._gate, errors))
+            os.closerange(3, low)
+            os.closerange(low + 1, high)
+            os.closerange(high + 1, self.limits[1])
+            if os.read(self._gate, 1) != _GO:
+                os._exit(_NOT_STARTED)
+            own_tmp = order.own_tmp if self._can_own_shm else ""
+            wanted = order.terminal
+            # Listen before the process drops its privileges.
+            listener = None if wanted is None else listen_for_agents(wanted.socket)
+            if order.bridge is not None:
+                join_bridge(order.bridge)
+            enter_new_namespaces(
+                order.restrictions.namespaces,
+                errors,
+                own_shm=order.own_shm and self._can_own_shm,
+                own_tmp=own_tmp,
+                hides_others=self._can_hide and order.user is not None,
+            )
+            self._set_up(order)
+            if wanted is not None and listener is not None:
+                run_in_terminal((wanted.rows, wanted.columns), listener, errors)
+            try:
+                os.execvpe(_find_program(order), order.arguments, order.environment)
+            except FileNotFoundError as error:
+                if not own_tmp or not order.program.startswith(_TMP):
+                    raise
+                why = "the task has a /tmp of its own, so keep the program in another folder"
+                raise OSError(f"{error}: {why}") from None
+        except Exception as error:
+            os.write(errors, str(error)[:1000].encode("utf-8", "replace"))
+        finally:
+            os._exit(_NOT_STARTED)
+
+    def _set_up(self, order: StartTask) -> None:
+        reset_oom_score()
+        reset_signals()
+        resource.setrlimit(resource.RLIMIT_NOFILE, self.limits)
+        output = os.O_WRONLY | os.O_APPEND | os.O_NOFOLLOW
+        _move_fd(os.open(os.devnull, os.O_RDONLY), 0)
+        _move_fd(os.open(order.stdout, output), 1)
+        _move_fd(os.open(order.stderr, output), 2)
+        adopt_context(order.folder, order.restrictions, order.user)
+
+
+def _find_program(order: StartTask) -> str:
+    """Return the path of the program, or its name if it is not found.
+
+    `os.execvpe` would find it too, but converts the whole environment for each directory it tries.
+    """
+    if "/" not in order.program:
+        for folder in order.environment.get("PATH", os.defpath).split(":"):
+            path = f"{folder or '.'}/{order.program}"
+            if os.access(path, os.X_OK) and os.path.isfile(path):
+                return path
+    return order.program
+
+
+def reset_signals() -> None:
+    """Restore the default action of signals that Python or the launcher ignores."""
+    for number in (signal.SIGPIPE, signal.SIGXFSZ, signal.SIGHUP, signal.SIGINT):
+        signal.signal(number, signal.SIG_DFL)
+
+
+def adopt_context(folder: str, restrictions: Restrictions, user: User | None) -> None:
+    """Change the working directory, limits and user of this process. Raises OSError, ValueError.
+
+    Args:
+        user: None to keep the current user.
+    """
+    os.chdir(folder)
+    os.umask(UMASK)
+    limit_resources(restrictions)
+    limit_capabilities(restrictions.capabilities)
+    if user is not None:
+        uid, gid, groups = user
+        os.setgroups(groups)
+        os.setregid(gid, gid)
+        os.setreuid(uid, uid)
+    drop_privileges(restrictions)
+    leave_keyring()
+
+
+def _move_fd(file: int, target: int) -> None:
+    if file != target:
+        os.dup2(file, target)
+        os.close(file)
+    else:
+        os.set_inheritable(file, True)
+
+
+def reset_oom_score() -> None:
+    """Remove any OOM killer protection that was inherited from the agent's service manager."""
+    if is_protected_from_oom():
+        file = os.open(OOM_SCORE_ADJ, os.O_WRONLY | os.O_TRUNC)
+        os.write(file, b"0")
+        os.close(file)
+
+
+def is_protected_from_oom() -> bool:
+    file = os.open(OOM_SCORE_ADJ, os.O_RDONLY)
+    sign = os.read(file, 1)
+    os.close(file)
+    return sign == b"-"

@@ -1,0 +1,196 @@
+"""Starts task processes in their cgroups, and records each before its program runs."""
+
+import os
+import signal
+import time
+from dataclasses import dataclass
+from typing import Final
+
+from msgspec.structs import replace
+
+from agent.launcher.fork import Spawner, is_protected_from_oom
+from agent.launcher.journal import Journal, started_record, starting_record
+from agent.launcher.launch import Launch
+from agent.launcher.log import log
+from agent.launcher.messages import LaunchPhase, StartTask
+from agent.launcher.namespaces import hide_others
+from agent.launcher.proc_stat import boot_id, mark_of
+from agent.launcher.shared_memory import PrivateShm, try_in_child
+from agent.launcher.task_cgroups import TaskCgroups
+from agent.launcher.vfork import Vforker, can_vfork
+from trimast.model.ids import LaunchId
+
+
+class Starter:
+    """Starts tasks by fork or vfork.
+
+    Attributes:
+        slots: The reusable slots of the tasks that it has started.
+    """
+
+    def __init__(self, journal: Journal, cgroups: TaskCgroups) -> None:
+        self._journal = journal
+        self._cgroups = cgroups
+        self._boot_id = boot_id()
+        self._mark = mark_of(os.getpid())
+        if (own_shm := PrivateShm()).error:
+            log("shm_not_isolated", why=own_shm.error)
+        self.slots = Slots(cgroups, own_shm)
+        hide_error = try_in_child(hide_others)
+        if hide_error:
+            log("other_users_visible", why=hide_error)
+        self._spawner = Spawner(
+            self._boot_id,
+            enter=cgroups.enter,
+            can_own_shm=not own_shm.error,
+            can_hide=not hide_error,
+        )
+        vfork = (self._boot_id, self._spawner.limits, cgroups.enter, cgroups.leave)
+        notes = (self._note_starting, self._note_started)
+        self._vforker = Vforker(*vfork, self._limit_cpu, own_shm, *notes)
+
+    def start_all(self, orders: list[StartTask]) -> list[Launch]:
+        """Return a launch for each order, in phase FAILED if no process was started."""
+        is_protected = is_protected_from_oom()
+        to_vfork: list[StartTask] = []
+        to_fork: list[StartTask] = []
+        failed: dict[LaunchId, str] = {}
+        for order in orders:
+            is_vforked = not is_protected and can_vfork(order)
+            try:
+                order = self.slots.place(order, is_entered=is_vforked)
+            except (OSError, ValueError) as error:
+                failed[order.launch] = f"its cgroup cannot be created: {error}"
+            else:
+                (to_vfork if is_vforked else to_fork).append(order)
+        launches, not_vforked = self._vforker.start_all(to_vfork)
+        failed |= not_vforked
+        try:
+            launches += self._fork_all(to_fork)
+        except CannotFork as error:
+            failed |= {order.launch: str(error) for order in to_fork}
+        self._cgroups.discard(order for order in to_vfork + to_fork if order.launch in failed)
+        for name, why in failed.items():
+            log("start_failed", launch=name, why=why)
+            self.slots.give_up(name)
+            launches.append(Launch(name, LaunchPhase.FAILED, why=why))
+        return launches
+
+    def _note_starting(self, order: StartTask) -> None:
+        """Record one start at a time, so that a crash leaves at most one task in doubt."""
+        record = starting_record(order.launch, self._boot_id, order.cgroup, self._mark)
+        self._journal.append([record])
+
+    def _note_started(self, launch: Launch) -> None:
+        self._journal.append([started_record(launch)])
+
+    def _limit_cpu(self, launch: Launch, order: StartTask) -> None:
+        try:
+            self._cgroups.limit_cpu(order)
+        except OSError as error:
+            # Without its limits it could take the CPU from other tasks.
+            launch.why = f"its CPU cannot be limited: {error}"
+            launch.is_reported = False
+            self.slots.give_up(launch.name)
+            self._cgroups.signal(launch, signal.SIGKILL)
+
+    def _fork_all(self, orders: list[StartTask]) -> list[Launch]:
+        """Fork and record a batch. Raise CannotFork, or OSError if the journal write fails."""
+        if not orders:
+            return []
+        try:
+            launches = self._spawner.fork_all(orders)
+        except OSError as error:
+            raise CannotFork(f"[Errno {error.errno}] {error.strerror}") from error
+        # The gate opens only after this: no task runs whose pid is not recorded.
+        self._journal.append([started_record(launch) for launch in launches])
+        self._spawner.open_gate(len(launches))
+        return launches
+
+
+class CannotFork(Exception):
+    """No task of a batch runs, and none will."""
+
+
+# Reuses the cgroup and /dev/shm of a task for its prefetched successor.
+#
+# Creating and removing them takes the kernel as long as running a short program. They are reused
+# only after a successful task that left nothing behind, and only by a task with the same user and
+# limits. See docs/decisions/0041-short-tasks-share-a-slot.md.
+
+AGE_MAX_S: Final = 5.0
+"""The age after which a slot is not reused.
+
+Cgroup counters cannot be reset, so this bounds how much earlier usage a task's figures include.
+"""
+LEFT_BYTES_MAX: Final = 2 * 1024 * 1024
+"""Memory that earlier tasks may have left in the cgroup: mostly cached files."""
+
+
+@dataclass(slots=True)
+class _Slot:
+    first: StartTask
+    until_s: float
+
+    def is_compatible(self, order: StartTask) -> bool:
+        first = self.first
+        is_alike = (first.user, first.restrictions) == (order.user, order.restrictions)
+        return is_alike and first.bounds == order.bounds
+
+
+class Slots:
+    """The reusable slots. Only prefetched launches get one, since others rarely have successors."""
+
+    def __init__(self, cgroups: TaskCgroups, own_shm: PrivateShm) -> None:
+        self._cgroups = cgroups
+        self._own_shm = own_shm
+        self._used: dict[LaunchId, _Slot] = {}
+        self._free: dict[LaunchId, _Slot] = {}
+        """The free slots, keyed by the launch that last ran in each."""
+
+    def place(self, order: StartTask, *, is_entered: bool) -> StartTask:
+        """Provide a cgroup, and return the order with its name. Raises OSError, ValueError.
+
+        Args:
+            is_entered: See `TaskCgroups.create`.
+        """
+        predecessor = order.predecessor
+        slot = None if predecessor is None else self._free.get(predecessor)
+        if predecessor is not None and slot is not None and slot.is_compatible(order):
+            order = replace(order, cgroup=slot.first.cgroup)
+            if is_entered:
+                self._cgroups.unlimit_cpu(order)
+            self._used[order.launch] = self._free.pop(predecessor)
+            return order
+        self._cgroups.create(order, is_entered=is_entered)
+        if order.predecessor and order.cgroup:
+            self._used[order.launch] = _Slot(order, time.monotonic() + AGE_MAX_S)
+        return order
+
+    def keep(self, launch: Launch) -> bool:
+        """Try to keep the slot of a task whose main process has exited but is not reaped.
+
+        Returns:
+            True if nothing else remains of the task. The slot is then free until `remove_free`.
+        """
+        slot = self._used.get(launch.name)
+        if slot is None:
+            return False
+        if time.monotonic() > slot.until_s or not self._cgroups.is_clean(launch, LEFT_BYTES_MAX):
+            self.give_up(launch.name)
+            return False
+        self._free[launch.name] = self._used.pop(launch.name)
+        return True
+
+    def give_up(self, launch: LaunchId) -> None:
+        """Prevent the reuse of a launch's slot, which is then removed with the task."""
+        slot = self._used.pop(launch, None)
+        if slot is not None:
+            self._own_shm.release(slot.first.cgroup)
+
+    def remove_free(self) -> None:
+        """Remove the slots that no task has reused."""
+        while self._free:
+            _, slot = self._free.popitem()
+            self._own_shm.release(slot.first.cgroup)
+            self._cgroups.remove_empty(slot.first.cgroup)

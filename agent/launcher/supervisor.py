@@ -1,0 +1,383 @@
+"""Starts, watches, signals and reaps the launcher's tasks.
+
+A task has exited when its main process is gone and its cgroup is empty. The exit is on disk before
+the agent learns of it.
+"""
+
+import contextlib
+import os
+import selectors
+import signal
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from msgspec.structs import replace
+
+from agent.launcher.cgroups.interface import Bounds
+from agent.launcher.journal import Journal, LaunchForgotten, Record, marked_record, started_record
+from agent.launcher.launch import (
+    LAUNCHER_DIED,
+    MACHINE_RESTARTED,
+    Launch,
+    is_same_process,
+    report_of,
+)
+from agent.launcher.log import log
+from agent.launcher.messages import LaunchPhase, StartTask, TaskReport
+from agent.launcher.orphans import NEVER_SPAWNED, Orphans
+from agent.launcher.proc_stat import boot_id
+from agent.launcher.processes import (
+    has_in_environment,
+    kill_remaining_members,
+    open_if_same,
+    process_facts,
+    signal_group,
+)
+from agent.launcher.starter import Starter
+from agent.launcher.task_cgroups import TaskCgroups
+from trimast.model.ids import LaunchId
+
+
+class Supervisor:
+    """The supervisor of all launches.
+
+    Args:
+        selector: Watches the file descriptors of each launch.
+        send: Sends a report to the agent, after all recorded exits are on disk.
+
+    Attributes:
+        launches: The launches that the agent has not asked to forget, by id.
+        live: The number of launches that have not exited.
+    """
+
+    def __init__(
+        self,
+        journal: Journal,
+        cgroups: TaskCgroups,
+        selector: selectors.BaseSelector,
+        send: Callable[[TaskReport], None],
+    ) -> None:
+        self._journal = journal
+        self._cgroups = cgroups
+        self._selector = selector
+        self._send = send
+        self._boot_id = boot_id()
+        self._starter = Starter(journal, cgroups)
+        self._slots = self._starter.slots
+        self._orphans = Orphans(journal.folder)
+        self._exiting: list[Launch] = []
+        self._exited: list[Launch] = []
+        self._to_resize: dict[LaunchId, Bounds] = {}
+        self.launches = journal.launches
+        self.live = 0
+
+    @property
+    def has_exiting(self) -> bool:
+        """Whether some task's main process is gone while its other processes remain."""
+        return bool(self._exiting)
+
+    # Tasks of earlier launchers.
+
+    def find_orphans(self) -> None:
+        """Watch the tasks that earlier launchers have started. They are not our children."""
+        last_in = {launch.cgroup: launch for launch in self.launches.values()}
+        for launch in list(self.launches.values()):
+            if last_in[launch.cgroup] is not launch:
+                launch.cgroup = ""  # It was reused, even if the exit record is damaged.
+            was_spawned = launch.is_live and (launch.pid or self._was_spawned(launch))
+            launch.cgroup = self._cgroups.existing(launch.cgroup)  # `_was_spawned` needs the name.
+            if was_spawned:
+                launch.phase = LaunchPhase.VANISHED
+                self._watch(launch)
+        self.kill_leftovers()
+        self.read_exits()
+        self.record_exits()
+
+    def _was_spawned(self, launch: Launch) -> bool:
+        """Return whether a task may have run although its launcher died while starting it.
+
+        If it certainly never ran, the launch is forgotten so that the agent can still start it.
+        """
+        child = self._orphans.find_child(launch, self.launches.values())
+        if child is NEVER_SPAWNED:
+            del self.launches[launch.name]
+            self._journal.append([LaunchForgotten(launch.name)])
+            return False
+        if child is not None:
+            launch.pid, launch.start_ticks = child
+            self._journal.append([started_record(launch)])
+        return True
+
+    def adopt(self, launch: Launch) -> None:
+        """Watch a task that only the agent has a record of."""
+        launch.cgroup = self._cgroups.existing(launch.cgroup)
+        if not launch.cgroup and launch.boot_id == self._boot_id and is_same_process(launch):
+            launch.cgroup = self._cgroups.of_process(launch.pid)  # Reused from a predecessor.
+        self.launches[launch.name] = launch
+        self._journal.append([started_record(launch)])
+        self._watch(launch)
+
+    def finish_start(self, launch: Launch, order: StartTask) -> None:
+        """Apply the CPU limit of a launch whose start the agent has requested again.
+
+        The agent got no start report, so an earlier launcher may have died before it limited the
+        CPU; see `TaskCgroups.create`.
+        """
+        if launch.is_live and launch.cgroup and not launch.is_child:
+            try:
+                self._cgroups.limit_cpu(replace(order, cgroup=launch.cgroup))
+            except (OSError, ValueError) as error:
+                log("cpu_not_limited", launch=launch.name, error=str(error))
+
+    def _watch(self, launch: Launch) -> None:
+        """Watch a process that is not our child, if it still exists."""
+        is_same_boot = launch.boot_id == self._boot_id
+        handle = open_if_same(launch.pid, launch.start_ticks) if is_same_boot else None
+        if handle is None:
+            handle = self._recognise(launch)
+        if handle is None and not is_same_boot:
+            launch.why = MACHINE_RESTARTED
+            self._exited.append(launch)
+            return
+        if handle is None:
+            # Its main process exited while there was no launcher; others may remain.
+            launch.why = LAUNCHER_DIED
+            launch.is_reported = False
+            self.live += 1
+            self._exiting.append(launch)
+            return
+        launch.phase, launch.handle = LaunchPhase.RUNNING, handle
+        self._cgroups.read_paused(launch)
+        self.live += 1
+        self._selector.register(handle, selectors.EVENT_READ, launch)
+
+    def _recognise(self, launch: Launch) -> int | None:
+        """Return a pidfd for the task's process if it exists but shows a different start time.
+
+        That happens in a different time namespace, and after a restore from a checkpoint. Only the
+        task's own process can be in its cgroup or have its sandbox in the environment.
+        """
+        facts = process_facts(launch.pid) if launch.pid else None
+        if facts is None or facts.session != launch.pid:
+            return None
+        if not self._cgroups.contains(launch) and not has_in_environment(launch.pid, launch.folder):
+            return None
+        log("task_recognised", launch=launch.name, pid=launch.pid)
+        launch.start_ticks, launch.boot_id = facts.start_ticks, self._boot_id
+        self._journal.append([started_record(launch)])
+        return open_if_same(launch.pid, launch.start_ticks)
+
+    # Orders about running tasks.
+
+    def signal(self, name: LaunchId, number: int, mark: str) -> None:
+        launch = self.launches.get(name)
+        if launch is None or not launch.is_live:
+            return
+        self._slots.give_up(name)
+        if mark and not launch.mark:
+            # Record the mark before sending the signal. Otherwise a crash in between could make the
+            # task appear to have exited by itself.
+            launch.mark = mark
+            self._journal.append([marked_record(launch)])
+        if self._is_ours(launch) and not self._cgroups.signal(launch, number):
+            log("task_not_signalled", launch=name, signal=number)
+
+    def _is_ours(self, launch: Launch) -> bool:
+        """Return whether a launch can be signalled without hitting an unrelated process.
+
+        A cgroup has only one live launch, but a pid may be reused unless it belongs to our child.
+        """
+        return bool(launch.cgroup) or launch.is_child or is_same_process(launch)
+
+    def pause(self, name: LaunchId, paused: bool) -> None:
+        launch = self.launches.get(name)
+        if launch is None or not launch.is_live or not self._is_ours(launch):
+            return
+        self._slots.give_up(name)
+        try:
+            self._cgroups.pause(launch, paused=paused)
+        except OSError as error:
+            log("task_not_paused", launch=name, paused=paused, error=str(error))
+        if launch.is_reported:
+            self._send(report_of(launch))
+
+    def resize(self, name: LaunchId, bounds: Bounds) -> None:
+        self._slots.give_up(name)
+        self._to_resize[name] = bounds
+        self.retry_resizes()
+
+    def retry_resizes(self) -> None:
+        """Apply pending resizes, which fail while a task uses more memory than its new limit."""
+        for name, bounds in list(self._to_resize.items()):
+            launch = self.launches.get(name)
+            try:
+                if launch is None or not launch.is_live or self._cgroups.resize(launch, bounds):
+                    del self._to_resize[name]
+            except OSError as error:
+                log("task_not_resized", launch=name, error=str(error))
+                del self._to_resize[name]
+
+    def remove_unknown(self) -> None:
+        """Remove cgroups and files that belong to no launch."""
+        known = {
+            launch.cgroup
+            for launch in self.launches.values()
+            if launch.is_live or not launch.is_reported
+        }
+        self._cgroups.remove_unknown(known)
+        self._orphans.remove_unknown(self.launches.values())
+
+    def forget(self, names: Iterable[LaunchId]) -> None:
+        records: list[Record] = []
+        for name in names:
+            launch = self.launches.get(name)
+            if launch is not None and not launch.is_live:
+                del self.launches[name]
+                records.append(LaunchForgotten(name))
+        self._journal.append(records)
+
+    def kill_all(self) -> None:
+        log("killing_all_tasks", tasks=self.live)
+        for launch in self.launches.values():
+            if launch.is_live and self._is_ours(launch):
+                self._cgroups.signal(launch, signal.SIGKILL)
+
+    # Starting.
+
+    def start_next(self, orders: list[StartTask]) -> None:
+        """Start the successors of the tasks whose exits were just recorded."""
+        if orders:
+            self.start_all(orders)
+        self._slots.remove_free()
+
+    def start_all(self, orders: list[StartTask]) -> None:
+        for launch in self._starter.start_all(orders):
+            self.launches[launch.name] = launch
+            if not launch.is_live:
+                self._exited.append(launch)
+                continue
+            self.live += 1
+            self._selector.register(launch.handle, selectors.EVENT_READ, launch)
+            if launch.errors != -1:
+                self._selector.register(launch.errors, selectors.EVENT_READ, launch)
+            elif launch.is_reported:
+                self._send(report_of(launch))
+
+    # Exits.
+
+    def handle_ready(self, launch: Launch, file: int) -> None:
+        if launch.errors != -1:
+            self._read_errors(launch)
+        if file == launch.handle:
+            self._selector.unregister(launch.handle)
+            if not (launch.is_child and has_succeeded(launch.pid)):
+                self._slots.give_up(launch.name)
+                # Read now: the figures are gone once the cgroup is removed.
+                launch.memory = self._cgroups.exceeded_memory(launch)
+            self._exiting.append(launch)
+
+    def _read_errors(self, launch: Launch) -> None:
+        """Read the error pipe, which closes without data when the program starts."""
+        try:
+            failure = os.read(launch.errors, 4096)
+        except BlockingIOError:
+            failure = b""
+        self._selector.unregister(launch.errors)
+        os.close(launch.errors)
+        launch.errors = -1
+        if failure:
+            launch.why = failure.decode("utf-8", "replace")
+        if launch.why:
+            return  # The process exits by itself, and is then reported as FAILED.
+        launch.is_reported = True
+        self._send(report_of(launch))
+
+    def kill_leftovers(self) -> None:
+        """Kill the remaining processes of tasks whose main process is gone."""
+        self._cgroups.remove_pending()
+        ending, self._exiting = self._exiting, []
+        for launch in ending:
+            is_reaped = launch.is_child or self._orphans.is_reaped(launch)
+            if self._slots.keep(launch) or (is_reaped and self._cgroups.kill_remaining(launch)):
+                self.live -= 1
+                self._exited.append(launch)
+            else:
+                self._exiting.append(launch)
+
+    def read_exits(self) -> list[Launch]:
+        """Read the exit status of the tasks that have exited, and return their launches."""
+        for launch in self._exited:
+            self._read_exit(launch)
+        return list(self._exited)
+
+    def record_exits(self) -> None:
+        """Record and then report the exits of tasks.
+
+        Children are reaped only after they are recorded, so a record never refers to a reused pid.
+        """
+        ended, self._exited = self._exited, []
+        if not ended:
+            return
+        self._journal.append_exits(ended)
+        for launch in ended:
+            if launch.is_child:
+                with contextlib.suppress(ChildProcessError):
+                    os.waitpid(launch.pid, 0)
+            else:
+                self._journal.sync_exits()
+                self._orphans.forget(launch)
+            if launch.handle != -1:
+                os.close(launch.handle)
+                launch.handle = -1
+            launch.is_paused = False
+            launch.is_reported = True
+            self._send(report_of(launch))
+
+    def _read_exit(self, launch: Launch) -> None:
+        if launch.phase is LaunchPhase.FAILED:
+            return  # There never was a process.
+        if not launch.is_child:
+            if not launch.cgroup and launch.boot_id == self._boot_id:
+                kill_remaining_members(launch.pid, launch.folder)
+            set_exit_code(launch, self._orphans.exit_code_of(launch))
+            return
+        # Kill its process group first, while the group id cannot be reused.
+        signal_group(launch.pid, signal.SIGKILL)
+        collect_exit_status(launch)
+
+
+def has_succeeded(pid: int) -> bool:
+    status = _exit_status(pid)
+    return bool(status.si_code == os.CLD_EXITED and status.si_status == 0)
+
+
+def collect_exit_status(launch: Launch) -> None:
+    """Store the exit status of a child in its launch. A failed start has already set `why`."""
+    status = _exit_status(launch.pid)
+    if launch.why:
+        launch.phase = LaunchPhase.FAILED
+        return
+    launch.phase = LaunchPhase.ENDED
+    if status.si_code == os.CLD_EXITED:
+        launch.exit_code = status.si_status
+    else:
+        launch.signal = status.si_status
+
+
+def set_exit_code(launch: Launch, code: int | None) -> None:
+    """Store the exit status that the keeper recorded, or None if the keeper was killed too."""
+    if code is None:
+        launch.phase, launch.why = LaunchPhase.VANISHED, launch.why or LAUNCHER_DIED
+        return
+    launch.phase, launch.why = LaunchPhase.ENDED, ""
+    if code < 0:
+        launch.signal = -code
+    else:
+        launch.exit_code = code
+    if code == 0:
+        launch.memory = ()
+
+
+def _exit_status(pid: int) -> Any:
+    """Read the exit status of a child without reaping it, so that it keeps its pid."""
+    return os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)

@@ -1,0 +1,245 @@
+"""Starts tasks with vfork, if their process needs no changes before exec.
+
+A forked process is a copy of the launcher until it calls exec, which costs more than starting the
+program itself. With vfork nothing is copied: a worker thread enters the task's cgroup, and the
+child is created there.
+
+With vfork, the pid cannot be recorded before the program runs. Instead, the start and the name of
+the cgroup are recorded first. If the launcher dies before it records more, the next launcher kills
+everything in that cgroup. See docs/decisions/0007-a-launcher-that-forks.md.
+"""
+
+import _thread
+import os
+import resource
+import signal
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Final
+
+from agent.launcher.launch import Launch, launch_of_child
+from agent.launcher.messages import Restrictions, StartTask
+from agent.launcher.restrictions import USUAL_CAPABILITIES, limit_capabilities, set_no_new_privs
+from agent.launcher.shared_memory import PrivateShm
+from trimast.model.ids import LaunchId
+from trimast.process.system_calls import spawn_session
+
+# A thread that runs one job at a time while the caller waits.
+#
+# The kernel keeps some state for each thread, such as its cgroups in v1. A job can change that
+# without affecting the caller.
+
+
+class WorkerThread:
+    def __init__(self) -> None:
+        self._job: Callable[[], None]
+        self._failure: Exception | None = None
+        self._has_job = _thread.allocate_lock()
+        self._is_done = _thread.allocate_lock()
+        self._has_job.acquire()
+        self._is_done.acquire()
+        _thread.start_new_thread(self._work, ())
+
+    def run(self, job: Callable[[], None]) -> None:
+        """Run a job in the thread and wait for it, re-raising its exception."""
+        self._job = job
+        self._has_job.release()
+        self._is_done.acquire()
+        failure, self._failure = self._failure, None
+        if failure is not None:
+            raise failure
+
+    def _work(self) -> None:
+        while True:
+            self._has_job.acquire()
+            try:
+                self._job()
+            except Exception as error:
+                self._failure = error
+            self._is_done.release()
+
+
+VFORK_PIDS_MIN: Final = 8
+"""With a lower limit, the launcher's thread might not fit into the cgroup beside the task."""
+_OUTPUT: Final = os.O_WRONLY | os.O_APPEND | os.O_NOFOLLOW | os.O_CLOEXEC
+_RESET: Final = (signal.SIGPIPE, signal.SIGXFSZ, signal.SIGHUP, signal.SIGINT)
+"""Signals that Python or the launcher ignores."""
+
+_Privileges = tuple[bool, bool]
+"""Whether a task may gain privileges, and whether it has only the default capabilities."""
+
+
+class Vforker:
+    """Starts the processes of tasks from worker threads.
+
+    Args:
+        boot_id: The kernel's boot id.
+        limits: The soft and hard limit of open files for tasks.
+        enter: Moves the calling thread into the named cgroup, or raises OSError.
+        leave: Moves the calling thread back, or raises OSError.
+        on_left: Called for each started task once the thread has left its cgroup.
+        own_shm: Provides tasks with a private /dev/shm.
+        on_start, on_started: Called right before and after the start of each program.
+    """
+
+    def __init__(
+        self,
+        boot_id: str,
+        limits: tuple[int, int],
+        enter: Callable[[str], None],
+        leave: Callable[[], None],
+        on_left: Callable[[Launch, StartTask], None],
+        own_shm: PrivateShm,
+        on_start: Callable[[StartTask], None],
+        on_started: Callable[[Launch], None],
+    ) -> None:
+        self._boot_id = boot_id
+        self._limits = limits
+        self._enter = enter
+        self._leave = leave
+        self._on_left = on_left
+        self._own_shm = own_shm
+        self._on_start, self._on_started = on_start, on_started
+        self._own_limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+        self._devnull = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
+        self._threads: dict[_Privileges, WorkerThread] = {}
+
+    def start_all(self, orders: list[StartTask]) -> tuple[list[Launch], dict[LaunchId, str]]:
+        """Return the launches that started, and an error message for each of the others."""
+        launches: list[Launch] = []
+        failed: dict[LaunchId, str] = {}
+        by_privileges: dict[_Privileges, list[StartTask]] = {}
+        for order in orders:
+            by_privileges.setdefault(_privileges(order.restrictions), []).append(order)
+        for privileges, batch in by_privileges.items():
+            self._thread(privileges).run(partial(self._start, batch, launches, failed))
+        return launches, failed
+
+    def _thread(self, privileges: _Privileges) -> WorkerThread:
+        """Return the worker thread for these privileges, which a thread cannot regain once dropped.
+
+        The thread drops capabilities only for its children. It keeps its own, which it needs to
+        enter cgroups and set limits.
+        """
+        thread = self._threads.get(privileges)
+        if thread is None:
+            thread = self._threads[privileges] = WorkerThread()
+            may_gain, is_limited = privileges
+            if is_limited:
+                thread.run(partial(limit_capabilities, USUAL_CAPABILITIES))
+            if not may_gain:
+                thread.run(set_no_new_privs)
+        return thread
+
+    def _start(
+        self, orders: list[StartTask], launches: list[Launch], failed: dict[LaunchId, str]
+    ) -> None:
+        """Start tasks in a worker thread, while the rest of the process waits."""
+        started: tuple[Launch, StartTask] | None = None
+        try:
+            for order in orders:
+                try:
+                    self._enter(order.cgroup)
+                    self._report_left(started)
+                    started = None
+                    with self._own_shm.for_children(is_wanted=order.own_shm, slot=_slot_of(order)):
+                        self._on_start(order)
+                        launch = self._start_one(order)
+                        self._on_started(launch)
+                except (OSError, ValueError) as error:
+                    failed[order.launch] = str(error)
+                else:
+                    launches.append(launch)
+                    started = launch, order
+        finally:
+            os.chdir("/")
+            self._leave()
+            self._report_left(started)
+
+    def _report_left(self, started: tuple[Launch, StartTask] | None) -> None:
+        if started is not None:
+            self._on_left(*started)
+
+    def _start_one(self, order: StartTask) -> Launch:
+        os.chdir(order.folder)
+        outputs: list[int] = []
+        try:
+            outputs.extend(os.open(path, _OUTPUT) for path in (order.stdout, order.stderr))
+            pid = self._spawn(order, [self._devnull, *outputs])
+        finally:
+            for file in outputs:
+                os.close(file)
+        return launch_of_child(order, pid, self._boot_id)
+
+    def _spawn(self, order: StartTask, files: list[int]) -> int:
+        error: OSError | None = None
+        resource.setrlimit(resource.RLIMIT_NOFILE, self._limits)
+        try:
+            for path in _existing(_paths_of(order.program, order.environment)):
+                try:
+                    return spawn_session(
+                        path,
+                        order.arguments,
+                        order.environment,
+                        files=files,
+                        default_signals=_RESET,
+                    )
+                except (FileNotFoundError, NotADirectoryError) as not_found:
+                    error = error or not_found
+        finally:
+            resource.setrlimit(resource.RLIMIT_NOFILE, self._own_limits)
+        assert error is not None
+        raise error
+
+
+def can_vfork(order: StartTask) -> bool:
+    """Return whether the process needs no setup between its creation and exec."""
+    wanted = order.restrictions
+    pids_max = None if order.bounds is None else order.bounds.pids_max
+    # In cgroups v1, the worker thread could not return to its original `devices` cgroup.
+    closes_devices = order.bounds is not None and bool(order.bounds.closed_devices)
+    return (
+        bool(order.cgroup)
+        and not closes_devices
+        and order.user is None
+        and order.terminal is None
+        and order.bridge is None
+        and not wanted.rlimits
+        and not wanted.namespaces
+        and (wanted.capabilities is None or _is_usual(wanted) or os.geteuid() != 0)
+        and (pids_max is None or pids_max >= VFORK_PIDS_MIN)
+    )
+
+
+def _slot_of(order: StartTask) -> str:
+    """Return the slot for the task's /dev/shm, or ""; see `starter.py`.
+
+    A task with more than the default capabilities could change the mounts of its successor.
+    """
+    return order.cgroup if order.predecessor and _is_usual(order.restrictions) else ""
+
+
+def _privileges(restrictions: Restrictions) -> _Privileges:
+    return not restrictions.no_new_privs, _is_usual(restrictions)
+
+
+def _is_usual(restrictions: Restrictions) -> bool:
+    return sorted(restrictions.capabilities or ()) == [*USUAL_CAPABILITIES]
+
+
+def _existing(paths: Iterator[str]) -> list[str]:
+    """Return the paths that exist, or else the first path, which produces the error.
+
+    Each attempt to run a missing program would cost a process.
+    """
+    found = list(paths)
+    return [path for path in found if os.path.exists(path)] or found[:1]
+
+
+def _paths_of(program: str, environment: dict[str, str]) -> Iterator[str]:
+    """Yield the paths at which `os.execvpe` would look for the program, at least one."""
+    if os.path.dirname(program):
+        yield program
+        return
+    for folder in os.get_exec_path(environment):
+        yield os.path.join(folder, program)

@@ -1,0 +1,98 @@
+"""Serves LIST_FILES and READ_FILE of the operator API."""
+
+import asyncio
+import errno
+import os
+import stat
+import threading
+from typing import Final
+
+from agent.sandbox.files import FileInfo, PathLookup, SandboxPath, list_directory, open_file
+from protos.mesos.v1 import mesos_pb2
+from protos.mesos.v1.agent import agent_pb2
+from trimast.mesos.calls import Refusal
+
+READ_BYTES_MAX: Final = 1024 * 1024
+_OFFSET_MAX: Final = 2**63 - 1 - READ_BYTES_MAX
+_NOT_FOUND: Final = {errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG}
+_FORBIDDEN: Final = {errno.EACCES, errno.EPERM, errno.ELOOP, errno.EXDEV}
+_BAD_REQUEST: Final = {errno.EISDIR, errno.EINVAL, errno.ENXIO}
+_MODES: Final = {"d": stat.S_IFDIR, "l": stat.S_IFLNK, "-": stat.S_IFREG, "p": stat.S_IFIFO}
+
+
+class FileCalls:
+    """The handlers of the file calls.
+
+    Args:
+        rotation: The lock that is held while a log file is rotated.
+    """
+
+    def __init__(self, paths: PathLookup, rotation: threading.Lock) -> None:
+        self._paths = paths
+        self._rotation = rotation
+
+    async def list(
+        self, call: agent_pb2.Call.ListFiles, message: agent_pb2.Response.ListFiles
+    ) -> None:
+        """Handle LIST_FILES. Raises Refusal."""
+        resolved = self._resolve(call.path)
+        try:
+            files, _ = await asyncio.to_thread(list_directory, resolved, call.path)
+        except OSError as error:
+            raise _refusal(error) from None
+        message.SetInParent()
+        for info in files:
+            _fill(info, message.file_infos.add())
+
+    async def read(
+        self, call: agent_pb2.Call.ReadFile, message: agent_pb2.Response.ReadFile
+    ) -> None:
+        """Handle READ_FILE. Raises Refusal."""
+        resolved = self._resolve(call.path)
+        length = min(call.length, READ_BYTES_MAX) if call.HasField("length") else READ_BYTES_MAX
+        try:
+            message.size, message.data = await asyncio.to_thread(
+                self._read_range, resolved, call.offset, length
+            )
+        except OSError as error:
+            raise _refusal(error) from None
+
+    def _read_range(self, resolved: SandboxPath, offset: int, length: int) -> tuple[int, bytes]:
+        file, size = open_file(resolved)
+        try:
+            if offset > min(size, _OFFSET_MAX):
+                return size, b""
+            with self._rotation:
+                return size, os.pread(file, length, offset)
+        finally:
+            os.close(file)
+
+    def _resolve(self, path: str) -> SandboxPath:
+        resolved = self._paths.find(path)
+        if resolved is None:
+            raise Refusal(404, "The path is not in the sandbox of a task")
+        return resolved
+
+
+def _fill(info: FileInfo, message: mesos_pb2.FileInfo) -> None:
+    message.path, message.nlink, message.size = info.path, info.nlink, info.size
+    message.mtime.nanoseconds = info.mtime * 10**9
+    message.mode = _mode(info.mode)
+    message.uid, message.gid = info.uid, info.gid
+
+
+def _mode(text: str) -> int:
+    """Parse the output of `stat.filemode`, ignoring the setuid, setgid and sticky bits."""
+    bits = sum(
+        1 << (8 - index) for index, mark in enumerate(text[1:10]) if mark not in {"-", "S", "T"}
+    )
+    return _MODES.get(text[0], 0) | bits
+
+
+def _refusal(error: OSError) -> Refusal:
+    why = (error.strerror or "").lower()
+    if error.errno in _NOT_FOUND:
+        return Refusal(404, why)
+    if error.errno in _FORBIDDEN:
+        return Refusal(403, why)
+    return Refusal(400 if error.errno in _BAD_REQUEST else 500, why)

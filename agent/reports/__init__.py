@@ -1,1 +1,0 @@
-"""Status reports, which are sent in order and resent until a master acknowledges them."""

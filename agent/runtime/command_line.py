@@ -1,0 +1,101 @@
+"""Converts a task's command to a program, arguments, environment and user."""
+
+import os
+import pwd
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from agent.core.effects import StartProcess
+from agent.core.users import CLIENT
+from trimast.model.command import CommandInfo
+
+PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+
+class CannotStart(Exception):
+    """The task cannot run on this agent. The message is sent to its framework."""
+
+
+@dataclass(frozen=True, slots=True)
+class User:
+    """A Unix user.
+
+    Attributes:
+        groups: All groups of the user.
+    """
+
+    name: str
+    uid: int
+    gid: int
+    groups: tuple[int, ...]
+
+
+def program_and_arguments(command: CommandInfo) -> tuple[str, list[str]]:
+    """Return the program and its argv, which begins with the program's name as in execve(2)."""
+    if command.shell:
+        return "/bin/sh", ["sh", "-c", command.value]
+    return command.value, list(command.arguments) or [command.value]
+
+
+def environment(order: StartProcess, sandbox: Path, user: User | None) -> dict[str, str]:
+    """Return a task's environment. Nothing is inherited, and the task's variables take
+    precedence.
+    """
+    sandbox_path = str(sandbox)
+    container = order.task.container
+    has_terminal = container is not None and container.terminal is not None
+    return {
+        "PATH": PATH,
+        "HOME": sandbox_path,
+        **({"USER": user.name, "LOGNAME": user.name} if user is not None else {}),
+        "MESOS_SANDBOX": sandbox_path,
+        "MESOS_DIRECTORY": sandbox_path,
+        "MESOS_AGENT_ID": order.agent_id,
+        "MESOS_SLAVE_ID": order.agent_id,
+        "MESOS_FRAMEWORK_ID": order.key.framework_id,
+        "MESOS_EXECUTOR_ID": order.group or order.key.task_id,
+        "MESOS_TASK_ID": order.key.task_id,
+        "TRIMAST_TASK_ID": order.key.task_id,
+        "TRIMAST_FENCE": str(order.fence),
+        **({"TERM": "xterm"} if has_terminal else {}),
+        **dict(order.task.command.environment),
+    }
+
+
+def user_of(order: StartProcess) -> User | None:
+    """Return the Unix user to run the task as, or None for the agent's own. Raises CannotStart."""
+    name = order.task.command.user or order.user
+    if not name:
+        return None
+    if name.isdecimal() and os.geteuid() == 0:  # A uid from `UidAllocator`.
+        return User(name, int(name), int(name), (int(name),))
+    try:
+        entry = pwd.getpwnam(name)
+    except (KeyError, ValueError):
+        raise CannotStart(f"user {name!r} does not exist on this machine") from None
+    if entry.pw_uid == os.geteuid():
+        return None
+    if os.geteuid() != 0:
+        raise CannotStart(f"only an agent that runs as root can run tasks as {name!r}")
+    return User(name, entry.pw_uid, entry.pw_gid, tuple(os.getgrouplist(name, entry.pw_gid)))
+
+
+def user_of_sandbox(sandbox: Path, order: StartProcess) -> User | None:
+    """Like `user_of`, for a task whose sandbox exists and is owned by its allocated uid, if any.
+
+    Raises CannotStart, OSError.
+    """
+    if order.task.command.user or not order.user.startswith(CLIENT):
+        return user_of(order)
+    info = sandbox.stat()
+    return User(str(info.st_uid), info.st_uid, info.st_gid, (info.st_gid,))
+
+
+def runs_as_image_user(order: StartProcess) -> bool:
+    """Return whether the image chooses the user, because the task has an image and names no
+    user.
+    """
+    container = order.task.container
+    has_image = container is not None and container.image is not None
+    return has_image and not order.task.command.user and user_of(order) is None

@@ -1,0 +1,171 @@
+"""Runs commands in tasks: the launcher starts them, and the agent connects to their pipes."""
+
+import asyncio
+import os
+import signal
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from agent.launcher import messages as msg
+from agent.runtime.pipes import Pipes, open_pipes, open_terminal
+from trimast.model.ids import LaunchId
+
+END_TIMEOUT_S: Final = 5.0
+KILLED: Final = -9
+
+
+class ExecFailed(Exception):
+    """A command could not be started.
+
+    Attributes:
+        errno: The kernel's error number, or 0.
+        is_program: True if only this program cannot be run; False if no command can.
+    """
+
+    def __init__(self, why: str, errno: int = 0, *, is_program: bool = False) -> None:
+        super().__init__(why)
+        self.errno = errno
+        self.is_program = is_program
+
+
+@dataclass(frozen=True, slots=True)
+class ExecOrder:
+    """A request to run a command in a task.
+
+    Attributes:
+        environment, user: None to use the task's.
+        has_pipes: False to provide no input and discard the output.
+        has_terminal: Use a controlling terminal instead of pipes.
+        terminal_size: Rows and columns.
+        inherited: See `StartExec`.
+    """
+
+    launch: LaunchId
+    program: str
+    arguments: list[str]
+    folder: Path
+    environment: dict[str, str] | None = None
+    user: msg.User | None = None
+    has_pipes: bool = False
+    has_terminal: bool = False
+    terminal_size: tuple[int, int] | None = None
+    inherited: tuple[str, ...] = ()
+
+
+@dataclass(slots=True)
+class ExecProcess:
+    """A command that runs in a task.
+
+    Attributes:
+        pid: 0 until the command runs.
+        ended: The exit code, or the negated number of the signal that killed the command.
+        remote_files: The command's ends of its pipes, open until the launcher has received them.
+    """
+
+    number: int
+    started: asyncio.Future[None]
+    ended: asyncio.Future[int]
+    pid: int = 0
+    pipes: Pipes | None = None
+    remote_files: list[int] = field(default_factory=list)
+
+    def close_remote_files(self) -> None:
+        while self.remote_files:
+            os.close(self.remote_files.pop())
+
+
+class ExecProcesses:
+    """The commands that currently run in tasks.
+
+    Args:
+        send: Sends an order to the launcher, if one is connected.
+    """
+
+    def __init__(self, send: Callable[[msg.StartExec | msg.SignalExec], None]) -> None:
+        self._send = send
+        self._number = 0
+        self._running: dict[int, ExecProcess] = {}
+
+    async def start(self, order: ExecOrder) -> ExecProcess:
+        """Start a command. The caller must call `end` afterwards. Raises ExecFailed."""
+        self._number += 1
+        loop = asyncio.get_running_loop()
+        process = ExecProcess(self._number, loop.create_future(), loop.create_future())
+        self._running[process.number] = process
+        try:
+            process.pipes = await _open_files(order, process.remote_files)
+            self._send(_start_order(process, order))
+            await process.started
+        except BaseException:
+            await self.end(process)
+            raise
+        finally:
+            process.close_remote_files()
+        return process
+
+    async def end(self, process: ExecProcess) -> None:
+        """Kill the command's process group if it is still running, and close its pipes."""
+        if not process.ended.done():
+            self._send(msg.SignalExec(process.number))
+            await asyncio.wait([process.ended], timeout=END_TIMEOUT_S)
+        self._running.pop(process.number, None)
+        if process.pipes is not None:
+            process.pipes.close()
+
+    def signal(self, process: ExecProcess, number: int = signal.SIGKILL) -> None:
+        """Send a signal to the command's process group."""
+        self._send(msg.SignalExec(process.number, int(number)))
+
+    def on_report(self, report: msg.ExecReport) -> None:
+        process = self._running.get(report.number)
+        if process is None or process.ended.done():
+            return
+        match report.phase:
+            case msg.LaunchPhase.RUNNING:
+                process.pid = report.pid
+                if not process.started.done():
+                    process.started.set_result(None)
+            case msg.LaunchPhase.FAILED:
+                is_program = report.at == "program"
+                _fail(process, ExecFailed(report.why, report.errno, is_program=is_program))
+            case _:
+                process.ended.set_result(report.code)
+
+    def on_launcher_lost(self) -> None:
+        """Fail all commands, which have terminated with the launcher."""
+        for process in list(self._running.values()):
+            if not process.ended.done():
+                _fail(process, ExecFailed("the task's launcher has exited"))
+
+
+def _fail(process: ExecProcess, failure: ExecFailed) -> None:
+    if not process.started.done():
+        process.started.set_exception(failure)
+    process.ended.set_result(KILLED)
+
+
+def _start_order(process: ExecProcess, order: ExecOrder) -> msg.StartExec:
+    stdin, stdout, stderr = process.remote_files or (None, None, None)
+    return msg.StartExec(
+        process.number,
+        order.launch,
+        order.program,
+        tuple(order.arguments),
+        order.environment,
+        str(order.folder),
+        order.user,
+        (stdin, stdout, stderr),
+        order.inherited,
+    )
+
+
+async def _open_files(order: ExecOrder, remote_files: list[int]) -> Pipes | None:
+    """Open the terminal or pipes that the order requests. Raises ExecFailed."""
+    try:
+        if order.has_terminal:
+            return await open_terminal(remote_files, order.terminal_size)
+        return await open_pipes(remote_files) if order.has_pipes else None
+    except OSError as error:
+        raise ExecFailed(str(error), error.errno or 0) from error

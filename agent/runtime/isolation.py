@@ -1,0 +1,116 @@
+"""The settings that isolate tasks from each other, and the names of their cgroups."""
+
+import hashlib
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from agent.config import ALL, BRIDGE_SUBNET, AgentConfig
+from agent.core.limits import BoundsRules, Isolation
+from agent.launcher.json_codec import encode
+from agent.runtime.gpu_devices import MachineGpus, machine_gpus
+from agent.runtime.uids import IMAGE_NAME, IMAGE_UIDS, UidAllocator, UidClaims
+from trimast.model.container import CAPABILITIES
+from trimast.model.ids import LaunchId
+
+DEFAULT_CAPABILITIES: Final = (
+    "CHOWN",
+    "DAC_OVERRIDE",
+    "FOWNER",
+    "FSETID",
+    "KILL",
+    "SETGID",
+    "SETUID",
+    "SETPCAP",
+    "NET_BIND_SERVICE",
+    "SYS_CHROOT",
+    "SETFCAP",
+)
+"""The default capabilities of tasks that run as root, which are the same as podman's."""
+
+
+@dataclass(frozen=True, slots=True)
+class IsolationSettings:
+    """The settings that isolate tasks from each other.
+
+    Attributes:
+        root: The parent of the cgroups of all agents on this machine.
+        new_privileges: Whether setuid programs like sudo work in tasks.
+        capabilities: The default capabilities of tasks that run as root; None for all.
+        share_dev_shm: Whether tasks use the machine's /dev/shm.
+        client_uids: None if users do not get their own uids.
+        image_uids: None if images run with their user's uid.
+        bridge_subnet: The subnet for tasks with their own IP address.
+        share_gpu_devices: Whether tasks can open the GPUs of other tasks.
+    """
+
+    mode: Isolation
+    root: str = "trimast"
+    rules: BoundsRules = field(default_factory=BoundsRules)
+    new_privileges: bool = False
+    capabilities: tuple[str, ...] | None = None
+    share_dev_shm: bool = False
+    client_uids: UidAllocator | None = None
+    image_uids: UidAllocator | None = None
+    bridge_subnet: str = BRIDGE_SUBNET
+    gpus: MachineGpus = field(default_factory=MachineGpus)
+    share_gpu_devices: bool = False
+
+    def root_for(self, folder: Path) -> str:
+        """Return the cgroup path of the launcher in this directory, or "" if cgroups are off."""
+        if self.mode is Isolation.PROCESS:
+            return ""
+        return f"{self.root}/{_digest(str(folder.resolve()))[:12]}"
+
+
+NO_ISOLATION: Final = IsolationSettings(Isolation.PROCESS)
+
+
+def isolation_settings(config: AgentConfig, folder: Path) -> IsolationSettings:
+    """Build the isolation settings from the agent's configuration.
+
+    Args:
+        folder: The directory of the agent's metadata.
+    """
+    rules = BoundsRules(config.pids_max, config.enforce_cpu_limit)
+    mode = Isolation(config.isolation)
+    claims = UidClaims(folder)
+    capabilities = None if config.task_capabilities == ALL else default_capabilities()
+    return IsolationSettings(
+        mode,
+        config.cgroups_root,
+        rules,
+        config.allow_new_privileges,
+        capabilities,
+        config.share_dev_shm,
+        UidAllocator(folder, config.client_uids, claims=claims) if config.client_uids else None,
+        UidAllocator(
+            folder, config.client_image_uids, size=IMAGE_UIDS, name=IMAGE_NAME, claims=claims
+        )
+        if config.client_image_uids
+        else None,
+        config.bridge_subnet,
+        machine_gpus(),
+        config.share_gpu_devices,
+    )
+
+
+def cgroup_name(launch: LaunchId) -> str:
+    """Return a task's cgroup name: a digest, since ids may be too long or invalid as file names."""
+    return f"task-{_digest(encode(launch).decode())[:32]}"
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode("utf-8", "surrogatepass")).hexdigest()
+
+
+def default_capabilities(status: Path = Path("/proc/self/status")) -> tuple[str, ...] | None:
+    """Return the default capabilities, without those that this process lacks and cannot grant.
+
+    Return None, which means all, if this process lacks SETPCAP and therefore cannot drop any. Root
+    in a container without SETPCAP has few capabilities anyway.
+    """
+    lines = dict(line.split(":", 1) for line in status.read_text().splitlines() if ":" in line)
+    mask = int(lines["CapEff"], 16)
+    own = {name for number, name in enumerate(CAPABILITIES) if mask >> number & 1}
+    return tuple(name for name in DEFAULT_CAPABILITIES if name in own) if "SETPCAP" in own else None

@@ -1,0 +1,191 @@
+"""The stages of a launch: prepare in worker threads, fetch URIs, and report the outcome."""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Final
+
+from agent.core import events as ev
+from agent.core.effects import StartProcess
+from agent.core.events import StartFailed
+from agent.launcher.messages import LaunchPhase, TaskReport
+from agent.runtime.command_line import CannotStart, user_of_sandbox
+from agent.runtime.containerizer import ContainerEvent
+from agent.runtime.errors import report_internal_error
+from agent.runtime.preparation import LaunchPreparer, Prepared
+from agent.sandbox.fetcher.fetcher import Fetcher
+from agent.sandbox.fetcher.settings import FetchFailed
+from agent.sandbox.sandboxes import Sandboxes
+from agent.sandbox.volumes import VolumeMissing
+from trimast.model.ids import LaunchId
+from trimast.process.fatal import start_critical_task
+
+BATCH_SIZE_MAX: Final = 32
+"""The number of tasks that a thread prepares before the first of them is launched."""
+_THREADS: Final = 2
+
+
+class LaunchPreparerPool:
+    """The worker threads that run a `LaunchPreparer`.
+
+    Args:
+        on_prepared: Called for each order, in the event loop's thread.
+    """
+
+    def __init__(
+        self,
+        preparer: LaunchPreparer,
+        on_prepared: Callable[[StartProcess, Prepared | StartFailed], None],
+    ) -> None:
+        self._preparer = preparer
+        self._on_prepared = on_prepared
+        self._waiting: deque[StartProcess] = deque()
+        self._idle = _THREADS
+        self._pool = ThreadPoolExecutor(_THREADS, thread_name_prefix="prepare")
+        self._in_progress: set[asyncio.Task[None]] = set()
+        self._is_closed = False
+
+    def add(self, order: StartProcess) -> None:
+        self._waiting.append(order)
+        if self._idle:
+            self._idle -= 1
+            # Wait for the next event loop iteration, so that all orders of this one share a batch.
+            asyncio.get_running_loop().call_soon(self._start_next_batch)
+
+    async def close(self) -> None:
+        """Finish the current batches, without calling `on_prepared`."""
+        self._is_closed = True
+        self._waiting.clear()
+        if self._in_progress:
+            await asyncio.wait(self._in_progress)
+        self._pool.shutdown()
+
+    def _start_next_batch(self) -> None:
+        batch = [self._waiting.popleft() for _ in range(min(BATCH_SIZE_MAX, len(self._waiting)))]
+        if not batch:
+            self._idle += 1
+            return
+        task = start_critical_task(self._prepare(batch))
+        self._in_progress.add(task)
+        task.add_done_callback(self._in_progress.discard)
+
+    async def _prepare(self, batch: list[StartProcess]) -> None:
+        loop = asyncio.get_running_loop()
+        outcomes = await loop.run_in_executor(self._pool, self._prepare_all, batch)
+        if self._is_closed:
+            return
+        self._start_next_batch()
+        for order, outcome in zip(batch, outcomes, strict=True):
+            self._on_prepared(order, outcome)
+
+    def _prepare_all(self, batch: list[StartProcess]) -> list[Prepared | StartFailed]:
+        """Prepare a batch of launches. Runs in a worker thread."""
+        outcomes: list[Prepared | StartFailed] = []
+        for order in batch:
+            try:
+                outcomes.append(self._preparer.prepare(order))
+            except (CannotStart, VolumeMissing, OSError, ValueError) as error:
+                outcomes.append(start_failed(LaunchId(order.key, order.fence), str(error)))
+            except Exception as error:
+                why = report_internal_error(order.key, order.fence, error)
+                outcomes.append(start_failed(LaunchId(order.key, order.fence), why))
+        return outcomes
+
+
+CANCELLED = "it was killed while its URIs were being fetched"
+
+
+class LaunchFetcher:
+    """The fetches that are in progress, one per launch.
+
+    Args:
+        on_fetched: Called with the launch, its `Prepared`, and an error message or "".
+    """
+
+    def __init__(
+        self,
+        fetcher: Fetcher | None,
+        sandboxes: Sandboxes,
+        on_fetched: Callable[[LaunchId, Prepared, str], None],
+    ) -> None:
+        self._fetcher = fetcher
+        self._sandboxes = sandboxes
+        self._on_fetched = on_fetched
+        self._in_progress: dict[LaunchId, asyncio.Task[str]] = {}
+        self._waiters: set[asyncio.Task[None]] = set()
+
+    def begin(self, order: StartProcess, prepared: Prepared) -> None:
+        run = LaunchId(order.key, order.fence)
+        fetch = asyncio.get_running_loop().create_task(self._fetch(order))
+        self._in_progress[run] = fetch
+        owner = start_critical_task(self._wait(run, fetch, prepared))
+        self._waiters.add(owner)
+        owner.add_done_callback(self._waiters.discard)
+
+    def cancel(self, run: LaunchId) -> bool:
+        """Cancel the fetch of a launch. Return False if none is in progress."""
+        fetch = self._in_progress.get(run)
+        return fetch is not None and fetch.cancel()
+
+    async def close(self) -> None:
+        for fetch in list(self._in_progress.values()):
+            fetch.cancel()
+        if self._waiters:
+            await asyncio.wait(self._waiters)
+
+    async def _wait(self, run: LaunchId, fetch: "asyncio.Task[str]", prepared: Prepared) -> None:
+        await asyncio.wait([fetch])
+        del self._in_progress[run]
+        failure = CANCELLED if fetch.cancelled() else fetch.result()
+        self._on_fetched(run, prepared, failure)
+
+    async def _fetch(self, order: StartProcess) -> str:
+        """Fetch the task's URIs, and return an error message, or "" on success."""
+        if self._fetcher is None:
+            return "this agent cannot fetch URIs"
+        sandbox = self._sandboxes.path(order.agent_id, order.key, order.fence)
+        try:
+            user = user_of_sandbox(sandbox, order)
+            owner = None if user is None else (user.uid, user.gid)
+            await self._fetcher.fetch(order.task.command.uris, sandbox, owner)
+        except (FetchFailed, CannotStart, OSError) as error:
+            return str(error)
+        except Exception as error:
+            return report_internal_error(order.key, order.fence, error)
+        return ""
+
+
+def started_event(run: LaunchId, report: TaskReport) -> ev.ProcessStarted:
+    stop_reason = ev.StopReason(report.mark) if report.mark else None
+    return ev.ProcessStarted(*run, report.pid, report.start_ticks, stop_reason)
+
+
+def termination_event(run: LaunchId, report: TaskReport) -> ContainerEvent:
+    match report.phase:
+        case LaunchPhase.ENDED:
+            return ev.ProcessExited(*run, report.exit_code, report.signal, _memory_exceeded(report))
+        case LaunchPhase.FAILED:
+            return start_failed(run, report.why)
+        case LaunchPhase.REVOKED:
+            return revoked_event(run)
+        case LaunchPhase.VANISHED:
+            return ev.ProcessVanished(*run, ev.VanishReason(report.why))
+        case _:
+            assert report.phase is LaunchPhase.UNKNOWN, report
+            return ev.ProcessMissing(*run)
+
+
+def _memory_exceeded(report: TaskReport) -> ev.MemoryExceeded | None:
+    if not report.memory:
+        return None
+    limit, usage, peak = report.memory
+    return ev.MemoryExceeded(limit, usage or 0, peak or 0)
+
+
+def revoked_event(run: LaunchId) -> ev.StartFailed:
+    return ev.StartFailed(*run, "Revoked before it was started", is_revoked=True)
+
+
+def start_failed(run: LaunchId, why: str) -> ev.StartFailed:
+    return ev.StartFailed(*run, f"Cannot start the task: {why}"[:1000])

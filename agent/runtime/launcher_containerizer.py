@@ -1,0 +1,444 @@
+"""Runs tasks through the launcher, each with its own sandbox and cgroup.
+
+Where there are no cgroups, tasks have only process groups, and no limits.
+"""
+
+import asyncio
+import signal
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+import structlog
+
+from agent.core.effects import FindProcess, ResizeProcess, StartProcess
+from agent.core.events import ProcessPaused, ProcessStarted, StartFailed, StopReason
+from agent.core.limits import Isolation, bounds_of
+from agent.launcher import messages as msg
+from agent.launcher.cgroups.interface import PROCESS
+from agent.launcher.messages import ResizeTask, SignalTask, StartTask, WatchTask
+from agent.runtime.bridge import Bridges
+from agent.runtime.containerizer import ContainerEvent
+from agent.runtime.exec import ExecProcesses
+from agent.runtime.isolation import NO_ISOLATION, IsolationSettings
+from agent.runtime.launch_pipeline import (
+    LaunchFetcher,
+    LaunchPreparerPool,
+    revoked_event,
+    start_failed,
+    started_event,
+    termination_event,
+)
+from agent.runtime.launcher_link import IDLE_S, LauncherLink, LauncherUnusable
+from agent.runtime.podman.client import Podman
+from agent.runtime.podman.containers import RECORDS, Containers
+from agent.runtime.podman.orders import PodmanOrders
+from agent.runtime.podman.records import ContainerRecords
+from agent.runtime.podman.settings import NO_PODMAN, PodmanRules
+from agent.runtime.preparation import LaunchPreparer, Prepared, watch_order
+from agent.runtime.terminals import Terminals
+from agent.runtime.usage import TaskUsage, UsageQuery
+from agent.sandbox.fetcher.fetcher import Fetcher
+from agent.sandbox.sandboxes import Sandboxes
+from agent.sandbox.volumes import Volumes
+from trimast.model.ids import LaunchId, TaskKey
+
+
+@dataclass(slots=True)
+class HeldTask:
+    """The state of a task, including the orders to resend if the launcher is replaced.
+
+    Attributes:
+        order: `StartTask` until the task runs, and `WatchTask` from then on.
+        last_signal: The last order to signal the task.
+        resize: The last order to change its limits.
+        is_reported: The core knows that the task is running.
+        has_ended: The core knows that the task has terminated, but has not recorded that yet.
+    """
+
+    order: StartTask | WatchTask
+    last_signal: SignalTask | None = None
+    resize: ResizeTask | None = None
+    is_reported: bool = False
+    is_paused: bool = False
+    has_ended: bool = False
+
+
+log = structlog.get_logger()
+
+
+class LauncherContainerizer:
+    """The containerizer that runs tasks through the launcher.
+
+    Args:
+        folder: The launcher's directory.
+        fetcher: If None, tasks with URIs fail.
+        volumes: If None, tasks with a persistent volume fail.
+        podman: By default, tasks with an image fail.
+
+    Attributes:
+        link: The connection to the launcher.
+        exec_processes: Runs commands in tasks.
+        terminals: The terminals of tasks that have one.
+    """
+
+    def __init__(
+        self,
+        folder: Path,
+        sandboxes: Sandboxes,
+        on_event: Callable[[ContainerEvent], None],
+        *,
+        idle_s: float = IDLE_S,
+        isolation: IsolationSettings = NO_ISOLATION,
+        fetcher: Fetcher | None = None,
+        volumes: Volumes | None = None,
+        podman: PodmanRules = NO_PODMAN,
+    ) -> None:
+        self._isolation = isolation
+        self._sandboxes = sandboxes
+        podman_program = Podman(podman)
+        podman_orders = PodmanOrders(
+            podman_program,
+            podman,
+            ContainerRecords(folder / RECORDS),
+            folder,
+            kind=lambda: self.link.isolation if self._has_cgroups() else PROCESS,
+            root=isolation.root_for(folder),
+            new_privileges=isolation.new_privileges,
+        )
+        self._containers = Containers(
+            podman_program,
+            folder,
+            on_event,
+            end_launch=lambda run: self.kill(*run),
+            start_timeout_s=podman.start_timeout_ms / 1000,
+        )
+        self._bridges = Bridges(folder, isolation.bridge_subnet, on_event)
+        self.terminals = Terminals(folder)
+        preparer = LaunchPreparer(
+            sandboxes,
+            isolation,
+            self._has_cgroups,
+            podman_orders.for_container,
+            self._bridges.order,
+            self.terminals,
+            volumes,
+            lambda: self.link.can_close_devices,
+        )
+        self._preparer_pool = LaunchPreparerPool(preparer, self._on_prepared)
+        self._on_event = on_event
+        self._held: dict[LaunchId, HeldTask] = {}
+        self._cancelled: set[LaunchId] = set()
+        self._prefetch_queue = PrefetchQueue()
+        self._to_forget: list[LaunchId] = []
+        self._fetches = LaunchFetcher(fetcher, sandboxes, self._on_fetched)
+        self._is_closed = False
+        self._usage = UsageQuery()
+        self.link = LauncherLink(
+            folder,
+            on_report=self._on_report,
+            on_open=self._on_open,
+            idle_s=idle_s,
+            cgroups_root=isolation.root_for(folder),
+        )
+        self.exec_processes = ExecProcesses(self.link.send)
+
+    def _has_cgroups(self) -> bool:
+        return self.link.isolation != PROCESS and self._isolation.mode is not Isolation.PROCESS
+
+    @property
+    def no_isolation_reason(self) -> str:
+        """The reason why resource limits are not enforced, or "" if they are."""
+        if self._isolation.mode is Isolation.PROCESS:
+            return "it is disabled by --isolation process"
+        return self.link.isolation_why if self.link.isolation == PROCESS else ""
+
+    def isolation(self) -> dict[str, str]:
+        """Return the kind of isolation, with a human-readable reason if there is none."""
+        why = self.no_isolation_reason
+        return {"kind": PROCESS, "why": why} if why else {"kind": self.link.isolation}
+
+    async def open(self) -> None:
+        self._containers.open()
+        self._bridges.open()
+        await self.link.open()
+        if self._isolation.mode is Isolation.CGROUP and self.link.isolation == PROCESS:
+            # The next attempt needs a new launcher, so let this one exit.
+            await self.link.close(msg.Detach())
+            raise LauncherUnusable(
+                f"--isolation cgroup needs cgroups, and there are none: {self.link.isolation_why};"
+                " --isolation auto runs without them"
+            )
+
+    def start(self, order: StartProcess) -> None:
+        self._prefetch_queue.begin(LaunchId(order.key, order.fence))
+        self._preparer_pool.add(order)
+
+    def cancel_start(self, key: TaskKey, fence: int) -> None:
+        run = LaunchId(key, fence)
+        if self._containers.cancel(run) or self._fetches.cancel(run):
+            return
+        held = self._held.get(run)
+        if self._prefetch_queue.cancel(run):
+            self._fail(revoked_event(run))
+        elif held is None:
+            self._cancelled.add(run)
+        elif isinstance(held.order, msg.StartTask) and held.order.predecessor:
+            self.link.send(msg.CancelStart(run))
+
+    def find(self, order: FindProcess) -> None:
+        run = LaunchId(order.key, order.fence)
+        folder = self._sandboxes.path(order.agent_id, order.key, order.fence)
+        watch = watch_order(run, order.pid, order.start_ticks, order.boot_id, str(folder))
+        self._held[run] = HeldTask(watch)
+        self._containers.keep(run)
+        self._bridges.keep(run)
+        self.link.send(watch)
+
+    def end_unknown(self) -> None:
+        self.link.send(msg.ListTasks())
+        self._containers.end_unknown()
+
+    def terminate(self, key: TaskKey, fence: int, *, by_order: bool) -> None:
+        stop_reason = StopReason.BY_ORDER if by_order else StopReason.AGENT_STOPS
+        self._signal(LaunchId(key, fence), signal.SIGTERM, stop_reason)
+        self._containers.terminate(LaunchId(key, fence))
+
+    def kill(self, key: TaskKey, fence: int) -> None:
+        self._signal(LaunchId(key, fence), signal.SIGKILL, None)
+
+    def pause(self, key: TaskKey, fence: int, *, paused: bool) -> None:
+        run = LaunchId(key, fence)
+        held = self._held.get(run)
+        if held is None or held.has_ended:
+            return
+        if self._containers.is_paused_by_podman(run):
+            self._containers.pause(run, paused=paused)
+        else:
+            self.link.send(msg.PauseTask(run, paused))
+
+    def resize(self, order: ResizeProcess) -> None:
+        run = LaunchId(order.key, order.fence)
+        held = self._held.get(run)
+        if held is None or held.has_ended or not self._has_cgroups():
+            return
+        bounds = bounds_of(order.resources, order.limits, self._isolation.rules)
+        held.resize = msg.ResizeTask(run, bounds)
+        self.link.send(held.resize)
+
+    def forget(self, key: TaskKey, fence: int) -> None:
+        self._held.pop(LaunchId(key, fence), None)
+        self._containers.forget(LaunchId(key, fence))
+        self._bridges.forget(LaunchId(key, fence))
+        self.terminals.forget(LaunchId(key, fence))
+        if not self._to_forget:
+            # Send in the next event loop iteration, so that all tasks of this one share a message.
+            asyncio.get_running_loop().call_soon(self._send_forget)
+        self._to_forget.append(LaunchId(key, fence))
+
+    def _send_forget(self) -> None:
+        names, self._to_forget = self._to_forget, []
+        if names:
+            self.link.send(msg.ForgetTasks(tuple(names)))
+
+    def in_container(self, key: TaskKey, fence: int) -> bool:
+        return self._containers.has(LaunchId(key, fence))
+
+    async def usage(self) -> dict[LaunchId, TaskUsage]:
+        """Return the resource usage of each task with a cgroup, or {} if the launcher times out."""
+        return await self._usage.ask(lambda: self.link.send(msg.GetUsage()))
+
+    async def close(self, *, end: bool) -> None:
+        if self._is_closed:
+            return
+        self._is_closed = True
+        self._send_forget()
+        self.exec_processes.on_launcher_lost()
+        await self._fetches.close()
+        await self._preparer_pool.close()
+        await self.link.close(msg.Shutdown() if end else msg.Detach())
+        await self._containers.close(end=end)
+        await self._bridges.close(end=end)
+
+    def _signal(
+        self, run: LaunchId, number: signal.Signals, stop_reason: StopReason | None
+    ) -> None:
+        held = self._held.get(run)
+        if held is None or held.has_ended:
+            return
+        held.last_signal = msg.SignalTask(run, number, stop_reason or "")
+        self.link.send(held.last_signal)
+
+    # Starting tasks.
+
+    def _on_prepared(self, order: StartProcess, outcome: Prepared | StartFailed) -> None:
+        run = LaunchId(order.key, order.fence)
+        if isinstance(outcome, StartFailed):
+            self._fail(outcome)
+        elif run in self._cancelled:
+            self._fail(revoked_event(run))
+        elif order.task.command.uris:
+            self._fetches.begin(order, outcome)
+        else:
+            self._provide_container(run, outcome)
+        self._cancelled.discard(run)
+
+    def _on_fetched(self, run: LaunchId, prepared: Prepared, failure: str) -> None:
+        if self._is_closed:
+            return
+        if failure:
+            self._fail(start_failed(run, failure))
+        else:
+            self._provide_container(run, prepared)
+
+    def _provide_container(self, run: LaunchId, prepared: Prepared) -> None:
+        start, container = prepared
+        if container is None:
+            self._send_start(start)
+            return
+
+        def on_ready(failure: str) -> None:
+            if self._is_closed:
+                return
+            if failure:
+                self._fail(start_failed(run, failure))
+            else:
+                self._send_start(start)
+
+        self._containers.provide(run, container, on_ready)
+
+    def _send_start(self, start: msg.StartTask) -> None:
+        if self._prefetch_queue.must_wait(start):
+            return
+        self._held[start.launch] = HeldTask(start)
+        self.link.send(start)
+        successor = self._prefetch_queue.release(start.launch)
+        if successor is not None:
+            self._send_start(successor)
+
+    def _fail(self, event: StartFailed) -> None:
+        """Report a failed start, and revoke the prefetched task that waits for this one."""
+        self._on_event(event)
+        successor = self._prefetch_queue.release(LaunchId(event.key, event.fence))
+        if successor is not None:
+            self._fail(revoked_event(successor.launch))
+
+    # Events from the launcher.
+
+    def _on_open(self, again: bool) -> None:
+        """Resend all orders to a new launcher, which starts nothing twice; see `StartTask`."""
+        if not again:
+            return  # The core is about to call `find` for each task.
+        self.exec_processes.on_launcher_lost()
+        for held in self._held.values():
+            if not held.has_ended:
+                self.link.send(held.order)
+                for order in (held.resize, held.last_signal):
+                    if order is not None:
+                        self.link.send(order)
+        self.end_unknown()
+
+    def _on_report(self, report: msg.Report) -> None:
+        if self._is_closed:
+            return
+        match report:
+            case msg.TaskReport():
+                self._on_task_report(report)
+            case msg.TaskList():
+                self._end_unknown(report)
+            case msg.UsageReport():
+                self._usage.on_report(report)
+            case msg.ExecReport():
+                self.exec_processes.on_report(report)
+            case _:
+                pass
+
+    def _on_task_report(self, report: msg.TaskReport) -> None:
+        run = report.launch
+        held = self._held.get(run)
+        if held is None and self._bridges.has_unknown:
+            self.end_unknown()  # An unknown task on the bridge may have terminated.
+        if held is None or held.has_ended:
+            return
+        is_running = report.phase is msg.LaunchPhase.RUNNING
+        if not held.is_reported and (is_running or report.phase is msg.LaunchPhase.ENDED):
+            held.is_reported = True
+            if is_running:
+                identity = (report.pid, report.start_ticks, report.boot_id)
+                held.order = watch_order(run, *identity, held.order.folder)
+            self._submit(run, started_event(run, report))
+        if is_running and report.paused != held.is_paused:
+            held.is_paused = report.paused
+            self._submit(run, ProcessPaused(*run, held.is_paused))
+        if not is_running:
+            held.has_ended = True
+            self._submit_end(run, held, report)
+
+    def _submit_end(self, run: LaunchId, held: HeldTask, report: msg.TaskReport) -> None:
+        end = termination_event(run, report)
+        if held.is_reported or not report.pid:
+            self._submit(run, end)
+            return
+        self._submit(run, end, started_event(run, report))
+
+    def _submit(
+        self, run: LaunchId, event: ContainerEvent, unreported: ProcessStarted | None = None
+    ) -> None:
+        """Route an event to the component that manages the task.
+
+        Args:
+            unreported: The start of a task whose termination is the first event that the agent
+                sees.
+        """
+        if self._containers.has(run):
+            self._containers.on_podman_event(run, event, unreported)
+        elif self._bridges.has(run):
+            self._bridges.on_event(run, event)
+        else:
+            self._on_event(event)
+
+    def _end_unknown(self, tasks: msg.TaskList) -> None:
+        """Kill and forget tasks of the launcher that this agent does not know."""
+        self._bridges.end_unknown(tasks.live)
+        done = tuple(name for name in tasks.done if name not in self._held)
+        if done:
+            self.link.send(msg.ForgetTasks(done))
+        for run in tasks.live:
+            if run not in self._held:
+                log.warning("unknown_task_killed", **run.key._asdict(), fence=run.fence)
+                self.link.send(msg.SignalTask(run, signal.SIGKILL, ""))
+
+
+# Holds back the start order of a prefetched task until that of its predecessor has been sent.
+#
+# Tasks are prepared concurrently, but the launcher can only wait for a predecessor that it knows.
+
+
+class PrefetchQueue:
+    def __init__(self) -> None:
+        self._unsent: set[LaunchId] = set()
+        self._successors: dict[LaunchId, StartTask] = {}
+
+    def begin(self, launch: LaunchId) -> None:
+        """Note that the start of a task is being prepared."""
+        self._unsent.add(launch)
+
+    def must_wait(self, start: StartTask) -> bool:
+        """Keep the order and return True if it must not be sent yet."""
+        if start.predecessor is None or start.predecessor not in self._unsent:
+            return False
+        self._successors[start.predecessor] = start
+        return True
+
+    def release(self, launch: LaunchId) -> StartTask | None:
+        """Note that a launch was sent or has failed, and return the order that waited for it."""
+        self._unsent.discard(launch)
+        return self._successors.pop(launch, None)
+
+    def cancel(self, launch: LaunchId) -> bool:
+        """Remove the order of this launch. Return False if it is not waiting."""
+        for predecessor, start in self._successors.items():
+            if start.launch == launch:
+                del self._successors[predecessor]
+                return True
+        return False

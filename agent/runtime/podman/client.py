@@ -1,0 +1,238 @@
+"""Calls podman: to pull images, and to inspect, signal, pause and remove containers.
+
+`podman run` is called by the launcher, not here.
+"""
+
+import asyncio
+import contextlib
+import json
+import os
+import shutil
+from dataclasses import dataclass
+from typing import Any, Final
+
+from agent.core.limits import ImagePull
+from agent.runtime.command_line import PATH
+from agent.runtime.podman.command import LABEL_LAUNCH, LABEL_OWNER
+from agent.runtime.podman.settings import PodmanRules
+
+COMMAND_TIMEOUT_S: Final = 60.0
+_INHERITED_VARIABLES: Final = (
+    "HTTP_PROXY",
+    "HTTPS_PROXY",
+    "NO_PROXY",
+    "http_proxy",
+    "https_proxy",
+    "no_proxy",
+    "XDG_RUNTIME_DIR",
+    "CONTAINERS_CONF",
+    "CONTAINERS_STORAGE_CONF",
+    "CONTAINERS_REGISTRIES_CONF",
+    "REGISTRY_AUTH_FILE",
+)
+"""Variables of the agent's own environment that configure podman."""
+
+
+class PodmanFailed(Exception):
+    """A podman command failed. The message names the command and includes podman's error."""
+
+
+@dataclass(frozen=True, slots=True)
+class ContainerState:
+    """The state of a container, as podman reports it.
+
+    Attributes:
+        has_run: The container has been started at some point.
+        exit_code: None while the container is running.
+        is_oom: The kernel has killed one of its processes for exceeding the memory limit.
+        address: The container's own IP address; "" if it has none.
+    """
+
+    has_run: bool
+    exit_code: int | None
+    is_oom: bool
+    address: str = ""
+
+
+class Podman:
+    def __init__(self, rules: PodmanRules) -> None:
+        self._rules = rules
+        self._pulls: dict[str, asyncio.Lock] = {}
+        self._runtime: str | None = None
+
+    def program(self) -> str:
+        """Return the path of podman. Raises PodmanFailed."""
+        if not self._rules.program:
+            raise PodmanFailed("tasks with images are disabled on this agent: see --podman")
+        path = shutil.which(self._rules.program, path=environment()["PATH"])
+        if path is None:
+            raise PodmanFailed(
+                f"{self._rules.program} is not installed on this machine, and tasks with images"
+                " need it: install podman, or set its path with --podman"
+            )
+        return path
+
+    async def check(self) -> None:
+        """Check that podman works, unless an earlier check has passed. Raises PodmanFailed."""
+        self.program()
+        await self._oci_runtime()
+
+    async def _oci_runtime(self) -> str:
+        """Return the path of podman's OCI runtime. Raises PodmanFailed."""
+        if self._runtime is None:
+            self._runtime = (await self._call("info", "--format={{.Host.OCIRuntime.Path}}")).strip()
+        return self._runtime
+
+    async def version(self) -> str:
+        """Return podman's version. Raises PodmanFailed."""
+        return (await self._call("version", "--format={{.Client.Version}}")).strip()
+
+    async def provide(self, image: str, *, always: bool) -> None:
+        """Pull the image if necessary. Raises PodmanFailed.
+
+        Args:
+            always: pull it even if the machine has it, unless the settings forbid pulling.
+        """
+        pull = self._rules.pull
+        # Tasks with the same image wait for one pull.
+        async with self._pulls.setdefault(image, asyncio.Lock()):
+            if pull is ImagePull.NEVER or not (always or pull is ImagePull.ALWAYS):
+                if await self._has_image(image):
+                    return
+                if pull is ImagePull.NEVER:
+                    raise PodmanFailed(
+                        f"image {image} is not on this machine,"
+                        " and the agent has --image-pull never"
+                    )
+            await self._call("pull", "--quiet", image, timeout_s=self._rules.pull_timeout_ms / 1000)
+
+    async def _has_image(self, image: str) -> bool:
+        code, _, errors = await self._run("image", "exists", image)
+        if code not in {0, 1}:
+            raise PodmanFailed(f"podman image exists {image}: {_last_line(errors)}")
+        return code == 0
+
+    async def inspect(self, name: str) -> ContainerState | None:
+        """Return the state of a container, or None if it does not exist. Raises PodmanFailed."""
+        code, output, errors = await self._run("container", "inspect", name)
+        if code != 0:
+            exists, _, _ = await self._run("container", "exists", name)
+            if exists == 1:
+                return None
+            raise PodmanFailed(f"podman container inspect: {_last_line(errors)}")
+        try:
+            [container] = json.loads(output)
+            return _parse_state(container["State"], container["NetworkSettings"])
+        except (ValueError, TypeError, KeyError) as error:
+            raise PodmanFailed(
+                f"podman container inspect returned {output[:80]!r}: {error}"
+            ) from None
+
+    async def remove(self, name: str) -> None:
+        """Kill and remove a container, if it exists. Raises PodmanFailed."""
+        await self._call("rm", "--force", "--time=0", "--ignore", "--volumes", name)
+
+    async def delete_in_runtime(self, container_id: str) -> None:
+        """Kill and delete a container that podman no longer knows, if it exists.
+
+        Raises PodmanFailed.
+        """
+        runtime = await self._oci_runtime()
+        command = [runtime, "delete", "--force", container_id]
+        code, _, errors = await _run(command, f"{runtime} delete", COMMAND_TIMEOUT_S)
+        if code != 0:
+            raise PodmanFailed(f"{runtime} delete: {_last_line(errors) or f'exit {code}'}")
+
+    async def signal(self, name: str, signal_name: str) -> None:
+        """Send a signal to a container. Raises PodmanFailed."""
+        await self._call("kill", f"--signal={signal_name}", name)
+
+    async def pause(self, name: str, *, paused: bool) -> None:
+        """Pause or resume a container. Raises PodmanFailed."""
+        await self._call("pause" if paused else "unpause", name)
+
+    async def containers_of(self, owner: str) -> dict[str, str]:
+        """Return the launch label of each of the owner's containers, by name. Raises
+        PodmanFailed.
+        """
+        output = await self._call(
+            "ps", "--all", f"--filter=label={LABEL_OWNER}={owner}", "--format=json"
+        )
+        try:
+            listed: list[Any] = json.loads(output or "[]") or []
+            return {c["Names"][0]: c["Labels"].get(LABEL_LAUNCH, "") for c in listed}
+        except (ValueError, TypeError, KeyError, IndexError, AttributeError) as error:
+            raise PodmanFailed(f"podman ps returned {output[:80]!r}: {error}") from None
+
+    async def _call(self, *args: str, timeout_s: float = COMMAND_TIMEOUT_S) -> str:
+        code, output, errors = await self._run(*args, timeout_s=timeout_s)
+        if code != 0:
+            raise PodmanFailed(
+                f"podman {_command_name(args)}: {_last_line(errors) or f'exit {code}'}"
+            )
+        return output
+
+    async def _run(self, *args: str, timeout_s: float = COMMAND_TIMEOUT_S) -> tuple[int, str, str]:
+        command = [self.program(), *self._rules.args, *args]
+        return await _run(command, f"podman {_command_name(args)}", timeout_s)
+
+
+async def _run(command: list[str], name: str, timeout_s: float) -> tuple[int, str, str]:
+    """Run a command, and return its exit code, stdout and stderr. Raises PodmanFailed.
+
+    Args:
+        name: The name of the command in error messages.
+    """
+    try:
+        process = await asyncio.create_subprocess_exec(
+            *command,
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.PIPE,
+            env=environment(),
+            start_new_session=True,
+        )
+    except OSError as error:
+        raise PodmanFailed(f"{command[0]} cannot be run: {error.strerror}") from None
+    try:
+        async with asyncio.timeout(timeout_s):
+            output, errors = await process.communicate()
+    except TimeoutError:
+        raise PodmanFailed(f"{name} timed out after {timeout_s:g} s") from None
+    finally:
+        if process.returncode is None:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, 9)
+            await process.wait()
+    assert process.returncode is not None
+    return (
+        process.returncode,
+        output.decode("utf-8", "replace"),
+        errors.decode("utf-8", "replace"),
+    )
+
+
+def environment() -> dict[str, str]:
+    """Return the environment of podman itself, without the variables of tasks."""
+    own = {name: os.environ[name] for name in _INHERITED_VARIABLES if name in os.environ}
+    path = os.environ.get("PATH", PATH)
+    # Podman would write its warning into the stderr of each task.
+    quiet = {"PODMAN_IGNORE_CGROUPSV1_WARNING": "1"}
+    return {"PATH": path, "HOME": os.environ.get("HOME") or "/root", **quiet, **own}
+
+
+def _parse_state(state: Any, network: Any) -> ContainerState:
+    has_exited = state["Status"] in {"exited", "stopped"}
+    has_run = not str(state["StartedAt"]).startswith("0001-")
+    is_oom = bool(state.get("OOMKilled", False))
+    exit_code = int(state["ExitCode"]) if has_exited else None
+    return ContainerState(has_run, exit_code, is_oom, network.get("IPAddress") or "")
+
+
+def _command_name(args: tuple[str, ...]) -> str:
+    return " ".join(word for word in args if not word.startswith("-"))
+
+
+def _last_line(text: str) -> str:
+    lines = text.strip().splitlines()
+    return lines[-1].removeprefix("Error: ")[:500] if lines else ""

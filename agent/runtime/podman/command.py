@@ -1,0 +1,315 @@
+"""Builds the command line of `podman run`, and refuses what the settings do not allow."""
+
+import os
+import resource
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from agent.core.effects import StartProcess
+from agent.launcher.cgroups.interface import PERIOD_US, Bounds
+from agent.launcher.json_codec import encode
+from agent.runtime.command_line import CannotStart, User, user_of
+from agent.runtime.gpu_devices import gpu_devices, visible_gpu_variables
+from agent.runtime.podman.settings import PodmanRules
+from agent.runtime.uids import IMAGE_UIDS
+from trimast.model.command import CommandInfo
+from trimast.model.container import ContainerInfo, ImageInfo, Rlimit, Volume
+from trimast.model.ids import LaunchId
+from trimast.model.resource_kind import volumes_in
+
+SANDBOX: Final = "/mnt/mesos/sandbox"
+"""The path of the sandbox inside a container, as in Mesos."""
+LABEL_OWNER: Final = "trimast.work_dir"
+LABEL_LAUNCH: Final = "trimast.launch"
+PODMAN_RLIMIT_MAX: Final = 32_768
+LINE_BYTES_MAX: Final = 60_000
+"""podman rejects environment files with lines of 64 KiB."""
+_OWN_LIMITS: Final = (("NOFILE", resource.RLIMIT_NOFILE), ("NPROC", resource.RLIMIT_NPROC))
+
+
+@dataclass(frozen=True, slots=True)
+class ContainerLayout:
+    """The names, files and cgroup of a container.
+
+    Attributes:
+        owner: A digest of the agent's work directory.
+        id_file: Where podman writes the container's id when it creates the container.
+        monitor_file: Where podman writes the pid of the container's monitor.
+        pid_file: Where podman writes the container's pid once it runs.
+        env_file: Where podman reads the environment, which keeps it off the command line.
+        group: The cgroup's path below each mount, like "/trimast/…"; "" to let podman choose.
+        is_split: The container's cgroup is below the one that podman is started in.
+    """
+
+    name: str
+    launch: LaunchId
+    owner: str
+    id_file: str
+    monitor_file: str
+    pid_file: str
+    env_file: str
+    group: str = ""
+    is_split: bool = False
+
+
+def run_arguments(
+    order: StartProcess,
+    layout: ContainerLayout,
+    *,
+    sandbox: Path,
+    shared: Path | None,
+    bounds: Bounds,
+    rules: PodmanRules,
+    new_privileges: bool,
+) -> list[str]:
+    """Return the arguments of `podman run`, without the program's name.
+
+    Args:
+        shared: The task group's directory, mounted at the same path in the container.
+
+    Raises CannotStart, OSError.
+    """
+    container = order.task.container
+    assert container is not None
+    assert container.image is not None
+    image = container.image
+    return [
+        *_global_options(layout, rules),
+        "run",
+        f"--name={layout.name}",
+        f"--label={LABEL_OWNER}={layout.owner}",
+        f"--label={LABEL_LAUNCH}={encode(layout.launch).decode()}",
+        f"--label=trimast.agent={order.agent_id}",
+        f"--cidfile={layout.id_file}",
+        f"--conmon-pidfile={layout.monitor_file}",
+        f"--pidfile={layout.pid_file}",
+        "--pull=never",  # `Podman.provide` has pulled it.
+        "--log-driver=none",
+        "--http-proxy=false",
+        f"--network={image.network}",
+        *(
+            f"--publish={each.host_port}:{each.container_port}/{each.protocol}"
+            for each in container.port_mappings
+        ),
+        *_cgroup(layout),
+        *_limits(bounds),
+        *_restrictions(container, new_privileges=new_privileges),
+        *_capabilities(container, user_of(order)),
+        *_user(order, rules),
+        *_mounts(order, image, sandbox, shared, rules),
+        *(f"--device={_allowed_device(device, rules)}" for device in image.devices),
+        *(f"--device={device}" for device in gpu_devices(order.gpus)),
+        *(_allowed_parameter(*each, rules) for each in image.parameters),
+        f"--env-file={layout.env_file}",
+        *(
+            f"--env={name}={value}"
+            for name, value in _environment(order)
+            if not _fits_env_file(name, value)
+        ),
+        f"--workdir={SANDBOX}",
+        *(["--tty", "--interactive"] if container.terminal is not None else []),
+        *rules.run_args,
+        *_program(order.task.command, image),
+    ]
+
+
+def _global_options(layout: ContainerLayout, rules: PodmanRules) -> list[str]:
+    # With the systemd cgroup manager, podman cannot use the cgroups of the agent.
+    manager = ["--cgroup-manager=cgroupfs"] if layout.group or layout.is_split else []
+    return [*rules.args, *manager]
+
+
+def _cgroup(layout: ContainerLayout) -> list[str]:
+    if layout.is_split:
+        return ["--cgroups=split"]
+    return [f"--cgroup-parent={layout.group}"] if layout.group else []
+
+
+def _limits(bounds: Bounds) -> Iterator[str]:
+    yield f"--cpu-shares={bounds.cpu_shares}"
+    if bounds.cpu_quota_us is not None:
+        yield f"--cpu-period={PERIOD_US}"
+        yield f"--cpu-quota={bounds.cpu_quota_us}"
+    if bounds.mem_bytes is not None:
+        yield f"--memory={bounds.mem_bytes}b"
+        # The limit of memory and swap together. By default podman allows as much swap as memory.
+        yield f"--memory-swap={bounds.mem_bytes}b"
+    if bounds.mem_soft_bytes is not None and bounds.mem_soft_bytes != bounds.mem_bytes:
+        yield f"--memory-reservation={bounds.mem_soft_bytes}b"
+    yield f"--pids-limit={-1 if bounds.pids_max is None else bounds.pids_max}"
+
+
+def _restrictions(container: ContainerInfo, *, new_privileges: bool) -> Iterator[str]:
+    if not new_privileges:
+        yield "--security-opt=no-new-privileges"
+    named = {rlimit.name for rlimit in container.rlimits}
+    yield from (f"--ulimit={_ulimit(rlimit)}" for rlimit in container.rlimits)
+    # By default podman sets limits that the machine may not allow.
+    for name, number in _OWN_LIMITS:
+        if name not in named:
+            soft, hard = (_cap_rlimit(bound) for bound in resource.getrlimit(number))
+            yield f"--ulimit={name.lower()}={soft}:{hard}"
+
+
+def _capabilities(container: ContainerInfo, user: User | None) -> Iterator[str]:
+    """Yield the capability options. Only root gets any: podman would grant them to any user."""
+    if container.capabilities is None:
+        return
+    yield "--cap-drop=all"
+    if user is None or user.uid == 0:
+        yield from (f"--cap-add={name}" for name in container.capabilities)
+
+
+def _cap_rlimit(bound: int) -> int:
+    """Cap an rlimit at podman's own limit, since it cannot give a container more."""
+    return PODMAN_RLIMIT_MAX if bound == resource.RLIM_INFINITY else min(bound, PODMAN_RLIMIT_MAX)
+
+
+def _ulimit(rlimit: Rlimit) -> str:
+    if rlimit.name == "LOCKS":
+        raise CannotStart("Linux no longer has an rlimit LOCKS")
+    soft, hard = (-1 if bound is None else bound for bound in (rlimit.soft, rlimit.hard))
+    return f"{rlimit.name.lower()}={soft}:{hard}"
+
+
+def _user(order: StartProcess, rules: PodmanRules) -> list[str]:
+    """Return the user options. The image chooses, unless the task or the agent names a user."""
+    user: User | None = user_of(order)
+    if user is not None and user.uid in rules.image_uids:
+        return [f"--{kind}map=0:{user.uid}:{IMAGE_UIDS}" for kind in ("uid", "gid")]
+    if user is not None:
+        return [f"--user={user.uid}:{user.gid}"]
+    if order.task.command.user:
+        return [f"--user={os.geteuid()}:{os.getegid()}"]
+    return []
+
+
+def _persistent_volumes(order: StartProcess, sandbox: Path) -> Iterator[Path]:
+    """Yield the persistent volumes, which are mounted at their host paths so that symlinks work."""
+    for _, volume in volumes_in(order.task.resources):
+        yield Path(os.readlink(sandbox / volume.container_path))
+
+
+def _mounts(
+    order: StartProcess,
+    image: ImageInfo,
+    sandbox: Path,
+    shared: Path | None,
+    rules: PodmanRules,
+) -> Iterator[str]:
+    yield _mount(str(sandbox), SANDBOX)
+    same_path = [shared] if shared is not None else []
+    for place in (*same_path, *_persistent_volumes(order, sandbox)):
+        yield _mount(str(place), str(place))
+    for volume in image.volumes:
+        source = _source_of(volume, sandbox, rules)
+        target = os.path.join(SANDBOX, volume.container_path)
+        yield _mount(source, target, read_only=volume.read_only)
+
+
+def _mount(source: str, target: str, *, read_only: bool = False) -> str:
+    for path in (source, target):
+        if set(path) & set(",:\"'") or not path.isprintable():
+            raise CannotStart(f"podman cannot mount the path {path!r}")
+    return f"--mount=type=bind,src={source},dst={target}{',ro' if read_only else ''}"
+
+
+def _source_of(volume: Volume, sandbox: Path, rules: PodmanRules) -> str:
+    if not volume.host_path.startswith("/"):
+        place = sandbox / volume.host_path
+        # podman follows symlinks, which earlier tasks may have created in a persistent volume.
+        if os.path.realpath(place) != os.path.normpath(sandbox.resolve() / volume.host_path):
+            raise CannotStart(f"its volume {volume.host_path} leads out of the sandbox by a link")
+        place.mkdir(parents=True, exist_ok=True)
+        _adopt_owner(place, sandbox)
+        return str(place)
+    # Compared after links are resolved: otherwise a link could lead out of the allowed directories.
+    source = Path(os.path.realpath(volume.host_path))
+    roots = [Path(os.path.realpath(root)) for root in rules.volume_roots]
+    if not any(source.is_relative_to(root) for root in roots):
+        allowed = ", ".join(rules.volume_roots) or "none"
+        raise CannotStart(
+            f"its volume {volume.host_path} is not below an allowed directory ({allowed});"
+            " see the agent's --volume-host-roots"
+        )
+    if not source.exists():
+        raise CannotStart(f"its volume {volume.host_path} does not exist on this machine")
+    return str(source)
+
+
+def _adopt_owner(place: Path, sandbox: Path) -> None:
+    """Change the owner of all new directories down to `place` to the sandbox's owner."""
+    owner = sandbox.stat()
+    while place != sandbox:
+        os.chown(place, owner.st_uid, owner.st_gid, follow_symlinks=False)
+        place = place.parent
+
+
+def _allowed_device(device: str, rules: PodmanRules) -> str:
+    if device not in rules.devices:
+        allowed = ", ".join(rules.devices) or "none"
+        raise CannotStart(
+            f"device {device} is not allowed on this agent, only {allowed}; see --podman-devices"
+        )
+    return device
+
+
+def _allowed_parameter(key: str, value: str, rules: PodmanRules) -> str:
+    name = value.partition(":")[0] if key == "volume" else value
+    # Marathon adds this label to every task. Nothing here reads it.
+    is_harmless = key == "label" and value.startswith("MESOS_TASK_ID=")
+    if not is_harmless and not {key, f"{key}={name}"} & set(rules.parameters):
+        allowed = ", ".join(rules.parameters) or "none"
+        raise CannotStart(
+            f"parameter {key}={name} of docker is not allowed on this agent, only {allowed};"
+            " see --podman-parameters"
+        )
+    return f"--{key}={value}"
+
+
+def env_file_of(order: StartProcess) -> str:
+    """Return the contents of the environment file."""
+    return "".join(
+        f"{name}={value}\n" for name, value in _environment(order) if _fits_env_file(name, value)
+    )
+
+
+def _fits_env_file(name: str, value: str) -> bool:
+    """Return whether the environment file, which has no quoting, can hold a variable.
+
+    In the file, # starts a comment. Other variables, such as multi-line values, go on the command
+    line.
+    """
+    is_name = name[:1] not in {"", "#"} and not name[0].isspace()
+    one_line = "\n" not in name + value and not value.endswith("\r")
+    return is_name and one_line and len((name + value).encode("utf-8", "replace")) < LINE_BYTES_MAX
+
+
+def _environment(order: StartProcess) -> Iterable[tuple[str, str]]:
+    """Return the variables to add to the image's. The task's variables take precedence."""
+    variables = {
+        "MESOS_SANDBOX": SANDBOX,
+        "MESOS_DIRECTORY": SANDBOX,
+        "MESOS_AGENT_ID": order.agent_id,
+        "MESOS_SLAVE_ID": order.agent_id,
+        "MESOS_FRAMEWORK_ID": order.key.framework_id,
+        "MESOS_EXECUTOR_ID": order.key.task_id,
+        "MESOS_TASK_ID": order.key.task_id,
+        "TRIMAST_TASK_ID": order.key.task_id,
+        "TRIMAST_FENCE": str(order.fence),
+        **dict(order.task.command.environment),
+        **visible_gpu_variables(order.gpus),
+    }
+    return variables.items()
+
+
+def _program(command: CommandInfo, image: ImageInfo) -> list[str]:
+    """Return the entry point, the image and the arguments; see `ImageInfo.is_docker`."""
+    if command.shell:
+        return ["--entrypoint=/bin/sh", image.name, "-c", command.value]
+    if image.is_docker or not command.value:
+        value = [command.value] if command.value else []
+        return [image.name, *value, *command.arguments]
+    return [f"--entrypoint={command.value}", image.name, *command.arguments[1:]]

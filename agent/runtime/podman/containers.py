@@ -1,0 +1,469 @@
+"""Manages the containers of tasks, from pulling the image to removing the container.
+
+The launcher runs `podman run` as the task's process, but the two have different lifetimes: the task
+is running once its container is, and has terminated once its container is removed.
+"""
+
+import asyncio
+import os
+import signal
+from collections.abc import Callable, Coroutine
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final
+
+import structlog
+from msgspec.structs import replace
+
+from agent.core import events as ev
+from agent.core.events import ProcessExited, ProcessPaused, ProcessStarted
+from agent.launcher.processes import signal_group
+from agent.runtime.containerizer import ContainerEvent
+from agent.runtime.errors import report_internal_error
+from agent.runtime.podman.client import ContainerState, Podman, PodmanFailed
+from agent.runtime.podman.records import (
+    ContainerRecord,
+    ContainerRecords,
+    owner_of,
+    read_last_error,
+    remove_empty_cgroups,
+)
+from agent.runtime.preparation import ContainerSpec
+from trimast.model.ids import LaunchId
+from trimast.process.fatal import start_critical_task
+
+log = structlog.get_logger()
+
+RECORDS: Final = "containers"
+START_POLL_S: Final = 0.05
+BACKOFF_MAX_S: Final = 30.0
+TRIES_MAX: Final = 6
+"""The number of attempts to remove a container whose processes were killed with their cgroup."""
+CANCELLED: Final = "it was killed while its image was being pulled"
+
+
+@dataclass(slots=True)
+class _Container:
+    """The state of a task's container.
+
+    Attributes:
+        is_known: The agent has started the task, or has recovered it after a restart.
+        is_reported: The core knows that the task is running.
+        unreported: The start event of `podman run`, held back until the container runs.
+    """
+
+    record: ContainerRecord
+    is_known: bool = False
+    is_reported: bool = False
+    is_paused: bool = False
+    unreported: ProcessStarted | None = None
+    events: "asyncio.Queue[ContainerEvent]" = field(default_factory=asyncio.Queue)
+    event_handler: "asyncio.Task[None] | None" = None
+
+
+class Containers:
+    """The containers of this agent's tasks.
+
+    Args:
+        folder: The launcher's directory.
+        end_launch: Tells the launcher to kill the `podman run` of a task.
+    """
+
+    def __init__(
+        self,
+        podman: Podman,
+        folder: Path,
+        on_event: Callable[[ContainerEvent], None],
+        *,
+        end_launch: Callable[[LaunchId], None],
+        start_timeout_s: float = 60.0,
+        retry_first_s: float = 0.25,
+    ) -> None:
+        self._podman = podman
+        self._records = ContainerRecords(folder / RECORDS)
+        self._owner = owner_of(folder)
+        self._on_event = on_event
+        self._end_launch = end_launch
+        self._start_timeout_s = start_timeout_s
+        self._retry_first_s = retry_first_s
+        self._containers: dict[LaunchId, _Container] = {}
+        self._pulls: dict[LaunchId, asyncio.Task[str]] = {}
+        self._background_tasks: set[asyncio.Task[None]] = set()
+
+    def open(self) -> None:
+        """Load the records from before a restart. Raises OSError."""
+        for record in self._records.all():
+            self._containers[record.launch] = _Container(record)
+
+    def has(self, run: LaunchId) -> bool:
+        """Return whether the task runs in a container."""
+        return run in self._containers
+
+    def keep(self, run: LaunchId) -> None:
+        """Mark a task as still known to the agent after a restart."""
+        if run in self._containers:
+            self._containers[run].is_known = True
+
+    def provide(
+        self, run: LaunchId, wanted: ContainerSpec, on_provided: Callable[[str], None]
+    ) -> None:
+        """Pull the image and record the container, after which `podman run` may start.
+
+        Args:
+            on_provided: Called with an error message, or with "" on success.
+        """
+        pull = asyncio.get_running_loop().create_task(
+            self._pull(run, wanted.image, always=wanted.always_pull)
+        )
+        self._pulls[run] = pull
+        self._spawn(self._wait_for(run, pull, wanted, on_provided))
+
+    def cancel(self, run: LaunchId) -> bool:
+        """Stop a task that has not started yet. Return False if there is no such task."""
+        pull = self._pulls.get(run)
+        if pull is not None:
+            return pull.cancel()
+        container = self._containers.get(run)
+        if container is None or container.is_reported:
+            return False
+        self._end_launch(run)
+        return True
+
+    def on_podman_event(
+        self, run: LaunchId, event: ContainerEvent, unreported: ProcessStarted | None = None
+    ) -> None:
+        """Queue an event of `podman run`. The task's resulting events are submitted later.
+
+        Args:
+            unreported: The start of `podman run`, if its exit in `event` is the first event seen.
+        """
+        container = self._containers[run]
+        if unreported is not None and not container.is_reported:
+            container.unreported = unreported
+        container.events.put_nowait(event)
+        if container.event_handler is None:
+            container.event_handler = self._spawn(self._handle_events(run, container))
+
+    def terminate(self, run: LaunchId) -> None:
+        """Resume and signal the container where `podman run` cannot forward the launcher's
+        SIGTERM.
+        """
+        container = self._containers.get(run)
+        if container is None:
+            return
+        if container.is_paused and self.is_paused_by_podman(run):
+            self.pause(run, paused=False)
+        if container.record.is_split:
+            self._spawn(self._signal(run, self._podman.signal(container.record.name, "TERM")))
+
+    def is_paused_by_podman(self, run: LaunchId) -> bool:
+        """Return whether podman must pause the task, because it is in no cgroup of the launcher."""
+        container = self._containers.get(run)
+        return (
+            container is not None and not container.record.group and not container.record.is_split
+        )
+
+    def pause(self, run: LaunchId, *, paused: bool) -> None:
+        self._spawn(self._pause(run, paused))
+
+    def end_unknown(self) -> None:
+        """Remove the containers of tasks that the agent does not know."""
+        unknown = [
+            (run, container)
+            for run, container in self._containers.items()
+            if not container.is_known
+        ]
+        for run, _ in unknown:
+            del self._containers[run]
+        self._spawn(self._remove_unknown([container for _, container in unknown]))
+
+    def forget(self, run: LaunchId) -> None:
+        container = self._containers.pop(run, None)
+        if container is not None:
+            self._records.drop(container.record.name)
+
+    async def close(self, *, end: bool) -> None:
+        """Cancel all pending work.
+
+        Args:
+            end: Also remove all containers.
+        """
+        for task in (*self._pulls.values(), *self._background_tasks):
+            task.cancel()
+        if self._background_tasks:
+            await asyncio.wait(self._background_tasks)
+        if end:
+            records = self._records.all()  # This includes unknown tasks.
+            await asyncio.gather(*map(self._drop, records))
+            # The launcher has exited, but could not remove the parent cgroup while it had
+            # containers.
+            for parent in {os.path.dirname(record.group) for record in records if record.group}:
+                await asyncio.to_thread(remove_empty_cgroups, parent, with_parents=True)
+
+    # Starting.
+
+    async def _pull(self, run: LaunchId, image: str, *, always: bool) -> str:
+        """Pull an image, and return an error message, or "" on success."""
+        try:
+            await self._podman.check()
+            await self._podman.provide(image, always=always)
+        except PodmanFailed as error:
+            return str(error)
+        except Exception as error:
+            return report_internal_error(*run, error)
+        return ""
+
+    async def _wait_for(
+        self,
+        run: LaunchId,
+        pull: "asyncio.Task[str]",
+        wanted: ContainerSpec,
+        on_provided: Callable[[str], None],
+    ) -> None:
+        await asyncio.wait([pull])
+        del self._pulls[run]
+        failure = CANCELLED if pull.cancelled() else pull.result()
+        if not failure:
+            try:
+                self._records.add(wanted.record, wanted.env_file)
+            except (OSError, ValueError) as error:
+                failure = f"its container cannot be recorded: {error}"
+        if not failure:
+            self._containers[run] = _Container(wanted.record, is_known=True)
+        on_provided(failure)
+
+    async def _wait_until_started(self, run: LaunchId, container: _Container) -> None:
+        """Wait until the container runs, or can no longer start."""
+        loop = asyncio.get_running_loop()
+        end_s = loop.time() + self._start_timeout_s
+        while not self._records.has_begun(container.record.name) and container.events.empty():
+            if loop.time() > end_s:
+                log.error("container_not_started", name=container.record.name)
+                self._end_launch(run)
+                return
+            await asyncio.sleep(START_POLL_S)
+
+    # Termination.
+
+    async def _handle_events(self, run: LaunchId, container: _Container) -> None:
+        while True:
+            event = await container.events.get()
+            if isinstance(event, ProcessStarted):
+                container.unreported = event
+                await self._wait_until_started(run, container)
+                self._records.drop_env_file(container.record.name)
+                if self._records.has_begun(container.record.name):
+                    container.is_reported, container.unreported = True, None
+                    address = await self._address_of(container.record)
+                    self._on_event(replace(event, address=address))
+            elif isinstance(event, ProcessPaused):
+                container.is_paused = event.paused
+                self._on_event(event)
+            else:
+                await self._end(container, event)
+                return
+
+    async def _end(self, container: _Container, event: ContainerEvent) -> None:
+        name = container.record.name
+        state = await self._inspect(name)
+        has_begun = self._records.has_begun(name) if state is None else state.has_run
+        last_error = read_last_error(container.record.stderr)
+        has_cgroup = bool(container.record.group) or container.record.is_split
+        was_killed = not isinstance(event, ProcessExited) or event.exit_code is None
+        await self._remove(
+            container.record, TRIES_MAX if has_cgroup else None, was_killed=was_killed
+        )
+        for task_event in outcome(
+            event,
+            state,
+            unreported=container.unreported,
+            has_begun=has_begun,
+            mem_bytes=container.record.mem_bytes,
+            last_error=last_error,
+        ):
+            self._on_event(task_event)
+
+    async def _address_of(self, record: ContainerRecord) -> str:
+        state = await self._inspect(record.name) if record.has_address else None
+        return "" if state is None else state.address
+
+    async def _inspect(self, name: str) -> ContainerState | None:
+        try:
+            return await self._podman.inspect(name)
+        except PodmanFailed as error:
+            log.warning("container_not_inspected", name=name, why=str(error))
+            return None
+
+    async def _remove(
+        self, record: ContainerRecord, tries_max: int | None = None, *, was_killed: bool = True
+    ) -> bool:
+        """Remove a container, with retries. Return False if it exists after `tries_max` attempts.
+
+        Args:
+            was_killed: `podman run` did not exit by itself, or that is unknown.
+        """
+        tries, wait_s = 0, self._retry_first_s
+        while True:
+            tries += 1
+            try:
+                await self._podman.remove(record.name)
+                if was_killed:
+                    await self._end_leftovers(record.name)
+                break
+            except PodmanFailed as error:
+                if tries > 1:  # The first attempt may fail while podman itself still cleans up.
+                    why = str(error)
+                    log.error("container_not_removed", name=record.name, tries=tries, why=why)
+            if tries == tries_max:
+                return False
+            await asyncio.sleep(wait_s)
+            wait_s = min(BACKOFF_MAX_S, 2 * wait_s)
+        if record.group:
+            await asyncio.to_thread(remove_empty_cgroups, record.group)
+        return True
+
+    async def _end_leftovers(self, name: str) -> None:
+        files = self._records.id_file(name), self._records.monitor_file(name)
+        await clean_up_leftovers(self._podman, *files)
+
+    async def _drop(self, record: ContainerRecord) -> None:
+        """Remove a container and its record. On failure, keep the record for the next restart."""
+        if await self._remove(record, TRIES_MAX):
+            self._records.drop(record.name)
+
+    async def _remove_unknown(self, unknown: list[_Container]) -> None:
+        for container in unknown:
+            log.warning("unknown_container_removed", name=container.record.name)
+            await self._drop(container.record)
+        try:
+            self._podman.program()
+        except PodmanFailed:
+            return  # Most agents run no containers.
+        try:
+            left = await self._podman.containers_of(self._owner)
+            names = {container.record.name for container in self._containers.values()}
+            for name in left.keys() - names:
+                log.warning("unknown_container_removed", name=name)
+                await self._podman.remove(name)
+        except PodmanFailed as error:
+            log.warning("containers_not_listed", why=str(error))
+
+    # Pausing.
+
+    async def _pause(self, run: LaunchId, paused: bool) -> None:
+        container = self._containers.get(run)
+        if container is None:
+            return
+        try:
+            await self._podman.pause(container.record.name, paused=paused)
+        except PodmanFailed as error:
+            log.warning("container_not_paused", name=container.record.name, why=str(error))
+            return
+        # The task may have terminated in the meantime.
+        if run in self._containers and container.is_paused is not paused:
+            self.on_podman_event(run, ProcessPaused(*run, paused))
+
+    async def _signal(self, run: LaunchId, signalling: Coroutine[Any, Any, None]) -> None:
+        try:
+            await signalling
+        except PodmanFailed as error:
+            log.warning("container_not_signalled", name=self._name(run), why=str(error))
+
+    def _name(self, run: LaunchId) -> str:
+        container = self._containers.get(run)
+        return container.record.name if container is not None else ""
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
+        task = start_critical_task(work)
+        self._background_tasks.add(task)
+        task.add_done_callback(self._background_tasks.discard)
+        return task
+
+
+# Cleans up what remains of a container after `podman run` was killed.
+#
+# `podman run` starts a monitor, conmon, which has the OCI runtime create the container. podman
+# records the container only afterwards, so if it is killed earlier, `podman rm` leaves these
+# processes running. If conmon was killed too, `podman rm` leaves the runtime's files.
+
+
+async def clean_up_leftovers(podman: Podman, id_file: Path, monitor_file: Path) -> None:
+    """Kill the monitor and delete the runtime's state, after `Podman.remove`. Raises PodmanFailed.
+
+    Args:
+        id_file, monitor_file: See `ContainerLayout`.
+    """
+    container_id = _read_text(id_file)
+    if not container_id:
+        return  # It was never created.
+    monitor = _read_text(monitor_file)
+    if monitor and _has_argument(monitor, container_id):
+        # A runtime that is still creating the container is in the same process group.
+        signal_group(int(monitor), signal.SIGKILL)
+    await podman.delete_in_runtime(container_id)
+
+
+def _read_text(file: Path) -> str:
+    """Return the contents of a file, or "" if it does not exist."""
+    try:
+        return file.read_text(encoding="ascii").strip()
+    except FileNotFoundError:
+        return ""
+
+
+def _has_argument(pid: str, value: str) -> bool:
+    """Return whether the process exists and has this command-line argument."""
+    try:
+        return value.encode() in Path("/proc", pid, "cmdline").read_bytes().split(b"\0")
+    except OSError:
+        return False
+
+
+NOT_RUN: Final = "Cannot start the task: podman run: "
+
+
+def outcome(
+    event: ContainerEvent,
+    state: ContainerState | None,
+    *,
+    unreported: ev.ProcessStarted | None,
+    has_begun: bool,
+    mem_bytes: int | None,
+    last_error: str,
+) -> list[ContainerEvent]:
+    """Return the task's events that replace `event`, the termination of `podman run`.
+
+    Args:
+        state: None if podman no longer knows the container.
+        unreported: The task's start event, if the core does not know that it ran.
+        has_begun: Whether the container has run.
+    """
+    match event:
+        case ev.ProcessExited():
+            if not has_begun and unreported is not None:
+                why = last_error or f"it exited with status {event.exit_code}"
+                return [ev.StartFailed(event.key, event.fence, (NOT_RUN + why)[:1000])]
+            memory = _memory(state, mem_bytes)
+            exited = ev.ProcessExited(event.key, event.fence, event.exit_code, event.signal, memory)
+            return [exited] if unreported is None else [unreported, exited]
+        case ev.ProcessVanished(why=ev.VanishReason.LAUNCHER_DIED) if _has_exit_code(
+            state, has_begun
+        ):
+            assert state is not None
+            memory = _memory(state, mem_bytes)
+            exited = ev.ProcessExited(event.key, event.fence, state.exit_code, None, memory)
+            return [exited] if unreported is None else [unreported, exited]
+        case _:
+            return [event]
+
+
+def _has_exit_code(state: ContainerState | None, has_begun: bool) -> bool:
+    """Return whether podman knows the container's exit code, when that of `podman run` is lost."""
+    return state is not None and state.has_run and state.exit_code is not None and has_begun
+
+
+def _memory(state: ContainerState | None, mem_bytes: int | None) -> ev.MemoryExceeded | None:
+    if state is None or not state.is_oom or mem_bytes is None:
+        return None
+    # podman does not report the usage. At the moment of the kill it equals the limit.
+    return ev.MemoryExceeded(mem_bytes, mem_bytes, mem_bytes)

@@ -1,0 +1,106 @@
+"""Changes the order to start a task so that the task runs in a container of podman."""
+
+from collections.abc import Callable
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from agent.core.effects import StartProcess
+from agent.launcher.cgroups.interface import CGROUP_1, CGROUP_2, Bounds
+from agent.launcher.messages import UNRESTRICTED, StartTask
+from agent.runtime.command_line import CannotStart
+from agent.runtime.podman.client import Podman, PodmanFailed, environment
+from agent.runtime.podman.command import ContainerLayout, env_file_of, run_arguments
+from agent.runtime.podman.records import ContainerRecord, ContainerRecords, container_name, owner_of
+from agent.runtime.podman.settings import PodmanRules
+from agent.runtime.preparation import ContainerSpec, Prepared
+from trimast.model.container import Network
+
+
+class PodmanOrders:
+    """Rewrites start orders to run podman. Called in worker threads.
+
+    Args:
+        records: Provides the paths of the files that podman reads and writes.
+        folder: The launcher's directory.
+        kind: Returns how the launcher limits tasks.
+        root: The root of the launcher's cgroups.
+    """
+
+    def __init__(
+        self,
+        podman: Podman,
+        rules: PodmanRules,
+        records: ContainerRecords,
+        folder: Path,
+        *,
+        kind: Callable[[], str],
+        root: str,
+        new_privileges: bool,
+    ) -> None:
+        self._podman = podman
+        self._rules = rules
+        self._records = records
+        self._owner = owner_of(folder)
+        self._kind = kind
+        self._root = root
+        self._new_privileges = new_privileges
+
+    def for_container(
+        self, order: StartProcess, start: StartTask, shared: Path | None, bounds: Bounds
+    ) -> Prepared:
+        """Return the order to run podman, and the container's spec. Raises CannotStart, OSError."""
+        assert order.task.container is not None
+        image = order.task.container.image
+        assert image is not None
+        kind = self._kind()
+        cgroup = f"/{self._root}/{start.cgroup}" if kind == CGROUP_1 else ""
+        name = container_name(start.launch, self._owner)
+        is_split = kind == CGROUP_2
+        layout = ContainerLayout(
+            name,
+            start.launch,
+            self._owner,
+            id_file=str(self._records.id_file(name)),
+            monitor_file=str(self._records.monitor_file(name)),
+            pid_file=str(self._records.pid_file(name)),
+            env_file=str(self._records.env_file(name)),
+            group=cgroup,
+            is_split=is_split,
+        )
+        try:
+            program = self._podman.program()
+        except PodmanFailed as error:
+            raise CannotStart(str(error)) from None
+        arguments = run_arguments(
+            order,
+            layout,
+            sandbox=Path(start.folder),
+            shared=shared,
+            bounds=bounds,
+            rules=self._rules,
+            new_privileges=self._new_privileges,
+        )
+        record = ContainerRecord(
+            name,
+            start.launch,
+            cgroup,
+            is_split,
+            bounds.mem_bytes,
+            start.stderr,
+            has_address=image.network is Network.BRIDGE,
+        )
+        spec = ContainerSpec(image.name, image.always_pull, record, env_file_of(order))
+        podman_start = replace(
+            start,
+            program=program,
+            arguments=("podman", *arguments),
+            # The launcher recognizes a task's processes by the sandbox path in their environment.
+            environment={**environment(), "MESOS_SANDBOX": start.folder},
+            user=None,
+            restrictions=UNRESTRICTED,
+            own_shm=False,  # The container has its own.
+            # The limits apply to the container. podman itself needs more memory than many tasks.
+            bounds=None if start.bounds is None else Bounds(bounds.cpu_shares),
+        )
+        return podman_start, spec

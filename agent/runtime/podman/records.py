@@ -1,0 +1,149 @@
+"""Records which tasks have a container, so that the agent can recover them after a restart.
+
+Each container has a file from before `podman run` starts until the task's termination is recorded.
+"""
+
+import contextlib
+import hashlib
+import os
+from pathlib import Path
+from typing import Final
+
+from agent.launcher.cgroups.detection import cgroup_mounts, hierarchies
+from agent.launcher.json_codec import DecodeError, Decoder, encode
+from trimast.model.ids import LaunchId
+from trimast.model.value import Value
+
+_SUFFIX: Final = ".json"
+_TAIL_BYTES: Final = 4096
+_NEW_FILE: Final = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW | os.O_CLOEXEC
+
+
+class ContainerRecord(Value):
+    """The stored description of a task's container.
+
+    Attributes:
+        name: The name of the container.
+        group: The cgroup's path below each mount; "" if podman chooses it.
+        is_split: The container's cgroup is below the one that podman was started in.
+        mem_bytes: The memory limit; None if unlimited.
+        stderr: The path of the task's stderr, where podman writes its errors.
+        has_address: True if the container has its own IP address.
+    """
+
+    name: str
+    launch: LaunchId
+    group: str
+    is_split: bool
+    mem_bytes: int | None
+    stderr: str
+    has_address: bool = False
+
+
+_DECODER: Final = Decoder[ContainerRecord](ContainerRecord)
+
+
+def container_name(launch: LaunchId, owner: str) -> str:
+    """Return a name that is unique on the machine, even if two clusters use the same launch id."""
+    digest = hashlib.sha256(encode((owner, launch))).hexdigest()
+    return f"trimast-{digest[:32]}"
+
+
+def owner_of(folder: Path) -> str:
+    """Return the owner label for containers of the agent whose launcher has this directory."""
+    return hashlib.sha256(str(folder.resolve()).encode("utf-8", "surrogateescape")).hexdigest()[:32]
+
+
+class ContainerRecords:
+    """The directory of container records. All methods may raise OSError."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder.absolute()
+
+    def all(self) -> list[ContainerRecord]:
+        """Return all records. Delete partially written ones, whose container never started."""
+        records: list[ContainerRecord] = []
+        for path in sorted(self._folder.glob(f"*{_SUFFIX}")):
+            try:
+                records.append(_DECODER.decode(path.read_bytes()))
+            except DecodeError:
+                path.unlink()
+        return records
+
+    def id_file(self, name: str) -> Path:
+        return self._folder / f"{name}.id"
+
+    def monitor_file(self, name: str) -> Path:
+        return self._folder / f"{name}.monitor"
+
+    def pid_file(self, name: str) -> Path:
+        return self._folder / f"{name}.pid"
+
+    def env_file(self, name: str) -> Path:
+        return self._folder / f"{name}.env"
+
+    def drop_env_file(self, name: str) -> None:
+        """Delete the environment file, once podman has read it or has exited."""
+        self.env_file(name).unlink(missing_ok=True)
+
+    def has_begun(self, name: str) -> bool:
+        """Return whether the container has run, which podman's pid file shows."""
+        with contextlib.suppress(FileNotFoundError):
+            return self.pid_file(name).stat().st_size > 0
+        return False
+
+    def add(self, record: ContainerRecord, environment: str) -> None:
+        """Write the record and the environment file of a container.
+
+        Args:
+            environment: The contents of the environment file, which may contain secrets.
+        """
+        self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        path = self._folder / f"{record.name}{_SUFFIX}"
+        new_path = path.with_suffix(".new")
+        new_path.write_bytes(encode(record))
+        new_path.rename(path)
+        # Written after the record: otherwise a crash in between would leave the secrets on disk.
+        env_file = os.open(self.env_file(record.name), _NEW_FILE, 0o600)
+        with open(env_file, "w", encoding="utf-8", errors="surrogateescape") as file:
+            file.write(environment)
+
+    def drop(self, name: str) -> None:
+        for path in (
+            self.env_file(name),
+            self.id_file(name),
+            self.monitor_file(name),
+            self.pid_file(name),
+            self._folder / f"{name}{_SUFFIX}",  # Last, because the others are found through it.
+        ):
+            path.unlink(missing_ok=True)
+
+
+def read_last_error(path: str) -> str:
+    """Return the last line of podman's output, or "" if there is none."""
+    try:
+        file = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+    except OSError:
+        return ""
+    try:
+        size_bytes = os.fstat(file).st_size
+        tail = os.pread(file, _TAIL_BYTES, max(0, size_bytes - _TAIL_BYTES))
+    finally:
+        os.close(file)
+    lines = tail.decode("utf-8", "replace").strip().splitlines()
+    return lines[-1].removeprefix("Error: ")[:500] if lines else ""
+
+
+def remove_empty_cgroups(group: str, *, with_parents: bool = False) -> None:
+    """Remove a container's empty cgroups, even in v1 hierarchies that the launcher does not use.
+
+    Args:
+        with_parents: Remove the parents too. Safe only if no other container can start now.
+    """
+    remove = os.removedirs if with_parents else os.rmdir
+    with open("/proc/self/mountinfo", encoding="utf-8", errors="surrogateescape") as file:
+        mounts = hierarchies(*cgroup_mounts(file.read()))
+    for mount in mounts:
+        for folder, _, _ in os.walk(mount + group, topdown=False):
+            with contextlib.suppress(OSError):
+                remove(folder)

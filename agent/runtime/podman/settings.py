@@ -1,0 +1,48 @@
+"""The settings of podman: which program, and what containers may access on the machine."""
+
+import shlex
+from dataclasses import dataclass
+from typing import Final
+
+from agent.config import AgentConfig
+from agent.core.limits import ImagePull
+
+
+@dataclass(frozen=True, slots=True)
+class PodmanRules:
+    """The podman settings; see `config.py`.
+
+    Attributes:
+        program: A path, or a name to search for in PATH; "" to disable podman.
+        image_uids: A uid in this range maps to root in its image, and the next uids to other users.
+        args: Additional arguments for every podman command; `run_args` are for `podman run` only.
+    """
+
+    program: str = "podman"
+    args: tuple[str, ...] = ()
+    run_args: tuple[str, ...] = ()
+    pull: ImagePull = ImagePull.IF_NOT_PRESENT
+    pull_timeout_ms: int = 900_000
+    start_timeout_ms: int = 60_000
+    volume_roots: tuple[str, ...] = ()
+    devices: tuple[str, ...] = ()
+    parameters: tuple[str, ...] = ()
+    image_uids: range = range(0)
+
+
+NO_PODMAN: Final = PodmanRules(program="")
+
+
+def podman_rules(config: AgentConfig) -> PodmanRules:
+    return PodmanRules(
+        config.podman,
+        tuple(shlex.split(config.podman_args)),
+        tuple(shlex.split(config.podman_run_args)),
+        ImagePull(config.image_pull),
+        config.image_pull_timeout_ms,
+        config.podman_start_timeout_ms,
+        config.volume_host_roots,
+        config.podman_devices,
+        config.podman_parameters,
+        config.client_image_uids,
+    )

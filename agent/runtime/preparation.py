@@ -1,0 +1,312 @@
+"""Prepares a task's launch: creates its sandbox and builds the order for the launcher."""
+
+import os
+import resource
+import threading
+from collections.abc import Callable
+from functools import lru_cache
+from pathlib import Path
+from typing import Final
+
+import structlog
+from msgspec.structs import replace
+
+from agent.core.effects import StartProcess
+from agent.core.limits import bounds_of
+from agent.core.users import CLIENT
+from agent.launcher.bridge import Bridge
+from agent.launcher.cgroups.interface import Bounds
+from agent.launcher.messages import Restrictions, StartTask, WatchTask
+from agent.launcher.wire import MESSAGE_BYTES_MAX
+from agent.runtime.command_line import (
+    CannotStart,
+    User,
+    environment,
+    program_and_arguments,
+    runs_as_image_user,
+    user_of,
+)
+from agent.runtime.isolation import IsolationSettings, cgroup_name
+from agent.runtime.podman.records import ContainerRecord
+from agent.runtime.terminals import Terminals
+from agent.sandbox.sandboxes import OPEN, PRIVATE, TMP, Sandboxes, open_to_container
+from agent.sandbox.volumes import Volumes
+from trimast.model.container import CAPABILITIES, ContainerInfo, Network, PortMapping, Rlimit
+from trimast.model.ids import ExecutorId, ExecutorKey, LaunchId
+from trimast.model.jobs.info import PEERS
+from trimast.model.resource_kind import volumes_in
+from trimast.model.value import Value
+
+log = structlog.get_logger()
+
+_START_BYTES_MAX: Final = MESSAGE_BYTES_MAX // 8
+"""Limit for a command with its environment. In JSON, each byte may become six."""
+_TMP: Final = ("/tmp", "/var/tmp")
+
+
+class ContainerSpec(Value):
+    """What podman needs before the container of a task can start.
+
+    Attributes:
+        always_pull: Pull the image even if the machine has it.
+        env_file: The contents of the container's environment file.
+    """
+
+    image: str
+    always_pull: bool
+    record: ContainerRecord
+    env_file: str
+
+
+Prepared = tuple[StartTask, ContainerSpec | None]
+ForContainer = Callable[[StartProcess, StartTask, Path | None, Bounds], Prepared]
+ForBridge = Callable[[LaunchId, tuple[PortMapping, ...]], Bridge]
+
+
+def watch_order(run: LaunchId, pid: int, start_ticks: int, boot_id: str, folder: str) -> WatchTask:
+    return WatchTask(run, pid, start_ticks, boot_id, folder, cgroup_name(run))
+
+
+class LaunchPreparer:
+    """Creates sandboxes and builds start orders. Its methods run in worker threads.
+
+    Args:
+        has_cgroups: Returns whether the launcher can give tasks cgroups.
+        for_container: Rewrites an order so that the task runs in a container.
+        for_bridge: Returns a task's bridge network configuration. Raises CannotStart, OSError.
+        terminals: Provides the socket paths of the tasks' terminals.
+        can_close_devices: Returns whether the launcher can deny a task access to devices.
+    """
+
+    def __init__(
+        self,
+        sandboxes: Sandboxes,
+        isolation: IsolationSettings,
+        has_cgroups: Callable[[], bool],
+        for_container: ForContainer,
+        for_bridge: ForBridge,
+        terminals: Terminals,
+        volumes: Volumes | None = None,
+        can_close_devices: Callable[[], bool] = lambda: False,
+    ) -> None:
+        self._can_close_devices = can_close_devices
+        self._terminals = terminals
+        self._for_container = for_container
+        self._for_bridge = for_bridge
+        self._sandboxes = sandboxes
+        self._isolation = isolation
+        self._has_cgroups = has_cgroups
+        self._volumes = volumes
+        self._share_lock = threading.Lock()
+        self._warned: set[str] = set()
+
+    def prepare(self, order: StartProcess) -> Prepared:
+        """Create the task's sandbox, and return its start order.
+
+        Raises CannotStart, VolumeMissing, OSError, ValueError.
+        """
+        has_allocated_uid = order.user.startswith(CLIENT) and not order.task.command.user
+        container = order.task.container
+        has_image = container is not None and container.image is not None
+        # The tasks of a group share a directory, so they need the same user.
+        image_uids = self._isolation.image_uids if has_image and order.group is None else None
+        uids = image_uids or self._isolation.client_uids
+        if uids is not None:
+            order = replace(order, user=uids.user(order.user))
+        user = user_of(order)
+        sandbox = self._sandboxes.create(order.agent_id, order.key, order.fence)
+        stdout, stderr = (_create_file(f"{sandbox}/{name}", user) for name in ("stdout", "stderr"))
+        variables = environment(order, sandbox, user)
+        if peers := variables.get(PEERS):
+            hostfile = _create_file(f"{sandbox}/hostfile", user)
+            Path(hostfile).write_text(_hostfile(peers), encoding="utf-8")
+        shared: Path | None = None
+        if order.group is not None:
+            shared = self._share(order, order.group, sandbox, user)
+        self._link_volumes(order, sandbox, user)
+        if user is not None:
+            # Do this after writing all files: from now on, the user can replace them with symlinks.
+            os.chown(sandbox, user.uid, user.gid, follow_symlinks=False)
+        if runs_as_image_user(order) or (has_allocated_uid and image_uids is not None):
+            open_to_container(sandbox)
+        program, arguments = program_and_arguments(order.task.command)
+        strings = (program, *arguments, *variables, *variables.values())
+        if len(os.fsencode("".join(strings))) > _START_BYTES_MAX:
+            raise CannotStart(
+                f"its command and environment have more than {_START_BYTES_MAX} bytes"
+            )
+        bounds = bounds_of(order.task.resources, order.task.limits, self._isolation.rules)
+        launch = LaunchId(order.key, order.fence)
+        has_cgroup = self._has_cgroups()
+        size = None if container is None else container.terminal
+        start = StartTask(
+            launch,
+            program,
+            tuple(arguments),
+            variables,
+            str(sandbox),
+            stdout,
+            stderr,
+            None if user is None else (user.uid, user.gid, user.groups),
+            self._restrictions(order, user, has_allocated_uid=has_allocated_uid),
+            cgroup_name(launch) if has_cgroup else "",
+            bounds if has_cgroup else None,
+            None if size is None else self._terminals.order(launch, size),
+            own_shm=not self._isolation.share_dev_shm,
+            predecessor=order.predecessor,
+        )
+        if container is None or container.image is None:
+            if has_allocated_uid and user is not None:
+                start = replace(start, own_tmp=_make_tmp(sandbox, user))
+            if container is not None and container.network is Network.BRIDGE:
+                start = replace(start, bridge=self._for_bridge(launch, container.port_mappings))
+            return self._with_gpus(order, start), None
+        return self._for_container(order, start, shared, bounds)
+
+    def _with_gpus(self, order: StartProcess, start: StartTask) -> StartTask:
+        machine = self._isolation.gpus
+        if self._isolation.share_gpu_devices or order.is_executor:
+            return machine.restrict(start, order.gpus, close=False)
+        if not order.gpus and order.task.resources.amounts.scalar_milli("gpus"):
+            reason = "the agent only counts GPUs: name them with --gpus"
+        elif not machine.has_device_files(order.gpus):
+            reason = "some of its GPUs had no file in /dev when the agent started"
+        elif machine.devices and not self._can_close_devices():
+            reason = "the launcher cannot close devices: see devices_stay_open in its log"
+        else:
+            return machine.restrict(start, order.gpus, close=True)
+        if reason not in self._warned:
+            self._warned.add(reason)
+            log.warning("gpus_stay_open", why=reason)
+        return machine.restrict(start, order.gpus, close=False)
+
+    def _restrictions(
+        self, order: StartProcess, user: User | None, *, has_allocated_uid: bool
+    ) -> Restrictions:
+        uid = os.geteuid() if user is None else user.uid
+        return restrictions_of(
+            order.task.container,
+            is_root=uid == 0,
+            own_ipc=has_allocated_uid,
+            new_privileges=self._isolation.new_privileges,
+            capabilities=self._isolation.capabilities,
+        )
+
+    def _link_volumes(self, order: StartProcess, sandbox: Path, user: User | None) -> None:
+        """Symlink the task's volumes into its sandbox, and give it write access."""
+        wanted = volumes_in(order.task.resources)
+        if not wanted:
+            return
+        if self._volumes is None:
+            raise CannotStart("this agent keeps no persistent volumes")
+        owner = (os.geteuid(), os.getegid()) if user is None else (user.uid, user.gid)
+        self._volumes.link(sandbox, wanted, owner)
+
+    def _share(
+        self, order: StartProcess, group: ExecutorId, sandbox: Path, user: User | None
+    ) -> Path:
+        """Return the task group's shared directory, and link it as `group` in the sandbox."""
+        key = ExecutorKey(order.key.framework_id, group).process_key
+        with self._share_lock:
+            shared = self._sandboxes.share(order.agent_id, key, order.fence)
+            if user is not None:
+                _grant_access(shared, user)
+        if user is None and runs_as_image_user(order):
+            shared.chmod(OPEN)
+        os.symlink(shared, sandbox / "group")
+        return shared
+
+
+def _hostfile(peers: str) -> str:
+    """Return the hosts of all instances of a job, one per line, as `mpirun` reads them.
+
+    Args:
+        peers: See docs/jobs.md. An IPv6 address is in brackets if a port follows.
+    """
+    hosts: list[str] = []
+    for peer in peers.split(","):
+        host, bracket, _ = peer.removeprefix("[").partition("]")
+        hosts.append(host if bracket or peer.count(":") != 1 else peer.partition(":")[0])
+    return "".join(f"{host}\n" for host in hosts)
+
+
+def _grant_access(shared: Path, user: User) -> None:
+    """Give a user the shared directory. If the group's users differ, make it world-readable."""
+    owner = shared.stat().st_uid
+    if owner not in {os.geteuid(), user.uid}:
+        shared.chmod(OPEN)
+    os.chown(shared, user.uid, user.gid, follow_symlinks=False)
+
+
+def _make_tmp(sandbox: Path, user: User) -> str:
+    """Create the task's private /tmp, which counts toward its disk and is deleted with it.
+
+    Return "" if the sandbox itself is below /tmp, where the mount would hide it from the task.
+    """
+    if any(sandbox.resolve().is_relative_to(place) for place in _TMP):
+        return ""
+    folder = sandbox / TMP
+    folder.mkdir(PRIVATE)
+    os.chown(folder, user.uid, user.gid)
+    return str(folder)
+
+
+def _create_file(path: str, user: User | None) -> str:
+    flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW | os.O_CLOEXEC
+    file = os.open(path, flags, 0o644)
+    try:
+        if user is not None:
+            os.chown(file, user.uid, user.gid)
+    finally:
+        os.close(file)
+    return path
+
+
+DEFAULT_CONTAINER: Final = ContainerInfo()
+
+
+@lru_cache(64)  # Most tasks have the same settings as earlier ones.
+def restrictions_of(
+    container: ContainerInfo | None,
+    *,
+    is_root: bool,
+    new_privileges: bool,
+    own_ipc: bool = False,
+    capabilities: tuple[str, ...] | None = None,
+) -> Restrictions:
+    """Return the restrictions for a task's process. Raises CannotStart.
+
+    Args:
+        is_root: The task runs as root, and can therefore have capabilities.
+        new_privileges: Whether setuid programs like sudo work in the task.
+        own_ipc: Give the task its own IPC namespace, regardless of what it requests.
+        capabilities: The capabilities that the task keeps if it names none; None for all.
+    """
+    requested = container or DEFAULT_CONTAINER
+    kept = (
+        (capabilities if requested.capabilities is None else requested.capabilities)
+        if is_root
+        else ()
+    )
+    own = {
+        "pid": requested.own_pids,
+        "ipc": own_ipc or requested.own_ipc,
+        "net": requested.network is Network.NONE,
+    }
+    # Without its bounding set, a setuid program could not gain the capabilities that it needs.
+    may_gain = new_privileges and not is_root and requested.capabilities is None
+    return Restrictions(
+        rlimits=tuple(
+            (_rlimit_number(rlimit), rlimit.soft, rlimit.hard) for rlimit in requested.rlimits
+        ),
+        capabilities=None if kept is None or may_gain else tuple(map(CAPABILITIES.index, kept)),
+        namespaces=tuple(name for name, is_own in own.items() if is_own),
+        no_new_privs=not new_privileges,
+    )
+
+
+def _rlimit_number(rlimit: Rlimit) -> int:
+    if rlimit.name == "LOCKS":
+        raise CannotStart("Linux no longer has an rlimit LOCKS")
+    number: int = getattr(resource, f"RLIMIT_{rlimit.name}")
+    return number

@@ -1,0 +1,191 @@
+"""Runs checks, each with a timeout, and submits the results."""
+
+import asyncio
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+import aiohttp
+from msgspec.structs import replace
+
+from agent.core.effects import RunProbe, StartProcess
+from agent.core.events import ProbeCompleted
+from agent.core.gpus import GPU_VARIABLES
+from agent.runtime.command_line import (
+    CannotStart,
+    environment,
+    program_and_arguments,
+    user_of_sandbox,
+)
+from agent.runtime.errors import report_internal_error
+from agent.runtime.exec import ExecFailed, ExecOrder, ExecProcesses
+from agent.sandbox.sandboxes import Sandboxes
+from trimast.model.checks import CheckResult, Probe, ProbeKind
+from trimast.model.command import CommandInfo
+from trimast.model.ids import LaunchId
+from trimast.model.resources import NOTHING
+from trimast.model.task import TaskInfo
+from trimast.process.fatal import start_critical_task
+
+CONCURRENT_CHECKS_MAX: Final = 64
+"""The limit of concurrent checks, so that they do not overload a machine with many tasks."""
+HOST: Final = "127.0.0.1"
+_HEALTHY: Final = range(200, 400)
+
+
+class ProbeFailed(Exception):
+    """The check produced no result. The message gives a human-readable reason."""
+
+
+class Prober:
+    """Runs the checks of tasks.
+
+    Args:
+        count: Called for each check with its kind, its purpose and its result.
+    """
+
+    def __init__(
+        self,
+        sandboxes: Sandboxes,
+        exec_processes: ExecProcesses,
+        submit: Callable[[ProbeCompleted], None],
+        count: Callable[[str, str, str], None],
+    ) -> None:
+        self._sandboxes = sandboxes
+        self._count = count
+        self._exec_processes = exec_processes
+        self._submit = submit
+        self._slots = asyncio.Semaphore(CONCURRENT_CHECKS_MAX)
+        self._running: set[asyncio.Task[None]] = set()
+
+    def start(self, order: RunProbe) -> None:
+        task = start_critical_task(self._run(order))
+        self._running.add(task)
+        task.add_done_callback(self._running.discard)
+
+    async def close(self) -> None:
+        """Cancel all running checks, without results."""
+        running = list(self._running)
+        for task in running:
+            task.cancel()
+        if running:
+            await asyncio.wait(running)
+
+    async def _run(self, order: RunProbe) -> None:
+        try:
+            async with self._slots, asyncio.timeout(order.timeout_ms / 1000 or None):
+                found = await self._probe(order)
+        except TimeoutError:
+            ended = self._failed(order, f"no result within {order.timeout_ms} ms")
+        except ProbeFailed as failure:
+            ended = self._failed(order, str(failure))
+        except Exception as error:
+            ended = self._failed(order, report_internal_error(order.key, order.fence, error))
+        else:
+            detail = _describe_failure(found, order.probe)
+            ended = ProbeCompleted(
+                order.key, order.fence, order.of, order.number, found, not detail, detail
+            )
+        result = "healthy" if ended.is_healthy else "unhealthy"
+        self._count(order.probe.kind.name.lower(), order.of, result)
+        self._submit(ended)
+
+    def _failed(self, order: RunProbe, why: str) -> ProbeCompleted:
+        kind = order.probe.kind
+        result = CheckResult(kind, succeeded=False if kind is ProbeKind.TCP else None)
+        detail = f"{kind.name} check failed: {why}"[:1000]
+        return ProbeCompleted(order.key, order.fence, order.of, order.number, result, False, detail)
+
+    async def _probe(self, order: RunProbe) -> CheckResult:
+        """Run the check once and return its result. Raises ProbeFailed."""
+        host = order.address or HOST
+        match order.probe.kind:
+            case ProbeKind.COMMAND:
+                folder = self._sandboxes.path(order.agent_id, order.key, order.fence)
+                try:
+                    code = await _run_command(order, folder, self._exec_processes)
+                    return CheckResult(ProbeKind.COMMAND, code)
+                except (ExecFailed, ValueError) as error:
+                    raise ProbeFailed(str(error)) from error
+            case ProbeKind.HTTP:
+                return CheckResult(
+                    ProbeKind.HTTP, status_code=await _get_http_status(order.probe, host)
+                )
+            case ProbeKind.TCP:
+                return CheckResult(
+                    ProbeKind.TCP, succeeded=await _can_connect(order.probe.port, host)
+                )
+
+
+def _describe_failure(result: CheckResult, probe: Probe) -> str:
+    """Return why the task is unhealthy, or "" if it is healthy."""
+    if result.exit_code:
+        return f"COMMAND check failed: the command exited with status {result.exit_code}"
+    code = result.status_code
+    if code is not None and code not in (probe.statuses or _HEALTHY):
+        return f"HTTP check failed: the response status was {code}"
+    return ""
+
+
+async def _get_http_status(probe: Probe, host: str) -> int:
+    """Return the status code of an HTTP check, without following redirects."""
+    url = f"{probe.scheme}://{host}:{probe.port}{probe.path}"
+    try:
+        async with (
+            aiohttp.ClientSession() as session,
+            session.get(url, allow_redirects=False, ssl=False) as response,
+        ):
+            return response.status
+    except (aiohttp.ClientError, OSError) as error:
+        raise ProbeFailed(str(error) or type(error).__name__) from error
+
+
+async def _can_connect(port: int, host: str) -> bool:
+    try:
+        _, writer = await asyncio.open_connection(host, port)
+    except OSError as error:
+        raise ProbeFailed(str(error)) from error
+    writer.close()
+    return True
+
+
+async def _run_command(order: RunProbe, folder: Path, exec_processes: ExecProcesses) -> int:
+    """Run the command in the task, with its sandbox, environment and user; discard the output.
+
+    Returns the exit code, or the negative number of a signal.
+
+    All processes of the command have ended or been killed when this returns or raises.
+
+    Raises ExecFailed, ValueError if the command cannot be started.
+    """
+    command = order.probe.command
+    assert command is not None
+    as_task = _as_task(order, command)
+    try:
+        user = user_of_sandbox(folder, as_task)
+    except (CannotStart, OSError) as error:
+        raise ValueError(str(error)) from error
+    program, arguments = program_and_arguments(as_task.task.command)
+    process = await exec_processes.start(
+        ExecOrder(
+            LaunchId(order.key, order.fence),
+            program,
+            arguments,
+            folder,
+            environment(as_task, folder, user),
+            None if user is None else (user.uid, user.gid, user.groups),
+            inherited=GPU_VARIABLES,
+        )
+    )
+    try:
+        return await process.ended
+    finally:
+        await exec_processes.end(process)
+
+
+def _as_task(order: RunProbe, command: CommandInfo) -> StartProcess:
+    """Describe the command as a task, so that it gets a task's environment and user."""
+    # The task's URIs have already been fetched.
+    what = replace(command, environment=order.environment + command.environment, uris=())
+    task = TaskInfo(order.key.task_id, order.key.task_id, order.agent_id, NOTHING, what)
+    return StartProcess(order.agent_id, order.key, order.fence, task, order.user, order.group)

@@ -1,0 +1,51 @@
+"""Queries the launcher for the resource usage of tasks."""
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import asdict, dataclass
+from typing import Final
+
+from agent.launcher.cgroups.interface import Usage
+from agent.launcher.messages import UsageReport
+from trimast.model.ids import LaunchId
+
+RESPONSE_TIMEOUT_S: Final = 2.0
+
+
+@dataclass(frozen=True, slots=True)
+class TaskUsage(Usage):
+    """The resource usage of a task.
+
+    Attributes:
+        at_s: The time of the measurement, in seconds since the Unix epoch.
+    """
+
+    at_s: float
+
+
+class UsageQuery:
+    """A usage query whose response is shared by concurrent callers."""
+
+    def __init__(self) -> None:
+        self._response: asyncio.Future[dict[LaunchId, TaskUsage]] | None = None
+
+    async def ask(self, send: Callable[[], None]) -> dict[LaunchId, TaskUsage]:
+        """Return the usage of each task, or {} if the launcher times out."""
+        if self._response is None or self._response.done():
+            self._response = asyncio.get_running_loop().create_future()
+            send()
+        try:
+            async with asyncio.timeout(RESPONSE_TIMEOUT_S):
+                return await asyncio.shield(self._response)
+        except TimeoutError:
+            self._response = None
+            return {}
+
+    def on_report(self, report: UsageReport) -> None:
+        if self._response is not None and not self._response.done():
+            self._response.set_result(
+                {
+                    name: TaskUsage(**asdict(usage), at_s=report.at)
+                    for name, usage in report.launches
+                }
+            )

@@ -1,0 +1,179 @@
+"""Measures sandboxes, and compares their size with the disk that each task requested."""
+
+import asyncio
+import contextlib
+import math
+import os
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import structlog
+from prometheus_client import CollectorRegistry, Counter
+
+from agent.core.events import DiskExceeded
+from agent.core.state import AgentState
+from agent.core.tasks.task import OverDisk, Phase, Task
+from agent.sandbox.open_beneath import open_beneath
+from agent.sandbox.sandboxes import Sandboxes
+from trimast.model.resource_syntax import resources_from_text
+from trimast.process.clock import monotonic_ms
+
+log = structlog.get_logger()
+
+_MIB: Final = 1024 * 1024
+
+
+@dataclass(frozen=True, slots=True)
+class DiskLimits:
+    """The disk limits of tasks.
+
+    Attributes:
+        has_quota: Tasks may use no more than they requested.
+        usual_bytes: The limit for all other tasks, even if they requested less; 0 for no limit.
+    """
+
+    has_quota: bool
+    usual_bytes: int
+
+    def of(self, task: Task) -> int | None:
+        """Return a task's limit in bytes, or None if it has none or is already being killed."""
+        if task.phase is not Phase.RUNNING or task.over_disk is not None:
+            return None
+        milli_mib = resources_from_text(task.metadata.resources).scalar_milli("disk")
+        requested_bytes = milli_mib * _MIB // 1000
+        if requested_bytes and self.has_quota:
+            return requested_bytes
+        return max(requested_bytes, self.usual_bytes) if self.usual_bytes else None
+
+
+class DiskWatch:
+    def __init__(
+        self,
+        state: AgentState,
+        sandboxes: Sandboxes,
+        on_exceeded: Callable[[DiskExceeded], None],
+        *,
+        limits: DiskLimits,
+        every_ms: int,
+        registry: CollectorRegistry,
+    ) -> None:
+        self._state = state
+        self._sandboxes = sandboxes
+        self._on_exceeded = on_exceeded
+        self._limits = limits
+        self._every_s = every_ms / 1000
+        self._pool = ThreadPoolExecutor(1, thread_name_prefix="disk")
+        self._exceeded = Counter(
+            "trimast_agent_disk_quota_exceeded_total",
+            "Tasks killed because their sandbox exceeded its disk limit.",
+            registry=registry,
+        )
+
+    async def keep_watching(self) -> None:
+        """Check the sandboxes periodically, until cancelled."""
+        while True:
+            await asyncio.sleep(self._every_s)
+            await self.check()
+
+    async def check(self) -> None:
+        """Measure each sandbox once."""
+        loop = asyncio.get_running_loop()
+        live = self._sandboxes.live()
+        for task in list(self._state.tasks.values()):
+            limit_bytes = self._limits.of(task)
+            sandbox = live.get((task.key, task.fence))
+            if limit_bytes is None or sandbox is None:
+                continue
+            try:
+                used_bytes = await loop.run_in_executor(self._pool, bytes_used, sandbox)
+            except OSError as error:
+                log.warning("sandbox_not_measured", path=str(sandbox), error=str(error))
+                continue
+            if used_bytes > limit_bytes:
+                self._exceeded.inc()
+                over = OverDisk(used_bytes, limit_bytes)
+                self._on_exceeded(DiskExceeded(task.key, task.fence, over))
+
+    def close(self) -> None:
+        self._pool.shutdown(wait=False, cancel_futures=True)
+
+
+ENTRIES_MAX: Final = 2_000_000
+"""The limit of directory entries to visit. Further entries are not counted."""
+_DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+_BLOCK_BYTES: Final = 512
+
+
+def bytes_used(sandbox: Path) -> int:
+    """Return the disk space of a sandbox. Holes and additional hard links do not count.
+
+    Raises OSError.
+    """
+    root = os.open(sandbox, _DIRECTORY)
+    try:
+        return _measure_tree(root)
+    finally:
+        os.close(root)
+
+
+def _measure_tree(root: int) -> int:
+    blocks, entries = 0, 0
+    seen: set[tuple[int, int]] = set()
+    pending = [""]
+    while pending and entries < ENTRIES_MAX:
+        path = pending.pop()
+        # Directories that were removed meanwhile, or whose path is too long, are not counted.
+        with contextlib.suppress(OSError):
+            directory = open_beneath(root, path, _DIRECTORY)
+            try:
+                for entry in os.scandir(directory):
+                    entries += 1
+                    info = entry.stat(follow_symlinks=False)
+                    if info.st_nlink > 1 and not entry.is_dir(follow_symlinks=False):
+                        if (info.st_dev, info.st_ino) in seen:
+                            continue
+                        seen.add((info.st_dev, info.st_ino))
+                    blocks += info.st_blocks
+                    if entry.is_dir(follow_symlinks=False):
+                        pending.append(f"{path}/{entry.name}")
+            finally:
+                os.close(directory)
+    return blocks * _BLOCK_BYTES
+
+
+LOAD_MAX: Final = 20
+INTERVAL_MS_MIN: Final = 1_000
+CACHED_MAX: Final = 100
+
+
+class SandboxSizes:
+    def __init__(self) -> None:
+        self._bytes: dict[Path, int | None] = {}
+        self._due_ms: dict[Path, float] = {}
+
+    async def of(self, sandbox: Path) -> int | None:
+        """Return the last measured size of a sandbox in bytes, or None if it cannot be measured.
+
+        Measuring a million files takes seconds, during which callers get the previous size.
+        """
+        began_ms = monotonic_ms()
+        if began_ms >= self._due_ms.get(sandbox, 0):
+            if len(self._due_ms) >= CACHED_MAX:
+                self._bytes.clear()
+                self._due_ms.clear()
+            self._due_ms[sandbox] = math.inf
+            self._bytes[sandbox] = await asyncio.to_thread(_measure, sandbox)
+            took_ms = monotonic_ms() - began_ms
+            self._due_ms[sandbox] = monotonic_ms() + max(INTERVAL_MS_MIN, LOAD_MAX * took_ms)
+        return self._bytes.get(sandbox)
+
+
+def _measure(sandbox: Path) -> int | None:
+    try:
+        return bytes_used(sandbox)
+    except OSError as error:
+        log.warning("sandbox_not_measured", path=str(sandbox), error=str(error))
+        return None

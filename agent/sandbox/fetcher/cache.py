@@ -1,0 +1,112 @@
+"""Caches fetched files. Tasks that want the same file at the same time share one download.
+
+Each reader has its file open, so an entry can be removed while it is read.
+"""
+
+import asyncio
+import hashlib
+import os
+import shutil
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from agent.sandbox.fetcher.metrics import FetchMetrics
+
+Fill = Callable[[int], Awaitable[None]]
+"""A function that downloads to an open file descriptor."""
+
+
+@dataclass(slots=True)
+class _Download:
+    """A download in progress.
+
+    Attributes:
+        waiting: The number of readers. When the last one is cancelled, so is the download.
+    """
+
+    partial: Path
+    task: "asyncio.Task[None]"
+    waiting: int = 0
+
+
+@dataclass(slots=True)
+class FetchCache:
+    """An LRU cache of fetched files.
+
+    Args:
+        folder: Emptied by `open`, because it may contain incomplete files from before a restart.
+    """
+
+    folder: Path
+    bytes_max: int
+    metrics: FetchMetrics
+    _bytes_by_name: OrderedDict[str, int] = field(default_factory=OrderedDict)
+    _downloads: dict[str, _Download] = field(default_factory=dict)
+    _download_count: int = 0
+
+    def open(self) -> None:
+        """Create an empty cache directory. Raises OSError."""
+        shutil.rmtree(self.folder, ignore_errors=True)
+        self.folder.mkdir(mode=0o700, parents=True)
+
+    async def get(self, key: str, fill: Fill) -> int:
+        """Return an open file, which the caller must close. Raises OSError and errors of `fill`."""
+        name = hashlib.sha256(key.encode()).hexdigest()
+        if name in self._bytes_by_name:
+            self._bytes_by_name.move_to_end(name)
+            self.metrics.cache_hits.inc()
+            return os.open(self.folder / name, os.O_RDONLY | os.O_CLOEXEC)
+        download = self._downloads.get(name)
+        if download is None:
+            self.metrics.cache_misses.inc()
+            self._download_count += 1
+            partial = self.folder / f"{name}.{self._download_count}"
+            task = asyncio.get_running_loop().create_task(_fill(partial, fill))
+            download = self._downloads[name] = _Download(partial, task)
+        else:
+            self.metrics.cache_hits.inc()
+        download.waiting += 1
+        try:
+            await asyncio.shield(download.task)
+            # There has been no await since the download finished, so the file still exists.
+            return os.open(download.partial, os.O_RDONLY | os.O_CLOEXEC)
+        finally:
+            download.waiting -= 1
+            if not download.waiting:
+                await self._finish(name, download)
+
+    async def _finish(self, name: str, download: _Download) -> None:
+        """Keep the file or cancel the download, after its last reader has left."""
+        if self._downloads.get(name) is download:
+            del self._downloads[name]
+        task = download.task
+        if not task.done():
+            task.cancel()
+            await asyncio.wait([task])
+        if task.cancelled() or task.exception() is not None or name in self._bytes_by_name:
+            download.partial.unlink(missing_ok=True)
+        else:
+            self._keep(name, download.partial)
+
+    def _keep(self, name: str, partial: Path) -> None:
+        size = partial.stat().st_size
+        if size > self.bytes_max:
+            partial.unlink()
+            return
+        partial.rename(self.folder / name)
+        self._bytes_by_name[name] = size
+        while sum(self._bytes_by_name.values()) > self.bytes_max:
+            oldest, _ = self._bytes_by_name.popitem(last=False)
+            (self.folder / oldest).unlink(missing_ok=True)
+            self.metrics.cache_evictions.inc()
+        self.metrics.cache_bytes.set(sum(self._bytes_by_name.values()))
+
+
+async def _fill(partial: Path, fill: Fill) -> None:
+    file = os.open(partial, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+    try:
+        await fill(file)
+    finally:
+        os.close(file)

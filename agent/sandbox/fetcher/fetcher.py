@@ -1,0 +1,224 @@
+"""Fetches the URIs of a task into its sandbox before the task starts."""
+
+import asyncio
+import os
+import stat
+import time
+from collections.abc import AsyncIterator, Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from typing import Final
+from urllib.parse import unquote, urlsplit
+
+import structlog
+
+from agent.sandbox.fetcher.archives import unpack
+from agent.sandbox.fetcher.cache import FetchCache
+from agent.sandbox.fetcher.download import Downloader
+from agent.sandbox.fetcher.metrics import FetchMetrics, FetchResult
+from agent.sandbox.fetcher.sandbox_tree import Owner, SandboxTree
+from agent.sandbox.fetcher.settings import FetchFailed, FetchRules
+from agent.sandbox.fetcher.transfer import CheckedWriter, StopFlag, copy, run_stoppable
+from agent.sandbox.open_beneath import open_beneath
+from trimast.model.command import STORED_FILE_URI, Uri, redact_uri
+from trimast.net.content import ContentMissing
+
+log = structlog.get_logger()
+
+THREADS: Final = 4
+_EXECUTABLE: Final = 0o755
+
+
+class Fetcher:
+    """Fetches URIs, with a cache and a limit on concurrency.
+
+    Args:
+        folder: The directory for the cache and temporary files; emptied by `open`.
+        content: Reads a file that the masters store, by its SHA-256. Raises ContentMissing.
+    """
+
+    def __init__(
+        self,
+        folder: Path,
+        rules: FetchRules,
+        metrics: FetchMetrics,
+        content: Callable[[str], AsyncIterator[bytes]],
+    ) -> None:
+        self._content = content
+        self._rules = rules
+        self._metrics = metrics
+        self._scratch = folder / "scratch"
+        self._cache = FetchCache(folder / "cache", rules.cache_bytes_max, metrics)
+        self._pool = ThreadPoolExecutor(THREADS, thread_name_prefix="fetch")
+        self._downloader = Downloader(rules, self._pool)
+        self._slots = asyncio.Semaphore(rules.parallel_max)
+
+    def open(self) -> None:
+        """Create the cache and scratch directories. Raises OSError."""
+        self._cache.open()
+        self._scratch.mkdir(mode=0o700, parents=True, exist_ok=True)
+
+    async def close(self) -> None:
+        """Release connections and threads. No `fetch` may be running."""
+        await self._downloader.close()
+        self._pool.shutdown()
+
+    async def fetch(self, uris: tuple[Uri, ...], sandbox: Path, owner: Owner | None) -> None:
+        """Fetch the URIs in sequence. If the call is cancelled, files remain in the sandbox.
+
+        Raises FetchFailed, whose message names the URI and the reason.
+        """
+        begin_s = time.monotonic()
+        result = FetchResult.GIVEN_UP
+        self._metrics.under_way.inc()
+        try:
+            async with self._slots:
+                await self._fetch_all(uris, sandbox, owner)
+            result = FetchResult.FETCHED
+            self._metrics.seconds.observe(time.monotonic() - begin_s)
+        except FetchFailed:
+            result = FetchResult.FAILED
+            raise
+        finally:
+            self._metrics.under_way.dec()
+            self._metrics.results.labels(result).inc()
+
+    async def _fetch_all(self, uris: tuple[Uri, ...], sandbox: Path, owner: Owner | None) -> None:
+        uri = uris[0]
+        tree = SandboxTree(sandbox, owner)
+        try:
+            async with asyncio.timeout(self._rules.timeout_ms / 1000):
+                for uri in uris:
+                    await self._fetch(uri, tree)
+        except FetchFailed as error:
+            raise FetchFailed(f"cannot fetch {redact_uri(uri.value)}: {error}") from None
+        except TimeoutError:
+            why = f"fetching all URIs took longer than {self._rules.timeout_ms} ms"
+            raise FetchFailed(f"cannot fetch {redact_uri(uri.value)}: {why}") from None
+        except OSError as error:
+            raise FetchFailed(f"cannot fetch {redact_uri(uri.value)}: {error.strerror}") from None
+        finally:
+            tree.close()
+
+    async def _fetch(self, uri: Uri, tree: SandboxTree) -> None:
+        """Fetch one URI, and unpack it if it is an archive. Raises FetchFailed, OSError."""
+        kind = uri.archive_kind
+        if not uri.cache:
+            target = tree.file(uri.path, _EXECUTABLE if uri.executable else 0o644)
+            try:
+                await self._download(uri, target)
+            finally:
+                os.close(target)
+            if kind is not None:
+                await self._unpack(uri, tree.read(uri.path), tree)
+            return
+        key = f"{uri.source}\n{uri.checksum}"
+        cached = await self._cache.get(key, lambda file: self._download(uri, file))
+        if kind is not None:
+            await self._unpack(uri, cached, tree)
+        else:
+            await self._copy_from_cache(uri, cached, tree)
+
+    async def _download(self, uri: Uri, target: int) -> None:
+        bytes_max = self._rules.bytes_max
+        writer = CheckedWriter(target, bytes_max=bytes_max, checksum=uri.checksum)
+        if uri.source == STORED_FILE_URI:
+            await self._receive(uri, writer)
+        elif uri.source.partition(":")[0].lower() in {"http", "https"}:
+            await self._downloader.download(uri.source, writer)
+        else:
+            stop = StopFlag()
+            source = open_local(uri.source, self._rules.file_roots)
+            try:
+                await run_stoppable(self._pool, stop, lambda: copy(source, writer, stop))
+            finally:
+                os.close(source)
+        self._metrics.bytes.inc(writer.written)
+
+    async def _receive(self, uri: Uri, writer: CheckedWriter) -> None:
+        """Copy a file from the masters."""
+        assert uri.checksum is not None
+        stop = StopFlag()
+        try:
+            async for chunk in self._content(uri.checksum[1]):
+                await run_stoppable(self._pool, stop, partial(writer.write, chunk))
+        except ContentMissing as error:
+            raise FetchFailed(f"{error}; submit the job again") from None
+        writer.check()
+
+    async def _copy_from_cache(self, uri: Uri, source: int, tree: SandboxTree) -> None:
+        """Copy a cached file into the sandbox, because the task may modify its copy."""
+        stop = StopFlag()
+
+        def work() -> None:
+            target = tree.file(uri.path, _EXECUTABLE if uri.executable else 0o644)
+            try:
+                copy(source, CheckedWriter(target, bytes_max=2**63, checksum=None), stop)
+            finally:
+                os.close(target)
+
+        try:
+            await run_stoppable(self._pool, stop, work)
+        finally:
+            os.close(source)
+
+    async def _unpack(self, uri: Uri, source: int, tree: SandboxTree) -> None:
+        stop = StopFlag()
+        kind = uri.archive_kind
+        assert kind is not None
+
+        def work() -> None:
+            unpack(
+                source,
+                kind,
+                uri.path,
+                tree,
+                rules=self._rules,
+                scratch=self._scratch,
+                stop=stop,
+            )
+
+        try:
+            await run_stoppable(self._pool, stop, work)
+        finally:
+            os.close(source)
+
+
+def open_local(source: str, roots: Iterable[Path]) -> int:
+    """Open a local file, and return its descriptor.
+
+    Args:
+        source: An absolute path, or a file URL.
+
+    Raises:
+        FetchFailed: The file is not below one of `roots`, is not a regular file, or does not exist.
+    """
+    path = Path(source if source.startswith("/") else unquote(urlsplit(source).path))
+    if "\0" in str(path):
+        raise FetchFailed("the path contains a zero byte")
+    roots = tuple(roots)
+    root = next((root for root in roots if path.is_relative_to(root)), None)
+    if root is None:
+        allowed = ", ".join(map(str, roots)) or "none"
+        raise FetchFailed(
+            "files of the agent's machine can be fetched only from the directories in its"
+            f" --fetcher-file-roots: {allowed}"
+        )
+    try:
+        return _open_regular(root, path)
+    except OSError as error:
+        why = os.strerror(error.errno or 0).lower()
+        raise FetchFailed(f"{why}; symlinks are not followed") from None
+
+
+def _open_regular(root: Path, path: Path) -> int:
+    root_fd = os.open(root, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        file = open_beneath(root_fd, str(path.relative_to(root)), os.O_RDONLY)
+    finally:
+        os.close(root_fd)
+    if not stat.S_ISREG(os.fstat(file).st_mode):
+        os.close(file)
+        raise FetchFailed("it is not a regular file")
+    return file

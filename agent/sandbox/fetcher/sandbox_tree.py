@@ -1,0 +1,163 @@
+"""Creates files, directories and links in a sandbox, and never any outside of it.
+
+No symlink is followed, not even one that the same archive has created before.
+"""
+
+import contextlib
+import errno
+import os
+import stat
+from pathlib import Path
+from typing import Final
+
+from agent.sandbox.fetcher.settings import FetchFailed
+from agent.sandbox.open_beneath import open_beneath, parts_of
+from trimast.model.command import RESERVED_NAMES
+
+Owner = tuple[int, int]
+"""A uid and a gid."""
+
+DEPTH_MAX: Final = 64
+_DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
+_NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL
+
+
+class SandboxTree:
+    """An open sandbox in which to create files.
+
+    Args:
+        owner: The owner of all new files; None for the agent's own user.
+    """
+
+    def __init__(self, sandbox: Path, owner: Owner | None) -> None:
+        self._root = os.open(sandbox, _DIRECTORY | os.O_NOFOLLOW)
+        self._owner = owner
+
+    def close(self) -> None:
+        os.close(self._root)
+
+    def file(self, path: str, mode: int = 0o644) -> int:
+        """Create an empty file and open it for writing. An existing file is replaced.
+
+        Raises FetchFailed, OSError.
+        """
+        parent, name = self._open_parent(path)
+        try:
+            self._unlink(parent, name)
+            file = open_beneath(parent, name, _NEW, 0o600)
+            try:
+                self._chown(file)
+                os.fchmod(file, (mode | stat.S_IRUSR | stat.S_IWUSR) & 0o755)
+            except OSError:
+                os.close(file)
+                raise
+            return file
+        finally:
+            os.close(parent)
+
+    def read(self, path: str) -> int:
+        """Open a file for reading. Raises OSError."""
+        return open_beneath(self._root, path, os.O_RDONLY)
+
+    def directory(self, path: str, mode: int = 0o755) -> None:
+        """Create a directory and its parents. Raises FetchFailed, OSError."""
+        if not parts_of(path):
+            return
+        fd = self._open_or_create_directory(path)
+        try:
+            os.fchmod(fd, (mode | stat.S_IRWXU) & 0o755)
+        finally:
+            os.close(fd)
+
+    def symlink(self, path: str, target: str) -> None:
+        """Create a symlink. Raises FetchFailed if it leads out of the sandbox, or OSError."""
+        parent, name = self._open_parent(path)
+        try:
+            _check_target(path, target)
+            self._unlink(parent, name)
+            os.symlink(target, name, dir_fd=parent)
+            if self._owner is not None:
+                os.chown(name, *self._owner, dir_fd=parent, follow_symlinks=False)
+        finally:
+            os.close(parent)
+
+    def hard_link(self, path: str, target: str) -> None:
+        """Link to an existing regular file of the sandbox. Raises FetchFailed, OSError."""
+        source_parent, old = self._open_parent(target)
+        try:
+            info = os.stat(old, dir_fd=source_parent, follow_symlinks=False)
+            if not stat.S_ISREG(info.st_mode) or target == path:
+                raise FetchFailed(f"{path!r} is a hard link to something other than a file")
+            parent, name = self._open_parent(path)
+            try:
+                self._unlink(parent, name)
+                os.link(
+                    old, name, src_dir_fd=source_parent, dst_dir_fd=parent, follow_symlinks=False
+                )
+            finally:
+                os.close(parent)
+        finally:
+            os.close(source_parent)
+
+    def _open_parent(self, path: str) -> tuple[int, str]:
+        """Open or create the parent directory, and return it with the path's last component."""
+        if path.startswith("/"):
+            raise FetchFailed(f"{path[:200]!r} is an absolute path")
+        try:
+            parts = parts_of(path)
+        except OSError:
+            raise FetchFailed(f"{path[:200]!r} leads out of the sandbox") from None
+        if not parts or len(parts) > DEPTH_MAX:
+            raise FetchFailed(f"{path[:200]!r} is not a valid path for a file")
+        if len(parts) == 1 and parts[0] in RESERVED_NAMES:
+            raise FetchFailed(f"{path!r} is reserved for the output of the task")
+        return self._open_or_create_directory("/".join(parts[:-1])), parts[-1]
+
+    def _open_or_create_directory(self, path: str) -> int:
+        if path.startswith("/") or ".." in path.split("/"):
+            raise FetchFailed(f"{path[:200]!r} leads out of the sandbox")
+        parts = parts_of(path)
+        if len(parts) > DEPTH_MAX:
+            raise FetchFailed(f"{path[:200]!r} has more than {DEPTH_MAX} directories")
+        try:
+            return open_beneath(self._root, "/".join(parts), _DIRECTORY)
+        except FileNotFoundError:
+            pass
+        except OSError as error:
+            if error.errno in {errno.ELOOP, errno.ENOTDIR}:
+                raise FetchFailed(f"{path[:200]!r} leads through a link or a file") from None
+            raise
+        above = self._open_or_create_directory("/".join(parts[:-1]))
+        try:
+            os.mkdir(parts[-1], 0o755, dir_fd=above)
+            fd = open_beneath(above, parts[-1], _DIRECTORY)
+            self._chown(fd)
+            return fd
+        finally:
+            os.close(above)
+
+    def _chown(self, file: int) -> None:
+        if self._owner is not None:
+            os.fchown(file, *self._owner)
+
+    def _unlink(self, parent: int, name: str) -> None:
+        with contextlib.suppress(FileNotFoundError):
+            try:
+                os.unlink(name, dir_fd=parent)
+            except IsADirectoryError:
+                raise FetchFailed(f"{name!r} already exists as a directory") from None
+
+
+def _check_target(path: str, target: str) -> None:
+    """Raise FetchFailed if a symlink's target can be outside the sandbox.
+
+    `..` is allowed only at the start, and only up to the sandbox. After a name, it could follow
+    another symlink.
+    """
+    depth = len(parts_of(path)) - 1
+    parts = [part for part in target.split("/") if part not in {"", "."}]
+    up = 0
+    while up < len(parts) and parts[up] == "..":
+        up += 1
+    if target.startswith("/") or up > depth or ".." in parts[up:] or not target:
+        raise FetchFailed(f"{path[:200]!r} is a link that leads out of the sandbox")

@@ -1,0 +1,253 @@
+"""Serves sandbox files: the Mesos files API, and a task's stdout and stderr.
+
+Two parameters are extensions: `limit` bounds the entries of `/files/browse`, and `fence` selects
+the launch that `latest` in a path refers to.
+"""
+
+import asyncio
+import errno
+import os
+import stat
+import threading
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Final
+from urllib.parse import quote
+
+from aiohttp import web
+
+from agent.sandbox.files import ENTRIES_MAX, PathLookup, SandboxPath, list_directory, open_file
+from agent.sandbox.log_rotation import dropped_bytes
+from agent.sandbox.sandboxes import Sandboxes, validate_read_access
+from trimast.mesos.facts import AGENT
+from trimast.mesos.legacy_routes import add_endpoint, json_response
+from trimast.model.ids import FrameworkId, TaskId, TaskKey
+from trimast.net.http_server import json_error
+
+READ_BYTES_MAX: Final = 16 * 4096
+CHUNK_BYTES: Final = 256 * 1024
+OFFSET_MAX: Final = 2**63 - 1 - READ_BYTES_MAX
+READER_TIMEOUT_S: Final = 60.0
+LEFT_OFF_HEADER: Final = "Trimast-Entries-Left-Off"
+_STATUS: Final = {
+    errno.EACCES: 403,
+    errno.EPERM: 403,
+    errno.ELOOP: 403,
+    errno.EXDEV: 403,
+    errno.ENOENT: 404,
+    errno.ENOTDIR: 404,
+    errno.ENAMETOOLONG: 404,
+    errno.EISDIR: 400,
+    errno.EINVAL: 400,
+    errno.ENXIO: 400,
+}
+
+Handler = Callable[[web.Request, SandboxPath], Awaitable[web.StreamResponse]]
+
+
+class BadQuery(ValueError):
+    """A query parameter is invalid. The message names the parameter and its valid values."""
+
+
+class FilesApi:
+    """The handlers of the `/files` endpoints.
+
+    Args:
+        rotation: The lock of the log rotation, which changes offsets in files.
+    """
+
+    def __init__(self, places: PathLookup, rotation: threading.Lock) -> None:
+        self._places = places
+        self._rotation = rotation
+
+    def mount(self, app: web.Application) -> None:
+        for name, handler in (
+            ("browse", self._browse),
+            ("read", self._read),
+            ("download", self._download),
+        ):
+            add_endpoint(app, AGENT, f"/files/{name}", self._checked(handler))
+        add_endpoint(app, AGENT, "/files/debug", self._debug)
+
+    async def _debug(self, request: web.Request) -> web.StreamResponse:
+        return await json_response(request, await asyncio.to_thread(self._places.places))
+
+    def _checked(self, handler: Handler) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
+        async def checked(request: web.Request) -> web.StreamResponse:
+            path = request.query.get("path")
+            if not path:
+                return json_error(400, "Expecting 'path=value' in query")
+            try:
+                resolved = self._places.find(
+                    path, max(0, _number(request, "fence", OFFSET_MAX)) or None
+                )
+                if resolved is None:
+                    return json_error(404, "no task of this agent has a sandbox with this path")
+                return await handler(request, resolved)
+            except BadQuery as error:
+                return json_error(400, str(error))
+            except OSError as error:
+                status = _STATUS.get(error.errno or 0)
+                if status is None:
+                    raise
+                return json_error(status, (error.strerror or "").lower())
+
+        return checked
+
+    async def _browse(self, request: web.Request, resolved: SandboxPath) -> web.StreamResponse:
+        path, limit = request.query["path"], _number(request, "limit", ENTRIES_MAX)
+        limit_max = ENTRIES_MAX if limit == -1 else limit
+        files, omitted = await asyncio.to_thread(list_directory, resolved, path, limit_max)
+        more = {LEFT_OFF_HEADER: str(omitted)} if omitted else {}
+        return await json_response(request, [info.document() for info in files], more)
+
+    async def _read(self, request: web.Request, resolved: SandboxPath) -> web.StreamResponse:
+        offset = _number(request, "offset", OFFSET_MAX)
+        length = _number(request, "length", OFFSET_MAX)
+        offset, data = await asyncio.to_thread(self._read_range, resolved, offset, length)
+        document = {"offset": offset, "data": data.decode("utf-8", "replace")}
+        return await json_response(request, document)
+
+    def _read_range(self, resolved: SandboxPath, offset: int, length: int) -> tuple[int, bytes]:
+        """Return an offset and the data there. Without an offset, return only the file's size."""
+        file, size = open_file(resolved)
+        try:
+            if offset == -1 or offset > size:
+                return size, b""
+            wanted = READ_BYTES_MAX if length == -1 else min(length, READ_BYTES_MAX)
+            with self._rotation:
+                return offset, os.pread(file, wanted, offset)
+        finally:
+            os.close(file)
+
+    async def _download(self, request: web.Request, resolved: SandboxPath) -> web.StreamResponse:
+        file, size = await asyncio.to_thread(open_file, resolved)
+        try:
+            name = quote(resolved.below.rpartition("/")[2].encode("utf-8", "replace"))
+            response = web.StreamResponse(
+                headers={
+                    "Content-Type": "application/octet-stream",
+                    "Content-Disposition": f"attachment; filename*=UTF-8''{name}",
+                    "Content-Length": str(size),
+                }
+            )
+            await response.prepare(request)
+            await _send(request, response, file, size)
+            return response
+        finally:
+            os.close(file)
+
+
+async def _send(request: web.Request, response: web.StreamResponse, file: int, size: int) -> None:
+    offset = 0
+    while offset < size:
+        data = await asyncio.to_thread(os.pread, file, min(CHUNK_BYTES, size - offset), offset)
+        if not data:
+            # The file became shorter. Abort, so that the client notices that data is missing.
+            if request.transport is not None:
+                request.transport.abort()
+            return
+        offset += len(data)
+        async with asyncio.timeout(READER_TIMEOUT_S):
+            await response.write(data)
+
+
+def _number(request: web.Request, name: str, limit_max: int) -> int:
+    """Parse an integer query parameter, or return -1 if it is missing."""
+    text = request.query.get(name, "-1")
+    if text == "-1":
+        return -1
+    if not (text.isascii() and text.isdecimal() and len(text) <= 19 and int(text) <= limit_max):
+        raise BadQuery(f"{name} must be a whole number from -1 to {limit_max}, not {text[:40]!r}")
+    return int(text)
+
+
+# `GET /sandbox/<framework>/<task>/<stdout|stderr>`: serves a range of a task's output.
+#
+# Rotated files are available as `stdout.1` and so on. A task id can be reused, so `?fence=52`
+# selects a launch; the default is the newest. `GET /sandbox/<framework>/<task>` lists the fences of
+# all launches that have a sandbox here and that the user may read, newest first.
+
+OUTPUT_BYTES_MAX: Final = 1024 * 1024
+
+SIZE_HEADER: Final = "Trimast-File-Bytes"
+DROPPED_HEADER: Final = "Trimast-File-Dropped-Bytes"
+"""How many bytes of the task's output came before the start of the file."""
+
+
+def add_sandbox_routes(
+    app: web.Application, sandboxes: Sandboxes, rotation: "threading.Lock | None" = None
+) -> None:
+    """Add the `/sandbox` endpoints.
+
+    Args:
+        rotation: The lock of the log rotation, which changes offsets in files.
+    """
+    lock = rotation or threading.Lock()
+
+    async def output(request: web.Request) -> web.Response:
+        try:
+            offset = _parse_output_number(request, "offset", 0, OFFSET_MAX)
+            length = _parse_output_number(request, "length", OUTPUT_BYTES_MAX, OUTPUT_BYTES_MAX)
+            fence = _parse_output_number(request, "fence", 0, OFFSET_MAX) or None
+        except BadQuery as error:
+            return json_error(400, str(error))
+        names = request.match_info
+        sandbox = sandboxes.find(_key(request), fence)
+        if sandbox is None:
+            return json_error(404, "this agent has no sandbox for this task")
+        try:
+            path = sandbox / names["file"]
+            data, file_bytes, dropped = await asyncio.to_thread(_read, path, offset, length, lock)
+        except OSError as error:
+            return json_error(404, f"{names['file']}: {os.strerror(error.errno or 0).lower()}")
+        return web.Response(
+            body=data,
+            content_type="application/octet-stream",
+            headers={
+                SIZE_HEADER: str(file_bytes),
+                DROPPED_HEADER: str(dropped),
+                "Content-Disposition": "attachment",
+            },
+        )
+
+    async def launches(request: web.Request) -> web.Response:
+        key = _key(request)
+        found = ((fence, sandboxes.find(key, fence)) for fence in sandboxes.fences_of(key))
+        readable = [fence for fence, path in found if path and validate_read_access(path) is None]
+        return web.json_response({"fences": readable})
+
+    app.router.add_get("/sandbox/{framework_id}/{task_id}", launches)
+    file = r"{file:(?:stdout|stderr)(?:\.[0-9]{1,4})?}"
+    app.router.add_get("/sandbox/{framework_id}/{task_id}/" + file, output)
+
+
+def _key(request: web.Request) -> TaskKey:
+    """Return the requested task's key. It is only looked up, and never becomes part of a path."""
+    names = request.match_info
+    return TaskKey(FrameworkId(names["framework_id"]), TaskId(names["task_id"]))
+
+
+def _read(path: Path, offset: int, length: int, lock: threading.Lock) -> tuple[bytes, int, int]:
+    """Return the data, the file's size, and the number of bytes that were rotated out before it.
+
+    The contents of a sandbox are untrusted, so only regular files are read.
+    """
+    file = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
+    try:
+        info = os.fstat(file)
+        if not stat.S_ISREG(info.st_mode):
+            raise FileNotFoundError(2, "not a regular file")
+        with lock:
+            return os.pread(file, length, offset), os.fstat(file).st_size, dropped_bytes(file)
+    finally:
+        os.close(file)
+
+
+def _parse_output_number(request: web.Request, name: str, default: int, maximum: int) -> int:
+    text = request.query.get(name)
+    if text is None:
+        return default
+    if not (text.isascii() and text.isdecimal() and len(text) <= 19 and int(text) <= maximum):
+        raise BadQuery(f"{name} must be a whole number from 0 to {maximum}, not {text[:40]!r}")
+    return int(text)

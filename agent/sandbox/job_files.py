@@ -1,0 +1,309 @@
+"""Serves the files and output of all instances of a job in one response.
+
+For each file, the response has a line of JSON, `{"number": 3, "attempt": 0, "fence": 52, "path":
+"a.npy", "bytes": 17, "dropped": 0}`, followed by the file's contents. In a pattern, `*` also
+matches `/`. `numbers=0,7` selects instances. With `list`, the contents are omitted, and each
+instance without matching files also gets a line.
+
+`since` is the log index of the job. An earlier job with the same name has lower fences.
+
+stdout and stderr include their rotated parts. `dropped` counts the bytes that rotation deleted.
+"""
+
+import asyncio
+import json
+import os
+import re
+import stat
+import threading
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import ExitStack
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+from itertools import count
+from pathlib import Path
+from typing import Final
+
+from aiohttp import web
+
+from agent.sandbox.log_rotation import NAMES, dropped_bytes
+from agent.sandbox.open_beneath import open_beneath
+from agent.sandbox.sandboxes import TMP, Sandboxes, owner_of, validate_read_access
+from trimast.auth.access_log import note_read, note_refused
+from trimast.auth.principal import current_principal
+from trimast.model.ids import JobName
+from trimast.model.jobs.info import JOBS, InstanceId
+from trimast.net.http_server import json_error
+
+
+@dataclass(frozen=True, slots=True)
+class Run:
+    """An attempt of an instance."""
+
+    attempt: int
+    fence: int
+    sandbox: Path
+
+
+@dataclass(frozen=True, slots=True)
+class _File:
+    """A file to send.
+
+    Attributes:
+        dropped: The bytes of output that rotation has deleted.
+        contents: The data, which must be consumed before the next file.
+    """
+
+    path: str
+    size: int
+    dropped: int
+    contents: Iterator[bytes]
+
+
+_Found = Mapping[int, Run]
+
+
+def add_job_files_route(
+    app: web.Application, sandboxes: Sandboxes, rotation: threading.Lock
+) -> None:
+    """Add the endpoint for the files of a job.
+
+    Args:
+        rotation: The lock of the log rotation.
+    """
+
+    async def files(request: web.Request) -> web.StreamResponse:
+        chosen = request.query.get("numbers", "")
+        if not re.fullmatch(r"(\d+(,\d+)*)?", chosen, re.ASCII):
+            raise web.HTTPBadRequest(text="numbers: must look like 0,7")
+        since = request.query.get("since", "0")
+        if not re.fullmatch(r"\d{1,19}", since, re.ASCII):
+            raise web.HTTPBadRequest(text="since: must be a log index")
+        numbers = {int(number) for number in chosen.split(",")} if chosen else None
+        job = JobName(request.match_info["name"])
+        found, denial = newest_runs(sandboxes, job, int(since), numbers)
+        pattern = request.query.get("pattern", "*")
+        what = f"{pattern} in the sandboxes of job {job}"
+        if denial and not found:
+            note_refused(f"read {what}", denial)
+            return json_error(403, denial)
+        if current_principal().kind is not None:  # Without certificates, no owner is known.
+            for owner in sorted({owner_of(run.sandbox) for run in found.values()}):
+                note_read(what, owner)
+        parts = _response_parts(found, pattern, rotation, is_listing="list" in request.query)
+        response = web.StreamResponse()
+        response.content_type = "application/octet-stream"
+        await response.prepare(request)
+        while portion := await asyncio.to_thread(_portion, parts):
+            await response.write(portion)
+        await response.write_eof()
+        return response
+
+    app.router.add_get("/jobs/{name}/files", files)
+
+
+def newest_runs(
+    sandboxes: Sandboxes, job: JobName, since: int, numbers: Collection[int] | None = None
+) -> tuple[dict[int, Run], str]:
+    """Return the newest local run of each instance by number, and why any were omitted.
+
+    Runs are omitted if they belong to another user's earlier or later job with the same name.
+
+    Args:
+        since: The log index of the job.
+        numbers: The instances to select; None for all.
+    """
+    newest: dict[int, Run] = {}
+    last_denial = ""
+    for key, path in sandboxes.all_of(JOBS):
+        instance = InstanceId.parse(key.task_id)
+        name, number, attempt = instance.job, instance.number, instance.attempt
+        run = Run(attempt, int(path.name), path)
+        is_wanted = name == job and (numbers is None or number in numbers)
+        if is_wanted and run.fence >= max(since, newest.get(number, run).fence):
+            denial = validate_read_access(path)
+            if denial is None:
+                newest[number] = run
+            else:
+                last_denial = denial
+    return dict(sorted(newest.items())), last_denial
+
+
+def _portion(parts: Iterator[bytes]) -> bytes:
+    """Return the next batch of data, so that small files are sent together."""
+    portion = bytearray()
+    for part in parts:
+        portion += part
+        if len(portion) >= PORTION_BYTES:
+            break
+    return bytes(portion)
+
+
+def _response_parts(
+    found: _Found, pattern: str, rotation: threading.Lock, *, is_listing: bool
+) -> Iterator[bytes]:
+    for number, run in found.items():
+        is_empty = True
+        for file in _files(run.sandbox, pattern, rotation):
+            is_empty = False
+            yield _file_header(number, run, file)
+            if not is_listing:
+                yield from file.contents
+        if is_empty and is_listing:
+            yield _file_header(number, run, _File("", 0, 0, iter(())))
+
+
+def _file_header(number: int, run: Run, file: _File) -> bytes:
+    head = {
+        "number": number,
+        "attempt": run.attempt,
+        "fence": run.fence,
+        "path": file.path,
+        "bytes": file.size,
+        "dropped": file.dropped,
+    }
+    return json.dumps(head).encode() + b"\n"
+
+
+def _files(sandbox: Path, pattern: str, rotation: threading.Lock) -> Iterator[_File]:
+    """Yield the matching regular files. Symlinks are not followed, since sandboxes are
+    untrusted.
+    """
+    try:
+        root = os.open(sandbox, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
+    except OSError:
+        return  # It was removed meanwhile.
+    try:
+        for path in _paths(root, pattern):
+            if path in NAMES:
+                try:
+                    output = WholeOutput(root, path, rotation)
+                except OSError:
+                    continue
+                yield _File(path, output.kept_bytes, output.dropped_bytes, output.contents())
+                continue
+            file = _try_open(root, path)
+            if file is None:
+                continue
+            try:
+                info = os.fstat(file)
+                if stat.S_ISREG(info.st_mode):
+                    yield _File(path, info.st_size, 0, _contents(file, path, info.st_size))
+            finally:
+                os.close(file)
+    finally:
+        os.close(root)
+
+
+def _contents(file: int, path: str, end: int) -> Iterator[bytes]:
+    begin = 0
+    while begin < end:
+        data = os.pread(file, min(PORTION_BYTES, end - begin), begin)
+        if not data:
+            raise OSError(f"{path} became shorter while it was read")
+        begin += len(data)
+        yield data
+
+
+def _try_open(root: int, path: str) -> int | None:
+    try:
+        return open_beneath(root, path, os.O_RDONLY)
+    except OSError:
+        return None
+
+
+def _paths(root: int, pattern: str) -> Iterator[str]:
+    if not any(character in pattern for character in "*?["):
+        yield pattern
+        return
+    for folder, folders, names, _ in os.fwalk(".", dir_fd=root):
+        if folder == "." and TMP in folders and not pattern.startswith(TMP):
+            folders.remove(TMP)  # `*` does not match temporary files.
+        for name in sorted(names):
+            path = os.path.normpath(os.path.join(folder, name))
+            if fnmatchcase(path, pattern) and not is_rotated(path):
+                yield path
+
+
+PORTION_BYTES: Final = 1024 * 1024
+
+
+@dataclass(frozen=True, slots=True)
+class _Part:
+    """An open file with the output from `begin` to `end`, counted from the start of the task."""
+
+    file: int
+    begin: int
+    end: int
+
+
+class WholeOutput:
+    """The retained output of one stream.
+
+    Args:
+        sandbox: The descriptor of the sandbox directory.
+        name: "stdout" or "stderr".
+        rotation: The lock of the log rotation.
+
+    Attributes:
+        kept_bytes: The total size of the current files.
+        dropped_bytes: The output that rotation has deleted before or between these files.
+
+    Raises:
+        OSError: The file does not exist.
+    """
+
+    def __init__(self, sandbox: int, name: str, rotation: threading.Lock) -> None:
+        self._sandbox = sandbox
+        self._name = name
+        self._rotation = rotation
+        with ExitStack() as files:
+            self._ranges = [(part.begin, part.end) for part in self._parts(files)]
+        self.kept_bytes = sum(end - begin for begin, end in self._ranges)
+        self.dropped_bytes = self._ranges[-1][1] - self.kept_bytes
+
+    def contents(self) -> Iterator[bytes]:
+        """Yield `kept_bytes` of output in chunks. Raises OSError if a part is deleted meanwhile."""
+        for begin, end in self._ranges:
+            while begin < end:
+                data = self._read(begin, min(PORTION_BYTES, end - begin))
+                begin += len(data)
+                yield data
+
+    def _read(self, begin: int, length: int) -> bytes:
+        """Read a range, locating its part each time because a rotation moves it to another file."""
+        with ExitStack() as files:
+            for part in self._parts(files):
+                is_there = part.begin <= begin < part.end
+                if is_there and (data := os.pread(part.file, length, begin - part.begin)):
+                    return data
+        raise OSError(f"{self._name} became shorter while it was read")
+
+    def _parts(self, files: ExitStack) -> list[_Part]:
+        """Return the parts, oldest first. They stay open and unrotated until `files` is closed."""
+        files.enter_context(self._rotation)
+        opened = [self._open(self._name, files)]
+        for number in count(1):
+            try:
+                opened.append(self._open(f"{self._name}.{number}", files))
+            except OSError:
+                break
+        parts: list[_Part] = []
+        for file in reversed(opened):
+            # Some file systems cannot store what was dropped: there, one file follows the other.
+            begin = max(dropped_bytes(file), parts[-1].end if parts else 0)
+            parts.append(_Part(file, begin, begin + os.fstat(file).st_size))
+        return parts
+
+    def _open(self, name: str, files: ExitStack) -> int:
+        file = open_beneath(self._sandbox, name, os.O_RDONLY)
+        files.callback(os.close, file)
+        if not stat.S_ISREG(os.fstat(file).st_mode):
+            raise FileNotFoundError(2, "not a regular file")
+        return file
+
+
+def is_rotated(path: str) -> bool:
+    """Return whether this is an older part of stdout or stderr, such as `stdout.1`."""
+    name, _, number = path.partition(".")
+    return name in NAMES and number.isdecimal()

@@ -1,0 +1,277 @@
+"""Rotates the stdout and stderr files of tasks while the tasks keep writing to them.
+
+A task has its file open and appends to it, so the file cannot be replaced. Instead, its older part
+is copied to `stdout.1` and removed from its front with FALLOC_FL_COLLAPSE_RANGE, which ext4 and XFS
+support. No output is lost or duplicated by that. On other file systems the file is truncated, and
+output that arrives between the copy and the truncation is lost.
+"""
+
+import asyncio
+import contextlib
+import ctypes
+import errno
+import os
+import stat
+import threading
+from collections.abc import Iterable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, Protocol
+
+import structlog
+from prometheus_client import CollectorRegistry, Counter
+
+from agent.launcher.durable_files import write_all
+
+log = structlog.get_logger()
+
+CHECK_INTERVAL_S: Final = 0.5
+"""The check interval. Files that do not grow are checked less often; see `ScanSchedule`."""
+NAMES: Final = ("stdout", "stderr")
+_DROPPED: Final = "user.trimast.dropped"
+_COLLAPSE_RANGE: Final = 0x08
+_COPY_BYTES: Final = 1024 * 1024
+_DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+_READ_WRITE: Final = os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC | os.O_NOCTTY
+_NEW: Final = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
+_FRAGMENT_BYTES: Final = 4096
+
+_libc: Final = ctypes.CDLL(None, use_errno=True)
+_libc.fallocate.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int64)
+
+
+class HasSandboxes(Protocol):
+    def written_paths(self) -> tuple[list[Path], list[Path]]:
+        """Return the sandboxes of live tasks, and of tasks that terminated since the last call."""
+
+
+class LogRotation:
+    """Rotates the output files of all tasks.
+
+    Args:
+        bytes_max: The size beyond which a file is rotated.
+        files_max: The number of rotated files to keep per stream. Fewer are kept if a fast writer
+            makes them much larger than `bytes_max`.
+
+    Attributes:
+        lock: Held while offsets and names of files change. Hold it to read at an offset.
+    """
+
+    def __init__(
+        self,
+        sandboxes: HasSandboxes,
+        *,
+        bytes_max: int,
+        files_max: int,
+        registry: CollectorRegistry,
+    ) -> None:
+        self.lock = threading.Lock()
+        self._sandboxes = sandboxes
+        self._bytes_max = bytes_max
+        self._files_max = files_max
+        self._schedule = ScanSchedule()
+        self._pool = ThreadPoolExecutor(1, thread_name_prefix="logs")
+        self._rotations = Counter(
+            "trimast_agent_log_rotations_total",
+            "Rotations of the stdout or stderr of a task.",
+            registry=registry,
+        )
+        self._failures = Counter(
+            "trimast_agent_log_rotations_failed_total",
+            "Failed rotations of the stdout or stderr of a task.",
+            registry=registry,
+        )
+
+    async def keep_rotating(self) -> None:
+        """Rotate files periodically, until cancelled."""
+        loop = asyncio.get_running_loop()
+        while True:
+            live, released = self._sandboxes.written_paths()
+            paths = [*self._schedule.due(live), *released]
+            if paths:
+                await loop.run_in_executor(self._pool, self.rotate_all, paths)
+            await asyncio.sleep(CHECK_INTERVAL_S)
+
+    def close(self) -> None:
+        self._pool.shutdown(wait=False, cancel_futures=True)
+
+    def rotate_all(self, sandboxes: Iterable[Path]) -> None:
+        for sandbox in sandboxes:
+            size = sum(self._rotate_if_large(sandbox, name) for name in NAMES)
+            self._schedule.checked(sandbox, size)
+
+    def _rotate_if_large(self, sandbox: Path, name: str) -> int:
+        """Rotate the file if it is too large, and return its size before the rotation."""
+        try:
+            size = os.lstat(f"{sandbox}/{name}").st_size
+            if size > self._bytes_max:
+                self._rotate(sandbox, name)
+        except FileNotFoundError:
+            return 0  # The task has removed it.
+        except OSError as error:
+            self._failures.inc()
+            log.warning("log_not_rotated", path=str(sandbox / name), error=str(error))
+            return 0
+        return size
+
+    def _rotate(self, sandbox: Path, name: str) -> None:
+        with contextlib.ExitStack() as stack:
+            sandbox_fd = os.open(sandbox, _DIRECTORY)
+            stack.callback(os.close, sandbox_fd)
+            owner = os.fstat(sandbox_fd).st_uid
+            if not _is_safe_to_truncate(
+                os.stat(name, dir_fd=sandbox_fd, follow_symlinks=False), owner
+            ):
+                return  # The task has replaced it, maybe with a link to a file of another user.
+            file = os.open(name, _READ_WRITE, dir_fd=sandbox_fd)
+            stack.callback(os.close, file)
+            info = os.fstat(file)
+            if not _is_safe_to_truncate(info, owner):
+                return
+            block = max(os.fstatvfs(file).f_bsize, _FRAGMENT_BYTES)
+            end = (info.st_size - 1) // block * block
+            if end <= 0:
+                return
+            copy = self._copy(sandbox_fd, file, name, info, end) if self._files_max else -1
+            if copy != -1:
+                stack.callback(os.close, copy)
+            with self.lock:
+                self._remove_prefix(file, end, copy)
+                if copy != -1:
+                    self._shift(sandbox_fd, name)
+            self._rotations.inc()
+
+    def _copy(self, sandbox_fd: int, file: int, name: str, info: os.stat_result, end: int) -> int:
+        """Copy the data before `end`, or only its tail if it exceeds the total that is kept."""
+        with contextlib.suppress(FileNotFoundError):
+            os.unlink(_temporary_name(name), dir_fd=sandbox_fd)
+        copy = os.open(_temporary_name(name), _NEW, 0o600, dir_fd=sandbox_fd)
+        try:
+            os.fchown(copy, info.st_uid, info.st_gid)
+            os.fchmod(copy, stat.S_IMODE(info.st_mode) & 0o644)
+            begin = max(0, end - self._bytes_max * self._files_max)
+            _copy_range(file, copy, begin, end)
+            _record_dropped(copy, dropped_bytes(file) + begin)
+        except OSError:
+            os.close(copy)
+            os.unlink(_temporary_name(name), dir_fd=sandbox_fd)
+            raise
+        return copy
+
+    def _remove_prefix(self, file: int, end: int, copy: int) -> None:
+        if _libc.fallocate(file, _COLLAPSE_RANGE, 0, end) != 0:
+            number = ctypes.get_errno()
+            if number not in {errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS}:
+                raise OSError(number, os.strerror(number))
+            size = os.fstat(file).st_size
+            if copy != -1:
+                _copy_range(file, copy, end, size)
+            os.ftruncate(file, 0)
+            end = size
+        _record_dropped(file, dropped_bytes(file) + end)
+
+    def _shift(self, sandbox_fd: int, name: str) -> None:
+        for number in range(self._files_max - 1, 0, -1):
+            with contextlib.suppress(FileNotFoundError):
+                os.rename(
+                    f"{name}.{number}",
+                    f"{name}.{number + 1}",
+                    src_dir_fd=sandbox_fd,
+                    dst_dir_fd=sandbox_fd,
+                )
+        os.rename(_temporary_name(name), f"{name}.1", src_dir_fd=sandbox_fd, dst_dir_fd=sandbox_fd)
+        # A file is larger than `bytes_max` by what the task wrote before it was rotated.
+        left = self._bytes_max * (self._files_max + 1)
+        for number in range(1, self._files_max + 1):
+            with contextlib.suppress(FileNotFoundError):
+                rotated = f"{name}.{number}"
+                left -= os.stat(rotated, dir_fd=sandbox_fd, follow_symlinks=False).st_size
+                if left < 0:
+                    os.unlink(rotated, dir_fd=sandbox_fd)
+
+
+def _record_dropped(file: int, count: int) -> None:
+    with contextlib.suppress(OSError):
+        os.setxattr(file, _DROPPED, str(count).encode())
+
+
+def dropped_bytes(file: int) -> int:
+    """Return how many bytes of output precede this file because they were rotated out.
+
+    Return 0 if the file system cannot store the count.
+    """
+    try:
+        text = os.getxattr(file, _DROPPED)
+    except OSError:
+        return 0
+    return int(text) if text.isdigit() and len(text) <= 18 else 0
+
+
+def _temporary_name(name: str) -> str:
+    return f".{name}.rotating"
+
+
+def _is_safe_to_truncate(info: os.stat_result, owner: int) -> bool:
+    """Return whether a file is safe to truncate: regular, owned by `owner`, and with one link."""
+    return stat.S_ISREG(info.st_mode) and info.st_nlink == 1 and info.st_uid == owner
+
+
+def _copy_range(source: int, target: int, begin: int, end: int) -> None:
+    while begin < end:
+        data = os.pread(source, min(_COPY_BYTES, end - begin), begin)
+        if not data:
+            return  # The task has truncated it meanwhile.
+        write_all(target, data)
+        begin += len(data)
+
+
+ROUNDS_MAX: Final = 8
+"""The maximum number of rounds between two checks of a sandbox."""
+
+
+@dataclass(slots=True)
+class _Backoff:
+    """The exponential backoff of one sandbox.
+
+    Attributes:
+        size: The size at the last check.
+        rounds: The number of rounds between two checks.
+        left: The number of rounds until the next check.
+    """
+
+    size: int
+    rounds: int = 1
+    left: int = 0
+
+
+class ScanSchedule:
+    def __init__(self) -> None:
+        self._backoffs: dict[Path, _Backoff] = {}
+
+    def due(self, paths: Iterable[Path]) -> list[Path]:
+        """Return the paths to check in this round, and forget any that are not in `paths`."""
+        backoffs: dict[Path, _Backoff] = {}
+        due: list[Path] = []
+        for path in paths:
+            backoff = self._backoffs.get(path)
+            if backoff is None:
+                due.append(path)
+                continue
+            backoffs[path] = backoff
+            if backoff.left:
+                backoff.left -= 1
+            else:
+                due.append(path)
+        self._backoffs = backoffs
+        return due
+
+    def checked(self, path: Path, size: int) -> None:
+        """Record the result of checking a path that was due."""
+        backoff = self._backoffs.get(path)
+        if backoff is None:
+            self._backoffs[path] = _Backoff(size)
+            return
+        backoff.rounds = min(ROUNDS_MAX, 2 * backoff.rounds) if backoff.size == size else 1
+        backoff.left = backoff.rounds - 1
+        backoff.size = size

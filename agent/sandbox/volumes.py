@@ -1,0 +1,254 @@
+"""Creates, links and destroys persistent volumes.
+
+Their directories are `volumes/roles/<role>/<persistence id>` in the work directory, as in Mesos,
+with spaces for the slashes of a role. For each, a file below `made/` records the fence of the
+volume that exists there. Destroyed volumes are moved to `trash/` first, and unexpected files to
+`aside/`.
+"""
+
+import asyncio
+import contextlib
+import os
+import shutil
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Final
+
+import structlog
+
+from agent.core.effects import LinkVolumes
+from agent.core.events import VolumesGone, VolumesLinked
+from agent.core.volumes import Step, plan
+from agent.launcher.durable_files import sync_folder
+from agent.sandbox.sandboxes import PASSABLE, PRIVATE
+from trimast.model.agent import HeldVolume, VolumeRecord
+from trimast.model.resource_kind import VolumeName
+from trimast.process.fatal import start_critical_task
+
+log = structlog.get_logger()
+
+Owner = tuple[int, int]
+"""A uid and a gid."""
+_NEW: Final = ".new"
+_FOLDER: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+
+
+class VolumeMissing(Exception):
+    """A persistent volume does not exist. The message names the volume and its directory."""
+
+
+class Volumes:
+    """The persistent volumes. One thread works in order, so linking a volume awaits its creation.
+
+    Args:
+        root: The volumes' directory, which is created with the first volume.
+    """
+
+    def __init__(self, root: Path, on_event: Callable[[VolumesGone | VolumesLinked], None]) -> None:
+        self._root = root
+        self._on_event = on_event
+        self._linking: set[asyncio.Task[None]] = set()
+        self._pool = ThreadPoolExecutor(1, thread_name_prefix="volumes")
+        self._removing = ThreadPoolExecutor(1, thread_name_prefix="trash")
+
+    def open(self) -> None:
+        """Start to empty the trash from before a restart."""
+        self._removing.submit(self._empty_trash)
+
+    def reconcile(self, records: tuple[VolumeRecord, ...]) -> None:
+        """Create or destroy volumes, as each record says. Idempotent."""
+        # Queued at once, so that a later link finds the volume.
+        done = self._pool.submit(self.reconcile_now, records)
+
+        async def report() -> None:
+            destroyed = await asyncio.wrap_future(done)
+            if destroyed:
+                self._on_event(VolumesGone(destroyed))
+
+        self._reporting = start_critical_task(report())
+
+    def reconcile_now(self, records: tuple[VolumeRecord, ...]) -> tuple[HeldVolume, ...]:
+        """Reconcile in the worker thread, and return the volumes that were destroyed."""
+        destroyed: list[HeldVolume] = []
+        for record in records:
+            try:
+                self._reconcile_one(record)
+            except (OSError, ValueError) as error:
+                # Masters repeat the order when the agent reconnects.
+                log.error("volume_not_reconciled", **_log_fields(record.volume), error=str(error))
+                continue
+            if record.is_doomed:
+                destroyed.append(record.volume)
+        return tuple(destroyed)
+
+    def link(self, sandbox: Path, wanted: list[tuple[str, VolumeName]], owner: Owner) -> None:
+        """Link volumes into a sandbox, and block until done. Raises VolumeMissing, OSError."""
+        if wanted:
+            self._pool.submit(self._link_all, sandbox, wanted, owner).result()
+
+    def link_soon(self, sandbox: Path, order: LinkVolumes) -> None:
+        """Link volumes into the sandbox of an executor, whose owner may then write to them."""
+        done = self._pool.submit(self._try_to_link, sandbox, list(order.volumes))
+
+        async def report() -> None:
+            failure = await asyncio.wrap_future(done)
+            self._on_event(VolumesLinked(order.key, order.fence, failure))
+
+        task = start_critical_task(report())
+        self._linking.add(task)
+        task.add_done_callback(self._linking.discard)
+
+    def close(self) -> None:
+        self._pool.shutdown()
+        self._removing.shutdown(wait=False, cancel_futures=True)
+
+    # The methods below run in the worker thread.
+
+    def _try_to_link(self, sandbox: Path, wanted: list[tuple[str, VolumeName]]) -> str:
+        """Link volumes, and return an error message, or "" on success."""
+        try:
+            owner = sandbox.stat()
+            self._link_all(sandbox, wanted, (owner.st_uid, owner.st_gid))
+        except (VolumeMissing, OSError, ValueError) as error:
+            return str(error)
+        return ""
+
+    def _link_all(self, sandbox: Path, wanted: list[tuple[str, VolumeName]], owner: Owner) -> None:
+        for role, volume in wanted:
+            volume_path = self._path("roles", role, volume.persistence_id)
+            marker = self._path("made", role, volume.persistence_id)
+            if not (volume_path.is_dir() and marker.is_file()):
+                raise VolumeMissing(
+                    f"persistent volume {volume.persistence_id!r} of role {role!r} does not exist:"
+                    f" {volume_path} was removed, or could not be created"
+                )
+            _create_link(sandbox, volume.container_path, volume_path, owner)
+            os.chown(volume_path, *owner, follow_symlinks=False)
+
+    def _reconcile_one(self, record: VolumeRecord) -> None:
+        volume = record.volume
+        volume_path = self._path("roles", volume.role, volume.persistence_id)
+        marker = self._path("made", volume.role, volume.persistence_id)
+        match plan(record, _read_fence(marker), _has_files(volume_path)):
+            case Step.KEEP | Step.FORGET:
+                return
+            case Step.MISS:
+                log.error("volume_missing", **_log_fields(volume), path=str(volume_path))
+            case Step.REMOVE:
+                self._move(volume_path, "trash", volume)
+                _remove(marker)
+                log.info("volume_destroyed", **_log_fields(volume), path=str(volume_path))
+                self._removing.submit(self._empty_trash)
+            case Step.MAKE_ANEW:
+                aside = self._move(volume_path, "aside", volume)
+                log.warning("files_moved_aside", **_log_fields(volume), path=str(aside))
+                self._make(volume, volume_path, marker)
+            case Step.MAKE:
+                self._make(volume, volume_path, marker)
+
+    def _make(self, volume: HeldVolume, volume_path: Path, marker: Path) -> None:
+        self._make_folders(volume_path.parent)
+        volume_path.mkdir(PRIVATE, exist_ok=True)
+        sync_folder(volume_path)
+        sync_folder(volume_path.parent)
+        self._make_folders(marker.parent)
+        new = self._root / _NEW
+        with open(new, "w", encoding="ascii") as file:
+            file.write(str(volume.fence))
+            file.flush()
+            os.fsync(file.fileno())
+        os.rename(new, marker)
+        sync_folder(marker.parent)
+        log.info("volume_created", **_log_fields(volume), path=str(volume_path))
+
+    def _move(self, volume_path: Path, where: str, volume: HeldVolume) -> Path:
+        """Move a directory away atomically, if it exists. Durable when this returns."""
+        folder = self._root / where
+        self._make_folders(folder)
+        count = 0
+        while os.path.lexists(target := folder / f"{volume.fence}-{count}"):
+            count += 1
+        with contextlib.suppress(FileNotFoundError):
+            os.rename(volume_path, target)
+            sync_folder(volume_path.parent)
+            sync_folder(folder)
+        return target
+
+    def _make_folders(self, folder: Path) -> None:
+        missing = [f for f in (folder, *folder.parents) if not f.exists()]
+        for each in reversed(missing):
+            each.mkdir(PASSABLE, exist_ok=True)
+            sync_folder(each.parent)
+
+    def _empty_trash(self) -> None:
+        with contextlib.suppress(FileNotFoundError):
+            for entry in list(os.scandir(self._root / "trash")):
+                try:
+                    shutil.rmtree(entry.path)
+                except OSError as error:
+                    log.warning("trash_not_removed", path=entry.path, error=str(error))
+
+    def _path(self, where: str, role: str, persistence_id: str) -> Path:
+        return self._root / where / role.replace("/", " ") / persistence_id
+
+
+def _create_link(sandbox: Path, path: str, volume_path: Path, owner: Owner) -> None:
+    """Create a symlink in a sandbox, without following links that an executor has made."""
+    folder = os.open(sandbox, _FOLDER)
+    try:
+        *parents, name = path.split("/")
+        for parent in parents:
+            is_new = _make_folder(folder, parent)
+            inner = os.open(parent, _FOLDER, dir_fd=folder)
+            os.close(folder)
+            folder = inner
+            if is_new:
+                os.fchown(folder, *owner)
+        if not _links_to(folder, name, volume_path):
+            os.symlink(volume_path, name, dir_fd=folder)
+    finally:
+        os.close(folder)
+
+
+def _make_folder(folder: int, name: str) -> bool:
+    """Create a directory. Return False if the name already exists."""
+    try:
+        os.mkdir(name, dir_fd=folder)
+    except FileExistsError:
+        return False
+    return True
+
+
+def _links_to(folder: int, name: str, volume_path: Path) -> bool:
+    """Return whether the link already exists, from an earlier task of the same executor."""
+    try:
+        return os.readlink(name, dir_fd=folder) == str(volume_path)
+    except OSError:
+        return False
+
+
+def _read_fence(marker: Path) -> int | None:
+    try:
+        return int(marker.read_text(encoding="ascii"))
+    except FileNotFoundError:
+        return None
+    except ValueError as error:
+        raise OSError(f"{marker} does not contain a number: {error}") from error
+
+
+def _has_files(volume_path: Path) -> bool | None:
+    try:
+        with os.scandir(volume_path) as entries:
+            return any(True for _ in entries)
+    except FileNotFoundError:
+        return None
+
+
+def _remove(marker: Path) -> None:
+    marker.unlink(missing_ok=True)
+    sync_folder(marker.parent)
+
+
+def _log_fields(volume: HeldVolume) -> dict[str, str | int]:
+    return {"role": volume.role, "persistence_id": volume.persistence_id, "fence": volume.fence}

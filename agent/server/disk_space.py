@@ -1,0 +1,93 @@
+"""Watches the free space of the work directory, and informs the core when there is too little."""
+
+import asyncio
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+import structlog
+from prometheus_client import CollectorRegistry, Gauge
+
+from agent.core.events import DiskSpaceChanged
+
+log = structlog.get_logger()
+
+CHECK_INTERVAL_S: Final = 1.0
+FREE_INODES_MIN: Final = 1_000
+"""Free inodes: a disk can run out of them while it still has free bytes."""
+MIB: Final = 1024 * 1024
+
+
+class DiskSpaceMonitor:
+    """A monitor of the free space in the work directory.
+
+    Args:
+        reserve_bytes: A shortage begins with less free space than this, and ends at twice as much.
+        on_change: Called when a shortage begins or ends.
+    """
+
+    def __init__(
+        self,
+        path: Path,
+        *,
+        reserve_bytes: int,
+        on_change: Callable[[DiskSpaceChanged], None],
+        registry: CollectorRegistry,
+    ) -> None:
+        self._path = path
+        self._reserve_bytes = reserve_bytes
+        self._on_change = on_change
+        self._is_short = False
+        self._free = Gauge(
+            "trimast_agent_disk_free_bytes",
+            "Free space on the disk of the work directory.",
+            registry=registry,
+        )
+
+    def check(self) -> None:
+        """Check the free space. Called periodically and before every launch."""
+        if not self._reserve_bytes:
+            return
+        try:
+            disk = os.statvfs(self._path)
+        except OSError as error:
+            log.error("disk_space_unknown", path=str(self._path), error=str(error))
+            return
+        free_bytes = disk.f_bavail * disk.f_frsize
+        self._free.set(free_bytes)
+        factor = 2 if self._is_short else 1
+        lacks_files = disk.f_files > 0 and disk.f_favail < factor * FREE_INODES_MIN
+        is_short = lacks_files or free_bytes < factor * self._reserve_bytes
+        if is_short != self._is_short:
+            self._is_short = is_short
+            self._notify(free_bytes, disk.f_favail if lacks_files else None)
+
+    async def run_checks(self) -> None:
+        while True:
+            self.check()
+            await asyncio.sleep(CHECK_INTERVAL_S)
+
+    def _notify(self, free_bytes: int, free_files: int | None) -> None:
+        if not self._is_short:
+            log.info("disk_space_recovered", path=str(self._path), free_bytes=free_bytes)
+            self._on_change(DiskSpaceChanged(""))
+            return
+        if free_files is not None:
+            shortage = (
+                f"its disk has room for only {free_files} more files;"
+                f" {FREE_INODES_MIN} are reserved"
+            )
+        else:
+            reserve_mib = self._reserve_bytes / MIB
+            shortage = (
+                f"its disk is nearly full ({free_bytes / MIB:.1f} MiB are free,"
+                f" {reserve_mib:.1f} MiB are reserved)"
+            )
+        log.error(
+            "disk_space_low",
+            path=str(self._path),
+            why=shortage,
+            remedy="free some space there, or lower --disk-reserve-bytes",
+        )
+        self._on_change(DiskSpaceChanged(shortage))

@@ -1,0 +1,203 @@
+"""Performs the effects of the agent's core, logs and counts them."""
+
+import logging
+from collections.abc import Callable
+from typing import Any, Protocol, assert_never
+
+import structlog
+
+from agent.auth.guard import AgentAccess
+from agent.core import effects as fx
+from agent.core.effects import CloseExecutorStream, LinkVolumes, RunProbe, SendToExecutor
+from agent.core.log_effects import (
+    LogExecutorEvent,
+    LogRegistered,
+    LogReportsAcknowledged,
+    LogTaskFinished,
+    LogTaskRecovered,
+    OrderRefusal,
+    RefuseOrder,
+)
+from agent.core.state import AgentState
+from agent.mesos.executor_streams import ExecutorStreams
+from agent.runtime.containerizer import Containerizer
+from agent.runtime.prober import Prober
+from agent.sandbox.sandboxes import Sandboxes
+from agent.sandbox.volumes import Volumes
+from agent.server.journal import CheckpointFiles
+from agent.server.master_link import MasterLink
+from agent.server.metrics import AgentMetrics
+from trimast.model import agent_link
+from trimast.model.ids import ExecutorKey, TaskKey
+from trimast.model.jobs.info import JOBS
+from trimast.model.status_update import StatusReason
+from trimast.model.task_lifecycle import TaskState
+
+log = structlog.get_logger()
+
+_EXPECTED_REFUSALS = {
+    OrderRefusal.ALREADY_HELD,
+    OrderRefusal.ALREADY_ENDED,
+    OrderRefusal.TASK_UNKNOWN,
+}
+"""A new leader repeats orders after a failover, so these refusals are normal."""
+
+
+class Performer:
+    """Executes the effects of the agent's core.
+
+    Args:
+        on_admitted: Called when a master has registered the agent.
+        on_end: Called with the exit code when the agent must exit.
+    """
+
+    def __init__(
+        self,
+        state: AgentState,
+        *,
+        link: MasterLink,
+        checkpoints: CheckpointFiles,
+        containerizer: Containerizer,
+        sandboxes: Sandboxes,
+        metrics: AgentMetrics,
+        executors: ExecutorStreams,
+        prober: Prober,
+        volumes: Volumes,
+        access: AgentAccess,
+        on_admitted: Callable[[], None],
+        on_end: Callable[[int], None],
+    ) -> None:
+        self._state = state
+        self._link = link
+        self._checkpoints = checkpoints
+        self._containerizer = containerizer
+        self._sandboxes = sandboxes
+        self._metrics = metrics
+        self._executors = executors
+        self._prober = prober
+        self._volumes = volumes
+        self._access = access
+        self._on_admitted = on_admitted
+        self._on_end = on_end
+
+    def perform(self, effect: fx.AgentEffect) -> None:
+        match effect:
+            case fx.WriteRecords():
+                self._checkpoints.append(effect.batch_id, effect.records)
+            case agent_link.StatusReports():
+                counter = self._metrics.resent if effect.again else self._metrics.sent
+                counter.inc(len(effect.reports))
+                self._link.send(effect)
+            case agent_link.Hello():
+                if effect.link_id > 1:
+                    self._metrics.reconnects.inc()
+                self._link.send(effect)
+            case fx.SaveAccessRules():
+                self._access.keep(effect.rules)
+            case fx.ReconcileVolumes():
+                self._volumes.reconcile(effect.volumes)
+            case (
+                agent_link.Inventory()
+                | agent_link.DiskSpace()
+                | agent_link.BrokenGpus()
+                | agent_link.Pong()
+                | agent_link.MessageFromExecutor()
+                | agent_link.ExecutorExited()
+                | agent_link.VolumesDestroyed()
+            ):
+                self._link.send(effect)
+            case fx.StartProcess():
+                if _is_logged(effect):
+                    log.info("task_launched", **_log_fields(effect), user=effect.user)
+                self._metrics.launches.inc()
+                self._containerizer.start(effect)
+            case fx.CancelStart():
+                self._containerizer.cancel_start(effect.key, effect.fence)
+            case fx.FindProcess():
+                self._containerizer.find(effect)
+            case fx.TerminateProcess():
+                log.info("task_terminating", **_log_fields(effect), by_order=effect.by_order)
+                self._containerizer.terminate(effect.key, effect.fence, by_order=effect.by_order)
+            case fx.KillProcess():
+                log.info("task_killed", **_log_fields(effect))
+                self._containerizer.kill(effect.key, effect.fence)
+            case fx.PauseProcess():
+                log.info("task_pause_ordered", **_log_fields(effect), paused=effect.paused)
+                self._containerizer.pause(effect.key, effect.fence, paused=effect.paused)
+            case fx.ResizeProcess():
+                self._containerizer.resize(effect)
+            case RunProbe():
+                self._prober.start(effect)
+            case LinkVolumes():
+                place = (effect.agent_id, effect.executor.process_key, effect.executor_fence)
+                self._volumes.link_soon(self._sandboxes.path(*place), effect)
+            case SendToExecutor() | CloseExecutorStream():
+                self._executors.perform(effect)
+            case LogExecutorEvent():
+                self._metrics.executors.labels(effect.what).inc()
+                log.info(f"executor_{effect.what}", **_log_fields(effect), why=effect.why)
+            case LogTaskRecovered():
+                log.info("task_found", **_log_fields(effect), pid=effect.pid)
+                self._metrics.found.inc()
+            case LogTaskFinished():
+                if effect.state is not TaskState.FINISHED or _is_logged(effect):
+                    log.info(
+                        "task_ended", **_log_fields(effect), state=effect.state, how=effect.message
+                    )
+                self._metrics.ends.labels(effect.state).inc()
+                if effect.reason is StatusReason.CONTAINER_LIMITATION_MEMORY:
+                    self._metrics.memory_exceeded.inc()
+            case LogReportsAcknowledged():
+                self._metrics.taken.inc(effect.reports)
+            case fx.ReleaseSandbox():
+                assert self._state.agent_id is not None
+                self._containerizer.forget(effect.key, effect.fence)
+                self._sandboxes.release(self._state.agent_id, effect.key, effect.fence)
+            case RefuseOrder():
+                self._refuse(effect)
+            case fx.OpenLink():
+                self._link.open(effect.epoch_min)
+            case fx.CloseLink():
+                self._link.close(effect.link_id, effect.why)
+            case LogRegistered():
+                log.info(
+                    "agent_registered",
+                    agent_id=effect.agent_id,
+                    master_id=effect.master_id,
+                    epoch=effect.epoch,
+                )
+                if effect.distrusted:
+                    remedy = f"an operator can allow it: trimast agent trust {effect.agent_id}"
+                    log.warning("claims_not_trusted", claims=effect.distrusted, remedy=remedy)
+                self._on_admitted()
+            case fx.ExitAgent():
+                log.info("agent_exiting", why=effect.why, exit_code=effect.exit_code)
+                self._on_end(effect.exit_code)
+            case _:
+                assert_never(effect)
+
+    def _refuse(self, effect: RefuseOrder) -> None:
+        self._metrics.refused.labels(effect.reason).inc()
+        key = effect.key
+        names = {} if key is None else {**key._asdict(), "fence": effect.fence}
+        if effect.detail:
+            names["detail"] = effect.detail
+        log_at_level = log.debug if effect.reason in _EXPECTED_REFUSALS else log.warning
+        log_at_level("order_refused", reason=effect.reason, epoch=effect.epoch, **names)
+
+
+class _TaskEffect(Protocol):
+    @property
+    def key(self) -> TaskKey | ExecutorKey: ...
+
+    @property
+    def fence(self) -> int: ...
+
+
+def _is_logged(effect: _TaskEffect) -> bool:
+    """Return whether to log a routine event. Jobs are skipped: one may have 100,000 instances."""
+    return effect.key.framework_id != JOBS or logging.root.isEnabledFor(logging.DEBUG)
+
+
+def _log_fields(effect: _TaskEffect) -> dict[str, Any]:
+    return {**effect.key._asdict(), "fence": effect.fence}

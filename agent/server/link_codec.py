@@ -1,0 +1,281 @@
+"""Converts the messages between agents and masters from and to protobuf.
+
+A master may be newer than the agent, or have a bug, and it resends its orders to an agent that
+reconnects. So an undecodable order is never a reason to disconnect: each undecodable task is
+refused individually, and the rest of the order is executed.
+"""
+
+from collections.abc import Callable, Iterable, Iterator
+from functools import lru_cache
+from typing import Final, TypeVar
+
+from msgspec.structs import replace
+
+from agent.core import events as ev
+from protos.mesos.v1 import mesos_pb2
+from protos.trimast.v1 import access_pb2, agent_link_pb2
+from protos.trimast.v1 import agent_link_pb2 as pb
+from trimast.auth.codec import access_rules_from_proto, client_grant_from_proto
+from trimast.mesos.codecs.agents import (
+    KILL,
+    PAUSE,
+    SINGLE_ORDERS,
+    agent_info_to_proto,
+    held_volume_to_proto,
+    kept_volume_from_proto,
+)
+from trimast.mesos.codecs.frameworks import framework_info_from_proto
+from trimast.mesos.codecs.statuses import status_report_to_proto
+from trimast.mesos.codecs.tasks import task_info_from_proto
+from trimast.model.agent import BrokenGpu
+from trimast.model.agent_link import (
+    AgentMessage,
+    AgentRejected,
+    BrokenGpus,
+    DiskSpace,
+    ExecutorExited,
+    Hello,
+    Inventory,
+    KeepVolumes,
+    MessageFromExecutor,
+    Pong,
+    RunTask,
+    StatusReports,
+    VolumesDestroyed,
+    Welcome,
+)
+from trimast.model.framework import FrameworkInfo
+from trimast.model.identity import IdentityKind
+from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId, validate_id
+from trimast.model.resource_kind import plain, without_volumes
+from trimast.model.resource_syntax import resources_from_text
+from trimast.model.resources import NOTHING, Resources
+from trimast.model.status_update import StatusUpdate
+from trimast.model.task import NO_COMMAND, ExecutorInfo, ExecutorKind, TaskInfo
+from trimast.net.messages import BadMessage, check_text, in_batches, valid_text
+
+LINK_TIMEOUT_MS_MIN: Final = 100
+
+MessageT = TypeVar("MessageT")
+ValueT = TypeVar("ValueT")
+
+
+def order_from_proto(message: pb.MasterMessage) -> ev.Order:
+    """Decode an order from a master.
+
+    Raises:
+        BadMessage: The message has no epoch, so it is not from a master of this cluster.
+    """
+    if not message.epoch:
+        raise BadMessage("a master's message must contain its epoch")
+    try:
+        return _decode_order(message)
+    except Exception as error:  # Catch our own bugs too: the master would resend forever.
+        return ev.UnreadableOrder(
+            (f"{message.WhichOneof('what')}: {describe_decode_error(error)}",)
+        )
+
+
+def _decode_order(message: pb.MasterMessage) -> ev.Order:
+    """Decode an order. Ids that are only looked up need no validation: an invalid id is unknown."""
+    name = message.WhichOneof("what")
+    match name:
+        case "run":
+            runs, errors = _read_each(run_task_from_proto, message.run.tasks)
+            return _with_errors(ev.RunTasks(runs), errors)
+        case "kill":
+            return ev.KillTasks(tuple(map(KILL.read, message.kill.tasks)))
+        case "pause":
+            return ev.PauseTasks(tuple(map(PAUSE.read, message.pause.tasks)))
+        case "keep_volumes":
+            kept, errors = _read_each(kept_volume_from_proto, message.keep_volumes.volumes)
+            return _with_errors(KeepVolumes(kept), errors)
+        case "access":
+            return _decode_access_rules(message.access)
+        case None:
+            raise BadMessage("the order is empty, or requires a newer version of the agent")
+        case _:
+            return _sanitize(SINGLE_ORDERS[name].read(getattr(message, name)))
+
+
+def message_to_protos(message: AgentMessage) -> Iterator[pb.AgentMessage]:
+    """Encode a message, split into as few parts as gRPC's size limit allows."""
+    match message:
+        case StatusReports():
+            yield from reports_to_protos(message.reports)
+        case VolumesDestroyed():
+            for volumes in in_batches(map(held_volume_to_proto, message.volumes)):
+                yield pb.AgentMessage(volumes_destroyed=pb.VolumesDestroyed(volumes=volumes))
+        case Pong():
+            yield pb.AgentMessage(pong=pb.Pong())
+        case DiskSpace():
+            yield pb.AgentMessage(disk_space=pb.DiskSpace(is_short=message.is_short))
+        case BrokenGpus():
+            yield pb.AgentMessage(broken_gpus=pb.BrokenGpus(gpus=map(_broken_gpu, message.gpus)))
+        case Inventory():
+            held = [
+                pb.HeldTask(framework_id=t.framework_id, task_id=t.task_id, fence=t.fence)
+                for t in message.tasks
+            ]
+            yield pb.AgentMessage(inventory=pb.Inventory(tasks=held))
+        case MessageFromExecutor(_, framework_id, executor_id, data):
+            executor = {"framework_id": framework_id, "executor_id": executor_id}
+            yield pb.AgentMessage(from_executor=pb.ExecutorMessage(**executor, data=data))
+        case ExecutorExited(_, framework_id, executor_id, status):
+            executor = {"framework_id": framework_id, "executor_id": executor_id}
+            yield pb.AgentMessage(executor_ended=pb.ExecutorExited(**executor, status=status))
+        case Hello():
+            hello = pb.Hello(
+                agent_id=message.agent_id or "",
+                info=agent_info_to_proto(message.info),
+                boot_id=message.info.boot_id,
+                version=message.info.version,
+                epoch_seen=message.epoch_seen,
+                inventory_digest=message.digest,
+                is_short_of_space=message.is_short_of_space,
+                can_bridge=message.can_bridge,
+                broken_gpus=map(_broken_gpu, message.broken_gpus),
+            )
+            yield pb.AgentMessage(hello=hello)
+
+
+def _broken_gpu(broken: BrokenGpu) -> pb.BrokenGpu:
+    return pb.BrokenGpu(gpu=broken.gpu, why=broken.why)
+
+
+def reports_to_protos(reports: Iterable[StatusUpdate]) -> Iterator[pb.AgentMessage]:
+    for batch in in_batches(map(status_report_to_proto, reports)):
+        yield pb.AgentMessage(reports=pb.StatusReports(reports=batch))
+
+
+def _sanitize(order: ev.Order) -> ev.Order:
+    match order:
+        case Welcome():
+            error = validate_id(order.agent_id)
+            if error is not None:
+                raise BadMessage(f"agent id: {error}")
+            return replace(order, link_timeout_ms=max(LINK_TIMEOUT_MS_MIN, order.link_timeout_ms))
+        case AgentRejected():
+            return replace(order, reason=order.reason[:1000])
+        case _:
+            return order
+
+
+def _decode_access_rules(message: pb.AccessRules) -> ev.Order:
+    """Decode access rules. Identities of an unknown kind, and unknown levels, get no access."""
+    try:
+        return access_rules_from_proto(message)
+    except ValueError:
+        grants, grant_errors = _read_each(_known_grant, message.grants)
+        identities, identity_errors = _read_each(_known_identity, message.identities)
+    known = pb.AccessRules()
+    known.CopyFrom(message)
+    del known.grants[:], known.identities[:]
+    known.grants.extend(grants)
+    known.identities.extend(identities)
+    return _with_errors(access_rules_from_proto(known), grant_errors + identity_errors)
+
+
+def _known_grant(message: access_pb2.UserGrant) -> access_pb2.UserGrant:
+    client_grant_from_proto(message)
+    return message
+
+
+def _known_identity(
+    message: access_pb2.IdentityRecord,
+) -> access_pb2.IdentityRecord:
+    IdentityKind(message.kind)
+    return message
+
+
+def _read_each(
+    read: Callable[[MessageT], ValueT], messages: Iterable[MessageT]
+) -> tuple[tuple[ValueT, ...], tuple[str, ...]]:
+    """Return the values that can be decoded, and the errors of the others."""
+    values: list[ValueT] = []
+    errors: list[str] = []
+    for message in messages:
+        try:
+            values.append(read(message))
+        except ValueError as error:
+            errors.append(describe_decode_error(error))
+    return tuple(values), tuple(errors)
+
+
+def _with_errors(order: ev.Order, errors: tuple[str, ...]) -> ev.Order:
+    return ev.UnreadableOrder(errors, order) if errors else order
+
+
+def run_task_from_proto(message: agent_link_pb2.RunTask) -> RunTask:
+    """Decode an order to run a task.
+
+    Raises:
+        BadMessage: The order has no valid key or fence, so no status could be reported for it.
+    """
+    if not message.fence:
+        raise BadMessage("an order to run a task must contain its fence")
+    task_id = TaskId(valid_text(message.task.task_id.value))
+    for what, text in (("framework", message.framework_id), ("task", task_id)):
+        id_error = validate_id(text)
+        if id_error is not None:
+            raise BadMessage(f"{what} id: {id_error}")
+    framework: FrameworkInfo | None = None
+    decode_error = ""
+    try:
+        task = _decode_task(message.task)
+        if message.HasField("framework"):
+            framework = framework_info_from_proto(message.framework)
+    except Exception as error:  # Catch our own bugs too: the master would resend forever.
+        task, decode_error = _placeholder_task(task_id, message.task), describe_decode_error(error)
+    return RunTask(
+        FrameworkId(message.framework_id),
+        task,
+        message.fence,
+        message.user,
+        message.ends_with_agent,
+        framework,
+        message.group_size,
+        message.role,
+        message.owner,
+        decode_error,
+        TaskId(message.predecessor) if message.HasField("predecessor") else None,
+    )
+
+
+def describe_decode_error(error: Exception) -> str:
+    text = str(error) if isinstance(error, BadMessage) else f"{type(error).__name__}: {error}"
+    return text[:900]
+
+
+def _decode_task(message: mesos_pb2.TaskInfo) -> TaskInfo:
+    """Decode and validate a task. Raises BadMessage."""
+    check_text(message)
+    known_bytes = message.ByteSize()
+    message.DiscardUnknownFields()
+    if message.ByteSize() != known_bytes:
+        raise BadMessage(
+            "Task uses a field or a value that only later versions know: update this agent"
+        )
+    task = task_info_from_proto(message)
+    _check_resources(task.resources)
+    return task
+
+
+@lru_cache(maxsize=1024)
+def _check_resources(resources: Resources) -> None:
+    """Raise BadMessage unless the resources can be parsed from their string in the journal."""
+    try:
+        resources_from_text(str(plain(without_volumes(resources))))
+    except ValueError as error:
+        raise BadMessage(f"Task's resources cannot be recorded: {error}") from None
+
+
+def _placeholder_task(task_id: TaskId, message: mesos_pb2.TaskInfo) -> TaskInfo:
+    """Return the minimum that is needed to refuse a task: its id and its task group's executor."""
+    executor_id = message.executor.executor_id.value
+    executor: ExecutorInfo | None = None
+    if isinstance(executor_id, str) and validate_id(executor_id) is None:
+        is_default = message.executor.type == mesos_pb2.ExecutorInfo.DEFAULT
+        kind = ExecutorKind.DEFAULT if is_default else ExecutorKind.CUSTOM
+        executor = ExecutorInfo(ExecutorId(executor_id), kind)
+    return TaskInfo(task_id, task_id, AgentId(""), NOTHING, NO_COMMAND, executor=executor)

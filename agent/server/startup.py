@@ -1,0 +1,158 @@
+"""Builds the core's rules and state from the settings and the work directory."""
+
+import os
+import pwd
+import random
+import secrets
+from collections.abc import Iterable
+from typing import Final
+
+from agent.config import CLEANUP, AgentConfig
+from agent.core.effects import AgentEffect
+from agent.core.failures import give_up
+from agent.core.reconfiguration import Reconfiguration, describe, forbidden_changes
+from agent.core.recovery import recover
+from agent.core.state import AgentRules, AgentState, Stamps
+from agent.core.users import EVERY_USER, TaskUsers
+from agent.launcher.proc_stat import boot_id
+from agent.runtime.bridge import validate_bridge_support
+from agent.server import machine
+from agent.server.journal import read_journal
+from agent.server.work_dir import WorkDir
+from trimast.model.addresses import is_loopback
+from trimast.model.agent import AgentInfo
+from trimast.model.attributes import attributes_from_text
+from trimast.model.ids import LaunchId
+from trimast.model.resource_syntax import resources_from_text
+from trimast.model.version import VERSION
+from trimast.process import clock
+from trimast.process.gpus import detect_gpus
+
+
+class Reconfigured(Exception):
+    """The settings have changed in a way that running tasks do not allow."""
+
+    def __init__(self, changes: str) -> None:
+        super().__init__(
+            f"the settings have changed while tasks run: {changes}. The tasks keep running. Start"
+            " the agent with the former settings or with --reconfiguration any, or end the tasks"
+            " with --recover cleanup"
+        )
+
+
+def restore(
+    config: AgentConfig, work_dir: WorkDir, failed: Iterable[LaunchId], stamps: Stamps
+) -> tuple[AgentState, list[AgentEffect]]:
+    """Restore the core's state from the journal.
+
+    Args:
+        failed: The tasks that crashed the core before the restart.
+
+    Returns:
+        The state, and the first effects to perform.
+
+    Raises CheckpointsUnusable, Reconfigured, OSError.
+    """
+    records = read_journal(work_dir.journal)
+    state, found = recover(records, rules_of(config), build_agent_info(config, work_dir))
+    allowed = Reconfiguration.ANY if config.recover == CLEANUP else config.reconfiguration
+    changes = forbidden_changes(state, Reconfiguration(allowed))
+    if changes:
+        raise Reconfigured(changes)
+    return state, [*describe(state), *give_up(state, failed, found, stamps)]
+
+
+def build_agent_info(config: AgentConfig, work_dir: WorkDir) -> AgentInfo:
+    gpus = len(gpus_of(config))
+    if config.resources:
+        resources = resources_from_text(config.resources)
+    else:
+        found = machine.detect_resources(work_dir.path, config.agents_on_machine)
+        more = f"ports:[{config.ports}]" + (f";gpus:{gpus}" if gpus else "")
+        resources = found + resources_from_text(more)
+    return AgentInfo(
+        hostname=config.hostname or machine.hostname(),
+        http_port=config.http_port,
+        resources=resources,
+        attributes=attributes_from_text(config.attributes),
+        boot_id=boot_id(),
+        version=VERSION,
+    )
+
+
+UNPRIVILEGED: Final = "nobody"
+
+
+def rules_of(config: AgentConfig) -> AgentRules:
+    gpus = gpus_of(config)
+    return AgentRules(
+        kill_grace_ms=config.kill_grace_ms,
+        link_timeout_ms=config.link_timeout_ms,
+        resend_first_ms=config.resend_first_ms,
+        resend_most_ms=config.resend_most_ms,
+        stop_flush_ms=config.stop_flush_ms,
+        ended_max=config.ended_max,
+        executor_registration_ms=config.executor_registration_ms,
+        executor_return_ms=config.executor_return_ms,
+        executor_shutdown_grace_ms=config.executor_shutdown_grace_ms,
+        executor_idle_ms=config.executor_idle_ms,
+        task_users=task_users(config, os.geteuid()),
+        gpus=gpus,
+        has_gpus=bool(gpus or detect_gpus()),
+        can_bridge=not validate_bridge_support(),
+    )
+
+
+def gpus_of(config: AgentConfig) -> tuple[str, ...]:
+    """Return the indexes of the GPUs that tasks may use.
+
+    Agents that share a machine need an explicit list. If `resources` declares fewer GPUs, only the
+    first ones are returned, because the masters subtract each broken GPU from that count.
+    """
+    if config.gpus == "auto":
+        gpus = detect_gpus() if config.agents_on_machine == 1 else ()
+    else:
+        gpus = () if config.gpus == "none" else tuple(dict.fromkeys(config.gpus.split(",")))
+    return gpus[: config.gpus_offered or None]
+
+
+def task_users(config: AgentConfig, own_uid: int) -> TaskUsers:
+    """Return the Unix users that tasks may run as; see docs/decisions/0018-users-of-tasks.md."""
+    configured = config.task_users
+    if not configured and (own_uid != 0 or _is_on_one_machine(config)):
+        # Without root, tasks can run only as the agent's own user. On loopback, only users of this
+        # machine that the operator has allowed can launch tasks.
+        return EVERY_USER
+    if "*" in configured:
+        return EVERY_USER
+    allowed = configured or (UNPRIVILEGED,)
+    default = "" if _user_name(own_uid) in allowed else allowed[0]
+    return TaskUsers(allowed, default, per_client=not configured and bool(config.task_uids))
+
+
+def _is_on_one_machine(config: AgentConfig) -> bool:
+    hosts = (config.http_host, *(master.rpartition(":")[0] for master in config.masters))
+    return all(is_loopback(host.strip("[]")) for host in hosts)
+
+
+def _user_name(uid: int) -> str:
+    try:
+        return pwd.getpwuid(uid).pw_name
+    except KeyError:
+        return ""
+
+
+_FIXED_BITS: Final = 0xF << 76 | 0x3 << 62
+_VERSION_4: Final = 0x4 << 76 | 0x2 << 62
+
+
+class RealStamps:
+    def report_uuid(self) -> bytes:
+        """Return a version 4 UUID (RFC 9562), without the system call that `uuid.uuid4` makes."""
+        return (random.getrandbits(128) & ~_FIXED_BITS | _VERSION_4).to_bytes(16)
+
+    def token(self) -> str:
+        return secrets.token_urlsafe(32)
+
+    def wall_ms(self) -> int:
+        return clock.wall_ms()

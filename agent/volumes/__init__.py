@@ -1,1 +1,0 @@
-"""Persistent volumes: directories that outlive the tasks that use them."""

@@ -1,0 +1,1 @@
+"""The API for operators and users, over gRPC and HTTP."""

@@ -1,0 +1,306 @@
+"""Stores the input files of jobs by their SHA-256 digest, within a budget per user."""
+
+import asyncio
+import hashlib
+import os
+import re
+import shutil
+import time
+import uuid
+from collections import Counter
+from collections.abc import (
+    AsyncIterable,
+    AsyncIterator,
+    Callable,
+    Container,
+    Iterable,
+    Iterator,
+    Mapping,
+)
+from contextlib import suppress
+from dataclasses import dataclass, field
+from itertools import islice
+from pathlib import Path
+from typing import Final
+
+from master.registry.jobs.records import JobRecord
+from trimast.auth.call_limits import is_limited, usable_limit
+from trimast.auth.principal import Principal
+from trimast.model.command import STORED_FILE_URI
+from trimast.model.ids import JobName
+from trimast.net.content import CONTENT_BYTES_MAX, PIECE_BYTES
+
+ALL_BYTES_MAX: Final = 1024 * 1024 * 1024
+CLIENT_BYTES_MAX: Final = ALL_BYTES_MAX // 4
+
+
+@dataclass(frozen=True, slots=True)
+class ContentBudget:
+    """The storage limits that apply to an upload.
+
+    Attributes:
+        client: The user who owns the jobs that the files are for.
+        client_bytes: The limit for that user's files.
+        bytes: The limit for the files of all users together, as it applies to this user.
+    """
+
+    client: str
+    client_bytes: int
+    bytes: int
+
+
+REPLICA_BUDGET: Final = ContentBudget("", ALL_BYTES_MAX, ALL_BYTES_MAX)
+"""The budget for copies of files that another master has accepted."""
+
+
+def budget_for(principal: Principal) -> ContentBudget:
+    client_bytes = CLIENT_BYTES_MAX if is_limited(principal) else ALL_BYTES_MAX
+    return ContentBudget(principal.by, client_bytes, usable_limit(principal, ALL_BYTES_MAX))
+
+
+JOBS_PER_BATCH: Final = 1_000
+
+
+@dataclass(frozen=True, slots=True)
+class ContentReferences:
+    """The references from jobs to stored files, keyed by SHA-256.
+
+    Attributes:
+        owners: The owners of the unfinished jobs that need each file.
+        submitted_ms: The submission time of the latest job with each file, finished or not.
+    """
+
+    owners: dict[str, set[str]] = field(default_factory=dict)
+    submitted_ms: dict[str, int] = field(default_factory=dict)
+
+
+async def find_references(jobs: Mapping[JobName, JobRecord]) -> ContentReferences:
+    needs = ContentReferences()
+    for number, job in enumerate(list(jobs.values())):
+        for sha256 in _content_of(job):
+            latest_ms = needs.submitted_ms.get(sha256, 0)
+            needs.submitted_ms[sha256] = max(latest_ms, job.submitted_at_ms)
+            if job.ended_at_ms is None:
+                needs.owners.setdefault(sha256, set()).add(job.owner)
+        if number % JOBS_PER_BATCH == 0:
+            await asyncio.sleep(0)
+    return needs
+
+
+def _content_of(job: JobRecord) -> Iterator[str]:
+    for info in (job.info, *([] if job.good is None else [job.good.info])):
+        for uri in info.template.command.uris:
+            if uri.source == STORED_FILE_URI and uri.checksum is not None:
+                yield uri.checksum[1]
+
+
+UNUSED_MAX_S: Final = 3600.0
+"""How long a file is kept that no unfinished job needs. Its job may still be submitted or
+retried.
+"""
+SUBMITTED_WITHIN_S: Final = 60.0
+"""How long a new file is protected from eviction while its job has not been submitted."""
+_MIB: Final = 1024 * 1024
+_SHA256: Final = re.compile(r"[0-9a-f]{64}")
+
+
+class NoSpace(Exception):
+    """A file does not fit. The message names the limit, and the usage or the remedy."""
+
+
+class ContentStore:
+    """A content-addressed store that evicts unused files, oldest first, to make room for new ones.
+
+    Args:
+        free_bytes_min: The disk space to keep free for the log.
+        jobs: Returns the current jobs, whose owners are charged for their files.
+
+    Attributes:
+        held_bytes: The size of all files, including partial uploads. It is exact after each
+            `collect`.
+    """
+
+    def __init__(
+        self,
+        folder: Path,
+        free_bytes_min: int,
+        jobs: Callable[[], Mapping[JobName, JobRecord]] = dict,
+    ) -> None:
+        self._folder = folder
+        self._free_bytes_min = free_bytes_min
+        self._jobs = jobs
+        self._uploading: Counter[str] = Counter()  # Bytes of partial uploads, by user.
+        self._uploads: dict[str, tuple[str, float]] = {}  # Uploader and time of each new file.
+        self._charged: Counter[str] = Counter()  # Bytes by user; an upper bound between counts.
+        self._counts = 0
+        self._counting = asyncio.Lock()  # No upload completes while this is held.
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        for partial_path in folder.glob(".*"):  # Partial uploads left by a crash.
+            partial_path.unlink()
+        self.held_bytes = self._count_bytes()
+
+    async def put(
+        self, chunks: AsyncIterable[bytes], budget: ContentBudget = REPLICA_BUDGET
+    ) -> str:
+        """Store a file and return its SHA-256. Raise NoSpace or OSError if it cannot be stored."""
+        partial_path = self._folder / f".{uuid.uuid4().hex}"
+        digest, size, client = hashlib.sha256(), 0, budget.client
+        file = os.open(partial_path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+
+        def write(chunk: bytes) -> None:
+            digest.update(chunk)
+            with open(file, "wb", closefd=False) as out:
+                out.write(chunk)
+
+        try:
+            async for chunk in chunks:
+                # Count a chunk only once it is accepted, so that refused uploads do not use up
+                # space for others.
+                await self._make_room(size, len(chunk), budget)
+                size += len(chunk)
+                self.held_bytes += len(chunk)
+                self._uploading[client] += len(chunk)
+                self._charged[client] += len(chunk)
+                await asyncio.to_thread(write, chunk)
+            await asyncio.to_thread(os.fsync, file)
+            async with self._counting:
+                partial_path.rename(self._folder / digest.hexdigest())
+                self._record_upload(digest.hexdigest(), client)
+        except BaseException:
+            self.held_bytes -= size
+            self._charged[client] -= size
+            partial_path.unlink(missing_ok=True)
+            raise
+        finally:
+            self._uploading[client] -= size
+            os.close(file)
+        return digest.hexdigest()
+
+    async def read(self, sha256: str, offset: int = 0) -> AsyncIterator[bytes]:
+        """Yield the file's chunks from `offset`, or raise FileNotFoundError."""
+        if not _SHA256.fullmatch(sha256):
+            raise FileNotFoundError(sha256)
+        file = os.open(self._folder / sha256, os.O_RDONLY | os.O_CLOEXEC)
+        try:
+            while chunk := await asyncio.to_thread(os.pread, file, PIECE_BYTES, offset):
+                offset += len(chunk)
+                yield chunk
+        finally:
+            os.close(file)
+
+    def missing(self, needed: Iterable[str]) -> list[str]:
+        """Refresh the timestamps of the needed files, and return those that this master lacks."""
+        missing = []
+        for sha256 in needed:
+            try:
+                os.utime(self._folder / sha256)
+            except FileNotFoundError:
+                missing.append(sha256)
+        return missing
+
+    def collect(self, needed: Container[str]) -> None:
+        """Remove the files that have been unused for too long."""
+        oldest_s = time.time() - UNUSED_MAX_S
+        for name, file_stat in self._files():
+            if name not in needed and file_stat.st_mtime < oldest_s:
+                (self._folder / name).unlink()
+        self.held_bytes = self._count_bytes()
+
+    def _count_bytes(self) -> int:
+        return sum(file_stat.st_size for _, file_stat in self._files())
+
+    def _files(self) -> Iterator[tuple[str, os.stat_result]]:
+        with os.scandir(self._folder) as entries:
+            for entry in entries:
+                with suppress(FileNotFoundError):  # The upload has completed or failed.
+                    yield entry.name, entry.stat()
+
+    def _record_upload(self, sha256: str, client: str) -> None:
+        now_s = time.time()
+        self._uploads.pop(sha256, None)
+        self._uploads[sha256] = client, now_s
+        for oldest, (_, sent_s) in list(islice(self._uploads.items(), 2)):
+            if sent_s < now_s - SUBMITTED_WITHIN_S:
+                del self._uploads[oldest]
+
+    async def _make_room(self, size: int, more: int, budget: ContentBudget) -> None:
+        """Evict files to make room for the next chunk of an upload, or raise NoSpace.
+
+        Args:
+            size: The size of the upload so far.
+            more: The size of its next chunk.
+        """
+        if size + more > CONTENT_BYTES_MAX:
+            raise NoSpace(
+                f"the files of a job may have {CONTENT_BYTES_MAX >> 20} MiB in all; put larger ones"
+                " into a directory that the agents share, or name them with `uris`"
+            )
+        client, counts = budget.client, self._counts
+        is_over = self._charged[client] + more > budget.client_bytes
+        if is_over or self._excess(size, more, budget) > 0:
+            async with self._counting:
+                # Another upload may have recounted in the meantime.
+                if counts == self._counts or self._excess(size, more, budget) > 0:
+                    await self._evict_unused(size, more, budget)
+        if self._charged[client] + more > budget.client_bytes:
+            raise NoSpace(
+                f"the files for open jobs of {client} take {_mib(self._charged[client] - size)},"
+                f" this one at least {_mib(size + more)}, and {_mib(budget.client_bytes)} are"
+                " allowed"
+            )
+        if self.held_bytes + more > budget.bytes:
+            raise NoSpace(
+                "the masters have no space for more files: those for open jobs of all clients take"
+                f" {_mib(self.held_bytes - size)}, and {_mib(budget.bytes)} are allowed"
+            )
+        if self._excess(size, more, budget) > 0:
+            raise NoSpace("the masters have no space for more files: the log needs the disk")
+
+    def _excess(self, size: int, more: int, budget: ContentBudget) -> int:
+        """Return the number of bytes that must be evicted."""
+        short = self._free_bytes_min + size + more - shutil.disk_usage(self._folder).free
+        return max(self.held_bytes + more - budget.bytes, short)
+
+    async def _evict_unused(self, size: int, more: int, budget: ContentBudget) -> None:
+        """Recount the bytes charged to each user, and evict unused files if space is short."""
+        self._counts += 1
+        needs = await find_references(self._jobs())
+        files = await asyncio.to_thread(lambda: list(self._files()))
+        charged, unused = Counter(self._uploading), list[tuple[float, str, int]]()
+        held = charged.total()
+        for name, file_stat in files:
+            if name.startswith("."):
+                continue
+            held += file_stat.st_size
+            clients = needs.owners.get(name, set()) | self._pending_uploader(name, needs)
+            charged.update(dict.fromkeys(clients, file_stat.st_size))
+            if not clients:
+                unused.append((file_stat.st_mtime, name, file_stat.st_size))
+        self._charged, self.held_bytes = charged, held
+        excess = self._excess(size, more, budget)
+        if excess > 0:
+            # Make room for the rest of the file too, so that not every chunk triggers a scan.
+            excess += CONTENT_BYTES_MAX - size - more
+            self.held_bytes -= await asyncio.to_thread(self._remove, sorted(unused), excess)
+
+    def _pending_uploader(self, sha256: str, needs: ContentReferences) -> set[str]:
+        """Return the user who has just uploaded the file and not yet submitted its job, if any."""
+        client, sent_s = self._uploads.get(sha256, ("", 0.0))
+        is_new = time.time() < sent_s + SUBMITTED_WITHIN_S
+        is_submitted = needs.submitted_ms.get(sha256, 0) >= sent_s * 1000
+        return {client} if is_new and not is_submitted else set()
+
+    def _remove(self, oldest_first: Iterable[tuple[float, str, int]], excess: int) -> int:
+        """Remove files until `excess` bytes are freed, and return the number of bytes removed."""
+        removed = 0
+        for _, name, size in oldest_first:
+            if removed >= excess:
+                break
+            with suppress(FileNotFoundError):
+                (self._folder / name).unlink()
+                removed += size
+        return removed
+
+
+def _mib(size: int) -> str:
+    return f"{size / _MIB:.1f} MiB"

@@ -1,0 +1,279 @@
+"""Requests about jobs, shared by the gRPC service and the HTTP routes."""
+
+import asyncio
+import json
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Final
+
+import structlog
+from msgspec.structs import fields, replace
+
+from master.leader.events import CommandRequested, LeaderEvent, PauseRequested
+from master.registry.agents import DrainAgent, RemoveAgent, TrustAgent
+from master.registry.command import Command
+from master.registry.jobs.records import JobRecord, StopReason
+from master.registry.jobs.reports import StopInstances
+from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from master.registry.records import Drain
+from master.registry.roles import change_from_fields
+from master.registry.state import RegistryState
+from master.registry.tasks import RequestKill
+from master.server.leadership import ActiveLeader
+from master.server.operator_requests import OperatorRequests
+from master.views.roles import fault_of_guarantees, fault_of_names
+from trimast.auth.principal import current_principal
+from trimast.mesos.codecs.tasks import task_info_from_proto, task_info_to_proto
+from trimast.model.agent import AgentTraits
+from trimast.model.attributes import attributes_from_text
+from trimast.model.encodable import validate_storable
+from trimast.model.framework import DEFAULT_ROLE
+from trimast.model.identity import IdentityKind
+from trimast.model.ids import ID_CHARS_MAX, AgentId, FrameworkId, JobName, TaskId
+from trimast.model.jobs.info import JobInfo, run_info, task_of
+from trimast.model.jobs.names import LAST
+from trimast.model.jobs.parser import job_from_fields
+from trimast.model.refusal import RefusalReason, Refused
+from trimast.model.resource_syntax import resources_from_text
+from trimast.model.task import TaskInfo
+from trimast.process.clock import wall_ms
+from trimast.process.event_loop import read_input
+
+log = structlog.get_logger()
+
+DESCRIPTION_BYTES_MAX: Final = 1024 * 1024
+REASON_CHARS_MAX: Final = 1_000
+"""The limit for the reason of an action, which is stored with the job."""
+
+
+class JobRefused(Exception):
+    """A request was refused; the text contains the reason."""
+
+    def __init__(self, reason: RefusalReason, message: str) -> None:
+        super().__init__(message)
+        self.reason = reason
+
+
+class JobRequests:
+    """The handlers of job requests.
+
+    All methods may raise JobRefused. Those that commit a change may also raise `LeadershipLost`.
+    """
+
+    def __init__(self, operator_requests: OperatorRequests) -> None:
+        self._operator_requests = operator_requests
+
+    async def submit(self, leader: ActiveLeader, description: str) -> JobName:
+        job = await read_input(len(description), _parse_job, description)
+        principal = current_principal()
+        if job.role == DEFAULT_ROLE and principal.grant is not None:
+            job = replace(job, role=principal.grant.default_role(principal.name))
+        await self._commit(leader, SubmitJob(job))
+        log.info("job_submitted", job=job.name, instances=job.count)
+        return job.name
+
+    async def order(self, leader: ActiveLeader, name: str, order: str, why: str) -> None:
+        if order not in {known.value for known in JobAction}:
+            known = ", ".join(known.value for known in JobAction)
+            raise JobRefused(RefusalReason.INVALID, f"unknown action {order!r}; use {known}")
+        if len(why) > REASON_CHARS_MAX:
+            message = f"why: has more than {REASON_CHARS_MAX} characters"
+            raise JobRefused(RefusalReason.INVALID, message)
+        if order == JobAction.RESTART and self.find(leader, name).ended_at_ms is not None:
+            message = f"{name} has finished, so it cannot be restarted: submit it again"
+            raise JobRefused(RefusalReason.NOTHING_TO_DO, message)
+        await self._commit(leader, ControlJob(JobName(name), JobAction(order), why))
+        log.info("job_action_requested", job=name, action=order, reason=why)
+
+    async def move(self, leader: ActiveLeader, name: str, numbers: Iterable[int]) -> None:
+        job = self.find(leader, name)
+        stop = StopInstances(job.info.name, tuple(numbers), StopReason.MOVED)
+        await self._commit(leader, stop)
+
+    async def drain(
+        self, leader: ActiveLeader, agent_id: str, *, activate: bool, deadline_ms: int | None
+    ) -> None:
+        drain = None
+        if not activate:
+            drain = Drain(None if deadline_ms is None else wall_ms() + deadline_ms)
+        await self._commit(leader, DrainAgent(AgentId(agent_id), drain))
+
+    async def remove_agent(self, leader: ActiveLeader, agent_id: str) -> None:
+        await self._commit(leader, RemoveAgent(AgentId(agent_id)))
+
+    async def trust_agent(
+        self, leader: ActiveLeader, agent_id: str, resources: str, attributes: str
+    ) -> AgentTraits:
+        """Set the resources and attributes that an agent is trusted with, and return them.
+
+        Args:
+            resources, attributes: In the format of the agent's settings. An empty string leaves
+                that value unchanged. If both are empty, the agent is trusted with everything that
+                it currently claims.
+        """
+        registry = leader.state.registry
+        agent = registry.agents.get(AgentId(agent_id))
+        identity = registry.access.identities.get((IdentityKind.AGENT, agent_id))
+        known = None if identity is None else identity.trusted
+        if not (resources or attributes):
+            if agent is None:
+                raise JobRefused(RefusalReason.AGENT_UNKNOWN, f"no agent {agent_id} has registered")
+            known = agent.claimed_info.traits
+        known = known or AgentTraits()
+        try:
+            trusted = AgentTraits(
+                known.hostname,
+                resources_from_text(resources) if resources else known.resources,
+                attributes_from_text(attributes) if attributes else known.attributes,
+            )
+        except ValueError as error:
+            raise JobRefused(RefusalReason.INVALID, str(error)) from None
+        await self._commit(leader, TrustAgent(AgentId(agent_id), trusted))
+        return trusted
+
+    async def set_role(self, leader: ActiveLeader, name: str, settings: Mapping[str, Any]) -> None:
+        """Change the settings of a role.
+
+        Args:
+            settings: See `change_from_fields`. Omitted settings stay unchanged.
+        """
+        try:
+            command = change_from_fields(name, settings)
+        except ValueError as error:
+            raise JobRefused(RefusalReason.INVALID, str(error)) from None
+        registry = leader.state.registry
+        fault = fault_of_names(registry, command) or fault_of_guarantees(registry, command)
+        if fault is not None:
+            raise JobRefused(RefusalReason.NOT_ENOUGH_RESOURCES, f"{fault}; `force` sets it anyway")
+        await self._commit(leader, command)
+
+    async def kill(self, leader: ActiveLeader, framework_id: str, task_id: str) -> None:
+        await self._commit(leader, RequestKill(FrameworkId(framework_id), TaskId(task_id), None))
+
+    async def pause(
+        self, leader: ActiveLeader, framework_id: str, task_id: str, *, paused: bool
+    ) -> None:
+        key = FrameworkId(framework_id), TaskId(task_id)
+        await self._submit(leader, lambda number: PauseRequested(number, *key, paused))
+
+    async def record(self, leader: ActiveLeader, action: str) -> None:
+        """See `OperatorRequests.record`."""
+        await self._operator_requests.record(leader, action)
+
+    def find(self, leader: ActiveLeader, name: str) -> JobRecord:
+        """Return the named job. `last` names the latest job that was not started by a cron job."""
+        records = leader.state.registry.jobs.records
+        if name == LAST:
+            name = next((each for each, job in reversed(records.items()) if not job.is_run), name)
+        job = records.get(JobName(name)) or leader.state.registry.jobs.past.get(JobName(name))
+        if job is None:
+            raise JobRefused(RefusalReason.JOB_UNKNOWN, f"there is no job {name}")
+        return job
+
+    async def _commit(self, leader: ActiveLeader, command: Command) -> None:
+        """Commit a command idempotently, since clients retry if a failover loses the response."""
+        await self._submit(leader, lambda number: CommandRequested(number, command))
+
+    async def _submit(self, leader: ActiveLeader, event: Callable[[int], LeaderEvent]) -> None:
+        response = await self._operator_requests.ask(leader, event)
+        outcome = response.outcome
+        if isinstance(outcome, Refused) and outcome.reason is not RefusalReason.NOTHING_TO_DO:
+            raise JobRefused(outcome.reason, outcome.detail)
+
+
+def _parse_job(description: str) -> JobInfo:
+    """Parse and validate a job description, or raise JobRefused."""
+    fields = parse_description(description)
+    try:
+        job = job_from_fields(fields)
+        check_launchable(job)
+    except ValueError as error:
+        raise JobRefused(RefusalReason.INVALID, str(error)) from None
+    if not job.name:
+        raise JobRefused(RefusalReason.INVALID, "name: is required")
+    return job
+
+
+def parse_description(description: str) -> Mapping[str, Any]:
+    if len(description.encode()) > DESCRIPTION_BYTES_MAX:
+        message = f"the description has more than {DESCRIPTION_BYTES_MAX} bytes"
+        raise JobRefused(RefusalReason.INVALID, message)
+    try:
+        fields = json.loads(description)
+    except (ValueError, RecursionError) as error:
+        message = f"the description is not valid JSON: {error}"
+        raise JobRefused(RefusalReason.INVALID, message) from None
+    if not isinstance(fields, dict):
+        raise JobRefused(RefusalReason.INVALID, "the description must be a JSON object")
+    return fields
+
+
+ATTEMPT_MAX: Final = 10**9
+PORT_MAX: Final = 65_535
+
+
+def check_launchable(job: JobInfo) -> None:
+    """Check the job before it is proposed, so that it cannot fail later on every agent.
+
+    Raises:
+        ValueError: a field cannot be stored, or an agent would reject or misread it. The message
+            names the field.
+    """
+    error = validate_storable(job)
+    if error is not None:
+        raise ValueError(error)
+    task = _largest_task(job)
+    _check_round_trip(task, task_info_from_proto(task_info_to_proto(task)))
+
+
+def _largest_task(job: JobInfo) -> TaskInfo:
+    """Return the task of the instance with the longest item, with everything that masters add."""
+    number = max(range(len(job.items)), key=lambda n: len(job.items[n]), default=job.count - 1)
+    ports = tuple(range(PORT_MAX - job.ports + 1, PORT_MAX + 1))
+    task = task_of(job, number, ATTEMPT_MAX, AgentId("x" * ID_CHARS_MAX), ports)
+    return run_info(job, number, ATTEMPT_MAX, task)
+
+
+def _check_round_trip(sent: TaskInfo, received: TaskInfo) -> None:
+    for each in fields(sent):
+        before: Any = getattr(sent, each.name)
+        after: Any = getattr(received, each.name)
+        if before != after:
+            raise ValueError(f"{each.name}: {before!r} would be read as {after!r}")
+
+
+WAIT_MAX_MS: Final = 10_000
+
+
+class JobWaiters:
+    """The requests that wait for jobs to finish. Call `changed` after each job command."""
+
+    def __init__(self, registry: RegistryState) -> None:
+        self._registry = registry
+        self._waiting: dict[asyncio.Future[None], JobName] = {}
+        self._is_due = False
+
+    async def wait_until_finished(self, name: JobName, wait_ms: int) -> None:
+        """Wait until the job has finished or is gone, for at most `wait_ms`."""
+        if wait_ms <= 0 or self._has_finished(name):
+            return
+        finished = asyncio.get_running_loop().create_future()
+        self._waiting[finished] = name
+        try:
+            await asyncio.wait([finished], timeout=min(wait_ms, WAIT_MAX_MS) / 1000)
+        finally:
+            self._waiting.pop(finished, None)
+
+    def changed(self) -> None:
+        if self._waiting and not self._is_due:
+            self._is_due = True
+            asyncio.get_running_loop().call_soon(self._wake)
+
+    def _wake(self) -> None:
+        self._is_due = False
+        for finished, name in self._waiting.items():
+            if not finished.done() and self._has_finished(name):
+                finished.set_result(None)
+
+    def _has_finished(self, name: JobName) -> bool:
+        job = self._registry.jobs.records.get(name)
+        return job is None or job.ended_at_ms is not None

@@ -1,0 +1,41 @@
+"""The JSON schema of the body of `POST /jobs`, derived from `JobSpec`."""
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+import msgspec
+
+from master.api.openapi.schemas import Schema
+from trimast.model.jobs.spec import JobSpec
+from trimast.model.specs import Spec, fields_of
+
+
+def _build_schemas() -> Mapping[str, Schema]:
+    _, schemas = msgspec.json.schema_components(
+        [JobSpec], ref_template="#/components/schemas/{name}"
+    )
+    for spec in Spec.__subclasses__():
+        if spec.__name__ in schemas:
+            _add_details(spec, schemas[spec.__name__]["properties"])
+    # Clients choose the name, so that a repeated request does not create a second job.
+    schemas["JobSpec"]["required"].append("name")
+    schemas["JobSpec"]["properties"]["name"] |= {
+        "description": fields_of(JobSpec)["name"].description,
+        **schemas["JobSpec"]["properties"]["name"].pop("anyOf")[0],
+    }
+    return schemas
+
+
+def _add_details(spec: type[Spec], properties: Mapping[str, dict[str, Any]]) -> None:
+    for name, field in fields_of(spec).items():
+        schema = properties[name]
+        if field.doc.unit:
+            schema["description"] += f" Unit: {field.doc.unit}."
+        # A generated client would send this default even where a different one applies.
+        if field.doc.default_with or field.doc.unset:
+            del schema["default"]
+            schema["description"] += f" Default: {field.describe_default()}."
+
+
+JOB_SCHEMAS: Final = _build_schemas()
+"""The schemas of `JobSpec` and of the types in it, by name."""

@@ -1,0 +1,357 @@
+"""Describes each route of a master, and serves the result as `/openapi.json`."""
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from aiohttp import web
+
+from master.api.openapi.responses import SCHEMAS
+from master.api.openapi.schemas import Schema, choice, closed_object, integer, reference, string
+from master.registry.jobs.submission import JobAction
+from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
+from trimast.model.identity import IdentityKind
+from trimast.model.version import VERSION
+
+OPENAPI_PATH: Final = "/openapi.json"
+
+Operation = Mapping[str, Any]
+
+_ERRORS: Final = {
+    400: "The request is invalid.",
+    403: "The user lacks the required permission.",
+    404: "No object has this name.",
+    409: "The request conflicts with the state of the cluster.",
+    429: "Too many failed attempts from this address. `Retry-After` says when to try again.",
+    500: "Internal error. Nothing was changed, and a retry will not help.",
+    503: "There is no leader, or the masters are overloaded. Try again.",
+}
+_REDIRECT: Final = {
+    "description": "This master is not the leader. `Location` has the same path on the leader.",
+    "headers": {"Location": {"schema": {"type": "string", "format": "uri"}}},
+}
+
+
+def _operation(
+    name: str,
+    summary: str,
+    content: Mapping[str, Any],
+    *errors: int,
+    parameters: tuple[Mapping[str, Any], ...] = (),
+    body: Schema | None = None,
+) -> Operation:
+    """Return an OpenAPI operation.
+
+    Args:
+        content: The body of the 200 response, by content type.
+    """
+    responses = {str(status): _error(_ERRORS[status]) for status in errors}
+    return {
+        "operationId": name,
+        "summary": summary,
+        **({"parameters": list(parameters)} if parameters else {}),
+        **({"requestBody": {"required": True, "content": _json(body)}} if body else {}),
+        "responses": {"200": {"description": "Success.", "content": content}, **responses},
+    }
+
+
+def _leader_operation(
+    name: str,
+    summary: str,
+    result: Schema,
+    *errors: int,
+    parameters: tuple[Mapping[str, Any], ...] = (),
+    body: Schema | None = None,
+) -> Operation:
+    """Return an operation that only the leader serves, and that followers redirect."""
+    errors = (*errors, 403, 500, 503)
+    operation = _operation(name, summary, _json(result), *errors, parameters=parameters, body=body)
+    return {**operation, "responses": {**operation["responses"], "307": _REDIRECT}}
+
+
+def _json(schema: Schema) -> Mapping[str, Any]:
+    return {"application/json": {"schema": schema}}
+
+
+def _text(content_type: str) -> Mapping[str, Any]:
+    return {content_type: {"schema": {"type": "string"}}}
+
+
+def _error(description: str) -> Mapping[str, Any]:
+    return {"description": description, "content": _json(reference("Error"))}
+
+
+def _query(name: str, schema: Schema, *, required: bool = False) -> Mapping[str, Any]:
+    return {"name": name, "in": "query", "required": required, "schema": schema}
+
+
+def _path(name: str, description: str) -> Mapping[str, Any]:
+    return {"name": name, "in": "path", "required": True, "schema": string(description)}
+
+
+_NAME: Final = _path("name", "Name of the job, or `last` for the most recent job.")
+_SIGNING: Final = string("A certificate signing request in PEM format.")
+
+JOBS: Final[Mapping[str, Mapping[str, Operation]]] = {
+    "/jobs": {
+        "get": _leader_operation(
+            "listJobs",
+            "List jobs.",
+            reference("Jobs"),
+            parameters=(_query("completed", string("`1` or `true` includes finished jobs.")),),
+        ),
+        "post": _leader_operation(
+            "submitJob",
+            "Submit or update a job. The request is idempotent: the same job does not run twice.",
+            reference("Submitted"),
+            400,
+            409,
+            body=reference("JobSpec"),
+        ),
+    },
+    "/jobs/{name}": {
+        "get": _leader_operation(
+            "showJob",
+            "Show a job with its instances.",
+            reference("JobDetails"),
+            404,
+            parameters=(
+                _NAME,
+                _query(
+                    "wait_ms",
+                    string("Wait at most this long for the job to finish before responding."),
+                ),
+            ),
+        ),
+        "put": _leader_operation(
+            "orderJob",
+            "Hold, release, cancel, retry, restart or forget a job.",
+            closed_object({}),
+            400,
+            404,
+            parameters=(
+                _NAME,
+                _query("order", choice("", [order.value for order in JobAction]), required=True),
+                _query("why", string("A reason, which is shown with the job.")),
+            ),
+        ),
+        "delete": _leader_operation(
+            "deleteJob",
+            "Cancel a job, or forget a finished job.",
+            closed_object(
+                {"order": choice("", [JobAction.CANCEL.value, JobAction.FORGET.value])}, "order"
+            ),
+            400,
+            404,
+            parameters=(_NAME,),
+        ),
+    },
+    "/jobs/{name}/addresses": {
+        "get": _operation(
+            "listAddresses",
+            "List the addresses of a job's healthy instances. Every master serves this locally.",
+            _json(reference("Addresses")),
+            404,
+            parameters=(
+                _NAME,
+                _query(
+                    "wait", string("Wait at most a minute for `version` to differ from this value.")
+                ),
+            ),
+        )
+    },
+    "/jobs/{name}/explain": {
+        "get": _leader_operation(
+            "explainJob",
+            "Explain why a job is waiting.",
+            reference("Explanation"),
+            404,
+            parameters=(_NAME,),
+        )
+    },
+}
+_ROLE: Final = _path("name", "Name of the role, such as eng/ml.")
+ROLES: Final[Mapping[str, Mapping[str, Operation]]] = {
+    "/roles": {
+        "get": _leader_operation(
+            "listRoles",
+            "List roles in the format of the Mesos API.",
+            reference("Roles"),
+        )
+    },
+    "/roles/{name}": {
+        "put": _leader_operation(
+            "setRole",
+            "Change the weight or quota of a role. Omitted settings stay unchanged.",
+            closed_object({}),
+            400,
+            409,
+            parameters=(_ROLE,),
+            body=reference("RoleSettings"),
+        ),
+        "delete": _leader_operation(
+            "resetRole",
+            "Remove all settings of a role.",
+            closed_object({}),
+            400,
+            parameters=(_ROLE,),
+        ),
+    },
+}
+MONITORING: Final[Mapping[str, Mapping[str, Operation]]] = {
+    "/health": {
+        "get": _operation(
+            "getHealth",
+            "Liveness probe. Succeeds as long as the process serves requests.",
+            _json(reference("Health")),
+        )
+    },
+    "/ready": {
+        "get": _operation(
+            "getReady",
+            "Readiness probe. Succeeds once this master is a voter and has caught up.",
+            _json(reference("Ready")),
+            503,
+        )
+    },
+    "/metrics": {
+        "get": _operation("getMetrics", "Metrics for Prometheus.", _text("text/plain"), 403)
+    },
+    OPENAPI_PATH: {
+        "get": _operation("getDescription", "This OpenAPI document.", _json({"type": "object"}))
+    },
+}
+WEB_PAGE: Final[Mapping[str, Mapping[str, Operation]]] = {
+    "/": {"get": _operation("getWebPage", "The web UI.", _text("text/html"), 403)},
+    "/page/{file}": {
+        "get": _operation(
+            "getWebPageFile",
+            "Scripts and styles of the web UI.",
+            {**_text("text/javascript"), **_text("text/css"), **_text("text/html")},
+            403,
+            404,
+            parameters=(_path("file", "Name of the file."),),
+        )
+    },
+    "/watch": {
+        "get": {
+            "operationId": "watch",
+            "summary": "Stream cluster events over a WebSocket, as `trimast events` does.",
+            "parameters": [
+                _query("after", integer("Resume after this log index.", 0)),
+                _query("last", integer("Start with this many past events.", 0)),
+                _query(
+                    "most",
+                    integer("Maximum number of events per message. Older events are skipped.", 0),
+                ),
+                _query(
+                    "only",
+                    choice("Send only the status of this master, and failovers.", ["status"]),
+                ),
+            ],
+            "responses": {
+                "101": {"description": "Each message is a JSON object with its `kind`."},
+                "400": _error(_ERRORS[400]),
+                "403": _error(_ERRORS[403]),
+                "426": _error("The request is not a WebSocket upgrade."),
+                "503": _error("This master has too many watchers."),
+            },
+        }
+    },
+    "/download": {
+        "get": _operation(
+            "download",
+            "Download a file from a task's sandbox.",
+            {"application/octet-stream": {}},
+            400,
+            403,
+            404,
+            503,
+            parameters=(
+                _query(
+                    "agent_id",
+                    string("Id of the agent that ran the task.", minLength=1),
+                    required=True,
+                ),
+                _query(
+                    "framework_id",
+                    string("Id of the framework, or `jobs` for a job instance.", minLength=1),
+                    required=True,
+                ),
+                _query("id", string("Id of the task.", minLength=1), required=True),
+                _query(
+                    "path",
+                    string("Path of the file in the sandbox, such as stdout.", minLength=1),
+                    required=True,
+                ),
+            ),
+        )
+    },
+}
+JOINING: Final[Mapping[str, Mapping[str, Operation]]] = {
+    AUTHORITY_PATH: {
+        "get": _operation(
+            "getAuthority", "Trusted certificate authorities in PEM format.", _text("text/plain")
+        )
+    },
+    JOIN_PATH: {
+        "post": _leader_operation(
+            "join",
+            "Exchange a token for a certificate, as `trimast join` and `trimast login` do.",
+            reference("Certificate"),
+            400,
+            409,
+            429,
+            body=closed_object(
+                {
+                    "kind": choice("", [kind.value for kind in IdentityKind]),
+                    "secret": string("The token's secret in hexadecimal."),
+                    "name": string(
+                        "Name of the identity. By default, the cluster chooses it.", default=""
+                    ),
+                    "addresses": string(
+                        "A master's addresses as raft/grpc/http, each host:port.", default=""
+                    ),
+                    "request": _SIGNING,
+                },
+                "kind",
+                "secret",
+                "request",
+            ),
+        )
+    },
+    RENEW_PATH: {
+        "post": _leader_operation(
+            "renew",
+            "Get a new certificate for the same key.",
+            reference("Certificate"),
+            400,
+            409,
+            429,
+            body=closed_object({"request": _SIGNING}, "request"),
+        )
+    },
+}
+PATHS: Final = {**JOBS, **ROLES, **MONITORING, **WEB_PAGE, **JOINING}
+
+
+ABOUT = """Jobs, monitoring and certificates. docs/jobs.md explains jobs.
+
+Masters also serve the Mesos API, which is not described here: see docs/mesos-compatibility.md."""
+
+
+def description() -> Mapping[str, Any]:
+    return {
+        "openapi": "3.1.0",
+        "info": {"title": "Trimast", "version": VERSION, "description": ABOUT},
+        "paths": PATHS,
+        "components": {"schemas": SCHEMAS},
+    }
+
+
+def add_openapi_route(app: web.Application) -> None:
+    document = description()
+
+    async def show(_request: web.Request) -> web.Response:
+        return web.json_response(document)
+
+    app.router.add_get(OPENAPI_PATH, show)

@@ -1,0 +1,214 @@
+"""Serves the event stream `GET /watch` as a WebSocket on every master.
+
+Each event carries its log index, so `?after=INDEX` resumes a stream from any other master.
+"""
+
+import asyncio
+import json
+from typing import Any, Final
+
+import structlog
+from aiohttp import WSMsgType, web
+
+from master.api.web.commands import current_transport
+from master.api.web.queries import Queries, QueryFailed
+from master.api.web.watch_hub import WatchHub, encode, failover_fields
+from master.server.registry_log import RegistryLog
+from master.views.events import ClusterHistory
+from trimast.auth.call_limits import usable_limit
+from trimast.auth.principal import current_principal
+from trimast.net.http_server import json_error
+from trimast.process.clock import monotonic_ms
+
+log = structlog.get_logger()
+
+WATCHERS_MAX: Final = 500
+PING_S: Final = 10.0
+HEARTBEAT_MS: Final = 2_000
+"""Browsers hide pings from scripts, so the UI needs messages to know that this master is alive."""
+MESSAGE_BYTES_MAX: Final = 64 * 1024
+SEND_TIMEOUT_S: Final = 30.0
+CATCH_UP_S: Final = 5.0
+INDEX_MAX: Final = 2**63
+
+
+_INVALID: Final = (
+    ArithmeticError,
+    AttributeError,
+    LookupError,
+    RecursionError,
+    TypeError,
+    ValueError,
+)
+"""The exceptions that a malformed query can raise."""
+
+
+class WatchApi:
+    def __init__(self, hub: WatchHub, registry_log: RegistryLog, queries: Queries) -> None:
+        self._hub = hub
+        self._history = registry_log.history
+        self._queries = queries
+        self._open: set[web.WebSocketResponse] = set()
+
+    def mount(self, app: web.Application) -> None:
+        app.router.add_get("/watch", self._watch)
+        app.on_shutdown.append(self._close_all)
+
+    async def _watch(self, request: web.Request) -> web.StreamResponse:
+        """Serve the event stream. The query parameters are:
+
+        * `after`: Resume after this log index. Alternatively, `last`: start with this many past
+          events.
+        * `most`: The maximum number of events per message. Older events are skipped.
+        * `only=status`: Send only the status of this master, and failovers.
+        """
+        ring = self._history.ring
+        last, most = _parse_int_param(request, "last") or 0, _parse_int_param(request, "most")
+        after = _parse_int_param(request, "after")
+        cursor = ring.before_last(last) if after is None else after
+        if len(self._open) >= usable_limit(current_principal(), WATCHERS_MAX):
+            return json_error(503, "too many clients watch this master; use another one")
+        socket = web.WebSocketResponse(
+            heartbeat=PING_S, max_msg_size=MESSAGE_BYTES_MAX, compress=False
+        )
+        if not socket.can_prepare(request).ok:
+            return json_error(426, "/watch is a WebSocket; see: trimast events")
+        await socket.prepare(request)
+        self._open.add(socket)
+        watcher = _Watcher(self._hub, self._history, socket, most)
+        is_status = request.query.get("only") == "status"
+        sending = asyncio.create_task(watcher.run(cursor, is_status=is_status))
+        # The connection belongs to this WebSocket until it closes, so this needs no reset.
+        current_transport.set(request.transport)
+        try:
+            await self._serve_queries(socket)
+        finally:
+            self._open.discard(socket)
+            sending.cancel()
+            await asyncio.gather(sending, return_exceptions=True)
+        return socket
+
+    async def _serve_queries(self, socket: web.WebSocketResponse) -> None:
+        """Handle the web UI's queries one at a time until the client disconnects."""
+        async for message in socket:
+            if message.type is not WSMsgType.TEXT:
+                continue
+            number: Any = None
+            try:
+                query = json.loads(message.data)
+                number = query["number"]
+                answer = await self._queries.handle(query["ask"], query.get("about", {}))
+                reply = encode("answer", number=number, answer=answer)
+            except QueryFailed as failed:
+                reply = encode("answer", number=number, error=str(failed))
+            except _INVALID:
+                reply = encode("answer", number=number, error="the query is invalid")
+            await socket.send_str(reply)
+
+    async def _close_all(self, _app: web.Application) -> None:
+        for socket in list(self._open):
+            await socket.close(code=1001, message=b"this master stops")
+
+
+class _Watcher:
+    """A sender of the changes since the last message to one client."""
+
+    def __init__(
+        self,
+        hub: WatchHub,
+        history: ClusterHistory,
+        socket: web.WebSocketResponse,
+        most: int | None,
+    ) -> None:
+        self._hub = hub
+        self._history = history
+        self._ring = history.ring
+        self._socket = socket
+        self._most = most
+        self._sent: dict[str, str] = {}
+        self._heartbeat_due_ms = 0
+        self._failovers_seen = history.failovers_changed
+
+    async def run(self, cursor: int, *, is_status: bool) -> None:
+        """Send messages until the client disconnects or reads too slowly.
+
+        Args:
+            cursor: The index of the last log entry whose events the client has.
+            is_status: Send only the status of this master, and failovers.
+        """
+        try:
+            await self._run(cursor, is_status=is_status)
+        except TimeoutError:
+            log.info("slow_watcher_disconnected")
+            await self._socket.close()
+        except ConnectionError:
+            pass  # The client has disconnected.
+
+    async def _run(self, cursor: int, *, is_status: bool) -> None:
+        await self._send(self._hub.hello())
+        if not is_status:
+            if cursor < self._ring.complete_after or not await self._has_reached(cursor):
+                cursor = await self._resync()
+            cursor = await self._send_events(cursor)
+        while True:
+            if monotonic_ms() >= self._heartbeat_due_ms:
+                self._heartbeat_due_ms = monotonic_ms() + HEARTBEAT_MS
+                self._sent.clear()
+            await self._send_changed("masters", self._hub.masters())
+            await self._send_failovers()
+            if not is_status:
+                await self._send_changed("counts", self._hub.counts())
+                while cursor < self._hub.newest(cursor):
+                    cursor = await self._send_events(cursor)
+                    await asyncio.sleep(0)
+            await self._hub.next_tick()
+
+    async def _send(self, text: str) -> None:
+        async with asyncio.timeout(SEND_TIMEOUT_S):
+            await self._socket.send_str(text)
+
+    async def _has_reached(self, cursor: int) -> bool:
+        """Wait for this master to catch up, since the client may come from a master that was
+        ahead.
+        """
+        end_s = asyncio.get_running_loop().time() + CATCH_UP_S
+        while self._ring.newest < cursor and asyncio.get_running_loop().time() < end_s:
+            await self._hub.next_tick()
+        return self._ring.newest >= cursor
+
+    async def _resync(self) -> int:
+        """Tell the client that it has missed events, and return the cursor at which to resume."""
+        await self._send(encode("resync", after=self._ring.complete_after))
+        return self._ring.complete_after
+
+    async def _send_changed(self, kind: str, text: str) -> None:
+        if self._sent.get(kind) != text:
+            self._sent[kind] = text
+            await self._send(text)
+
+    async def _send_failovers(self) -> None:
+        if self._failovers_seen == self._history.failovers_changed:
+            return
+        self._failovers_seen = self._history.failovers_changed
+        newest = next(reversed(self._history.failovers.values()))
+        await self._send(encode("failover", failover=failover_fields(newest)))
+
+    async def _send_events(self, cursor: int) -> int:
+        """Send the events after the cursor, and return the next cursor."""
+        if cursor < self._ring.complete_after:
+            # The client reads more slowly than the cluster changes.
+            to = self._ring.complete_after
+            await self._send(encode("skipped", after=cursor, to=to))
+            cursor = to
+        text, cursor = self._hub.events(cursor, self._most)
+        await self._send(text)
+        return cursor
+
+
+def _parse_int_param(request: web.Request, name: str) -> int | None:
+    text = request.query.get(name)
+    if text is None:
+        return None
+    if not (text.isascii() and text.isdecimal() and int(text[:20]) < INDEX_MAX):
+        raise web.HTTPBadRequest(reason=f"{name} must be a whole number")
+    return int(text)

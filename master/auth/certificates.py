@@ -1,0 +1,135 @@
+"""Signs certificates with the authority in the registry, including the master's own."""
+
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Final
+
+import structlog
+from cryptography import x509
+
+from trimast.auth.authority import (
+    AUTHORITY_DAYS,
+    DAYS,
+    Authority,
+    NoAuthority,
+    Seal,
+    authority_to_json,
+    read_authority,
+    sealed_authority,
+)
+from trimast.auth.certificates import key_digest
+from trimast.auth.identity_directory import (
+    AUTHORITY_FILE,
+    TlsFilesRefused,
+    write_identity,
+    write_private,
+)
+from trimast.auth.own_identity import OwnIdentity
+from trimast.model.access import AuthorityRecord
+from trimast.model.identity import Identity, IdentityKind
+
+
+class BadSigningRequest(ValueError):
+    """A certificate signing request is invalid. The message gives the reason."""
+
+
+class Signer:
+    """A signer of certificates for the cluster with the given name."""
+
+    def __init__(self, cluster: str, seal: Seal) -> None:
+        self._cluster = cluster
+        self._seal = seal
+        self._opened: tuple[AuthorityRecord, Authority] | None = None
+
+    @property
+    def registry_key(self) -> bytes:
+        """The key that seals secrets in the registry, which new masters receive."""
+        return self._seal.key
+
+    def new_authority(self) -> AuthorityRecord:
+        now = datetime.now(UTC)
+        authority = Authority.create(self._cluster, now=now, days=AUTHORITY_DAYS)
+        return AuthorityRecord(*sealed_authority(authority, self._seal))
+
+    def certify(
+        self, record: AuthorityRecord, kind: IdentityKind, name: str, request: "SigningRequest"
+    ) -> bytes:
+        """Return a signed certificate.
+
+        Raise TlsFilesRefused or NoAuthority if the authority is unusable.
+        """
+        identity = Identity(self._cluster, kind, name)
+        authority = self._authority(record)
+        return authority.certify(identity, request.key, now=datetime.now(UTC), days=DAYS[kind])
+
+    def _authority(self, record: AuthorityRecord) -> Authority:
+        if self._opened is None or self._opened[0] != record:
+            key = self._seal.open(record.sealed_key)
+            self._opened = record, Authority.load(record.certificate_pem, key)
+        return self._opened[1]
+
+
+class SigningRequest:
+    """A verified certificate signing request.
+
+    Args:
+        pem: The request. Its signature proves that the sender has the key. Its names are ignored.
+
+    Raises:
+        BadSigningRequest: The request is malformed or not signed with its own key.
+    """
+
+    def __init__(self, pem: str) -> None:
+        try:
+            request = x509.load_pem_x509_csr(pem.encode())
+            is_signed = request.is_signature_valid
+        except Exception as error:  # The library does not document all of its exceptions.
+            raise BadSigningRequest(f"the signing request is unreadable: {error}") from None
+        if not is_signed:
+            raise BadSigningRequest("the signing request is not signed with its own key")
+        self.key: Final = request.public_key()
+        self.key_digest: Final = key_digest(self.key)
+
+
+# Renews the certificate of a master.
+#
+# A master signs its own certificate with the copy of the authority that is stored next to it.
+# Masters that were all switched off for months can therefore still reconnect.
+
+log = structlog.get_logger()
+
+
+def refresh_certificate(
+    own: OwnIdentity, seal: Seal, authorities: tuple[AuthorityRecord, ...]
+) -> None:
+    """Renew the certificate if it is due, or if the cluster now signs with another authority.
+
+    Args:
+        authorities: The authorities in the registry. It is empty if this master does not know them
+            yet.
+    """
+    own.refresh()
+    known = _read_authority(own.folder)
+    signing = authorities[0] if authorities else known
+    if signing is None:
+        return  # The authority is kept offline.
+    trusted = b"".join(each.certificate_pem for each in authorities) or own.authorities_pem
+    if signing == known and trusted == own.authorities_pem and not own.is_renewal_due():
+        return
+    try:
+        authority = Authority.load(signing.certificate_pem, seal.open(signing.sealed_key))
+        days = DAYS[IdentityKind.MASTER]
+        now = datetime.now(UTC)
+        certificate = authority.certify(own.identity, own.public_key, now=now, days=days)
+        write_identity(own.folder, authorities_pem=trusted, certificate_pem=certificate)
+        stored = authority_to_json(signing.certificate_pem, signing.sealed_key)
+        write_private(own.folder / AUTHORITY_FILE, stored)
+    except (TlsFilesRefused, NoAuthority, OSError) as error:
+        log.error("certificate_not_renewed", identity=str(own.identity), error=str(error))
+        return
+    own.refresh()
+
+
+def _read_authority(folder: Path) -> AuthorityRecord | None:
+    stored = read_authority(folder)
+    return None if stored is None else AuthorityRecord(*stored)

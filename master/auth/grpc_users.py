@@ -1,0 +1,93 @@
+"""Identifies the local user behind a gRPC call, and logs refused calls."""
+
+import json
+import re
+from typing import Any, Final
+from urllib.parse import unquote
+
+from google.protobuf.message import Message
+
+from master.auth.codec import access_command_from_proto
+from protos.trimast.v1 import access_pb2, jobs_pb2
+from trimast.auth.local_users import LocalUsers
+from trimast.auth.principal import Principal, Unidentified
+from trimast.model.addresses import address_in, is_loopback
+from trimast.net.messages import BadMessage
+from trimast.process.event_loop import read_input, size_of
+
+_PEER: Final = re.compile(r"ipv[46]:\[?(?P<host>[^\]]+?)\]?:(?P<port>\d+)")
+
+
+def ip_address_of(peer: str) -> str:
+    """Return the IP address in a gRPC peer string, or "" if it has none."""
+    found = _PEER.fullmatch(unquote(peer))
+    return found["host"] if found is not None else ""
+
+
+class GrpcUsers:
+    """The identifier of the local user behind a gRPC connection.
+
+    Args:
+        host: The address on which the gRPC server listens.
+
+    Attributes:
+        port: The port of the gRPC server. gRPC reports only the client's end of a connection, so
+            `host` and `port` supply the server's end.
+    """
+
+    def __init__(self, users: LocalUsers, *, host: str, port: int) -> None:
+        self._users = users
+        self._host = host
+        self._is_loopback = address_in(host) is not None and is_loopback(host)
+        self.port = port
+
+    def principal(self, peer: str) -> Principal:
+        """Return the local user who made the call.
+
+        Args:
+            peer: A gRPC peer string, such as ipv4:127.0.0.1:40000 or ipv6:%5B::1%5D:40000.
+
+        Raises:
+            Unidentified: The user is not allowed to connect.
+        """
+        found = _PEER.fullmatch(unquote(peer))
+        if found is None:  # gRPC has no peer address for a closed connection.
+            raise Unidentified("the connection is closed")
+        host, port = found["host"], int(found["port"])
+        return self._users.principal("grpc", (host, port), (self._own_host(host), self.port))
+
+    def _own_host(self, their_host: str) -> str:
+        if self._is_loopback:
+            return self._host
+        return "::1" if their_host == "::1" else "127.0.0.1"
+
+
+_STREAMS: Final = {
+    "/trimast.v1.AgentLink/Connect": "connect as an agent",
+    "/trimast.v1.Content/Put": "send files of a job",
+    "/trimast.v1.SchedulerLink/SubscribeBatched": "run a framework",
+    "/trimast.v1.SchedulerLink/Subscribe": "run a framework",
+}
+
+
+async def describe_call(method: str, request: Any) -> str:
+    """Describe a call without revealing secrets, which only job descriptions contain.
+
+    Args:
+        method: The full method name, such as /trimast.v1.Cluster/GetLeader.
+        request: A message, or a stream, which is not read.
+    """
+    if not isinstance(request, Message):
+        return _STREAMS.get(method, method)
+    return await read_input(size_of(request), _describe_request, method, request)
+
+
+def _describe_request(method: str, request: Message) -> str:
+    try:
+        if isinstance(request, access_pb2.ChangeAccessRequest):
+            return str(access_command_from_proto(request.command))
+        if isinstance(request, jobs_pb2.SubmitJobRequest):
+            return f"submit job {json.loads(request.description)['name']}"
+    except (BadMessage, ValueError, LookupError, TypeError, RecursionError):
+        return method
+    return " ".join(f"{method.removeprefix('/trimast.v1.')} {request}".split())

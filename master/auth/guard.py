@@ -1,0 +1,305 @@
+"""Identifies the clients of a master, and registers the authority of a new cluster."""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import grpc.aio
+import structlog
+from aiohttp import web
+from msgspec import msgpack
+from prometheus_client import CollectorRegistry
+
+from master.auth.audit import AuditLog, LaunchLog
+from master.auth.basic_auth import Authentication, Credentials, authenticate
+from master.auth.grpc_users import GrpcUsers
+from master.auth.permissions import MASTER_ROUTES
+from master.config import MasterConfig
+from master.leader.events import CommandRequested, LeaderEvent
+from master.registry.auth import (
+    CreateAuthority,
+    FinishRotation,
+    GrantAccess,
+    RevokeIdentity,
+    RotateAuthority,
+    SwitchAuthority,
+)
+from master.registry.auth_state import AccessState
+from master.registry.command import Entry
+from master.registry.outcome import Outcome
+from trimast.auth.access_log import AccessLog
+from trimast.auth.call_limits import ClientCalls
+from trimast.auth.http_guard import HttpAccess, restrict_to_local_users
+from trimast.auth.identity_directory import FOUNDING_FILE, SEAL_FILE
+from trimast.auth.local_users import LocalUsers
+from trimast.auth.principal import Principal, Unidentified
+from trimast.model.access import Grant, InitialAccess
+from trimast.model.identity import IdentityKind
+from trimast.model.refusal import Refused
+from trimast.net.grpc_server import start_grpc_server
+
+if TYPE_CHECKING:  # Masters without a certificate save 4 MiB if they do not import `cryptography`.
+    from master.auth.certificates import Signer
+    from trimast.auth.authority import Seal
+    from trimast.auth.identification import Identifier
+    from trimast.auth.own_identity import OwnIdentity
+
+log = structlog.get_logger()
+
+_CHANGES_OF_AUTHORITY: Final = (CreateAuthority, RotateAuthority, SwitchAuthority, FinishRotation)
+_Context = grpc.aio.ServicerContext[Any, Any]
+
+
+class MasterAccess:
+    """The authentication and audit state of a master.
+
+    Args:
+        access: Returns the current access state of the registry.
+
+    Attributes:
+        identity: None if clients are authenticated as local users.
+        signer: None if this master has no key for the authority in the registry.
+        audit_log: The actions of users, identical on all masters.
+        launch_log: The launches of frameworks, identical on all masters.
+        access_log: The refused requests and the reads at this master.
+        client_calls: The number of open calls of each user.
+        users: The local users who may connect.
+        revoked: Called when an identity is revoked.
+
+    Raises:
+        TlsFilesRefused, CredentialsRefused, UnknownUser: The settings or their files are invalid.
+    """
+
+    def __init__(
+        self,
+        config: MasterConfig,
+        access: Callable[[], AccessState],
+        prometheus: CollectorRegistry,
+    ) -> None:
+        self._config = config
+        self.cluster: Final = config.cluster
+        self._prometheus = prometheus
+        self._credentials = Credentials.read(config.credentials) if config.credentials else None
+        self.users: Final = LocalUsers(config.allow_users, prometheus)
+        self._grpc_users = GrpcUsers(self.users, host=config.host, port=config.grpc_port)
+        self._open: dict[asyncio.Task[Any], tuple[bytes, Principal]] = {}
+        self._http: HttpAccess | None = None
+        self.identity: OwnIdentity | None = None
+        self.signer: Signer | None = None
+        self.audit_log = AuditLog(config.data_dir)
+        self.launch_log = LaunchLog(config.data_dir)
+        self.access_log = AccessLog(config.data_dir)
+        self.client_calls = ClientCalls(config.client_calls_max)
+        self.revoked: Callable[[], None] = lambda: None
+        self._access = access
+        self._seal: Seal | None = None
+        self._identifier: Identifier | None = None
+        if config.identity is not None:
+            self._load(config.identity)
+
+    def _load(self, folder: Path) -> None:
+        from master.auth.certificates import Signer
+        from trimast.auth.authority import Seal
+        from trimast.auth.bootstrap import unpack_identity
+        from trimast.auth.identification import Identifier
+        from trimast.auth.own_identity import OwnIdentity
+
+        if self._config.join is not None:
+            unpack_identity(self._config.join, folder)
+        self.identity = OwnIdentity(folder)
+        self._identifier = Identifier(
+            self.cluster, _RegistryIdentities(self._access), now=lambda: datetime.now(UTC)
+        )
+        if (folder / SEAL_FILE).exists():
+            self._seal = Seal.in_folder(folder)
+            self.signer = Signer(self.cluster, self._seal)
+        self.refresh_certificate()
+
+    def refresh_certificate(self) -> None:
+        """Renew or reload the certificate. Call this periodically, and when the authority
+        changes.
+        """
+        if self.identity is not None and self._seal is not None:
+            from master.auth.certificates import refresh_certificate
+
+            refresh_certificate(self.identity, self._seal, self._access().authorities)
+        elif self.identity is not None:
+            self.identity.refresh()
+
+    async def keep(self, submit: Callable[[LeaderEvent], None]) -> None:
+        """Bootstrap the authority, and then keep the certificate current until cancelled.
+
+        Args:
+            submit: Passes an event to the leader. It does nothing while this master is not the
+                leader.
+        """
+        if self.identity is None:
+            return
+        from trimast.auth.renewal import CHECK_EVERY_S
+
+        await bootstrap_authority(self.identity.folder, self._access, submit)
+        while True:
+            await asyncio.sleep(CHECK_EVERY_S)
+            self.refresh_certificate()
+
+    def note_snapshot(self, index: int, at_ms: int) -> None:
+        """See `AuditLog.note_snapshot`."""
+        for each in (self.audit_log, self.launch_log):
+            each.note_snapshot(index, at_ms)
+
+    def before_snapshot(self) -> Callable[[], None]:
+        """Return a function that syncs the logs, to be called in another thread."""
+        self.launch_log.flush()
+
+        def sync() -> None:
+            self.audit_log.sync()
+            self.launch_log.sync()
+
+        return sync
+
+    def on_applied(self, at: tuple[int, int], entry: Entry, outcome: Outcome) -> None:
+        """Audit an applied command that a user requested, and enforce any change of access.
+
+        Args:
+            at: The index of the log entry and the command's position in it.
+        """
+        self.audit_log.note(at, entry, outcome)
+        if isinstance(outcome, Refused):
+            return
+        if isinstance(entry.command, RevokeIdentity | GrantAccess):
+            self._cancel_outdated_calls()
+        if isinstance(entry.command, RevokeIdentity):
+            self.revoked()
+        if isinstance(entry.command, _CHANGES_OF_AUTHORITY):
+            # Defer this, because it writes files and many such commands may be replayed after a
+            # restart.
+            asyncio.get_running_loop().call_soon(self.refresh_certificate)
+
+    def is_revoked_master(self, certificate: bytes) -> bool:
+        """Return whether a master's DER-encoded certificate has been revoked."""
+        from trimast.auth.certificates import key_digest_in
+
+        return key_digest_in(certificate) in self._access().revoked_masters
+
+    async def start_grpc(self, server: grpc.aio.Server) -> int:
+        """Start the server with this master's certificate, and return its port.
+
+        Raises:
+            CannotListen: The address is unavailable.
+        """
+        host, port = self._config.host, self._config.grpc_port
+        credentials = None if self.identity is None else self.identity.server_credentials()
+        port = await start_grpc_server(server, host=host, port=port, credentials=credentials)
+        self._grpc_users.port = port
+        return port
+
+    def principal_of(self, context: _Context) -> Principal:
+        """Return the principal that made this call, or raise Unidentified."""
+        if self.identity is None:
+            return self._grpc_users.principal(context.peer())
+        assert self._identifier is not None
+        [certificate] = context.auth_context().get("x509_pem_cert", [b""])
+        if not certificate:
+            raise Unidentified("the client presented no certificate")
+        principal = self._identifier.principal(certificate)
+        task = asyncio.current_task()
+        assert task is not None
+        self._open[task] = certificate, principal
+        context.add_done_callback(partial(self._on_call_done, task))  # type: ignore[arg-type]
+        return principal
+
+    def _on_call_done(self, task: asyncio.Task[Any], _context: _Context) -> None:
+        self._open.pop(task, None)
+
+    def guard(self, app: web.Application) -> None:
+        """Add the authentication and authorization middleware to the HTTP server."""
+        app.on_startup.append(MASTER_ROUTES.check)
+        self.access_log.mount(app)
+        if self._identifier is None:
+            restrict_to_local_users(app, self.users)
+            authenticate(app, self._config.host, self._credentials, self._prometheus)
+            return
+        passwords = (
+            None
+            if self._credentials is None
+            else Authentication(self._credentials, self._prometheus)
+        )
+        self._http = HttpAccess(
+            self._identifier,
+            MASTER_ROUTES,
+            with_password=(lambda _r: None) if passwords is None else passwords.principal,
+        )
+        app.middlewares.append(self._http.middleware)
+        app.middlewares.append(self.client_calls.middleware)
+
+    def _cancel_outdated_calls(self) -> None:
+        """Cancel calls whose credentials are no longer valid.
+
+        TLS checks a certificate only once, and streams may stay open for months.
+        """
+        for task, presented in list(self._open.items()):
+            assert self._identifier is not None
+            why = self._identifier.validate_connection(*presented)
+            if why is not None:
+                log.warning("call_cancelled", reason=why)
+                task.cancel()
+        if self._http is not None:
+            self._http.close_outdated_connections()
+
+
+class _RegistryIdentities:
+    """A `KnownIdentities` that follows `AccessState`, which a snapshot restore replaces."""
+
+    def __init__(self, access: Callable[[], AccessState]) -> None:
+        self._access = access
+
+    def knows(self, kind: IdentityKind, name: str, key: bytes) -> bool:
+        return self._access().knows(kind, name, key)
+
+    def grant_of(self, client: str) -> Grant | None:
+        return self._access().grant_of(client)
+
+
+# Bootstraps a new cluster's registry with the certificate authority that its masters were
+# given.
+
+RETRY_S = 0.1
+
+
+async def bootstrap_authority(
+    folder: Path, access: Callable[[], AccessState], submit: Callable[[LeaderEvent], None]
+) -> None:
+    """Propose the initial authority until the registry has one.
+
+    Every master has the file, but only the leader proposes.
+
+    Args:
+        submit: Passes an event to the leader. It does nothing while this master is not the leader.
+    """
+    initial = _read(folder / FOUNDING_FILE)
+    if initial is None:
+        return
+    admin = initial.admin
+    command = CreateAuthority(
+        initial.authority, initial.identities, admin, initial.tokens, initial.viewers
+    )
+    while not access().has_authority:
+        submit(CommandRequested(0, command, by=admin))
+        await asyncio.sleep(RETRY_S)
+    with suppress(OSError):  # The directory may be read-only, as in a container.
+        (folder / FOUNDING_FILE).unlink()
+    log.info("authority_bootstrapped", administrator=admin)
+
+
+def _read(path: Path) -> InitialAccess | None:
+    try:
+        return msgpack.decode(path.read_bytes(), type=InitialAccess)
+    except FileNotFoundError:
+        return None
+    except (OSError, ValueError) as error:
+        log.error("bootstrap_file_unreadable", path=str(path), error=str(error))
+        return None

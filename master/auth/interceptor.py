@@ -1,0 +1,358 @@
+"""Authorizes, limits and measures gRPC calls, separately for each kind of client.
+
+Clients of one kind therefore cannot lock out another kind. Each agent and framework holds one call,
+its stream. At the limit, streams that have not sent a first message are evicted first.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections import Counter as Tally
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
+from enum import StrEnum
+from functools import partial
+from time import perf_counter
+from typing import Any, Final, NoReturn, TypeAlias
+
+import grpc
+import grpc.aio
+import structlog
+from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
+
+from master.auth.grpc_users import describe_call, ip_address_of
+from master.auth.permissions import validate_method_access
+from master.server.grpc_status import abort
+from master.server.streams import IdleStreams
+from trimast.auth.access_log import note_refused
+from trimast.auth.call_limits import ClientCalls, TooManyCalls, usable_limit
+from trimast.auth.principal import (
+    ANYBODY,
+    Principal,
+    Unidentified,
+    current_principal,
+    set_current_principal,
+)
+from trimast.net.metrics import RESPONSE_BUCKETS_S
+from trimast.process.clock import monotonic_ms
+
+log = structlog.get_logger()
+
+LOG_EVERY_MS: Final = 10_000
+FIRST_MESSAGE_MAX_S: Final = 1.0
+OTHER_FILES: Final = 4_000
+"""File descriptors reserved for operators, watchers, other masters and the log."""
+
+_Context = grpc.aio.ServicerContext[Any, Any]
+_Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
+
+
+class Caller(StrEnum):
+    AGENT = "agent"
+    FRAMEWORK = "framework"
+    OPERATOR = "operator"
+    LOOKUP = "lookup"
+    """A leader lookup, which agents and frameworks make before they connect.
+
+    It returns immediately.
+    """
+    WATCHER = "watcher"
+    """A call that waits for the next leader, which every agent and framework makes.
+
+    These long calls have their own limit, so that they cannot block lookups.
+    """
+
+
+_SETTING: Final[Mapping[Caller, str]] = {
+    Caller.AGENT: "agents_max",
+    Caller.FRAMEWORK: "frameworks_max",
+    Caller.OPERATOR: "operator_calls_max",
+}
+
+_LOOKUPS: Final[Mapping[str, Caller]] = {
+    "GetLeader": Caller.LOOKUP,
+    "WatchLeader": Caller.WATCHER,
+}
+
+
+class CallLimits(grpc.aio.ServerInterceptor):
+    """An interceptor that authorizes calls and limits their concurrency.
+
+    A call beyond the limit for its kind gets RESOURCE_EXHAUSTED. A call without the required
+    permission gets PERMISSION_DENIED.
+
+    Args:
+        own_id: The id of this master, for error messages.
+        identify: Returns the principal that made a call. Raises Unidentified.
+        begin_access_log: Called with the client's IP address. See `AccessLog.begin_call`.
+        clients: Limits the calls of each user.
+
+    Attributes:
+        idle_agents, idle_frameworks: The streams that have not sent a first message, as reported by
+            the services.
+    """
+
+    def __init__(
+        self,
+        own_id: str,
+        *,
+        agents_max: int,
+        frameworks_max: int,
+        operator_calls_max: int,
+        registry: CollectorRegistry,
+        identify: Callable[[_Context], Principal] = lambda _context: ANYBODY,
+        begin_access_log: Callable[[str], None] = lambda _peer: None,
+        clients: ClientCalls | None = None,
+    ) -> None:
+        self._clients = clients or ClientCalls(operator_calls_max)
+        self._begin_access_log = begin_access_log
+        self._own_id = own_id
+        self._identify = identify
+        self._max = {
+            Caller.AGENT: agents_max,
+            Caller.FRAMEWORK: frameworks_max,
+            Caller.OPERATOR: operator_calls_max,
+            Caller.LOOKUP: agents_max + frameworks_max + operator_calls_max,
+            Caller.WATCHER: agents_max + frameworks_max,
+        }
+        self.idle_agents: Final = IdleStreams("hello")
+        self.idle_frameworks: Final = IdleStreams("SUBSCRIBE")
+        self._idle = {
+            Caller.AGENT: self.idle_agents,
+            Caller.FRAMEWORK: self.idle_frameworks,
+        }
+        self._handlers: dict[str, _Handler] = {}
+        self._open = dict.fromkeys(Caller, 0)
+        self._unlogged: Tally[Caller] = Tally()
+        self._logged_ms: dict[Caller, int] = {}
+        self._counts = CallCounts(registry)
+        self._refused = Counter(
+            "trimast_master_calls_refused",
+            "gRPC calls refused because of the limit for their kind.",
+            ["kind"],
+            registry=registry,
+        )
+        gauge = Gauge("trimast_master_calls_open", "Open gRPC calls.", ["kind"], registry=registry)
+        for caller in Caller:
+            self._refused.labels(caller)
+            gauge.labels(caller).set_function(partial(self._open.__getitem__, caller))
+
+    async def intercept_service(
+        self,
+        continuation: Callable[[grpc.HandlerCallDetails], Awaitable[_Handler | None]],
+        handler_call_details: grpc.HandlerCallDetails,
+    ) -> _Handler | None:
+        method = handler_call_details.method
+        if method in self._handlers:
+            return self._handlers[method]
+        handler = await continuation(handler_call_details)
+        if handler is None:
+            return None  # gRPC responds that the method does not exist.
+        limited = self._wrap(method, _behavior_of(handler))
+        self._handlers[method] = _with_behavior(handler, limited)
+        return self._handlers[method]
+
+    def _wrap(self, method: str, behavior: Callable[..., Any]) -> Callable[..., Any]:
+        """Wrap `behavior` so that calls are counted, and refused beyond the limit."""
+        caller = caller_of(method)
+
+        async def stream(request: Any, context: _Context) -> AsyncIterator[Any]:
+            with self._counts.counting(method, context, is_timed=False):
+                await self._check_principal(method, context, request)
+                async with (
+                    self._admit(method, context, request),
+                    aclosing(behavior(request, context)) as replies,
+                ):
+                    async for reply in replies:
+                        yield reply
+
+        async def unary(request: Any, context: _Context) -> Any:
+            with self._counts.counting(method, context, is_timed=caller is not Caller.WATCHER):
+                await self._check_principal(method, context, request)
+                async with self._admit(method, context, request):
+                    return await behavior(request, context)
+
+        return stream if inspect.isasyncgenfunction(behavior) else unary
+
+    def refusal(self, caller: Caller, open_now: int, peer: str) -> str | None:
+        """Return the reason to refuse another call while `open_now` are open, or None.
+
+        Refusals are counted and logged.
+        """
+        if open_now < self._limit(caller):
+            return None
+        self._count_refusal(caller, peer)
+        return self._limit_message(caller)
+
+    async def _check_principal(self, method: str, context: _Context, request: Any) -> None:
+        try:
+            principal = self._identify(context)
+            error = validate_method_access(method, principal)
+        except Unidentified as unidentified:
+            error = str(unidentified)
+        else:
+            set_current_principal(principal)
+            self._begin_access_log(ip_address_of(context.peer()))
+            if error is not None:
+                note_refused(await describe_call(method, request), error)
+        if error is not None:
+            await _refuse(context, request, grpc.StatusCode.PERMISSION_DENIED, error)
+
+    @asynccontextmanager
+    async def _admit(
+        self, method: str, context: _Context, request: Any
+    ) -> AsyncGenerator[None, None]:
+        """Count the call as open until it completes, or refuse it if the limit is reached."""
+        caller = caller_of(method)
+        try:
+            with self._clients.counting(current_principal()):
+                if self._open[caller] < self._limit(caller) or not self._evict_idle(caller):
+                    error = self.refusal(caller, self._open[caller], context.peer())
+                    if error is not None:
+                        await _refuse(context, request, grpc.StatusCode.RESOURCE_EXHAUSTED, error)
+                self._open[caller] += 1
+                try:
+                    yield
+                finally:
+                    self._open[caller] -= 1
+        except TooManyCalls as too_many:
+            note_refused(await describe_call(method, request), str(too_many))
+            self._count_refusal(caller, context.peer())
+            await _refuse(context, request, grpc.StatusCode.RESOURCE_EXHAUSTED, str(too_many))
+
+    def _limit(self, caller: Caller) -> int:
+        return usable_limit(current_principal(), self._max[caller])
+
+    def _evict_idle(self, caller: Caller) -> bool:
+        return caller in self._idle and self._idle[caller].evict_oldest()
+
+    def _limit_message(self, caller: Caller) -> str:
+        limit = self._limit(caller)
+        setting = _SETTING.get(caller)
+        if setting is None:
+            what = "the leader" if caller is Caller.LOOKUP else "the next leader"
+            return f"{self._own_id} serves at most {limit} calls at a time for {what}; try again"
+        what = "operator calls" if caller is Caller.OPERATOR else f"{caller}s"
+        return (
+            f"{self._own_id} serves at most {limit} {what} at a time, and the limit is reached; "
+            f"raise {setting} on every master, or try again later"
+        )
+
+    def _count_refusal(self, caller: Caller, peer: str) -> None:
+        """Count a refusal. Log the first one immediately, and later ones in a summary every 10
+        s.
+        """
+        self._refused.labels(caller).inc()
+        self._unlogged[caller] += 1
+        now_ms = monotonic_ms()
+        if now_ms - self._logged_ms.get(caller, -LOG_EVERY_MS) < LOG_EVERY_MS:
+            return
+        self._logged_ms[caller] = now_ms
+        log.warning(
+            "calls_refused",
+            kind=caller.value,
+            limit=self._max[caller],
+            setting=_SETTING.get(caller, ""),
+            refused=self._unlogged.pop(caller),
+            last_peer=peer,
+        )
+
+
+async def _refuse(context: _Context, request: Any, code: grpc.StatusCode, error: str) -> NoReturn:
+    if isinstance(request, AsyncIterator):
+        # If its first write fails, a gRPC client reports an internal error instead of our status.
+        with suppress(TimeoutError):
+            async with asyncio.timeout(FIRST_MESSAGE_MAX_S):
+                await anext(request, None)
+    await abort(context, code, error)
+    raise AssertionError("abort raises")
+
+
+def check_open_files(open_files: int, *, agents_max: int, frameworks_max: int) -> None:
+    """Warn if the limit of open files is too low for the configured number of connections."""
+    needed = agents_max + 2 * frameworks_max + OTHER_FILES  # Frameworks connect over gRPC and HTTP.
+    if open_files < needed:
+        log.warning(
+            "open_files_limit_low",
+            limit=open_files,
+            needed=needed,
+            remedy="raise the hard limit of open files (LimitNOFILE=), or lower agents_max",
+        )
+
+
+def caller_of(method: str) -> Caller:
+    """Return the kind of caller for a full method name, such as /trimast.v1.Cluster/GetLeader."""
+    _, service, name = method.split("/")
+    if service == "trimast.v1.AgentLink":
+        return Caller.AGENT
+    if service == "trimast.v1.SchedulerLink":
+        return Caller.FRAMEWORK
+    return _LOOKUPS.get(name, Caller.OPERATOR)
+
+
+def _behavior_of(handler: _Handler) -> Callable[..., Any]:
+    behavior = (
+        handler.unary_unary or handler.unary_stream or handler.stream_unary or handler.stream_stream
+    )
+    assert behavior is not None
+    return behavior
+
+
+def _with_behavior(handler: _Handler, behavior: Callable[..., Any]) -> _Handler:
+    """Return a copy of `handler` that calls `behavior`."""
+    make = {
+        (False, False): grpc.unary_unary_rpc_method_handler,
+        (False, True): grpc.unary_stream_rpc_method_handler,
+        (True, False): grpc.stream_unary_rpc_method_handler,
+        (True, True): grpc.stream_stream_rpc_method_handler,
+    }[bool(handler.request_streaming), bool(handler.response_streaming)]
+    return make(behavior, handler.request_deserializer, handler.response_serializer)
+
+
+PACKAGE: Final = "/trimast.v1."
+
+
+class CallCounts:
+    def __init__(self, registry: CollectorRegistry) -> None:
+        self._completed = Counter(
+            "trimast_master_grpc_calls",
+            "Completed gRPC calls, by method and status.",
+            ["method", "code"],
+            registry=registry,
+        )
+        self._seconds = Histogram(
+            "trimast_master_grpc_call_seconds",
+            "Duration of gRPC calls, excluding the streams of agents and frameworks.",
+            ["method"],
+            buckets=RESPONSE_BUCKETS_S,
+            registry=registry,
+        )
+
+    @contextmanager
+    def counting(
+        self, method: str, context: grpc.aio.ServicerContext[Any, Any], *, is_timed: bool
+    ) -> Iterator[None]:
+        """Count the call that runs in this context when it completes.
+
+        Args:
+            method: The full method name, such as /trimast.v1.Cluster/GetLeader.
+            is_timed: False for calls that stay open as long as their client runs.
+        """
+        name, started_s = method.removeprefix(PACKAGE), perf_counter()
+        code = grpc.StatusCode.OK.name
+        try:
+            yield
+        except (asyncio.CancelledError, GeneratorExit):
+            code = grpc.StatusCode.CANCELLED.name
+            raise
+        except BaseException:
+            # `abort` sets the status and raises. gRPC reports other exceptions as UNKNOWN.
+            status: Any = context.code()  # 0 if nothing has set it.
+            is_set = isinstance(status, grpc.StatusCode)
+            code = (status if is_set else grpc.StatusCode.UNKNOWN).name
+            raise
+        finally:
+            self._completed.labels(name, code).inc()
+            if is_timed:
+                self._seconds.labels(name).observe(perf_counter() - started_s)

@@ -1,0 +1,259 @@
+"""The permission that each gRPC method, HTTP route and command requires."""
+
+import dataclasses
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from master.leader import events as ev
+from master.leader.effects import CloseFrameworkStream
+from master.leader.events import FrameworkSubscribed, LeaderEvent
+from master.registry.agents import DrainAgent, RemoveAgent, TrustAgent
+from master.registry.auth import EnrollIdentity
+from master.registry.command import Command
+from master.registry.epochs import ConfirmQuorum
+from master.registry.jobs.command import validate_start
+from master.registry.jobs.records import JobRecord
+from master.registry.jobs.submission import SubmitJob
+from master.registry.maintenance import ScheduleMaintenance, SetMachineMode
+from master.registry.ownership import OWNED_COMMANDS, name_of_job, owner_of_task, validate_access
+from master.registry.state import RegistryState
+from master.registry.tasks import RequestKill
+from protos.mesos.v1 import mesos_pb2
+from protos.mesos.v1.scheduler import scheduler_pb2
+from trimast.auth.access_log import note_refused
+from trimast.auth.http_guard import Routes
+from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
+from trimast.auth.principal import Principal, current_principal
+from trimast.model.access import Verb, validate_run
+from trimast.model.framework import DEFAULT_ROLE
+from trimast.model.identity import IdentityKind
+from trimast.model.jobs.info import JOBS
+from trimast.net.messages import BadMessage
+
+_CLUSTER_COMMANDS: Final = (
+    *(DrainAgent, RemoveAgent, TrustAgent, ConfirmQuorum),
+    *(ScheduleMaintenance, SetMachineMode),
+)
+
+
+def validate_event_access(
+    principal: Principal, event: ev.LeaderEvent, registry: RegistryState
+) -> str | None:
+    """Return why the principal may not make this request, or None if it may."""
+    match event:
+        case (
+            ev.FrameworkUpdateRequested()
+            | ev.OffersAccepted()
+            | ev.KillRequested()
+            | ev.TeardownRequested()
+        ):
+            return None  # The event comes from a call of the framework itself.
+        case ev.CommandRequested(command=EnrollIdentity()):
+            return None  # A token is the proof, and the registry checks it.
+        case ev.CommandRequested() if isinstance(event.command, OWNED_COMMANDS):
+            name, grant = principal.name, principal.grant
+            error = validate_access(registry, event.command, name, grant)
+            if error is None and grant is not None and isinstance(event.command, SubmitJob):
+                return grant.validate_priority(event.command.info.priority)
+            job = _job_killed_in(event.command, registry)
+            return error if error is not None or job is None else validate_start(name, grant, job)
+        case ev.PauseRequested():
+            owner = owner_of_task(registry, event.framework_id, event.task_id)
+            return principal.validate_permission(Verb.CONTROL, owner)
+        case ev.ConversionRequested():
+            return principal.validate_permission(Verb.CONTROL)
+        case ev.CommandRequested() if isinstance(event.command, _CLUSTER_COMMANDS):
+            return principal.validate_permission(Verb.OPERATE)
+        case _:
+            return principal.validate_permission(Verb.ADMIN)
+
+
+def _job_killed_in(command: Command, registry: RegistryState) -> JobRecord | None:
+    """Return the job whose instance the command kills, since a replacement instance may start."""
+    if not isinstance(command, RequestKill) or command.framework_id != JOBS:
+        return None
+    return registry.jobs.records.get(name_of_job(command.task_id))
+
+
+# The permission that each gRPC method requires.
+#
+# A method that is not listed here is denied to everybody, and fails a test. This module decides who
+# may call a method at all. `permissions.py` decides which objects a call may change.
+
+_CLUSTER: Final = "/trimast.v1.Cluster/"
+_JOBS: Final = "/trimast.v1.Jobs/"
+_FRAMEWORKS: Final = "/trimast.v1.SchedulerLink/"
+_ACCESS: Final = "/trimast.v1.Access/"
+
+FOR_ALL: Final = frozenset({_CLUSTER + "GetLeader", _CLUSTER + "WatchLeader"})
+"""Methods that everybody may call, including agents, which have no permissions."""
+FOR_AGENTS: Final = frozenset({"/trimast.v1.AgentLink/Connect"})
+_CONTENT: Final = "/trimast.v1.Content/"
+FOR_MACHINES: Final = frozenset({_CONTENT + "Get"})
+"""Methods for agents and masters. Requesting a file requires knowing its hash."""
+
+VERBS: Final[Mapping[str, Verb]] = {
+    **dict.fromkeys(
+        (
+            _CLUSTER + "ListAgents",
+            _CLUSTER + "ListFrameworks",
+            _CLUSTER + "ListTasks",
+            _CLUSTER + "ListOffers",
+            _CLUSTER + "ListUsage",
+            _CLUSTER + "ListMembers",
+            _CLUSTER + "ExplainFramework",
+            _JOBS + "List",
+            _JOBS + "Show",
+            _JOBS + "Explain",
+            _JOBS + "ListRoles",
+        ),
+        Verb.VIEW,
+    ),
+    _JOBS + "Submit": Verb.RUN,
+    _CONTENT + "Put": Verb.RUN,
+    _FRAMEWORKS + "Subscribe": Verb.RUN,
+    _FRAMEWORKS + "SubscribeBatched": Verb.RUN,
+    _CLUSTER + "Teardown": Verb.CONTROL,
+    _CLUSTER + "KillTask": Verb.CONTROL,
+    _CLUSTER + "PauseTask": Verb.CONTROL,
+    _JOBS + "Order": Verb.CONTROL,
+    _JOBS + "Move": Verb.CONTROL,
+    _JOBS + "Drain": Verb.OPERATE,
+    _JOBS + "RemoveAgent": Verb.OPERATE,
+    _JOBS + "TrustAgent": Verb.OPERATE,
+    _CLUSTER + "ConfirmQuorum": Verb.OPERATE,
+    _CLUSTER + "TransferLeadership": Verb.OPERATE,
+    _CLUSTER + "ChangeMembers": Verb.OPERATE,
+    _ACCESS + "Audit": Verb.OPERATE,
+    _ACCESS + "CheckAudit": Verb.OPERATE,
+    _ACCESS + "Show": Verb.ADMIN,
+    _ACCESS + "Change": Verb.ADMIN,
+    _JOBS + "SetRole": Verb.ADMIN,
+    _CLUSTER + "Backup": Verb.ADMIN,
+}
+
+
+def validate_method_access(method: str, principal: Principal) -> str | None:
+    """Return why the principal may not call a method, or None if it may.
+
+    Args:
+        method: The full method name, such as /trimast.v1.Cluster/GetLeader.
+    """
+    if method in FOR_ALL:
+        return None
+    if method in FOR_AGENTS:
+        if principal.kind in {None, IdentityKind.AGENT}:
+            return None
+        return f"{principal.kind} {principal.name} is not an agent"
+    if method in FOR_MACHINES:
+        if principal.kind is not IdentityKind.USER:
+            return None
+        return f"{principal.name} is not an agent or master"
+    verb = VERBS.get(method)
+    return (
+        "no permission allows this method"
+        if verb is None
+        else principal.validate_any_permission(verb)
+    )
+
+
+MASTER_ROUTES: Final = Routes(
+    [
+        (f"{AUTHORITY_PATH}|{JOIN_PATH}|{RENEW_PATH}", "", None),
+        ("/(health|ready|version|redirect|openapi)(/.*)?", "", None),
+        ("/api/v1/scheduler(/.*)?", "", Verb.RUN),
+        # The operator API also has commands. The leader checks them: see `permissions.py`.
+        ("/api/v1(/.*)?", "", Verb.VIEW),
+        ("/jobs", "POST", Verb.RUN),
+        ("/jobs/[^/]+", "PUT DELETE", Verb.CONTROL),
+        ("/jobs(/.*)?", "GET HEAD", Verb.VIEW),
+        ("/v1/services?(/.*)?|/v2/apps/?", "GET HEAD", Verb.VIEW),
+        ("/roles/.+", "PUT DELETE", Verb.ADMIN),
+        ("/(un)?reserve(/.*)?", "", Verb.CONTROL),
+        ("/((create|destroy)-volumes|teardown)(/.*)?", "", Verb.CONTROL),
+        ("/(quota|weights)(/.*)?", "POST PUT DELETE", Verb.ADMIN),
+        ("/(quota|weights)(/.*)?", "", Verb.VIEW),
+        ("/(maintenance|logging)(/.*)?", "GET HEAD", Verb.VIEW),
+        ("/(maintenance|machine|logging)(/.*)?", "", Verb.OPERATE),
+        ("/(state|state-summary|slaves|frameworks|tasks|roles)(/.*)?", "", Verb.VIEW),
+        ("/(flags|help|metrics|files|system)(/.*)?", "", Verb.VIEW),
+        # The web UI. Its queries are authorized by their handlers.
+        ("/|/page/.*|/watch|/download", "GET HEAD", Verb.VIEW),
+    ]
+)
+
+
+_Call: Final = scheduler_pb2.Call
+_MULTI_ROLE: Final = mesos_pb2.FrameworkInfo.Capability.MULTI_ROLE
+
+
+def check_framework(principal: Principal, call: scheduler_pb2.Call) -> None:
+    """Raise BadMessage if a framework's call uses a role or Unix user that is not allowed."""
+    grant = principal.grant
+    if grant is None or not (grant.roles or grant.users):
+        return
+    # Calls that name no role use the granted ones. The framework's own roles were checked when it
+    # subscribed.
+    roles, users = list(grant.roles) or [DEFAULT_ROLE], list(_unix_users(call))
+    if call.type in {_Call.SUBSCRIBE, _Call.UPDATE_FRAMEWORK}:
+        info = _info(call)
+        may_have_none = any(each.type == _MULTI_ROLE for each in info.capabilities)
+        if info.roles or not may_have_none:
+            roles = list(info.roles) or [info.role or DEFAULT_ROLE]
+        users.append(info.user)
+    elif not users:
+        return
+    for role in roles:
+        error = validate_run(principal.name, grant, role, users)
+        if error is not None:
+            note_refused_call(call, error)
+            raise BadMessage(error)
+
+
+def note_refused_call(call: scheduler_pb2.Call, error: str) -> None:
+    """Record in the access log that the current user may not make this call."""
+    framework = call.framework_id.value or _info(call).name
+    note_refused(f"{_Call.Type.Name(call.type)} of framework {framework}", error)
+
+
+def note_if_refused(closing: CloseFrameworkStream) -> None:
+    """Record in the access log that the leader closed a stream, if the cause was a refusal."""
+    if closing.is_refusal:
+        note_refused("run a framework", closing.error)
+
+
+def attach_owner(event: LeaderEvent | None) -> LeaderEvent | None:
+    """Return the event, with the current user as the owner if it subscribes a framework.
+
+    If users have certificates or passwords, a framework id belongs to the user who used it first.
+    """
+    if not isinstance(event, FrameworkSubscribed):
+        return event
+    principal = current_principal()
+    info = event.info
+    if principal.kind is not None:
+        info = replace(info, principal=principal.by)
+    return dataclasses.replace(event, info=info, by=principal.by, is_enrolled=principal.is_enrolled)
+
+
+def _info(call: scheduler_pb2.Call) -> mesos_pb2.FrameworkInfo:
+    if call.type == _Call.SUBSCRIBE:
+        return call.subscribe.framework_info
+    return call.update_framework.framework_info
+
+
+def _unix_users(call: scheduler_pb2.Call) -> Iterator[str]:
+    """Yield the Unix users that the tasks and checks of an ACCEPT name.
+
+    Tasks that name none run as the framework's Unix user.
+    """
+    for operation in call.accept.operations if call.type == _Call.ACCEPT else ():
+        if operation.launch_group.executor.command.user:
+            yield operation.launch_group.executor.command.user
+        for task in (*operation.launch.task_infos, *operation.launch_group.task_group.tasks):
+            checks = (task.health_check.command, task.check.command.command)
+            for command in (task.command, task.executor.command, *checks):
+                if command.user:
+                    yield command.user

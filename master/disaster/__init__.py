@@ -1,1 +1,0 @@
-"""Inspects data directories, makes and restores backups, and recovers from the loss of masters."""

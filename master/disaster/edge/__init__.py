@@ -1,1 +1,0 @@
-"""Commands for data directories and backups."""

@@ -1,0 +1,1 @@
+"""Service discovery: the addresses of service instances over HTTP and DNS."""

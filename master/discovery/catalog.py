@@ -1,0 +1,120 @@
+"""Reads the addresses of services from this master's copy of the registry."""
+
+import asyncio
+from functools import cached_property
+from hashlib import sha256
+from typing import Final, NamedTuple, Protocol
+
+from master.registry.state import RegistryState
+from master.views.service_addresses import InstanceAddress, address_of, numbers_of
+from replication.replicated_log import LogStatus
+from trimast.model.ids import JobName
+from trimast.process.event_loop import Slice, rest
+
+CACHE_PER_INSTANCE_S: Final = 0.000_05
+"""How long cached addresses are reused after a change, per instance of the service.
+
+This is several times the cost of reading them, and half a second for the largest services.
+"""
+CACHE_ENTRIES_MAX: Final = 1_000
+
+
+class StaleRegistry(Exception):
+    """This master has restarted, and does not have all log entries yet."""
+
+    def __init__(self) -> None:
+        super().__init__("this master was restarted, and has not caught up with the leader yet")
+
+
+class AppliedLog(Protocol):
+    """The part of `RaftLog` that shows how current the registry is."""
+
+    def status(self) -> LogStatus: ...
+
+    def applied_position(self) -> tuple[int, int]:
+        """Return the index and term of the last applied entry."""
+
+
+class ServiceAddresses(tuple[InstanceAddress, ...]):
+    """The addresses of all instances that can serve requests, ordered by instance number."""
+
+    @cached_property
+    def version(self) -> str:
+        """A hash of the addresses, which is the same on all masters."""
+        text = repr([tuple(each) for each in self])
+        return sha256(text.encode()).hexdigest()[:16]
+
+    @cached_property
+    def one_per_host(self) -> tuple[InstanceAddress, ...]:
+        return tuple({each.host: each for each in self}.values())
+
+
+class _CacheEntry(NamedTuple):
+    """A cached read of a service's addresses.
+
+    Attributes:
+        applied_index: The applied index when the read started.
+    """
+
+    task: asyncio.Task[ServiceAddresses]
+    applied_index: int
+    until_s: float
+
+    def is_fresh(self, applied_index: int, now_s: float) -> bool:
+        is_unchanged = applied_index == self.applied_index
+        return is_unchanged or now_s < self.until_s or not self.task.done()
+
+
+class AddressReader:
+    """A reader that shares one read of a service's addresses among concurrent requests."""
+
+    def __init__(self, registry: RegistryState, log: AppliedLog) -> None:
+        self.registry: Final = registry
+        self._log = log
+        self._is_current = False
+        self._cache: dict[JobName, _CacheEntry] = {}
+
+    def check_current(self) -> None:
+        """Raise StaleRegistry if this master has not caught up since its start.
+
+        After a restart, the registry is as old as the last snapshot until the leader sends the
+        rest.
+        """
+        if not self._is_current:
+            status, (index, term) = self._log.status(), self._log.applied_position()
+            # A new leader does not know which earlier entries are committed before it has committed
+            # one of its own term. Source: Ongaro and Ousterhout, "In Search of an Understandable
+            # Consensus Algorithm", section 8.
+            self._is_current = 0 < status.leader_commit_index <= index and term == status.term
+        if not self._is_current:
+            raise StaleRegistry
+
+    async def addresses_of(self, name: JobName) -> ServiceAddresses:
+        """Return the addresses of a service, or raise StaleRegistry."""
+        self.check_current()
+        now_s, (index, _) = asyncio.get_running_loop().time(), self._log.applied_position()
+        entry = self._cache.get(name)
+        if entry is None or not entry.is_fresh(index, now_s):
+            task = asyncio.create_task(read_addresses(self.registry, name))
+            until_s = now_s + CACHE_PER_INSTANCE_S * self.registry.jobs.number_open(name)
+            self._cache.pop(name, None)
+            self._cache[name] = entry = _CacheEntry(task, index, until_s)
+            if len(self._cache) > CACHE_ENTRIES_MAX:
+                del self._cache[next(iter(self._cache))]
+        return await asyncio.shield(entry.task)
+
+
+async def read_addresses(registry: RegistryState, name: JobName) -> ServiceAddresses:
+    """Read a service's addresses, yielding to the event loop, since it may have 10,000
+    instances.
+    """
+    found: list[InstanceAddress] = []
+    part = Slice()
+    for number in numbers_of(registry, name):
+        address = address_of(registry, name, number)
+        if address is not None:
+            found.append(address)
+        if part.is_over:
+            await rest()
+            part = Slice()
+    return ServiceAddresses(found)

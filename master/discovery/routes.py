@@ -1,0 +1,152 @@
+"""Serves the addresses of services in the formats of Prometheus and load balancers.
+
+Each master serves them from its own copy of the registry, so they work without a leader.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Any, Final
+
+from aiohttp import web
+
+from master.discovery.catalog import AddressReader, ServiceAddresses, StaleRegistry
+from master.registry.jobs.records import JobRecord
+from master.views.service_addresses import InstanceAddress, services_of
+from trimast.model.ids import JobName
+from trimast.net.http_server import json_error
+from trimast.process.clock import monotonic_ms
+
+POLL_INTERVAL_S: Final = 0.05
+"""How often a long-polling request checks for changes."""
+WAIT_MAX_MS: Final = 60_000
+
+_Handler = Callable[[web.Request], Awaitable[web.Response]]
+
+
+class ServiceRoutes:
+    def __init__(self, reader: AddressReader) -> None:
+        self._reader = reader
+
+    def mount(self, app: web.Application) -> None:
+        for path, handler in (
+            ("/jobs/{name}/addresses", self._addresses),
+            # Nomad's endpoints, which Traefik queries.
+            ("/v1/services", self._nomad_services),
+            ("/v1/service/{name}", self._nomad_service),
+            # Marathon's endpoint, which Prometheus queries for service discovery.
+            ("/v2/apps", self._marathon_apps),
+            ("/v2/apps/", self._marathon_apps),
+        ):
+            app.router.add_get(path, _require_current(handler))
+
+    async def _addresses(self, request: web.Request) -> web.Response:
+        """Serve the addresses of a job.
+
+        `?wait=VERSION` delays the response until the version differs, for at most a minute.
+        `?format=prometheus` selects the format of `http_sd_configs`.
+        """
+        name = JobName(request.match_info["name"])
+        found = await self._wait_for_change(name, request.query.get("wait", ""))
+        if name not in self._reader.registry.jobs.records:
+            return json_error(404, f"there is no job {name}")
+        if request.query.get("format") == "prometheus":
+            return web.json_response(prometheus_targets(name, found))
+        rows = [{**each._asdict(), "address": each.first} for each in found]
+        return web.json_response({"version": found.version, "addresses": rows})
+
+    async def _wait_for_change(self, name: JobName, known: str) -> ServiceAddresses:
+        end_ms = monotonic_ms() + WAIT_MAX_MS
+        while True:
+            found = await self._reader.addresses_of(name)
+            if found.version != known or monotonic_ms() >= end_ms:
+                return found
+            await asyncio.sleep(POLL_INTERVAL_S)
+
+    async def _nomad_services(self, _request: web.Request) -> web.Response:
+        self._reader.check_current()
+        return web.json_response(nomad_services(services_of(self._reader.registry)))
+
+    async def _nomad_service(self, request: web.Request) -> web.Response:
+        name = JobName(request.match_info["name"])
+        found = await self._reader.addresses_of(name)
+        job = self._reader.registry.jobs.records.get(name)
+        return web.json_response([] if job is None else nomad_service(job, found))
+
+    async def _marathon_apps(self, _request: web.Request) -> web.Response:
+        self._reader.check_current()
+        apps = [
+            marathon_app(job, await self._reader.addresses_of(job.info.name))
+            for job in services_of(self._reader.registry)
+        ]
+        return web.json_response({"apps": apps})
+
+
+def _require_current(handler: _Handler) -> _Handler:
+    async def checked(request: web.Request) -> web.Response:
+        try:
+            return await handler(request)
+        except StaleRegistry as error:
+            return json_error(503, str(error))
+
+    return checked
+
+
+Document = dict[str, Any]
+
+
+def prometheus_targets(name: JobName, addresses: Iterable[InstanceAddress]) -> list[Document]:
+    """Return the targets for `http_sd_configs`. Source: Prometheus, "HTTP SD"."""
+    return [
+        {
+            "targets": [each.first],
+            "labels": {"__meta_trimast_job": name, "__meta_trimast_instance": str(each.number)},
+        }
+        for each in addresses
+    ]
+
+
+def nomad_services(jobs: Iterable[JobRecord]) -> list[Document]:
+    """Return the response to `GET /v1/services`. Source: Nomad, "Services HTTP API"."""
+    services = [{"ServiceName": job.info.name, "Tags": _tags(job)} for job in jobs]
+    return [{"Namespace": "default", "Services": services}] if services else []
+
+
+def nomad_service(job: JobRecord, addresses: Iterable[InstanceAddress]) -> list[Document]:
+    """Return the response to `GET /v1/service/NAME`."""
+    return [
+        {
+            "ID": f"_trimast-{each.task_id}",
+            "ServiceName": job.info.name,
+            "Namespace": "default",
+            "NodeID": each.agent_id,
+            "Datacenter": "trimast",
+            "JobID": job.info.name,
+            "AllocID": each.task_id,
+            "Tags": _tags(job),
+            "Address": each.host,
+            "Port": each.ports[0],
+            "CreateIndex": job.index,
+            "ModifyIndex": job.index,
+        }
+        for each in addresses
+    ]
+
+
+def marathon_app(job: JobRecord, addresses: Iterable[InstanceAddress]) -> Document:
+    """Return one app of `GET /v2/apps?embed=apps.tasks`, as `marathon_sd_configs` reads it."""
+    tasks = [
+        {"id": each.task_id, "host": each.host, "ports": list(each.ports)} for each in addresses
+    ]
+    return {
+        "id": f"/{job.info.name}",
+        "labels": dict(job.info.template.labels),
+        "tasksRunning": len(tasks),
+        "tasks": tasks,
+        "portDefinitions": [{"port": 0, "labels": {}} for _ in range(job.info.ports)],
+        "requirePorts": False,
+    }
+
+
+def _tags(job: JobRecord) -> list[str]:
+    """Return the job's labels as tags, such as `traefik.http.routers.web.rule=Host(...)`."""
+    return [f"{key}={value}" for key, value in job.info.template.labels]

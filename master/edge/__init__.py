@@ -1,1 +1,0 @@
-"""I/O of a master: gRPC and HTTP servers, the replicated log, metrics."""

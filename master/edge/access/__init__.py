@@ -1,1 +1,0 @@
-"""Authentication, authorization, auditing and certificate issuance."""

@@ -1,1 +1,0 @@
-"""The gRPC and HTTP APIs for jobs."""

@@ -1,1 +1,0 @@
-"""Service discovery for load balancers, monitoring and clients."""

@@ -1,1 +1,0 @@
-"""A DNS server on each master, with the addresses of services."""

@@ -1,0 +1,109 @@
+"""Performs the leader's effects: sends messages to agents, frameworks and operators, and logs."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import assert_never
+
+import structlog
+
+from master.leader import effects as fx
+from master.leader.events import LeaderEvent, StreamDrained
+from master.mesos.operator_events import ClusterWatch
+from master.mesos.scheduler_codec import StreamEffect
+from master.metrics.counters import MasterMetrics
+from master.registry.command import Command
+from master.registry.outcome import Outcome
+from master.server.failover_recorder import FailoverRecorder
+from master.server.operator_requests import OperatorRequests
+from master.server.streams import Streams
+from trimast.model.agent_link import AgentRejected, Order, Welcome
+
+log = structlog.get_logger()
+
+
+@dataclass(frozen=True, slots=True)
+class EffectPerformer:
+    """The performer of the leader's effects.
+
+    Attributes:
+        submit: Passes an event to the leader. It does nothing while this master is not the leader.
+    """
+
+    links: Streams[Order]
+    streams: Streams[StreamEffect]
+    operator_requests: OperatorRequests
+    watch: ClusterWatch
+    metrics: MasterMetrics
+    failovers: FailoverRecorder
+    submit: Callable[[LeaderEvent], None]
+
+    def perform(self, effect: fx.LeaderEffect) -> None:
+        self.metrics.performed(effect)
+        self.watch.performed(effect)
+        self.failovers.performed(effect)
+        match effect:
+            case fx.SendOrder():
+                self._send(effect)
+            case fx.LogOperation():
+                write_log = log.warning if effect.error else log.info
+                write_log(
+                    "operation_refused" if effect.error else "operation_done",
+                    framework_id=effect.framework_id,
+                    agent_id=effect.agent_id,
+                    kind=effect.kind,
+                    resources=effect.resources,
+                    why=effect.error,
+                )
+            case fx.LogAgentLoss():
+                log.warning(
+                    "agent_unreachable" if effect.is_unreachable else "agent_disconnected",
+                    agent_id=effect.agent_id,
+                    hostname=effect.hostname,
+                    tasks=effect.tasks,
+                    why=effect.why,
+                )
+            case fx.CloseAgentLink():
+                log.info("agent_link_closed", reason=effect.reason)
+                self.links.close(effect.link_id)
+            case fx.SendUpdate() | fx.SendOffers() | fx.RescindOffer() | fx.SendHeartbeat():
+                self.streams.put(effect.stream_id, effect)
+            case fx.NotifyWhenDrained(stream_id):
+                self.streams.when_drained(stream_id, lambda: self.submit(StreamDrained(stream_id)))
+            case fx.SendOperationUpdate() | fx.ConfirmStates():
+                self.streams.put(effect.stream_id, effect)
+            case fx.AnnounceAgentFailure() | fx.AnnounceExecutorExit() | fx.SendExecutorMessage():
+                self.streams.put(effect.stream_id, effect)
+            case fx.ConfirmSubscription():
+                log.info("framework_subscribed", framework_id=effect.framework_id)
+                self.streams.put(effect.stream_id, effect)
+            case fx.CloseFrameworkStream():
+                log.info("framework_stream_closed", error=effect.error)
+                self.streams.put(effect.stream_id, effect)
+                self.streams.close(effect.stream_id)
+            case fx.AnswerOperator():
+                self.operator_requests.resolve(effect)
+            case fx.CountOffers():
+                pass  # Only counted by the metrics.
+            case fx.Propose():
+                raise AssertionError("Leadership handles proposals")
+            case _:
+                assert_never(effect)
+
+    def _send(self, effect: fx.SendOrder) -> None:
+        self.links.put(effect.link_id, effect.order)
+        if isinstance(effect.order, Welcome):
+            log.info("agent_connected", agent_id=effect.order.agent_id)
+        elif isinstance(effect.order, AgentRejected):
+            log.warning("agent_rejected", reason=effect.order.reason)
+            self.links.close(effect.link_id)
+
+    def decided(self, command: Command, outcome: Outcome) -> None:
+        self.watch.decided(command, outcome)
+        self.failovers.decided(command, outcome)
+
+    def close_all(self) -> None:
+        """Disconnect all clients when leadership ends, so that they look for the new leader."""
+        self.links.close_all()
+        self.streams.close_all()
+        self.operator_requests.fail_all()
+        self.watch.close_all()

@@ -1,1 +1,0 @@
-"""The job scheduler: which instance is next, and where it runs."""

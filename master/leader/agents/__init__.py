@@ -1,0 +1,1 @@
+"""The leader's handling of agents: registration, status reports, draining and loss."""

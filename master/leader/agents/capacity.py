@@ -1,0 +1,48 @@
+"""Withholds the resources of broken GPUs and of agents under disk pressure."""
+
+from master.leader.effects import LeaderEffect, propose
+from master.leader.frameworks.offers import offer_resources_of, withdraw_offers_of_agent
+from master.leader.presence import AgentLink, LinkStage
+from master.leader.state import LeaderState
+from master.registry.agents import RecordBrokenGpus
+from trimast.model.agent_link import BrokenGpus, DiskSpace
+
+
+def on_broken_gpus(state: LeaderState, event: BrokenGpus, now_ms: int) -> list[LeaderEffect]:
+    link = state.agents.links.get(event.link_id)
+    if link is None:
+        return []
+    link.last_message_ms = now_ms
+    is_worse = not {each.gpu for each in link.broken_gpus} >= {each.gpu for each in event.gpus}
+    link.broken_gpus = event.gpus
+    state.offer_soon((link.agent_id,), now_ms)
+    withdrawn = withdraw_offers_of_agent(state, link.agent_id) if is_worse else []
+    return withdrawn + note_broken_gpus(state, link, now_ms)
+
+
+def note_broken_gpus(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffect]:
+    """Propose the agent's broken GPUs if the registry is out of date.
+
+    This is retried on every pong, because the command is refused while the log is overloaded or a
+    master does not support it.
+    """
+    record = state.registry.agents.get(link.agent_id)
+    if record is None or record.broken_gpus == link.broken_gpus:
+        return []
+    return [propose(state, RecordBrokenGpus(link.agent_id, link.broken_gpus), now_ms)]
+
+
+def on_disk_pressure_changed(
+    state: LeaderState, event: DiskSpace, now_ms: int
+) -> list[LeaderEffect]:
+    link = state.agents.links.get(event.link_id)
+    if link is None:
+        return []
+    link.last_message_ms = now_ms
+    link.is_short_of_space = event.is_short
+    if event.is_short:
+        state.allocator.remove_agent(link.agent_id)
+        return withdraw_offers_of_agent(state, link.agent_id)
+    if link.stage is LinkStage.ACTIVE:
+        offer_resources_of(state, link.agent_id, now_ms)
+    return []

@@ -1,0 +1,208 @@
+"""Handles agents that disconnect, become unreachable, or are removed by an operator.
+
+Their tasks are not abandoned: they are UNREACHABLE until the agent returns.
+"""
+
+from collections import deque
+from itertools import islice
+from typing import Final
+
+from master.leader.agents.capacity import note_broken_gpus
+from master.leader.agents.missing_tasks import report_task_removed
+from master.leader.effects import (
+    AnnounceAgentFailure,
+    AnswerOperator,
+    CloseAgentLink,
+    LeaderEffect,
+    LogAgentLoss,
+    propose,
+)
+from master.leader.events import AgentDisconnected, CommandDecided
+from master.leader.frameworks.offers import withdraw_offers_of_agent
+from master.leader.frameworks.status_updates import announce_tasks
+from master.leader.periodic import Chore
+from master.leader.presence import AgentLink
+from master.leader.state import LeaderState
+from master.registry.agents import MarkAgentUnreachable, RemoveAgent
+from master.registry.outcome import Outcome
+from master.registry.records import AgentState
+from trimast.model.agent import AgentInfo
+from trimast.model.agent_link import Pong
+from trimast.model.ids import AgentId
+from trimast.model.refusal import Refused
+from trimast.model.status_update import StatusReason
+from trimast.model.task_lifecycle import TaskState
+
+MARKED_TASKS_MAX: Final = 500
+MARKED_AGENTS_MAX: Final = 50
+LOST_AT_ONCE_MAX: Final = 5
+MARKED_AGAIN_MS: Final = 25
+"""Limits for marking agents as unreachable. A failed switch may disconnect a thousand agents at
+once. These let the leader work through a million tasks in a minute, without missing a heartbeat."""
+
+
+def on_pong_received(state: LeaderState, event: Pong, now_ms: int) -> list[LeaderEffect]:
+    link = state.agents.links.get(event.link_id)
+    if link is None:
+        return []
+    link.last_message_ms = now_ms
+    return note_broken_gpus(state, link, now_ms)
+
+
+def on_agent_disconnected(
+    state: LeaderState, event: AgentDisconnected, now_ms: int
+) -> list[LeaderEffect]:
+    link = state.agents.links.get(event.link_id)
+    return _disconnect(state, link, "its connection was closed", now_ms) if link is not None else []
+
+
+def drop_unresponsive_links(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Disconnect agents that have sent nothing within the timeout."""
+    link_timeout_ms = state.settings.agent_silence_max_ms
+    effects: list[LeaderEffect] = []
+    for link in list(state.agents.links.values()):
+        if now_ms - link.last_message_ms >= link_timeout_ms:
+            why = f"no message for {now_ms - link.last_message_ms} ms"
+            effects += _disconnect(state, link, why, now_ms)
+            effects.append(CloseAgentLink(link.link_id, f"{link.agent_id}: {why}"))
+    state.reschedule(Chore.DROP_UNRESPONSIVE_AGENTS, now_ms, is_more=False)
+    return effects
+
+
+def mark_lost_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Mark a batch of agents as unreachable.
+
+    Each agent causes one message per framework and one per task, so the batch is limited.
+    """
+    effects: list[LeaderEffect] = []
+    for agent_id in list(islice(state.agents.uncounted, LOST_AT_ONCE_MAX)):
+        exclude_from_shares(state, agent_id)
+    messages = 0
+    due_ms = now_ms + (MARKED_AGAIN_MS if state.agents.uncounted else state.settings.tick_ms)
+    for agent_id in state.agents.lost_by(now_ms):
+        messages += state.registry.number_holding_on(agent_id) + len(state.frameworks.stream_of)
+        if effects and (messages > MARKED_TASKS_MAX or len(effects) >= MARKED_AGENTS_MAX):
+            due_ms = now_ms + MARKED_AGAIN_MS
+            break
+        del state.agents.lost_at_ms[agent_id]
+        if agent_id in state.registry.agents:
+            state.agents.marking.add(agent_id)
+            effects.append(propose(state, MarkAgentUnreachable(agent_id), now_ms))
+    state.schedule_by(Chore.MARK_LOST_AGENTS, due_ms, now_ms)
+    return effects
+
+
+def on_agent_marked_unreachable(
+    state: LeaderState, command: MarkAgentUnreachable, outcome: Outcome, now_ms: int
+) -> list[LeaderEffect]:
+    agent_id = command.agent_id
+    state.agents.marking.discard(agent_id)
+    if isinstance(outcome, Refused):
+        return []
+    effects: list[LeaderEffect] = []
+    agent = state.registry.agents.get(agent_id)
+    state.jobs.lost_since_ms.setdefault(agent_id, now_ms)
+    exclude_from_shares(state, agent_id)
+    if agent is not None:
+        why = "it has not reconnected in time"
+        effects.append(_note_loss(state, agent_id, agent.info, why, is_unreachable=True))
+    effects += [
+        AnnounceAgentFailure(stream.stream_id, agent_id)
+        for stream in state.frameworks.stream_of.values()
+    ]
+    effects += announce_tasks(
+        state,
+        agent_id,
+        StatusReason.AGENT_REMOVED,
+        "The agent cannot be reached",
+        now_ms,
+        TaskState.UNREACHABLE,
+    )
+    forget_accounts(state)
+    return effects
+
+
+def exclude_from_shares(state: LeaderState, agent_id: AgentId) -> None:
+    """Exclude the tasks of an unreachable agent from their roles' shares and quotas.
+
+    Otherwise a role at its limit could not start replacements.
+    """
+    state.agents.uncounted.pop(agent_id, None)
+    agent = state.registry.agents.get(agent_id)
+    if agent is not None and agent.state is AgentState.UNREACHABLE:
+        state.ledger.mark_unreachable(agent_id, state.registry.held_on(agent_id))
+
+
+def _disconnect(state: LeaderState, link: AgentLink, why: str, now_ms: int) -> list[LeaderEffect]:
+    lost_at_ms = max(now_ms + 1, link.last_message_ms + state.settings.agent_silence_max_ms)
+    state.agents.disconnect(link.link_id, lost_at_ms)
+    state.jobs.lost_since_ms.setdefault(link.agent_id, link.last_message_ms)
+    state.allocator.remove_agent(link.agent_id)
+    loss = _note_loss(state, link.agent_id, link.info, why)
+    return [loss, *withdraw_offers_of_agent(state, link.agent_id)]
+
+
+def _note_loss(
+    state: LeaderState,
+    agent_id: AgentId,
+    info: AgentInfo,
+    why: str,
+    *,
+    is_unreachable: bool = False,
+) -> LogAgentLoss:
+    tasks = state.registry.number_holding_on(agent_id)
+    return LogAgentLoss(agent_id, info.hostname, tasks, why, is_unreachable)
+
+
+def forget_accounts(state: LeaderState) -> None:
+    """Drop the accounts of agents that the registry has forgotten.
+
+    An account that is in use stays until the decisions about its last tasks have arrived.
+    """
+    accounts = state.ledger.accounts
+    for agent_id in [a for a in accounts if a not in state.registry.agents]:
+        if accounts[agent_id].free == accounts[agent_id].total:
+            state.ledger.remove_agent(agent_id)
+
+
+# Removes agents that an operator has declared permanently gone.
+#
+# Their tasks are reported as gone first, so that frameworks and jobs can reschedule them.
+
+REPORTED_MAX: Final = 100
+"""The most tasks to report as gone in one event loop iteration."""
+
+
+def on_agent_removal_decided(
+    state: LeaderState, command: RemoveAgent, event: CommandDecided, now_ms: int
+) -> list[LeaderEffect]:
+    continue_removal(state, command.agent_id, now_ms)
+    forget_accounts(state)
+    if not event.correlation_id:
+        return []
+    return [AnswerOperator(event.correlation_id, event.outcome, event.index)]
+
+
+def continue_removal(state: LeaderState, agent_id: AgentId, now_ms: int) -> None:
+    """Queue the tasks of a removed agent, even if an earlier leader began the removal."""
+    agent = state.registry.agents.get(agent_id)
+    if agent is not None and agent.is_removed:
+        tasks = state.registry.tasks_of_agent(agent_id)
+        state.removing[agent_id] = deque(task.key for task in tasks if not task.state.is_terminal)
+        state.reschedule(Chore.REMOVE_AGENTS, now_ms, is_more=False)
+
+
+def remove_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Report a batch of one agent's tasks as gone. After the last, propose its removal again."""
+    agent_id = next(iter(state.removing), None)
+    if agent_id is None:
+        return []
+    left = state.removing[agent_id]
+    keys = [left.popleft() for _ in range(min(len(left), REPORTED_MAX))]
+    tasks = [task for key in keys if (task := state.registry.tasks.get(key)) is not None]
+    effects: list[LeaderEffect] = [report_task_removed(state, task, now_ms) for task in tasks]
+    if not left:
+        del state.removing[agent_id]
+        effects.append(propose(state, RemoveAgent(agent_id), now_ms))
+    state.reschedule(Chore.REMOVE_AGENTS, now_ms, is_more=True)
+    return effects

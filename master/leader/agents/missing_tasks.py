@@ -1,0 +1,60 @@
+"""Reports tasks as GONE if they are missing from their agent."""
+
+import hashlib
+
+from msgspec.structs import replace
+
+from master.leader.effects import Propose, propose
+from master.leader.frameworks.status_updates import state_known_to
+from master.leader.state import LeaderState
+from master.registry.jobs.reports import UpdateInstanceStatuses
+from master.registry.records import TaskRecord
+from master.registry.tasks import MarkTaskGone
+from trimast.model.jobs.info import JOBS
+from trimast.model.status_update import StatusReason, StatusSource, StatusUpdate
+from trimast.model.task_lifecycle import TaskState
+
+
+def report_task_gone(state: LeaderState, task: TaskRecord, now_ms: int) -> Propose:
+    why = "Task is unknown to the agent"
+    return _report(state, task, TaskState.GONE, StatusReason.TASK_UNKNOWN, why, now_ms)
+
+
+def report_task_removed(state: LeaderState, task: TaskRecord, now_ms: int) -> Propose:
+    why = "An operator has removed the agent"
+    end, reason = TaskState.GONE_BY_OPERATOR, StatusReason.AGENT_REMOVED_BY_OPERATOR
+    if task.framework_id == JOBS:
+        reason = StatusReason.TASK_UNKNOWN
+    elif state_known_to(state, task.framework_id, end) is not end:
+        reason = (
+            StatusReason.AGENT_REMOVED
+        )  # A framework that is not partition-aware knows only this one.
+    return _report(state, task, end, reason, why, now_ms)
+
+
+def _report(
+    state: LeaderState,
+    task: TaskRecord,
+    task_state: TaskState,
+    reason: StatusReason,
+    message: str,
+    now_ms: int,
+) -> Propose:
+    name = f"{task.framework_id}\n{task.info.task_id}\n{task.fence}"
+    update = StatusUpdate(
+        framework_id=task.framework_id,
+        task_id=task.info.task_id,
+        agent_id=task.agent_id,
+        state=state_known_to(state, task.framework_id, task_state),
+        source=StatusSource.MASTER,
+        timestamp_ms=state.wall_ms(now_ms),
+        # The report is committed and acknowledged like an agent's. The same id on every attempt
+        # avoids duplicates.
+        uuid=hashlib.sha256(name.encode()).digest()[:16],
+        reason=reason,
+        message=message,
+        executor_id=task.executor_id,
+    )
+    if task.framework_id == JOBS:
+        return propose(state, UpdateInstanceStatuses((replace(update, fence=task.fence),)), now_ms)
+    return propose(state, MarkTaskGone(task.fence, update), now_ms)

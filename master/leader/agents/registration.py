@@ -1,0 +1,237 @@
+"""Registers agents and reconciles their tasks with the registry."""
+
+from collections.abc import Iterable
+
+from master.leader.agents.missing_tasks import report_task_gone
+from master.leader.agents.run_orders import run_task
+from master.leader.effects import CloseAgentLink, LeaderEffect, SendOrder, propose
+from master.leader.events import CommandDecided
+from master.leader.frameworks.offers import offer_resources_of, withdraw_offers_of_agent
+from master.leader.frameworks.status_updates import announce_tasks
+from master.leader.presence import AgentLink, LinkStage
+from master.leader.state import LeaderState
+from master.registry.agents import AdmitAgent, TrustAgent
+from master.registry.auth import (
+    AccessCommand,
+    CreateToken,
+    DeleteToken,
+    EnrollIdentity,
+    RecordAction,
+)
+from master.registry.outcome import Outcome
+from master.registry.records import AgentState, TaskRecord
+from trimast.model.agent import HeldTask, inventory_digest
+from trimast.model.agent_link import (
+    AgentRejected,
+    Hello,
+    Inventory,
+    KeepVolumes,
+    KillTask,
+    LinkId,
+    Welcome,
+)
+from trimast.model.identity import IdentityKind
+from trimast.model.ids import AgentId, MasterId, TaskKey
+from trimast.model.refusal import RefusalReason, Refused
+from trimast.model.status_update import StatusReason
+from trimast.model.task_lifecycle import TaskState
+
+
+def on_agent_connected(state: LeaderState, event: Hello, now_ms: int) -> list[LeaderEffect]:
+    if event.epoch_seen > state.epoch:
+        reason = (
+            f"the agent has seen epoch {event.epoch_seen}, but this master leads epoch "
+            f"{state.epoch}: they belong to different clusters, or another master leads now"
+        )
+        return [SendOrder(event.link_id, AgentRejected(reason))]
+    agent_id = event.agent_id or state.new_agent_id()
+    link = AgentLink(
+        event.link_id, agent_id, event.info, event.digest, LinkStage.ADMITTING, now_ms, now_ms
+    )
+    link.is_short_of_space = event.is_short_of_space
+    link.is_new = not event.agent_id
+    link.ip_address = event.ip_address
+    link.can_bridge = event.can_bridge
+    link.broken_gpus = event.broken_gpus
+    effects: list[LeaderEffect] = []
+    former = state.agents.connect(link)
+    if former is not None:
+        state.allocator.remove_agent(agent_id)
+        effects += withdraw_offers_of_agent(state, agent_id)
+        effects.append(CloseAgentLink(former.link_id, f"{agent_id} has reconnected"))
+    record = state.registry.agents.get(agent_id)
+    is_marked = agent_id in state.agents.marking
+    link.was_unreachable = is_marked or (
+        record is not None and record.state is AgentState.UNREACHABLE
+    )
+    if record is not None and record.claimed_info == event.info and not link.was_unreachable:
+        return effects + _welcome(state, link, now_ms)
+    return [*effects, propose(state, AdmitAgent(agent_id, event.info), now_ms, event.link_id)]
+
+
+def on_agent_admitted(
+    state: LeaderState, command: AdmitAgent, event: CommandDecided, now_ms: int
+) -> list[LeaderEffect]:
+    link = state.agents.links.get(LinkId(event.correlation_id))
+    if isinstance(event.outcome, Refused):
+        if link is None:
+            return []
+        state.agents.disconnect(link.link_id, now_ms + state.settings.agent_silence_max_ms)
+        if event.outcome.reason is RefusalReason.OVERLOADED:
+            return [CloseAgentLink(link.link_id, event.outcome.detail)]
+        return [SendOrder(link.link_id, AgentRejected(f"{link.agent_id}: {event.outcome.detail}"))]
+    effects = _fit_account(state, command.agent_id)
+    state.agents.uncounted.pop(command.agent_id, None)
+    state.ledger.mark_reachable(command.agent_id)
+    if link is None:  # It has disconnected in the meantime, and may reconnect.
+        lost_at_ms = now_ms + state.settings.agent_silence_max_ms
+        if command.agent_id not in state.agents.link_of:
+            state.agents.lost_at_ms.setdefault(command.agent_id, lost_at_ms)
+        return effects
+    return effects + _welcome(state, link, now_ms)
+
+
+def on_agent_trusted(
+    state: LeaderState, command: TrustAgent, outcome: Outcome, now_ms: int
+) -> list[LeaderEffect]:
+    """Make the agent reconnect, so that frameworks and its log see the change.
+
+    Its tasks keep running.
+    """
+    agent_id = command.agent_id
+    if isinstance(outcome, Refused) or agent_id not in state.registry.agents:
+        return []
+    effects = _fit_account(state, agent_id)
+    link = state.agents.link_of.get(agent_id)
+    if link is None:
+        return effects
+    state.agents.disconnect(link.link_id, now_ms + state.settings.agent_silence_max_ms)
+    state.allocator.remove_agent(agent_id)
+    why = "an operator has changed what it is trusted with"
+    effects += withdraw_offers_of_agent(state, agent_id)
+    return [*effects, CloseAgentLink(link.link_id, why)]
+
+
+def on_inventory_received(state: LeaderState, event: Inventory, now_ms: int) -> list[LeaderEffect]:
+    """Reconcile the agent's tasks with the registry.
+
+    Missing tasks are resent or reported as gone, and surplus tasks are killed.
+    """
+    link = state.agents.links.get(event.link_id)
+    if link is None or link.stage is not LinkStage.AWAITING_INVENTORY:
+        return []
+    link.last_message_ms = now_ms
+    held = set(event.tasks)
+    effects: list[LeaderEffect] = []
+    for task in _expected_tasks(state, link.agent_id):
+        expected = _held_task(task)
+        if expected in held:
+            held.discard(expected)
+        elif task.state is TaskState.STAGING:
+            effects.append(run_task(state, link.link_id, task))
+        else:
+            effects.append(report_task_gone(state, task, now_ms))
+    effects += [
+        SendOrder(link.link_id, KillTask(extra.framework_id, extra.task_id, grace_ms=None))
+        for extra in sorted(held)
+        if not _has_terminated(state, extra)
+    ]
+    return effects + _activate(state, link, now_ms)
+
+
+def _welcome(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffect]:
+    expected = inventory_digest(_held_task(t) for t in _expected_tasks(state, link.agent_id))
+    # A new agent sends its inventory once its id is on disk. Until then it could crash and return
+    # with another id, and tasks that were sent to it would be lost.
+    differs = link.is_new or link.digest != expected
+    link.stage = LinkStage.AWAITING_INVENTORY
+    link.pinged_ms = now_ms
+    link.ping_after_ms = state.settings.ping_interval_ms(len(state.agents.links))
+    effects: list[LeaderEffect] = [
+        SendOrder(
+            link.link_id,
+            Welcome(
+                link.agent_id,
+                state.registry.leader_id or MasterId(""),
+                state.settings.agent_silence_max_ms,
+                differs,
+                link.ping_after_ms,
+                state.registry.agents[link.agent_id].distrusted,
+            ),
+        )
+    ]
+    effects += share_access_rules(state, [link.link_id])
+    volumes = state.registry.volumes.get(link.agent_id)
+    if volumes is not None:
+        # Sent before any task that may use them.
+        effects.append(SendOrder(link.link_id, KeepVolumes(volumes)))
+    return effects if differs else effects + _activate(state, link, now_ms)
+
+
+def _activate(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffect]:
+    link.stage = LinkStage.ACTIVE
+    if not link.is_short_of_space:
+        offer_resources_of(state, link.agent_id, now_ms)
+    effects: list[LeaderEffect] = [
+        SendOrder(link.link_id, KillTask(task.framework_id, task.info.task_id, task.kill.grace_ms))
+        for task in _expected_tasks(state, link.agent_id)
+        if task.kill is not None
+    ]
+    if link.was_unreachable:
+        link.was_unreachable = False
+        why = "The agent was unreachable and has reconnected"
+        reason = StatusReason.AGENT_REREGISTERED
+        effects += announce_tasks(state, link.agent_id, reason, why, now_ms)
+    return effects
+
+
+def _fit_account(state: LeaderState, agent_id: AgentId) -> list[LeaderEffect]:
+    account = state.ledger.accounts.get(agent_id)
+    total = state.registry.total_on(agent_id)
+    if account is None:
+        state.ledger.add_agent(agent_id, total)
+        return []
+    if account.total == total:
+        return []
+    effects = withdraw_offers_of_agent(state, agent_id)
+    state.ledger.set_total(agent_id, total)
+    return effects
+
+
+def _expected_tasks(state: LeaderState, agent_id: AgentId) -> list[TaskRecord]:
+    """Return the tasks that the agent should have."""
+    return [t for t in state.registry.tasks_of_agent(agent_id) if not t.state.is_terminal]
+
+
+def _held_task(task: TaskRecord) -> HeldTask:
+    return HeldTask(task.framework_id, task.info.task_id, task.fence)
+
+
+def _has_terminated(state: LeaderState, held: HeldTask) -> bool:
+    """Return whether the registry knows that the task has terminated and needs no kill."""
+    key = TaskKey(held.framework_id, held.task_id)
+    task = state.registry.tasks.get(key)
+    if task is not None and task.fence == held.fence:
+        return task.state.is_terminal
+    return (key, held.fence) in state.registry.completed_tasks
+
+
+def on_access_decided(
+    state: LeaderState, command: AccessCommand, outcome: Outcome
+) -> list[LeaderEffect]:
+    if isinstance(outcome, Refused) or isinstance(
+        command, CreateToken | DeleteToken | RecordAction
+    ):
+        return []
+    if isinstance(command, EnrollIdentity) and command.identity.kind is IdentityKind.AGENT:
+        return []  # Agents do not call each other.
+    links = state.agents.links.values()
+    admitted = [link.link_id for link in links if link.stage is not LinkStage.ADMITTING]
+    return share_access_rules(state, admitted)
+
+
+def share_access_rules(state: LeaderState, link_ids: Iterable[LinkId]) -> list[LeaderEffect]:
+    access = state.registry.access
+    if not access.has_authority:
+        return []
+    return [SendOrder(link_id, access.rules) for link_id in link_ids]

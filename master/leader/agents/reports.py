@@ -1,0 +1,128 @@
+"""Handles status reports of agents: commits them first, then delivers them to frameworks."""
+
+from collections.abc import Iterable, Sequence
+
+from msgspec.structs import replace
+
+from master.leader.effects import CloseAgentLink, LeaderEffect, SendOrder, propose
+from master.leader.events import ReportAcknowledged
+from master.leader.frameworks.status_updates import deliver
+from master.leader.jobs.reports import on_instances_reported
+from master.leader.state import LeaderState
+from master.registry.outcome import Applied, Outcome
+from master.registry.tasks import AcknowledgeStatusUpdate, UpdateTaskStatus
+from trimast.model.agent_link import ReportsTaken, StatusReports
+from trimast.model.ids import FrameworkId, TaskId, TaskKey
+from trimast.model.jobs.info import JOBS
+from trimast.model.refusal import RefusalReason, Refused
+from trimast.model.status_update import StatusReason, StatusUpdate
+from trimast.model.task_lifecycle import TaskState
+
+_OBSOLETE_REPORT_REASONS = {RefusalReason.NOTHING_TO_DO, RefusalReason.TASK_UNKNOWN}
+_KILL_STATES = {TaskState.KILLING, TaskState.KILLED}
+
+
+def on_agent_reported(state: LeaderState, event: StatusReports, now_ms: int) -> list[LeaderEffect]:
+    link = state.agents.links.get(event.link_id)
+    if link is None:
+        return []
+    link.last_message_ms = now_ms
+    if any(update.agent_id != link.agent_id for update in event.reports):
+        reason = f"{link.agent_id} sent reports for another agent"
+        return [CloseAgentLink(link.link_id, reason)]
+    reports = [_with_drain_reason(state, update) for update in event.reports]
+    of_jobs = [update for update in reports if update.framework_id == JOBS]
+    others = [update for update in reports if update.framework_id != JOBS]
+    effects: list[LeaderEffect] = []
+    if of_jobs:
+        effects += on_instances_reported(state, link.link_id, of_jobs, now_ms)
+    return [*effects, *(propose(state, report, now_ms) for report in _by_launch(others))]
+
+
+def _with_drain_reason(state: LeaderState, update: StatusUpdate) -> StatusUpdate:
+    """Tell a framework that a drain has killed its task, as Mesos does."""
+    if update.state in _KILL_STATES and update.framework_id != JOBS and _is_drained(state, update):
+        return replace(update, reason=StatusReason.AGENT_DRAINING)
+    return update
+
+
+def _is_drained(state: LeaderState, update: StatusUpdate) -> bool:
+    """Return whether the agent is being drained. A merely deactivated agent has no deadline."""
+    agent = state.registry.agents.get(update.agent_id)
+    return agent is not None and agent.drain is not None and agent.drain.deadline_ms is not None
+
+
+def _by_launch(updates: Iterable[StatusUpdate]) -> list[UpdateTaskStatus]:
+    """Combine the reports of each launch into one command, which makes short tasks cheaper."""
+    launches: dict[tuple[FrameworkId, TaskId, int], list[StatusUpdate]] = {}
+    for update in updates:
+        launch = update.framework_id, update.task_id, update.fence
+        launches.setdefault(launch, []).append(update)
+    return [UpdateTaskStatus(newest, tuple(earlier)) for *earlier, newest in launches.values()]
+
+
+def on_report_decided(
+    state: LeaderState, command: UpdateTaskStatus, outcome: Outcome, now_ms: int
+) -> list[LeaderEffect]:
+    if isinstance(outcome, Refused):
+        is_done = outcome.reason in _OBSOLETE_REPORT_REASONS
+        return _confirm(state, command.updates) if is_done else []
+    assert outcome.task is not None
+    known = outcome.task.sequence
+    taken = [update for update in command.updates if update.sequence <= known]
+    return _confirm(state, taken) + _on_new_state(state, outcome, now_ms)
+
+
+def on_task_marked_gone(state: LeaderState, outcome: Outcome, now_ms: int) -> list[LeaderEffect]:
+    return [] if isinstance(outcome, Refused) else _on_new_state(state, outcome, now_ms)
+
+
+def on_report_acknowledged(
+    state: LeaderState, event: ReportAcknowledged, now_ms: int
+) -> list[LeaderEffect]:
+    """Handle a framework's acknowledgement of a status update.
+
+    Only the acknowledgement of the newest update is committed, because it covers the earlier ones.
+    If the leader fails before that, they are sent again.
+    """
+    stream = state.frameworks.subscribed(event.stream_id)
+    if stream is None or event.uuid not in state.deliveries:
+        return []  # Acknowledged already, or never sent.
+    task = state.registry.tasks.get(TaskKey(stream.framework_id, event.task_id))
+    if task is None or not task.reports:
+        return []
+    if task.reports[-1].uuid != event.uuid:
+        state.deliveries.remove(event.uuid)
+        return []
+    for earlier in task.reports[:-1]:
+        state.deliveries.remove(earlier.uuid)
+    acknowledged = AcknowledgeStatusUpdate(
+        stream.framework_id, event.task_id, event.uuid, covers_earlier=True
+    )
+    return [propose(state, acknowledged, now_ms)]
+
+
+def on_acknowledgement_decided(
+    state: LeaderState, command: AcknowledgeStatusUpdate, outcome: Outcome
+) -> list[LeaderEffect]:
+    """Stop resending the update, unless an overloaded log refused the acknowledgement."""
+    is_refused = isinstance(outcome, Refused) and outcome.reason is RefusalReason.OVERLOADED
+    if not is_refused:
+        state.deliveries.remove(command.uuid)
+    return []
+
+
+def _confirm(state: LeaderState, updates: Sequence[StatusUpdate]) -> list[LeaderEffect]:
+    link = state.agents.link_of.get(updates[0].agent_id)
+    uuids = tuple(update.uuid for update in updates)
+    return [SendOrder(link.link_id, ReportsTaken(uuids))] if link is not None else []
+
+
+def _on_new_state(state: LeaderState, applied: Applied, now_ms: int) -> list[LeaderEffect]:
+    """Release the resources of a terminated task, and deliver its status updates."""
+    task = applied.task
+    assert task is not None
+    if not task.holds_resources:
+        state.ledger.release(task.agent_id, task.participant, applied.freed)
+        state.offer_soon((task.agent_id,), now_ms)
+    return [effect for report in applied.reports for effect in deliver(state, report, now_ms)]

@@ -1,0 +1,101 @@
+"""Builds the order that tells an agent to run a task."""
+
+from collections.abc import Callable
+
+from master.leader.effects import SendOrder
+from master.leader.state import LeaderState
+from master.registry.jobs.records import JobRecord
+from master.registry.records import AgentRecord, TaskRecord
+from master.registry.retention import truncate_framework_info
+from master.registry.state import RegistryState
+from trimast.model.addresses import address_in
+from trimast.model.agent_link import LinkId, RunTask
+from trimast.model.framework import DEFAULT_ROLE
+from trimast.model.ids import TaskKey
+from trimast.model.jobs.info import JOBS, run_info, task_id_of
+from trimast.model.ports import ports_in
+
+
+def run_task(state: LeaderState, link_id: LinkId, task: TaskRecord) -> SendOrder:
+    if task.framework_id == JOBS:
+        return _run_instance(state, link_id, task)
+    framework = state.registry.frameworks.get(task.framework_id)
+    user = framework.info.user if framework is not None else ""
+    ends_with_agent = framework is not None and not framework.info.checkpoint
+    info = None if framework is None else framework.info
+    if info is not None and task.info.executor is None:
+        info = truncate_framework_info(info)  # Only for the agent's listings.
+    return SendOrder(
+        link_id,
+        RunTask(
+            task.framework_id,
+            task.info,
+            task.fence,
+            user,
+            ends_with_agent,
+            info,
+            task.group_size,
+            task.role,
+            framework.info.principal if framework is not None else "",
+        ),
+    )
+
+
+def _peers(state: LeaderState, job: JobRecord, task: TaskRecord) -> tuple[str, ...]:
+    """Return the addresses of a gang. Its tasks share a fence, so the result is cached by fence."""
+    if not job.info.is_gang:
+        return ()
+    if state.jobs.peers[0] != task.fence:
+        attempt = task.instance_id.attempt
+        peers = peers_of(state.registry, job, attempt, lambda agent: _host_of(state, agent))
+        state.jobs.peers = task.fence, peers
+    return state.jobs.peers[1]
+
+
+def _host_of(state: LeaderState, agent: AgentRecord) -> str:
+    """Return the agent's IP address if known, since other machines may not resolve its name."""
+    link, hostname = state.agents.link_of.get(agent.agent_id), agent.info.hostname
+    return address_in(hostname) or (link.ip_address if link is not None else "") or hostname
+
+
+def _run_instance(state: LeaderState, link_id: LinkId, task: TaskRecord) -> SendOrder:
+    instance_id = task.instance_id
+    name, number, attempt = instance_id.job, instance_id.number, instance_id.attempt
+    job = state.registry.jobs.records.get(name)
+    info, role, owner = task.info, DEFAULT_ROLE, ""
+    # Otherwise the task was replaced, and is about to be killed. A later job may have its name.
+    if job is not None and job.index < task.fence:
+        instance = state.registry.jobs.instance(name, number)
+        is_old = job.good is not None and instance is not None and instance.version != job.version
+        described = job.good.info if is_old and job.good is not None else job.info
+        info = run_info(described, number, attempt, info, _peers(state, job, task))
+        role, owner = job.info.role, job.owner
+    order = RunTask(
+        JOBS, info, task.fence, user="", role=role, owner=owner, predecessor=task.behind
+    )
+    return SendOrder(link_id, order)
+
+
+def peers_of(
+    registry: RegistryState, job: JobRecord, attempt: int, host_of: Callable[[AgentRecord], str]
+) -> tuple[str, ...]:
+    """Return `HOST:PORT` with the first port of each instance, in order of their numbers.
+
+    The address is `HOST` if the job has no ports. It is "" for an instance that has already
+    finished, which its peers may see after a failover.
+
+    Args:
+        attempt: The attempt number, which all instances of a gang share.
+    """
+    found: list[str] = []
+    for number in range(job.info.count):
+        task = registry.tasks.get(TaskKey(JOBS, task_id_of(job.info.name, number, attempt)))
+        if task is None:
+            found.append("")
+            continue
+        host = host_of(registry.agents[task.agent_id])
+        ports = ports_in(task.info.resources) if job.info.ports else ()
+        if ports:
+            host = f"[{host}]:{ports[0]}" if ":" in host else f"{host}:{ports[0]}"
+        found.append(host)
+    return tuple(found)

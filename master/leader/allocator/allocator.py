@@ -1,0 +1,302 @@
+"""Decides which framework or role of jobs receives the free resources of an agent.
+
+The cost depends on what has changed, not on the size of the cluster: only candidates are examined,
+and a limited number of them in each call.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from heapq import heappop, heappush
+from itertools import chain, islice
+from typing import Final, NamedTuple
+
+from master.leader.allocator.role_tree import RoleTree
+from master.leader.allocator.shares import within
+from master.registry.records import Participant
+from trimast.model.ids import AgentId, FrameworkId
+from trimast.model.jobs.info import JOBS
+from trimast.model.resource_kind import is_plain, visible_to
+from trimast.model.resources import NOTHING, Resources
+
+
+class Filter(NamedTuple):
+    """Resources that a participant has declined on one agent.
+
+    Attributes:
+        resources: The declined resources. Offers with more than these are allowed.
+        until_ms: The monotonic time at which the filter expires.
+    """
+
+    resources: Resources
+    until_ms: int
+
+
+@dataclass(slots=True)
+class OfferFilters:
+    """All offer filters, grouped by participant so that they can be dropped together.
+
+    Attributes:
+        shared: For each framework, a participant whose filters also apply to it in all roles.
+    """
+
+    shared: dict[FrameworkId, Participant] = field(default_factory=dict)
+    _filters: dict[Participant, dict[AgentId, Filter]] = field(default_factory=dict)
+    _expiries: dict[Participant, list[tuple[int, AgentId]]] = field(default_factory=dict)
+    """Heaps of the times at which filters may have expired."""
+
+    def __len__(self) -> int:
+        return sum(len(filters) for filters in self._filters.values())
+
+    def by_role(self) -> Counter[str]:
+        """Return the number of filters by role, including expired ones that are still stored."""
+        counts: Counter[str] = Counter()
+        for participant, filters in self._filters.items():
+            counts[participant.role] += len(filters)
+        return counts
+
+    def add(
+        self, participant: Participant, agent_id: AgentId, resources: Resources, until_ms: int
+    ) -> None:
+        filters = self._filters.setdefault(participant, {})
+        former = filters.get(agent_id)
+        filters[agent_id] = Filter(resources, until_ms)
+        # An earlier expiry in the heap is replaced by the later one when it is reached, so the heap
+        # does not grow when a framework keeps declining the same agents.
+        if former is None or until_ms < former.until_ms:
+            heappush(self._expiries.setdefault(participant, []), (until_ms, agent_id))
+
+    def remove(self, participant: Participant, agent_id: AgentId) -> None:
+        self._filters.get(participant, {}).pop(agent_id, None)
+
+    def allows(
+        self, participant: Participant, agent_id: AgentId, resources: Resources, now_ms: int
+    ) -> bool:
+        """Return whether these resources may be offered to the participant."""
+        shared = self.shared.get(participant.framework_id)
+        if shared is not None and not self.allows(shared, agent_id, resources, now_ms):
+            return False
+        filters = self._filters.get(participant)
+        declined = None if filters is None else filters.get(agent_id)
+        if declined is None or declined.until_ms <= now_ms:
+            return True
+        return not declined.resources.covers(resources)
+
+    def of(self, participant: Participant) -> Mapping[AgentId, Filter]:
+        """Return a participant's filters, which may have expired since the last `drop_expired`."""
+        return self._filters.get(participant, {})
+
+    def clear(self, participant: Participant) -> None:
+        """Drop all filters of a participant that has revived its offers or disconnected."""
+        self._filters.pop(participant, None)
+        self._expiries.pop(participant, None)
+
+    def clear_framework(self, framework_id: FrameworkId) -> None:
+        """Drop a framework's filters in all roles."""
+        for participant in [each for each in self._filters if each.framework_id == framework_id]:
+            self.clear(participant)
+
+    def drop_expired(self, now_ms: int) -> list[AgentId]:
+        """Drop expired filters and return the agents that they applied to."""
+        agents: dict[AgentId, None] = {}
+        for participant, expiries in list(self._expiries.items()):
+            filters = self._filters[participant]
+            while expiries and expiries[0][0] <= now_ms:
+                _, agent_id = heappop(expiries)
+                declined = filters.get(agent_id)
+                if declined is None:
+                    continue
+                if declined.until_ms > now_ms:  # Declined again, for longer.
+                    heappush(expiries, (declined.until_ms, agent_id))
+                else:
+                    del filters[agent_id]
+                    agents[agent_id] = None
+            if not expiries:
+                self.clear(participant)
+        return list(agents)
+
+
+CPUS_MILLI_MIN = 10
+MEM_MILLI_MIN = 32_000
+
+Allocation = tuple[AgentId, Participant, Resources]
+Passed = Mapping[Participant, Resources]
+"""The resources that were offered to each framework and that it did not use."""
+_NOT_PASSED: Final[Passed] = {}
+
+
+@dataclass(slots=True)
+class Allocator:
+    """Allocates the free resources of candidate agents by fair share.
+
+    An agent becomes a candidate when some of its resources become free, when an offer filter on it
+    expires, or when a participant wants resources again. If nobody wants the agent, it stops being
+    a candidate until one of these happens again.
+
+    Attributes:
+        order: The participants that want resources, ordered by fair share.
+        agents: The total resources of each agent that may be offered.
+        candidates: The agents to examine, longest waiting first.
+        declined: Agents whose last offer was declined. They become candidates in the next round, so
+            that an unwanted agent does not cycle through the frameworks at full speed.
+        reserved_for: Agents that are allocated to one participant only.
+        jobs: The participants that want resources for jobs.
+        is_held_back: Whether quotas have withheld resources from a participant, which may get them
+            when others use less.
+    """
+
+    order: RoleTree = field(default_factory=RoleTree)
+    filters: OfferFilters = field(default_factory=OfferFilters)
+    agents: dict[AgentId, Resources] = field(default_factory=dict)
+    candidates: dict[AgentId, None] = field(default_factory=dict)
+    declined: dict[AgentId, None] = field(default_factory=dict)
+    reserved_for: dict[AgentId, Participant] = field(default_factory=dict)
+    jobs: dict[Participant, None] = field(default_factory=dict)
+    is_held_back: bool = False
+
+    def add_agent(self, agent_id: AgentId, total: Resources) -> None:
+        """Start offering resources of this agent. Also updates the total of a known agent."""
+        self.order.resize_cluster(self.agents.get(agent_id, NOTHING), total)
+        self.agents[agent_id] = total
+        self.candidates[agent_id] = None
+
+    def remove_agent(self, agent_id: AgentId) -> None:
+        """Stop offering resources of this agent."""
+        if agent_id in self.agents:
+            self.order.resize_cluster(before=self.agents.pop(agent_id))
+            self.candidates.pop(agent_id, None)
+            self.declined.pop(agent_id, None)
+
+    def add(self, participants: Iterable[Participant]) -> None:
+        """Start allocating to these participants, or resume after a REVIVE."""
+        for participant in participants:
+            self.order.add(participant)
+            if participant.framework_id == JOBS:
+                self.jobs[participant] = None
+        self.candidates = dict.fromkeys(self.agents)
+
+    def remove(self, participants: Iterable[Participant]) -> None:
+        """Stop allocating to these participants."""
+        for participant in participants:
+            self.order.remove(participant)
+            self.jobs.pop(participant, None)
+
+    def remove_framework(self, framework_id: FrameworkId) -> None:
+        """Stop allocating to a framework in all of its roles."""
+        self.remove([each for each in self.order.wanting if each.framework_id == framework_id])
+
+    def reconsider(self, agent_ids: Iterable[AgentId]) -> None:
+        """Make these agents candidates, because resources were freed or may be wanted now."""
+        for agent_id in agent_ids:
+            if agent_id in self.agents:
+                self.candidates[agent_id] = None
+
+    def reconsider_next_round(self, agent_id: AgentId) -> None:
+        if agent_id in self.agents:
+            self.declined[agent_id] = None
+
+    def begin_round(self) -> None:
+        self.candidates.update(self.declined)
+        self.declined.clear()
+
+    def allocate(
+        self,
+        free_on: Callable[[AgentId], Resources],
+        now_ms: int,
+        *,
+        checks_max: int,
+        passed_on: Callable[[AgentId], Passed] = lambda _: _NOT_PASSED,
+    ) -> list[Allocation]:
+        """Allocate the free resources of candidates in the order of fair share.
+
+        Resources that are reserved for a role are only offered to that role. What a framework has
+        not used goes to waiting jobs, then to other frameworks, and only then to the same one.
+        Otherwise a framework with a small share could keep an agent for ever, without using it.
+
+        Args:
+            checks_max: approximate limit of participant and agent pairs to examine. Call again
+                while there are candidates.
+        """
+        allocations: list[Allocation] = []
+        checks = 0
+        for agent_id in list(islice(self.candidates, checks_max)):
+            if checks >= checks_max:
+                break
+            del self.candidates[agent_id]
+            left, passed = free_on(agent_id), passed_on(agent_id)
+            while is_worth_offering(left):
+                recipient, part, examined = self._find_recipient(agent_id, left, passed, now_ms)
+                checks += examined
+                if recipient is None:
+                    break
+                allocations.append((agent_id, recipient, part))
+                self.order.give(recipient, part)
+                left = NOTHING if part is left else left - part
+            checks += 1
+        return allocations
+
+    def is_next(
+        self, participant: Participant, agent_id: AgentId, resources: Resources, now_ms: int
+    ) -> bool:
+        """Return whether the participant would get these resources if they became free."""
+        only = self.reserved_for.get(agent_id)
+        for other in self.order.least_served():
+            if only not in (None, other):
+                continue
+            allowed = self.order.allowed(other)
+            part = within(resources, allowed) if allowed else resources
+            if other == participant:
+                return part is resources
+            if is_worth_offering(part) and self.filters.allows(other, agent_id, part, now_ms):
+                return False
+        return False
+
+    def _find_recipient(
+        self, agent_id: AgentId, left: Resources, passed: Passed, now_ms: int
+    ) -> tuple[Participant | None, Resources, int]:
+        """Return the next eligible participant, its part of `left`, and the number examined."""
+        nothing_reserved = is_plain(left)
+        allows = self.filters.allows
+        only = self.reserved_for.get(agent_id)
+        examined = 0
+        again: tuple[Participant, Resources] | None = None
+        for participant in self._allocation_order(left, passed):
+            examined += 1
+            if only is not None and participant != only:
+                continue
+            seen = left if nothing_reserved else visible_to(left, participant.role)
+            allowed = self.order.allowed(participant)
+            if allowed:
+                part = within(seen, allowed)
+                self.is_held_back |= part is not seen
+                seen = part
+            if ((nothing_reserved and not allowed) or is_worth_offering(seen)) and allows(
+                participant, agent_id, seen, now_ms
+            ):
+                if participant not in passed or not passed[participant].covers(seen):
+                    return participant, seen, examined
+                again = again or (participant, seen)
+        return (None, NOTHING, examined) if again is None else (*again, examined)
+
+    def _allocation_order(self, left: Resources, passed: Passed) -> Iterator[Participant]:
+        """Return participants by fair share, but with jobs first if `left` was offered in vain."""
+        by_share = self.order.least_served()
+        if self.jobs and any(unused.covers(left) for unused in passed.values()):
+            return chain(self.order.in_order(self.jobs), by_share)
+        return by_share
+
+
+def is_worth_offering(resources: Resources) -> bool:
+    """Return whether the resources are large enough for a task, by the limits of Mesos."""
+    for name, milli in resources.scalars:
+        if (name == "cpus" and milli >= CPUS_MILLI_MIN) or (
+            name == "mem" and milli >= MEM_MILLI_MIN
+        ):
+            return True
+    if is_plain(resources):
+        return False
+    amounts = resources.amounts
+    return (
+        amounts.scalar_milli("cpus") >= CPUS_MILLI_MIN
+        or amounts.scalar_milli("mem") >= MEM_MILLI_MIN
+    )

@@ -1,0 +1,188 @@
+"""Reacts to commands that the log has committed or refused.
+
+Only here do agents and frameworks learn of a command: nothing is announced before it is committed.
+"""
+
+from master.leader.agents.drain import on_drain_decided
+from master.leader.agents.loss import on_agent_marked_unreachable, on_agent_removal_decided
+from master.leader.agents.registration import on_access_decided, on_agent_admitted, on_agent_trusted
+from master.leader.agents.reports import (
+    on_acknowledgement_decided,
+    on_report_decided,
+    on_task_marked_gone,
+)
+from master.leader.effects import AnswerOperator, LeaderEffect, propose
+from master.leader.events import CommandDecided, CommandRequested
+from master.leader.frameworks.accept_steps import on_conversion_decided
+from master.leader.frameworks.launch import on_launch_decided
+from master.leader.frameworks.operation_feedback import on_operation_acknowledgement_decided
+from master.leader.frameworks.reconciliation import on_kill_decided
+from master.leader.frameworks.subscription import (
+    on_framework_admitted,
+    on_framework_removed,
+    on_tasks_retired,
+)
+from master.leader.jobs.cron import budget_for, on_cron_run_decided
+from master.leader.jobs.prefetch import on_instances_prefetched, prefetch_behind
+from master.leader.jobs.reports import on_instance_reports_decided
+from master.leader.jobs.rolling_updates import on_job_submitted
+from master.leader.jobs.starts import on_instances_started, update_jobs
+from master.leader.jobs.stops import on_instances_stopped, on_job_action_decided
+from master.leader.operator_commands import on_operators_conversion_decided
+from master.leader.roles import apply_role_changes, validate_role_limits
+from master.leader.state import LeaderState
+from master.registry.agents import (
+    AdmitAgent,
+    DrainAgent,
+    MarkAgentUnreachable,
+    RemoveAgent,
+    TrustAgent,
+)
+from master.registry.auth import AccessCommand
+from master.registry.frameworks import AdmitFramework, RemoveFramework, RetireTasks
+from master.registry.jobs.cron import RunCronJob
+from master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
+from master.registry.jobs.starts import PrefetchInstances, StartInstances
+from master.registry.jobs.submission import ControlJob, FinishUpdate, SubmitJob
+from master.registry.reservations import (
+    AcknowledgeOperation,
+    ConvertResources,
+    RemoveDestroyedVolumes,
+)
+from master.registry.roles import SetRoles
+from master.registry.tasks import (
+    AcknowledgeStatusUpdate,
+    LaunchGroup,
+    LaunchTask,
+    MarkTaskGone,
+    RequestKill,
+    UpdateTaskStatus,
+)
+from trimast.model.access import FULL_ACCESS
+from trimast.model.refusal import RefusalReason, Refused
+
+_RETRIED = (
+    MarkAgentUnreachable,
+    RemoveFramework,
+    RetireTasks,
+    RequestKill,
+    MarkTaskGone,
+    RemoveDestroyedVolumes,
+    StopInstances,
+    RemoveAgent,
+)
+
+
+def on_command_requested(
+    state: LeaderState, event: CommandRequested, now_ms: int
+) -> list[LeaderEffect]:
+    command, by, is_enrolled = event.command, event.by, event.is_enrolled
+    budget = None
+    if isinstance(command, SubmitJob):
+        access = state.registry.access
+        budget = budget_for(state, access.grant_of(by) if is_enrolled else FULL_ACCESS)
+        error = command.validate_capacity(state.registry, by, budget)
+        if error is not None:  # It would only fill the log.
+            refusal = Refused(RefusalReason.OVERLOADED, error)
+            return [AnswerOperator(event.request, refusal, 0)]
+    if (
+        isinstance(command, SetRoles)
+        and (error := validate_role_limits(state, command)) is not None
+    ):
+        return [AnswerOperator(event.request, Refused(RefusalReason.INVALID, error), 0)]
+    request = event.request
+    return [propose(state, command, now_ms, request, by, is_enrolled=is_enrolled, budget=budget)]
+
+
+def on_command_decided(
+    state: LeaderState, event: CommandDecided, now_ms: int
+) -> list[LeaderEffect]:
+    outcome = event.outcome
+    if _should_retry(event):
+        state.postponed[event.command] = None
+        return []
+    match event.command:
+        case AdmitAgent() as command:
+            return on_agent_admitted(state, command, event, now_ms)
+        case MarkAgentUnreachable() as command:
+            return on_agent_marked_unreachable(state, command, outcome, now_ms)
+        case AdmitFramework() as command:
+            return on_framework_admitted(state, command, event, now_ms)
+        case RemoveFramework() as command:
+            response = _respond_to_operator(event)
+            return response + on_framework_removed(state, command, outcome, now_ms)
+        case RetireTasks() as command:
+            return on_tasks_retired(state, command, outcome, now_ms)
+        case LaunchTask() | LaunchGroup() as command:
+            return on_launch_decided(state, command, event, now_ms)
+        case ConvertResources(framework_id="") as command:
+            return on_operators_conversion_decided(state, command, event, now_ms)
+        case ConvertResources() as command:
+            return on_conversion_decided(state, command, event, now_ms)
+        case UpdateTaskStatus() as command:
+            return on_report_decided(state, command, outcome, now_ms)
+        case MarkTaskGone():
+            return on_task_marked_gone(state, outcome, now_ms)
+        case RequestKill() as command:
+            return _respond_to_operator(event) + on_kill_decided(state, command, outcome)
+        case AcknowledgeStatusUpdate() as command:
+            return on_acknowledgement_decided(state, command, outcome)
+        case AcknowledgeOperation() as command:
+            return on_operation_acknowledgement_decided(state, command, outcome)
+        case DrainAgent() as command:
+            return on_drain_decided(state, command, event, now_ms)
+        case TrustAgent() as command:
+            return _respond_to_operator(event) + on_agent_trusted(state, command, outcome, now_ms)
+        case RemoveAgent() as command:
+            return on_agent_removal_decided(state, command, event, now_ms)
+        case SubmitJob() as command:
+            on_job_submitted(state, command, event, now_ms)
+            return _respond_to_operator(event)
+        case StartInstances() as command:
+            effects = on_instances_started(state, command, event, now_ms)
+            started = () if isinstance(outcome, Refused) else outcome.tasks
+            return effects + prefetch_behind(state, started, now_ms)
+        case PrefetchInstances() as command:
+            return on_instances_prefetched(state, command, event, now_ms)
+        case UpdateInstanceStatuses() as command:
+            return on_instance_reports_decided(state, command, event, now_ms)
+        case StopInstances() as command:
+            return _respond_to_operator(event) + on_instances_stopped(state, command, event, now_ms)
+        case ControlJob() as command:
+            return _respond_to_operator(event) + on_job_action_decided(
+                state, command, event, now_ms
+            )
+        case FinishUpdate() as command:
+            update_jobs(state, (command.job,), now_ms)
+            return []
+        case RunCronJob() as command:
+            return on_cron_run_decided(state, command, now_ms)
+        case SetRoles() as command:
+            followed = (
+                [] if isinstance(outcome, Refused) else apply_role_changes(state, command, now_ms)
+            )
+            return _respond_to_operator(event) + followed
+        case AccessCommand() as command:
+            return _respond_to_operator(event) + on_access_decided(state, command, outcome)
+        case _:
+            # Applying the command to the registry was all there was to do.
+            return _respond_to_operator(event)
+
+
+def _should_retry(event: CommandDecided) -> bool:
+    """Return whether the leader must retry a command that no client would send again.
+
+    This applies to required commands that were refused because of overload or a bug.
+    """
+    return (
+        isinstance(event.outcome, Refused)
+        and event.outcome.reason in {RefusalReason.OVERLOADED, RefusalReason.INTERNAL_ERROR}
+        and isinstance(event.command, _RETRIED)
+        and not event.correlation_id
+    )
+
+
+def _respond_to_operator(event: CommandDecided) -> list[LeaderEffect]:
+    if not event.correlation_id:
+        return []
+    return [AnswerOperator(event.correlation_id, event.outcome, event.index)]

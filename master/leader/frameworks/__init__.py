@@ -1,0 +1,1 @@
+"""The leader's handling of frameworks: subscriptions, offers, launches and status updates."""

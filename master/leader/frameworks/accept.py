@@ -1,0 +1,243 @@
+"""Handles ACCEPT: validates the offers and the user's limits, then executes the steps.
+
+A launch does not fail because its offer has ended: see `accept.py`.
+"""
+
+from collections import deque
+
+from master.leader.agents.usable_resources import usable_free
+from master.leader.allocator.shares import within
+from master.leader.effects import CountOffers, LeaderEffect
+from master.leader.events import OffersAccepted
+from master.leader.frameworks.accept_steps import can_launch_on, run_steps
+from master.leader.frameworks.decline import add_filter
+from master.leader.frameworks.launch_proposals import ids_of, reject_task, tasks_of
+from master.leader.frameworks.offers import update_shares, withdraw_own_offers
+from master.leader.frameworks.operation_feedback import report_failed_operation
+from master.leader.presence import FrameworkStream
+from master.leader.requests import NOT_SUBSCRIBED, respond_to_request
+from master.leader.state import Accept, LeaderState
+from master.leader.steps import InvalidOperation, TaskGroup
+from master.registry.ownership import owner_of_framework
+from master.registry.records import Participant
+from master.registry.retention import RECORD_BYTES
+from trimast.model.framework import Offer
+from trimast.model.ids import AgentId, OfferId
+from trimast.model.operation import Operation
+from trimast.model.resource_kind import visible_to
+from trimast.model.resources import Resources, total_of
+from trimast.model.task import TaskInfo
+from trimast.model.task_lifecycle import TaskState
+
+
+def on_offers_accepted(
+    state: LeaderState, event: OffersAccepted, now_ms: int
+) -> list[LeaderEffect]:
+    stream = state.frameworks.subscribed(event.stream_id)
+    if stream is None:
+        return respond_to_request(event.request, NOT_SUBSCRIBED)
+    ended = next((each for each in event.offer_ids if not _is_open_to(state, stream, each)), None)
+    why = _validate_accept(state, stream, event)
+    offers = _close_offers(state, stream, event.offer_ids)
+    if why is not None:
+        for offer in offers:
+            state.offer_soon((offer.agent_id,), now_ms)
+        return _reject_steps(state, stream, event, why, now_ms) + respond_to_request(event.request)
+    agent_id = offers[0].agent_id if offers else _agent_named(event)
+    assert agent_id is not None
+    role = _role_of(state, stream, event.offer_ids[0], offers, agent_id)
+    left = total_of(offer.resources for offer in offers)
+    effects: list[LeaderEffect] = [CountOffers("accepted", len(offers))] if offers else []
+    if not event.launches:  # Same as a DECLINE.
+        holder = Participant(stream.framework_id, role)
+        add_filter(state, stream, holder, agent_id, left, event.refuse_ms, now_ms)
+        state.offer_next_round(agent_id, now_ms)
+        return effects + respond_to_request(event.request)
+    accept = Accept(
+        stream.stream_id,
+        stream.framework_id,
+        role,
+        agent_id,
+        deque(event.launches),
+        left,
+        event.refuse_ms,
+        ended_offer=ended,
+        request=event.request,
+    )
+    if ended is None:
+        return effects + run_steps(state, accept, now_ms)
+    return effects + run_on_free_resources(state, accept, now_ms)
+
+
+def _role_of(
+    state: LeaderState,
+    stream: FrameworkStream,
+    offer_id: OfferId,
+    offers: list[Offer],
+    agent_id: AgentId,
+) -> str:
+    """Return the role that the offers were made to, whether or not they are still open."""
+    if offers:
+        return offers[0].role
+    role = state.role_of_offer(offer_id, stream.framework_id, agent_id)
+    assert role is not None
+    return role
+
+
+def _agent_named(event: OffersAccepted) -> AgentId | None:
+    """Return the agent that the first launch names."""
+    for step in event.launches:
+        match step:
+            case TaskInfo(agent_id=agent_id) | TaskGroup(tasks=(TaskInfo(agent_id=agent_id), *_)):
+                return agent_id
+            case _:
+                pass
+    return None
+
+
+def _validate_accept(
+    state: LeaderState, stream: FrameworkStream, event: OffersAccepted
+) -> str | None:
+    """Return why no step can be executed, as the end of a sentence, or None."""
+    error = _fault_of_offers(state, stream, event)
+    if error is not None:
+        return f"with invalid offers: {error}"
+    why = validate_task_memory(state, stream) if event.launches else None
+    return None if why is None else f"while {why}"
+
+
+def _reject_steps(
+    state: LeaderState, stream: FrameworkStream, event: OffersAccepted, why: str, now_ms: int
+) -> list[LeaderEffect]:
+    effects: list[LeaderEffect] = []
+    for step in event.launches:
+        if isinstance(step, Operation | InvalidOperation):
+            message = f"Operation {why}"
+            effects += report_failed_operation(
+                state, stream.framework_id, AgentId(""), step, message
+            )
+        else:
+            message = f"Task launched {why}"
+            agent_id = next((task.agent_id for task in tasks_of(step)), None)
+            effects += [
+                reject_task(state, stream, task_id, TaskState.DROPPED, message, now_ms, agent_id)
+                for task_id in ids_of(step)
+            ]
+    return effects
+
+
+def _close_offers(
+    state: LeaderState, stream: FrameworkStream, offer_ids: tuple[OfferId, ...]
+) -> list[Offer]:
+    """Close the offers, even if the call is invalid, and free their resources for the steps."""
+    return [
+        state.ledger.close(offer_id)
+        for offer_id in dict.fromkeys(offer_ids)
+        if _is_open_to(state, stream, offer_id)
+    ]
+
+
+def _is_open_to(state: LeaderState, stream: FrameworkStream, offer_id: OfferId) -> bool:
+    opened = state.ledger.open_offers.get(offer_id)
+    return opened is not None and opened.offer.framework_id == stream.framework_id
+
+
+def _fault_of_offers(
+    state: LeaderState, stream: FrameworkStream, event: OffersAccepted
+) -> str | None:
+    offer_ids = event.offer_ids
+    if not offer_ids:
+        return "No offers specified"
+    if len(set(offer_ids)) < len(offer_ids):
+        return "Duplicate offer in offer list"
+    is_open = {offer_id: _is_open_to(state, stream, offer_id) for offer_id in offer_ids}
+    offers = [state.ledger.open_offers[each].offer for each in offer_ids if is_open[each]]
+    agents = {offer.agent_id for offer in offers}
+    roles = {offer.role for offer in offers}
+    named = next(iter(agents), None) or _agent_named(event)
+    for offer_id in offer_ids:
+        if not is_open[offer_id] and (
+            named is None or state.role_of_offer(offer_id, stream.framework_id, named) is None
+        ):
+            return f"Offer {offer_id} is no longer valid"
+    if len(agents) > 1:
+        return f"Aggregated offers must belong to one single agent, not to {', '.join(agents)}"
+    if len(roles) > 1:
+        return f"Aggregated offers must be allocated to the same role, not to {', '.join(roles)}"
+    return None
+
+
+# Limits the master memory that one user's tasks occupy.
+#
+# A task has up to 1 MiB of description, and stays until its terminal update is acknowledged.
+
+_MIB = 1024 * 1024
+
+
+def validate_task_memory(state: LeaderState, stream: FrameworkStream) -> str | None:
+    """Return an error if the user's tasks exceed their memory limit, or None."""
+    registry, client, most = state.registry, stream.client, state.settings.client_task_bytes_max
+    if len(registry.tasks) * RECORD_BYTES + sum(registry.extra_bytes.values()) <= most:
+        return None  # In the usual case, even the tasks of all users are below the limit.
+    if not registry.access.is_limited(client, is_enrolled=stream.is_enrolled):
+        return None
+    frameworks = {*registry.frameworks_with_tasks(), *registry.extra_bytes}
+    owned = (each for each in frameworks if owner_of_framework(registry, each) == client)
+    taken = sum(map(registry.bytes_taken_by, owned))
+    if taken <= most:
+        return None
+    return (
+        f"tasks of {client} take {taken // _MIB} MiB on each master, and {most // _MIB} are"
+        " allowed: kill some, or acknowledge their status updates"
+    )
+
+
+# Runs launches on offers that have expired, were rescinded, or came from an earlier leader.
+#
+# The launch names its agent, so it needs no offer: it succeeds if the agent has enough free of what
+# the framework may use. What is offered to others stays theirs.
+
+
+def run_on_free_resources(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEffect]:
+    """Execute the steps on the agent's free resources.
+
+    The agent need not be connected yet: committed launches are sent when it connects.
+    """
+    if state.frameworks.subscribed(accept.stream_id) is None or not can_launch_on(
+        state, accept.agent_id
+    ):
+        return run_steps(state, accept, now_ms)
+    rescinded = _make_room(state, accept, now_ms)
+    return rescinded + run_steps(state, accept, now_ms)
+
+
+def _make_room(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEffect]:
+    """Set `accept.left`, rescinding the framework's own offers of this agent if it is short.
+
+    A new leader may have offered the agent again before the launch arrived.
+    """
+    accept.left = _usable(state, accept)
+    wanted = total_of(
+        task.resources
+        for step in accept.steps
+        if not isinstance(step, Operation | InvalidOperation)
+        for task in tasks_of(step)
+    )
+    if accept.left.covers(wanted):
+        return []
+    effects = withdraw_own_offers(state, accept.agent_id, accept.framework_id, now_ms)
+    accept.left = _usable(state, accept)
+    return effects
+
+
+def _usable(state: LeaderState, accept: Accept) -> Resources:
+    """Return what the framework could be offered now, including its still valid offers."""
+    agent_id = accept.agent_id
+    is_reserved = agent_id in state.allocator.reserved_for
+    link = state.agents.link_of.get(agent_id)
+    is_short_of_space = link is not None and link.is_short_of_space
+    if is_reserved or is_short_of_space or state.registry.agents[agent_id].drain is not None:
+        return accept.left
+    update_shares(state)
+    allowed = state.allocator.order.allowed(accept.holder)
+    return within(visible_to(usable_free(state, agent_id), accept.role), allowed)

@@ -1,0 +1,333 @@
+"""Executes the launches and operations of an ACCEPT call in order.
+
+The log decides each operation before the next step is examined, so a task can use resources that
+were reserved, or a volume that was created, in the step before it. Launches do not wait for each
+other, but large numbers of them are proposed in portions. If the leader fails in between, the
+remaining steps are lost, as if they had never arrived.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from master.leader.effects import LeaderEffect, LogOperation, Propose, SendOrder, propose
+from master.leader.events import CommandDecided
+from master.leader.frameworks.decline import add_filter
+from master.leader.frameworks.launch_proposals import Launch, ids_of, propose_launch, reject_task
+from master.leader.frameworks.operation_feedback import (
+    report_failed_operation,
+    send_operation_update,
+)
+from master.leader.presence import FrameworkStream, LinkStage
+from master.leader.requests import respond_to_request
+from master.leader.state import Accept, LeaderState
+from master.leader.steps import InvalidOperation, Step
+from master.registry.records import AgentState
+from master.registry.reservations import (
+    ConvertResources,
+    RemoveDestroyedVolumes,
+    fault_of_operation_id,
+    fault_of_volumes,
+)
+from trimast.model.agent import VolumeRecord
+from trimast.model.agent_link import KeepVolumes, VolumesDestroyed
+from trimast.model.ids import AgentId, FrameworkId, TaskKey
+from trimast.model.operation import Operation, OperationKind, validate_operation
+from trimast.model.refusal import Refused
+from trimast.model.resource_kind import kind_of, kinds_in, names_in
+from trimast.model.resources import NOTHING, Resources, milli_text
+from trimast.model.status_update import StatusReason
+from trimast.model.task_lifecycle import TaskState
+
+LAUNCHES_MAX: Final = 100
+"""The most launches to propose at once. The rest follow when the last one is decided."""
+
+
+def run_steps(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEffect]:
+    """Execute the steps in order, until one of them has to wait for the log.
+
+    The remaining resources of the offers are free when this is called. During a wait they are
+    promised, so that they are not offered to other frameworks.
+    """
+    effects: list[LeaderEffect] = []
+    agent_id, framework_id = accept.agent_id, accept.framework_id
+    stream = state.frameworks.subscribed(accept.stream_id)
+    launches = 0
+    while accept.steps and stream is not None:
+        step = accept.steps.popleft()
+        is_killed = _forget(state, framework_id, step)
+        if isinstance(step, InvalidOperation):
+            effects.append(LogOperation(framework_id, agent_id, step.kind, "", step.error))
+            effects += report_failed_operation(state, framework_id, agent_id, step, step.error)
+        elif isinstance(step, Operation):
+            error = _validate_step(state, accept, step)
+            if error is None:
+                command = ConvertResources(framework_id, agent_id, step)
+                accept.deciding = step
+                return [*effects, propose(state, command, now_ms, _wait(state, accept))]
+            effects.append(_log_operation(ConvertResources(framework_id, agent_id, step), error))
+            effects += report_failed_operation(state, framework_id, agent_id, step, error)
+        elif is_killed:
+            reason, why = StatusReason.TASK_KILLED_DURING_LAUNCH, "Killed before it was launched"
+            effects += [
+                reject_task(state, stream, task_id, TaskState.KILLED, why, now_ms, agent_id, reason)
+                for task_id in ids_of(step)
+            ]
+        elif not _is_agent_usable(state, accept):
+            effects += _drop(state, stream, agent_id, step, now_ms)
+        else:
+            more = propose_launch(state, stream, accept, step, now_ms)
+            effects += more
+            launches += 1
+            last = more[-1] if more else None  # An empty group has no tasks to report about.
+            if launches >= LAUNCHES_MAX and accept.steps and isinstance(last, Propose):
+                effects[-1] = replace(last, correlation_id=_wait(state, accept))
+                return effects
+    if accept.request:  # The log decides in order, so the last launch is the last to be decided.
+        for place in reversed(range(len(effects))):
+            last = effects[place]
+            if isinstance(last, Propose):
+                effects[place] = replace(last, correlation_id=_wait(state, accept))
+                return effects
+    return effects + _finish(state, accept, now_ms)
+
+
+def resume_steps(state: LeaderState, correlation_id: int, now_ms: int) -> list[LeaderEffect]:
+    """Continue after the log has decided the step that was waited for."""
+    accept = state.accepts.pop(correlation_id)
+    state.ledger.break_promise(accept.agent_id, accept.holder, accept.left)
+    return run_steps(state, accept, now_ms)
+
+
+def _wait(state: LeaderState, accept: Accept) -> int:
+    state.ledger.promise(accept.agent_id, accept.holder, accept.left)
+    _note_waiting(state, accept)
+    return state.wait_for_decision(accept)
+
+
+def _finish(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEffect]:
+    effects: list[LeaderEffect] = []
+    agent_id, framework_id = accept.agent_id, accept.framework_id
+    for step in accept.steps:  # Left over if the framework has disconnected.
+        _forget(state, framework_id, step)
+        if isinstance(step, Operation | InvalidOperation):
+            effects += report_failed_operation(
+                state, framework_id, agent_id, step, "Framework failed over"
+            )
+    stream = state.frameworks.subscribed(accept.stream_id)
+    if stream is not None and accept.ended_offer is None:
+        add_filter(state, stream, accept.holder, agent_id, accept.left, accept.refuse_ms, now_ms)
+    state.offer_soon((agent_id,), now_ms)
+    return effects + respond_to_request(accept.request)
+
+
+def _note_waiting(state: LeaderState, accept: Accept) -> None:
+    """Record the waiting tasks, so that reconciliation does not report their undecided state."""
+    if not accept.is_noted:
+        accept.is_noted = True
+        for step in accept.steps:
+            if not isinstance(step, Operation | InvalidOperation):
+                keys = (TaskKey(accept.framework_id, task_id) for task_id in ids_of(step))
+                state.accepted.update(dict.fromkeys(keys, False))
+
+
+def _forget(state: LeaderState, framework_id: FrameworkId, step: Step) -> bool:
+    """Stop tracking a waiting step, and return whether one of its tasks should be killed."""
+    if not state.accepted or isinstance(step, Operation | InvalidOperation):
+        return False
+    killed = [state.accepted.pop(TaskKey(framework_id, task_id), False) for task_id in ids_of(step)]
+    return any(killed)
+
+
+def _drop(
+    state: LeaderState, stream: FrameworkStream, agent_id: AgentId, step: Launch, now_ms: int
+) -> list[LeaderEffect]:
+    reason, why = StatusReason.AGENT_DISCONNECTED, "Agent disconnected"
+    return [
+        reject_task(state, stream, task_id, TaskState.DROPPED, why, now_ms, agent_id, reason)
+        for task_id in ids_of(step)
+    ]
+
+
+def on_conversion_decided(
+    state: LeaderState, command: ConvertResources, event: CommandDecided, now_ms: int
+) -> list[LeaderEffect]:
+    accept = state.accepts[event.correlation_id]
+    accept.deciding = None
+    outcome, operation = event.outcome, command.operation
+    if isinstance(outcome, Refused):
+        owner = (command.framework_id, command.agent_id)
+        feedback = report_failed_operation(state, *owner, operation, outcome.detail)
+        return [
+            _log_operation(command, outcome.detail),
+            *feedback,
+            *resume_steps(state, event.correlation_id, now_ms),
+        ]
+    state.ledger.convert(command.agent_id, operation.consumed, operation.converted)
+    accept.left = accept.left - operation.consumed + operation.converted
+    effects: list[LeaderEffect] = [_log_operation(command, "")]
+    link = state.agents.link_of.get(command.agent_id)
+    concerns_agent = operation.kind in {OperationKind.CREATE, OperationKind.DESTROY}
+    if concerns_agent and link is not None and link.stage is not LinkStage.ADMITTING:
+        # An agent that is still registering receives its volumes afterwards.
+        effects.append(
+            SendOrder(link.link_id, KeepVolumes(state.registry.volumes[command.agent_id]))
+        )
+    if operation.operation_id is not None:
+        record = state.registry.operation(command.framework_id, operation.operation_id)
+        assert record is not None
+        effects += send_operation_update(state, record, now_ms)
+    return effects + resume_steps(state, event.correlation_id, now_ms)
+
+
+def on_volumes_destroyed(
+    state: LeaderState, event: VolumesDestroyed, now_ms: int
+) -> list[LeaderEffect]:
+    link = state.agents.links.get(event.link_id)
+    if link is None:
+        return []
+    link.last_message_ms = now_ms
+    due = state.registry.volumes.get(link.agent_id, ())
+    deleted = tuple(v for v in event.volumes if VolumeRecord(v, is_doomed=True) in due)
+    return (
+        [propose(state, RemoveDestroyedVolumes(link.agent_id, deleted), now_ms)] if deleted else []
+    )
+
+
+def _validate_step(state: LeaderState, accept: Accept, operation: Operation) -> str | None:
+    framework = state.registry.frameworks[accept.framework_id].info
+    if not _is_agent_usable(state, accept):
+        return "Agent disconnected"
+    error = validate_operation(operation) or fault_of_operation_id(
+        state.registry, accept.framework_id, operation.operation_id
+    )
+    if error is not None:
+        return error
+    stream = state.frameworks.subscribed(accept.stream_id)
+    if stream is not None and operation.kind in {OperationKind.RESERVE, OperationKind.CREATE}:
+        error = validate_reservation_kinds(state, stream, accept.agent_id, operation)
+        if error is not None:
+            return error
+    if operation.kind is OperationKind.RESERVE:
+        for kind in kinds_in(operation.resources):
+            if kind.role != accept.role:
+                return f"it reserves for {kind.role!r}, but the offer was for {accept.role!r}"
+            if kind.principal != framework.principal:
+                return (
+                    f"its principal is {kind.principal!r}, but the framework's is"
+                    f" {framework.principal!r}"
+                )
+        error = None if stream is None else validate_reservation_share(state, stream, operation)
+        if error is not None:
+            return error
+    if not accept.left.covers(operation.consumed):
+        return f"it needs {operation.consumed}, but only {accept.left} of the offers is left"
+    total = state.registry.total_on(accept.agent_id)
+    return fault_of_volumes(operation, accept.left, total)
+
+
+def can_launch_on(state: LeaderState, agent_id: AgentId) -> bool:
+    """Return whether tasks may be launched on this agent.
+
+    The agent need not be connected: committed launches are sent when it reconnects.
+    """
+    agent = state.registry.agents.get(agent_id)
+    is_active = agent is not None and agent.state is AgentState.ACTIVE
+    return is_active and agent_id in state.ledger.accounts and agent_id not in state.agents.marking
+
+
+def _is_agent_usable(state: LeaderState, accept: Accept) -> bool:
+    """Return whether the agent accepts launches and still has the remaining resources."""
+    agent_id = accept.agent_id
+    return can_launch_on(state, agent_id) and state.ledger.accounts[agent_id].free.covers(
+        accept.left
+    )
+
+
+def _log_operation(command: ConvertResources, error: str) -> LogOperation:
+    operation = command.operation
+    return LogOperation(
+        command.framework_id,
+        command.agent_id,
+        operation.kind.name,
+        str(operation.resources),
+        error,
+    )
+
+
+# Limits what the frameworks of one user can reserve.
+#
+# Reservations outlive their frameworks and are offered to nobody else.
+
+KINDS_MAX: Final = 200
+"""The most distinct reservations and volumes of one user on one agent.
+
+Each one, however small, slows down every change to the agent's resources.
+"""
+KIND_CHARS_MAX: Final = 10_000
+
+
+def validate_reservation_kinds(
+    state: LeaderState, stream: FrameworkStream, agent_id: AgentId, operation: Operation
+) -> str | None:
+    """Return an error if this RESERVE or CREATE exceeds the limits on kinds, or None."""
+    client, names = stream.client, list(names_in(operation.resources))
+    if not state.registry.access.is_limited(client, is_enrolled=stream.is_enrolled):
+        return None
+    if max(map(len, names)) > KIND_CHARS_MAX:
+        return f"its role, labels and path have more than {KIND_CHARS_MAX} characters"
+    reserved = names_in(state.registry.reserved.get(agent_id, NOTHING))
+    number = sum(kind_of(name).principal == client for name in reserved)
+    if number + len(names) <= KINDS_MAX:
+        return None
+    return (
+        f"{client} has {number} different reservations and volumes on {agent_id}, and {KINDS_MAX}"
+        " are allowed"
+    )
+
+
+def validate_reservation_share(
+    state: LeaderState, stream: FrameworkStream, operation: Operation
+) -> str | None:
+    """Return an error if this RESERVE exceeds the user's share of the cluster, or None."""
+    client, percent = stream.client, state.settings.client_reserved_percent_max
+    is_limited = state.registry.access.is_limited(client, is_enrolled=stream.is_enrolled)
+    if percent >= 100 or not is_limited:
+        return None
+    # Uncommitted reservations count too, since a client can send many at once.
+    deciding = [each.deciding for each in state.accepts.values() if each.deciding is not None]
+    pending = [each.resources for each in deciding if each.kind is OperationKind.RESERVE]
+    held = _reserved_by(client, [*state.registry.reserved.values(), *pending])
+    cluster_total = Counter[str]()
+    for agent in state.registry.agents.values():
+        for name, milli in _amounts(agent.info.resources):
+            cluster_total[name] += milli
+    for name, milli in _reserved_by(client, [operation.resources]).items():
+        most = cluster_total[name] * percent // 100
+        if held[name] + milli > most:
+            return (
+                f"{client} has reserved {milli_text(held[name])} {name} on all agents, and"
+                f" the limit is {milli_text(most)}, so it cannot reserve {milli_text(milli)} more"
+            )
+    return None
+
+
+def _reserved_by(client: str, reserved: Iterable[Resources]) -> Counter[str]:
+    sums = Counter[str]()
+    for resources in reserved:
+        for text, milli in _amounts(resources):
+            kind = kind_of(text)
+            if kind.principal == client:
+                sums[kind.name] += milli
+    return sums
+
+
+def _amounts(resources: Resources) -> Iterator[tuple[str, int]]:
+    """Yield the amount of each kind in thousandths. Each port or set item counts as one."""
+    yield from resources.scalars
+    for name, spans in resources.ranges:
+        yield name, 1000 * sum(last - first + 1 for first, last in spans)
+    for name, items in resources.sets:
+        yield name, 1000 * len(items)

@@ -1,0 +1,82 @@
+"""Handles DECLINE, SUPPRESS and REVIVE."""
+
+from collections.abc import Collection
+
+from master.leader.allocator.ledger import holder_of
+from master.leader.effects import CountOffers, LeaderEffect
+from master.leader.events import OffersDeclined, OffersRevived, OffersSuppressed
+from master.leader.frameworks.unanswered_offers import clear_filters_of, ended_offers, reset_backoff
+from master.leader.presence import FrameworkStream
+from master.leader.state import LeaderState
+from master.registry.records import Participant
+from trimast.model.ids import AgentId
+from trimast.model.resources import Resources
+
+
+def on_offers_declined(
+    state: LeaderState, event: OffersDeclined, now_ms: int
+) -> list[LeaderEffect]:
+    stream = state.frameworks.subscribed(event.stream_id)
+    if stream is None:
+        return []
+    count = 0
+    ended = ended_offers(state, stream.framework_id)
+    for offer_id in dict.fromkeys(event.offer_ids):
+        if offer_id in ended:  # A late response still counts.
+            add_filter(state, stream, *ended[offer_id], event.refuse_ms, now_ms)
+            continue
+        opened = state.ledger.open_offers.get(offer_id)
+        if opened is None or opened.offer.framework_id != stream.framework_id:
+            continue  # It has expired, or belongs to another framework.
+        offer = state.ledger.close(offer_id)
+        declined = holder_of(offer), offer.agent_id, offer.resources
+        add_filter(state, stream, *declined, event.refuse_ms, now_ms)
+        count += 1
+        state.offer_next_round(offer.agent_id, now_ms)
+    return [CountOffers("declined", count)] if count else []
+
+
+def on_offers_suppressed(state: LeaderState, event: OffersSuppressed) -> list[LeaderEffect]:
+    stream = state.frameworks.subscribed(event.stream_id)
+    if stream is not None:
+        state.allocator.remove(_participants(state, stream, event.roles))
+    return []
+
+
+def on_offers_revived(state: LeaderState, event: OffersRevived, now_ms: int) -> list[LeaderEffect]:
+    stream = state.frameworks.subscribed(event.stream_id)
+    revived = [] if stream is None else _participants(state, stream, event.roles)
+    if stream is not None and revived:
+        clear_filters_of(state, stream.framework_id, [each.role for each in revived])
+        state.allocator.add(revived)
+        state.offer_soon((), now_ms)
+    return []
+
+
+def _participants(
+    state: LeaderState, stream: FrameworkStream, roles: Collection[str]
+) -> list[Participant]:
+    """Return the framework's participants for these roles, or for all if none is given.
+
+    Return [] if the call names a role that the framework does not have.
+    """
+    known = state.registry.frameworks[stream.framework_id].info.roles
+    if not set(roles) <= set(known):
+        return []
+    return [Participant(stream.framework_id, role) for role in roles or known]
+
+
+def add_filter(
+    state: LeaderState,
+    stream: FrameworkStream,
+    holder: Participant,
+    agent_id: AgentId,
+    resources: Resources,
+    refuse_ms: int,
+    now_ms: int,
+) -> None:
+    """Record a response to an offer, and withhold these resources for `refuse_ms`."""
+    reset_backoff(state, stream, now_ms)
+    if refuse_ms > 0 and not resources.is_empty:
+        until_ms = now_ms + refuse_ms
+        state.allocator.filters.add(holder, agent_id, resources, until_ms)

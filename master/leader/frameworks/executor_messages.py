@@ -1,0 +1,102 @@
+"""Forwards messages between frameworks and their executors. Delivery is not guaranteed."""
+
+from master.leader.effects import (
+    AnnounceExecutorExit,
+    LeaderEffect,
+    SendExecutorMessage,
+    SendOrder,
+    propose,
+)
+from master.leader.events import ExecutorShutdownRequested, FrameworkMessageReceived
+from master.leader.presence import StreamId
+from master.leader.state import LeaderState
+from master.registry.records import AgentExecutorKey, TaskRecord
+from master.registry.tasks import RequestKill
+from trimast.model.agent_link import (
+    ExecutorExited,
+    ExecutorMessage,
+    MessageFromExecutor,
+    ShutDownExecutor,
+)
+from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey
+from trimast.model.task import ExecutorKind
+
+
+def on_framework_message(state: LeaderState, event: FrameworkMessageReceived) -> list[LeaderEffect]:
+    stream = state.frameworks.subscribed(event.stream_id)
+    link = state.agents.active_link(event.agent_id)
+    if stream is None or link is None:
+        return []
+    return [
+        SendOrder(link.link_id, ExecutorMessage(stream.framework_id, event.executor_id, event.data))
+    ]
+
+
+def on_executor_shutdown_requested(
+    state: LeaderState, event: ExecutorShutdownRequested, now_ms: int
+) -> list[LeaderEffect]:
+    stream = state.frameworks.subscribed(event.stream_id)
+    if stream is None:
+        return []
+    tasks = _tasks_of_built_in_executor(state, stream.framework_id, event)
+    if tasks:
+        kills = (RequestKill(task.framework_id, task.info.task_id, None) for task in tasks)
+        return [propose(state, kill, now_ms) for kill in kills]
+    link = state.agents.active_link(event.agent_id)
+    if link is None:
+        return []
+    return [SendOrder(link.link_id, ShutDownExecutor(stream.framework_id, event.executor_id))]
+
+
+def _tasks_of_built_in_executor(
+    state: LeaderState, framework_id: FrameworkId, event: ExecutorShutdownRequested
+) -> list[TaskRecord]:
+    """Return the tasks to kill in place of shutting down a built-in executor.
+
+    In Mesos, task groups and commands have an executor too, and a command's executor is named after
+    its task. Trimast has no such process.
+    """
+    registry = state.registry
+    keys = registry.tasks_of_executor.get(
+        AgentExecutorKey(event.agent_id, framework_id, event.executor_id)
+    )
+    if keys:
+        tasks = [registry.tasks[key] for key in keys]
+        executor = tasks[0].info.executor
+        return tasks if executor is not None and executor.kind is ExecutorKind.DEFAULT else []
+    task = registry.tasks.get(TaskKey(framework_id, TaskId(event.executor_id)))
+    if task is None or task.info.executor is not None or task.agent_id != event.agent_id:
+        return []
+    return [task]
+
+
+def on_executor_message(
+    state: LeaderState, event: MessageFromExecutor, now_ms: int
+) -> list[LeaderEffect]:
+    route = _route(state, event, now_ms)
+    if route is None:
+        return []
+    stream_id, agent_id = route
+    return [SendExecutorMessage(stream_id, agent_id, event.executor_id, event.data)]
+
+
+def on_executor_exited(
+    state: LeaderState, event: ExecutorExited, now_ms: int
+) -> list[LeaderEffect]:
+    route = _route(state, event, now_ms)
+    if route is None:
+        return []
+    stream_id, agent_id = route
+    return [AnnounceExecutorExit(stream_id, agent_id, event.executor_id, event.status)]
+
+
+def _route(
+    state: LeaderState, event: MessageFromExecutor | ExecutorExited, now_ms: int
+) -> tuple[StreamId, AgentId] | None:
+    """Return the framework's stream and the executor's agent, or None if either is gone."""
+    link = state.agents.links.get(event.link_id)
+    if link is None:
+        return None
+    link.last_message_ms = now_ms
+    stream = state.frameworks.stream_of.get(event.framework_id)
+    return None if stream is None else (stream.stream_id, link.agent_id)

@@ -1,0 +1,87 @@
+"""Sends a task to its agent, once the log has committed the launch."""
+
+from typing import Final
+
+from master.leader.agents.run_orders import run_task
+from master.leader.effects import LeaderEffect, SendUpdate
+from master.leader.events import CommandDecided
+from master.leader.frameworks.accept_steps import resume_steps
+from master.leader.frameworks.decline import add_filter
+from master.leader.frameworks.status_updates import master_update
+from master.leader.state import LeaderState
+from master.registry.outcome import Outcome
+from master.registry.records import Participant
+from master.registry.tasks import LaunchGroup, LaunchTask
+from trimast.model.ids import TaskKey
+from trimast.model.refusal import RefusalReason, Refused
+from trimast.model.status_update import StatusReason
+from trimast.model.task_lifecycle import TaskState
+
+RETRY_AFTER_MS: Final = 1_000
+
+
+def on_launch_decided(
+    state: LeaderState, launch: LaunchTask | LaunchGroup, event: CommandDecided, now_ms: int
+) -> list[LeaderEffect]:
+    effects = _finish_launch(state, launch, event.outcome, now_ms)
+    return (
+        effects + resume_steps(state, event.correlation_id, now_ms)
+        if event.correlation_id
+        else effects
+    )
+
+
+def _finish_launch(
+    state: LeaderState, launch: LaunchTask | LaunchGroup, outcome: Outcome, now_ms: int
+) -> list[LeaderEffect]:
+    agent_id = launch.tasks[0].agent_id
+    keys = [TaskKey(launch.framework_id, task.task_id) for task in launch.tasks]
+    for key in keys:
+        state.launching.pop(key, None)
+    if isinstance(outcome, Refused):
+        holder = Participant(launch.framework_id, launch.role)
+        state.ledger.break_promise(agent_id, holder, launch.takes)
+        stream = state.frameworks.stream_of.get(launch.framework_id)
+        if stream is not None and outcome.reason is RefusalReason.OVERLOADED:
+            # Without a filter the framework could try again at once, only to be refused again.
+            free = state.ledger.accounts[agent_id].free
+            add_filter(state, stream, holder, agent_id, free, RETRY_AFTER_MS, now_ms)
+        state.offer_soon((agent_id,), now_ms)
+        return _report_refusal(state, launch, outcome, now_ms)
+    state.ledger.keep_promise(agent_id, launch.takes)
+    link = state.agents.active_link(agent_id)
+    if link is None:
+        return []  # The launch is in the registry, and is sent when the agent reconnects.
+    return [run_task(state, link.link_id, state.registry.tasks[key]) for key in keys]
+
+
+def _report_refusal(
+    state: LeaderState, launch: LaunchTask | LaunchGroup, refused: Refused, now_ms: int
+) -> list[LeaderEffect]:
+    stream = state.frameworks.stream_of.get(launch.framework_id)
+    if stream is None:
+        return []
+    if refused.reason in {RefusalReason.TASK_EXISTS, RefusalReason.INVALID}:
+        is_group = isinstance(launch, LaunchGroup)
+        task_state = TaskState.ERROR
+        reason = StatusReason.TASK_GROUP_INVALID if is_group else StatusReason.TASK_INVALID
+    elif refused.reason is RefusalReason.EXECUTOR_GONE:
+        task_state, reason = TaskState.DROPPED, StatusReason.EXECUTOR_TERMINATED
+    else:
+        task_state, reason = TaskState.DROPPED, StatusReason.INVALID_OFFERS
+    return [
+        SendUpdate(
+            stream.stream_id,
+            master_update(
+                state,
+                now_ms,
+                launch.framework_id,
+                task.task_id,
+                task.agent_id,
+                task_state,
+                reason,
+                refused.detail,
+            ),
+        )
+        for task in launch.tasks
+    ]

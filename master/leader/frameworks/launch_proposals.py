@@ -1,0 +1,216 @@
+"""Validates the tasks of an ACCEPT call, reserves their resources and proposes their launch."""
+
+from collections.abc import Iterator
+
+from master.leader.effects import LeaderEffect, SendUpdate, propose
+from master.leader.frameworks.status_updates import master_update
+from master.leader.frameworks.unanswered_offers import reset_backoff
+from master.leader.presence import FrameworkStream
+from master.leader.state import Accept, LeaderState
+from master.leader.steps import InvalidGroup, InvalidTask, TaskGroup
+from master.registry.records import AgentExecutorKey, Participant, executor_key
+from master.registry.reservations import fault_of_parts
+from master.registry.tasks import LaunchGroup, LaunchTask
+from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey
+from trimast.model.resource_kind import volumes_in
+from trimast.model.resources import Resources, total_of
+from trimast.model.status_update import StatusReason
+from trimast.model.task import ExecutorInfo, ExecutorKind, TaskInfo
+from trimast.model.task_lifecycle import TaskState
+
+Launch = TaskInfo | InvalidTask | TaskGroup | InvalidGroup
+
+
+def propose_launch(
+    state: LeaderState, stream: FrameworkStream, accept: Accept, launch: Launch, now_ms: int
+) -> list[LeaderEffect]:
+    """Validate and propose a launch, taking its resources from `accept.left`."""
+    agent_id = accept.agent_id
+    error = _validate_launch(state, stream, launch, agent_id)
+    if error is None:
+        shortage = _fault_of_size(state, stream, tasks_of(launch), accept.left)
+        if shortage is not None and accept.ended_offer is not None:
+            message = (
+                f"Task launched with invalid offers: Offer {accept.ended_offer} is no longer valid,"
+                f" and {agent_id} has not enough left. {shortage}"
+            )
+            return [
+                reject_task(state, stream, task_id, TaskState.DROPPED, message, now_ms, agent_id)
+                for task_id in ids_of(launch)
+            ]
+        error = shortage
+    command = None if error is not None else _command(state, stream, launch, accept.role)
+    if command is None:
+        is_group = isinstance(launch, TaskGroup | InvalidGroup)
+        reason = StatusReason.TASK_GROUP_INVALID if is_group else StatusReason.TASK_INVALID
+        return [
+            reject_task(
+                state, stream, task_id, TaskState.ERROR, error or "", now_ms, agent_id, reason
+            )
+            for task_id in ids_of(launch)
+        ]
+    accept.left -= command.takes
+    stream.launched_ms = now_ms
+    reset_backoff(state, stream, now_ms)
+    holder = Participant(stream.framework_id, command.role)
+    state.ledger.promise(agent_id, holder, command.takes)
+    for task in command.tasks:
+        state.launching[TaskKey(stream.framework_id, task.task_id)] = command
+    return [propose(state, command, now_ms)]
+
+
+def ids_of(launch: Launch) -> tuple[TaskId, ...]:
+    match launch:
+        case TaskGroup():
+            return tuple(task.task_id for task in launch.tasks)
+        case InvalidGroup():
+            return launch.task_ids
+        case _:
+            return (launch.task_id,)
+
+
+def _command(
+    state: LeaderState, stream: FrameworkStream, launch: Launch, role: str
+) -> LaunchTask | LaunchGroup | None:
+    match launch:
+        case TaskGroup():
+            shared = role_in_executor(state, stream.framework_id, launch.tasks[0])
+            role = role if shared is None else shared
+            return LaunchGroup(stream.framework_id, launch.tasks, shared is not None, role)
+        case TaskInfo():
+            shared = role_in_executor(state, stream.framework_id, launch)
+            role = role if shared is None else shared
+            return LaunchTask(stream.framework_id, launch, shared is not None, role)
+        case _:
+            return None
+
+
+def tasks_of(launch: Launch) -> tuple[TaskInfo, ...]:
+    match launch:
+        case TaskGroup():
+            return launch.tasks
+        case TaskInfo():
+            return (launch,)
+        case _:
+            return ()
+
+
+def _validate_launch(
+    state: LeaderState, stream: FrameworkStream, launch: Launch, agent_id: AgentId
+) -> str | None:
+    """Return an error if the launch is invalid regardless of free resources, or None."""
+    if isinstance(launch, InvalidTask | InvalidGroup):
+        return launch.error
+    for task in tasks_of(launch):
+        error = _fault_of_task(state, stream, task, agent_id)
+        if error is not None:
+            return error
+    return None
+
+
+def _fault_of_task(
+    state: LeaderState, stream: FrameworkStream, task: TaskInfo, agent_id: AgentId
+) -> str | None:
+    key = TaskKey(stream.framework_id, task.task_id)
+    if key in state.registry.tasks or key in state.launching:
+        return f"Task has duplicate ID: {task.task_id}"
+    if task.agent_id != agent_id:
+        return f"Task uses invalid agent {task.agent_id} while agent {agent_id} is expected"
+    executor = task.executor
+    is_own_process = executor is not None and executor.kind is ExecutorKind.CUSTOM
+    if executor is not None and not is_own_process and volumes_in(executor.resources):
+        return "Persistent volumes are not supported for the default executor"
+    return fault_of_executor(state, stream, task)
+
+
+def _fault_of_size(
+    state: LeaderState, stream: FrameworkStream, tasks: tuple[TaskInfo, ...], left: Resources
+) -> str | None:
+    """Return an error if the tasks do not fit. No two may use the same port or volume."""
+    wanted = [task.resources for task in tasks]
+    executor = tasks[0].executor
+    if executor is not None and not has_executor(state, stream, tasks[0]):
+        wanted.append(executor.resources)
+    remaining = left
+    for each in wanted:
+        error = fault_of_parts(each, remaining)
+        if error is not None:
+            return error
+        if not remaining.covers(each):
+            return (
+                f"Total resources {total_of(wanted)} required by task and its executor is more "
+                f"than available {left}"
+            )
+        remaining -= each
+    return None
+
+
+def reject_task(
+    state: LeaderState,
+    stream: FrameworkStream,
+    task_id: TaskId,
+    task_state: TaskState,
+    message: str,
+    now_ms: int,
+    agent_id: AgentId | None = None,
+    reason: StatusReason = StatusReason.INVALID_OFFERS,
+) -> SendUpdate:
+    update = master_update(
+        state, now_ms, stream.framework_id, task_id, agent_id, task_state, reason, message
+    )
+    return SendUpdate(stream.stream_id, update)
+
+
+def has_executor(state: LeaderState, stream: FrameworkStream, task: TaskInfo) -> bool:
+    """Return whether running tasks or pending launches hold the executor's resources."""
+    return role_in_executor(state, stream.framework_id, task) is not None
+
+
+def role_in_executor(state: LeaderState, framework_id: FrameworkId, task: TaskInfo) -> str | None:
+    """Return the role of the executor's first task, or None if there is no such task.
+
+    All later tasks are charged to that role too, because they share the executor's resources.
+    """
+    key = executor_key(framework_id, task)
+    if key is None:
+        return None
+    running = next(iter(state.registry.tasks_of_executor.get(key, ())), None)
+    if running is not None:
+        return state.registry.tasks[running].role
+    for launch in state.launching.values():
+        if executor_key(launch.framework_id, launch.tasks[0]) == key:
+            return launch.role
+    return None
+
+
+def fault_of_executor(state: LeaderState, stream: FrameworkStream, task: TaskInfo) -> str | None:
+    executor = task.executor
+    key = executor_key(stream.framework_id, task)
+    if executor is None or key is None:
+        return None
+    if executor.framework_id not in {None, stream.framework_id}:
+        return (
+            f"ExecutorInfo has an invalid FrameworkID (Actual: {executor.framework_id} vs "
+            f"Expected: {stream.framework_id})"
+        )
+    if any(not known.is_same_as(executor) for known in _known(state, key)):
+        return (
+            "ExecutorInfo is not compatible with existing ExecutorInfo with same ExecutorID "
+            f"{executor.executor_id}: they must be identical"
+        )
+    return None
+
+
+def _known(state: LeaderState, key: AgentExecutorKey) -> Iterator[ExecutorInfo]:
+    """Yield the executor's definition from a running task and from a pending launch."""
+    for task_key in state.registry.tasks_of_executor.get(key, ()):
+        held = state.registry.tasks[task_key].info.executor
+        if held is not None:
+            yield held
+            break
+    for launch in state.launching.values():
+        task = launch.tasks[0]  # All tasks of a group have the same executor.
+        executor = task.executor
+        if executor is not None and executor_key(launch.framework_id, task) == key:
+            yield executor
+            break

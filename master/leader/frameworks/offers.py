@@ -1,0 +1,205 @@
+"""Sends offers to frameworks, and rescinds them."""
+
+from collections.abc import Collection
+from itertools import islice
+from typing import Final
+
+from master.leader.agents.usable_resources import usable_free
+from master.leader.allocator.allocator import Allocation
+from master.leader.effects import CountOffers, LeaderEffect, RescindOffer, SendOffers
+from master.leader.frameworks.unanswered_offers import (
+    back_off_from_offer,
+    defer_to_other_users,
+    offers_for_others,
+)
+from master.leader.periodic import Chore
+from master.leader.state import LeaderState
+from master.registry.records import Participant
+from trimast.model.addresses import address_in
+from trimast.model.framework import Offer
+from trimast.model.ids import AgentId, FrameworkId
+from trimast.model.resources import NOTHING, Resources
+
+CHECKS_MAX: Final = 300
+"""The approximate limit of offers made in one event loop iteration."""
+
+RESCINDED_MAX: Final = 200
+"""The most expired offers to rescind in one event loop iteration."""
+
+
+def allocate_resources(state: LeaderState, now_ms: int) -> list[Allocation]:
+    """Divide the free resources of agents among frameworks and jobs."""
+    if now_ms >= state.next_round_ms:
+        state.allocator.begin_round()
+        state.round_began_ms, state.offers_in_round = now_ms, 0
+    update_shares(state)
+    rows = state.allocator.allocate(
+        lambda agent_id: usable_free(state, agent_id),
+        now_ms,
+        checks_max=CHECKS_MAX,
+        passed_on=lambda agent_id: state.ledger.accounts[agent_id].passed_by,
+    )
+    state.last_offers_ms = now_ms
+    state.allocation_runs += 1
+    state.offers_in_round += len(rows)
+    if state.allocator.candidates:
+        state.schedule_by(Chore.MAKE_OFFERS, now_ms, now_ms)
+    elif state.allocator.declined:
+        state.schedule_by(Chore.MAKE_OFFERS, state.next_round_ms, now_ms)
+    return rows
+
+
+def update_shares(state: LeaderState) -> None:
+    """Bring the shares up to date."""
+    for holder in state.ledger.take_changed_holders():
+        state.allocator.order.set_used(holder, state.ledger.held_by(holder))
+    for role in state.ledger.take_changed_idle():
+        state.allocator.order.set_idle(role, state.ledger.idle.get(role, NOTHING))
+
+
+def send_offers(state: LeaderState, rows: list[Allocation], now_ms: int) -> list[LeaderEffect]:
+    offers: dict[FrameworkId, list[Offer]] = {}
+    for agent_id, taker, resources in rows:
+        offer = _offer(state, agent_id, taker, resources)
+        expires_ms = now_ms + state.settings.offer_timeout_ms
+        state.ledger.open(offer, made_ms=now_ms, expires_ms=expires_ms)
+        offers.setdefault(taker.framework_id, []).append(offer)
+    return [
+        SendOffers(state.frameworks.stream_of[framework_id].stream_id, tuple(batch))
+        for framework_id, batch in offers.items()
+    ]
+
+
+def offer_resources_of(state: LeaderState, agent_id: AgentId, now_ms: int) -> None:
+    """Start offering resources of an agent that is ready for tasks, unless it is drained."""
+    if state.registry.agents[agent_id].drain is not None:
+        return
+    state.allocator.add_agent(agent_id, state.registry.total_on(agent_id))
+    state.offer_soon((), now_ms)
+
+
+def resume_offers_to(
+    state: LeaderState, framework_id: FrameworkId, suppressed: Collection[str], now_ms: int
+) -> None:
+    """Send offers to a framework that has subscribed or changed, for all but these roles."""
+    state.allocator.remove_framework(framework_id)
+    roles = state.registry.frameworks[framework_id].info.roles
+    wanted = [Participant(framework_id, role) for role in roles if role not in suppressed]
+    if wanted:
+        state.allocator.add(wanted)
+        state.offer_soon((), now_ms)
+
+
+def expire_filters(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Offer resources again if their filters have expired or quotas had held them back."""
+    for agent_id in state.allocator.filters.drop_expired(now_ms):
+        state.offer_next_round(agent_id, now_ms)
+    if state.allocator.is_held_back:
+        state.allocator.is_held_back = False
+        state.offer_soon(state.allocator.agents, now_ms)
+    state.reschedule(Chore.EXPIRE_FILTERS, now_ms, is_more=False)
+    return []
+
+
+def rescind_expired(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Rescind offers that were not answered in time, so that other frameworks can have them."""
+    timeout_ms = state.settings.offer_timeout_ms
+    expired = state.ledger.expired_offers(now_ms, RESCINDED_MAX)
+    is_more = len(expired) == RESCINDED_MAX
+    state.reschedule(Chore.RESCIND_EXPIRED_OFFERS, now_ms, is_more=is_more)
+    busy = _only_taker(state, now_ms)
+    for offer in expired:
+        if offer.framework_id == busy:
+            state.ledger.renew(offer.offer_id, now_ms + timeout_ms)
+    ended = [each for each in expired if each.framework_id != busy]
+    effects = rescind_unanswered(state, ended, now_ms)
+    return effects + rescind_unanswered(state, offers_for_others(state, now_ms), now_ms)
+
+
+def rescind_unanswered(state: LeaderState, offers: list[Offer], now_ms: int) -> list[LeaderEffect]:
+    """Rescind offers that were not answered for long, or while others need the resources."""
+    for offer in offers:
+        back_off_from_offer(state, state.ledger.open_offers[offer.offer_id], now_ms)
+    return rescind(state, offers, now_ms)
+
+
+def _only_taker(state: LeaderState, now_ms: int) -> FrameworkId | None:
+    """Return the only framework that wants resources, if it is launching tasks steadily."""
+    takers = list(islice(state.allocator.order.least_served(), 2))
+    stream = state.frameworks.stream_of.get(takers[0].framework_id) if len(takers) == 1 else None
+    if stream is None or stream.launched_ms is None:
+        return None
+    is_busy = now_ms - stream.launched_ms < state.settings.offer_timeout_ms
+    return stream.framework_id if is_busy else None
+
+
+def withdraw_offers_of_agent(state: LeaderState, agent_id: AgentId) -> list[LeaderEffect]:
+    """Rescind all offers of an agent that has disconnected or changed."""
+    return rescind(state, state.ledger.offers_of(agent_id), None)
+
+
+def withdraw_lost_roles(
+    state: LeaderState, framework_id: FrameworkId, now_ms: int
+) -> list[LeaderEffect]:
+    """Rescind offers to a framework for roles that it does not have any more."""
+    roles = state.registry.frameworks[framework_id].info.roles
+    offers = [each for each in state.ledger.offers_to(framework_id) if each.role not in roles]
+    for offer in offers:
+        defer_to_other_users(state, offer, now_ms)
+    return rescind(state, offers, now_ms)
+
+
+def withdraw_own_offers(
+    state: LeaderState, agent_id: AgentId, framework_id: FrameworkId, now_ms: int
+) -> list[LeaderEffect]:
+    """Rescind the offers of one agent to one framework."""
+    offers = state.ledger.offers_of(agent_id)
+    return rescind(state, [each for each in offers if each.framework_id == framework_id], now_ms)
+
+
+def discard_offers_to(
+    state: LeaderState, framework_id: FrameworkId, now_ms: int
+) -> list[LeaderEffect]:
+    """Close all offers to a framework that has disconnected, without sending RESCIND."""
+    offers = state.ledger.offers_to(framework_id)
+    for offer in offers:
+        defer_to_other_users(state, offer, now_ms)
+        state.ledger.close(offer.offer_id)
+    state.offer_soon([offer.agent_id for offer in offers], now_ms)
+    return [CountOffers("rescinded", len(offers))] if offers else []
+
+
+def rescind(state: LeaderState, offers: list[Offer], now_ms: int | None) -> list[LeaderEffect]:
+    """Rescind these offers.
+
+    Args:
+        now_ms: The current time, or None if the resources should not be offered again.
+    """
+    effects: list[LeaderEffect] = []
+    for offer in offers:
+        state.ledger.close(offer.offer_id)
+        stream = state.frameworks.stream_of.get(offer.framework_id)
+        if stream is not None:
+            effects.append(RescindOffer(stream.stream_id, offer.offer_id))
+    if offers:
+        effects.append(CountOffers("rescinded", len(offers)))
+        if now_ms is not None:
+            state.offer_soon([offer.agent_id for offer in offers], now_ms)
+    return effects
+
+
+def _offer(
+    state: LeaderState, agent_id: AgentId, taker: Participant, resources: Resources
+) -> Offer:
+    agent = state.registry.agents[agent_id].info
+    return Offer(
+        state.new_offer_id(taker, agent_id),
+        taker.framework_id,
+        agent_id,
+        resources,
+        hostname=agent.hostname,
+        http_port=agent.http_port,
+        attributes=agent.attributes,
+        role=taker.role,
+        ip_address=address_in(agent.hostname) or state.agents.link_of[agent_id].ip_address,
+    )

@@ -1,0 +1,236 @@
+"""Answers reconciliation requests from the registry, and handles requests to kill tasks."""
+
+from functools import partial
+
+from msgspec.structs import replace
+
+from master.leader.effects import (
+    ConfirmStates,
+    LeaderEffect,
+    SendOperationUpdate,
+    SendOrder,
+    SendUpdate,
+    propose,
+)
+from master.leader.events import (
+    KillRequested,
+    OperationStatesRequested,
+    ReconciliationRequested,
+    StateCheckRequested,
+)
+from master.leader.frameworks.operation_feedback import finished_update
+from master.leader.frameworks.paced_responses import respond_in_batches
+from master.leader.frameworks.status_updates import master_update, state_known_to
+from master.leader.presence import FrameworkStream
+from master.leader.requests import NOT_SUBSCRIBED, respond_to_request
+from master.leader.state import LeaderState
+from master.registry.outcome import Outcome
+from master.registry.records import AgentState, OperationRecord, TaskRecord
+from master.registry.tasks import RequestKill
+from trimast.model.agent_link import KillTask
+from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OperationId, TaskId, TaskKey
+from trimast.model.operation import OperationState, OperationUpdate
+from trimast.model.refusal import Refused
+from trimast.model.status_update import StatusReason
+from trimast.model.task_lifecycle import TaskState
+
+_LATEST = "Reconciliation: Latest task state"
+
+
+def on_reconciliation_requested(
+    state: LeaderState, event: ReconciliationRequested, now_ms: int
+) -> list[LeaderEffect]:
+    stream = state.frameworks.subscribed(event.stream_id)
+    if stream is None:
+        return []
+    if event.tasks:
+        return respond_in_batches(stream, event.tasks, partial(_explicit, state, stream), now_ms)
+    task_ids = state.registry.task_ids_of(stream.framework_id)
+    return respond_in_batches(stream, task_ids, partial(_if_alive, state, stream), now_ms)
+
+
+def on_state_check_requested(
+    state: LeaderState, event: StateCheckRequested, now_ms: int
+) -> list[LeaderEffect]:
+    """Send updates for tasks that are in another state, then confirm the check."""
+    stream = state.frameworks.subscribed(event.stream_id)
+    if stream is None:
+        return []
+
+    def respond(task_id: TaskId | None, now_ms: int) -> list[LeaderEffect]:
+        if task_id is None:
+            return [ConfirmStates(stream.stream_id, event.number)]
+        task = state.registry.tasks.get(TaskKey(stream.framework_id, task_id))
+        if task is None:
+            return _explicit(state, stream, (task_id, None), now_ms)
+        known = state_known_to(state, stream.framework_id, state.registry.state_of(task))
+        return [] if known is event.state else [_latest(state, stream, task, now_ms)]
+
+    return respond_in_batches(stream, (*event.task_ids, None), respond, now_ms)
+
+
+def _if_alive(
+    state: LeaderState, stream: FrameworkStream, task_id: TaskId, now_ms: int
+) -> list[LeaderEffect]:
+    task = state.registry.tasks.get(TaskKey(stream.framework_id, task_id))
+    is_alive = task is not None and not task.state.is_terminal
+    return [_latest(state, stream, task, now_ms)] if task is not None and is_alive else []
+
+
+def _explicit(
+    state: LeaderState,
+    stream: FrameworkStream,
+    asked: tuple[TaskId, AgentId | None],
+    now_ms: int,
+) -> list[LeaderEffect]:
+    task_id, agent_id = asked
+    key = TaskKey(stream.framework_id, task_id)
+    task = state.registry.tasks.get(key)
+    if task is not None:
+        return [_latest(state, stream, task, now_ms)]
+    if key in state.launching or key in state.accepted:
+        return []  # The launch is undecided, so send nothing. The framework will ask again.
+    task_state, message = _state_of_unknown(state, agent_id)
+    update = master_update(
+        state,
+        now_ms,
+        stream.framework_id,
+        task_id,
+        agent_id,
+        task_state,
+        StatusReason.RECONCILIATION,
+        message,
+    )
+    return [SendUpdate(stream.stream_id, update)]
+
+
+def _latest(
+    state: LeaderState, stream: FrameworkStream, task: TaskRecord, now_ms: int
+) -> SendUpdate:
+    update = master_update(
+        state,
+        now_ms,
+        task.framework_id,
+        task.info.task_id,
+        task.agent_id,
+        state.registry.state_of(task),
+        StatusReason.RECONCILIATION,
+        _LATEST,
+    )
+    if task.latest is not None:
+        update = replace(
+            update,
+            executor_id=task.latest.executor_id or ExecutorId(task.info.task_id),
+            healthy=task.latest.healthy,
+            container=task.latest.container,
+        )
+    return SendUpdate(stream.stream_id, update)
+
+
+def _state_of_unknown(state: LeaderState, agent_id: AgentId | None) -> tuple[TaskState, str]:
+    """Return the state of a task that is not in the registry.
+
+    No agent has to be asked, since every launch is in the registry. Source: explicit reconciliation
+    in Mesos.
+    """
+    agent = state.registry.agents.get(agent_id) if agent_id is not None else None
+    if agent is None:
+        return TaskState.UNKNOWN, "Reconciliation: Task is unknown"
+    if agent.state is AgentState.UNREACHABLE:
+        return TaskState.UNREACHABLE, "Reconciliation: Task is unreachable"
+    return TaskState.GONE, "Reconciliation: Task is unknown to the agent"
+
+
+def on_operation_states_requested(
+    state: LeaderState, event: OperationStatesRequested
+) -> list[LeaderEffect]:
+    stream = state.frameworks.subscribed(event.stream_id)
+    if stream is None:
+        return []
+    framework_id = stream.framework_id
+    if not event.operations:
+        updates = [
+            _latest_operation_update(record)
+            for record in state.registry.operations_of(framework_id)
+        ]
+    else:
+        updates = [_reconcile(state, framework_id, *asked) for asked in event.operations]
+    return [SendOperationUpdate(stream.stream_id, update) for update in updates]
+
+
+def _latest_operation_update(record: OperationRecord) -> OperationUpdate:
+    """Return the latest status without a uuid, since reconciliation is not acknowledged."""
+    return replace(
+        finished_update(record), uuid=b"", message="Reconciliation: Latest operation status"
+    )
+
+
+def _reconcile(
+    state: LeaderState,
+    framework_id: FrameworkId,
+    operation_id: OperationId,
+    agent_id: AgentId | None,
+) -> OperationUpdate:
+    record = state.registry.operation(framework_id, operation_id)
+    if record is not None:
+        return _latest_operation_update(record)
+    pending_on = _agent_of_pending(state, framework_id, operation_id)
+    if pending_on is not None:
+        message = "Reconciliation: Operation is being decided"
+        operation_state = OperationState.PENDING
+        return OperationUpdate(framework_id, operation_id, pending_on, operation_state, message)
+    agent = None if agent_id is None else state.registry.agents.get(agent_id)
+    operation_state, message = OperationState.UNKNOWN, "Reconciliation: Operation is unknown"
+    if agent is not None and agent.state is AgentState.UNREACHABLE:
+        operation_state, message = (
+            OperationState.UNREACHABLE,
+            "Reconciliation: Agent is unreachable",
+        )
+    return OperationUpdate(
+        framework_id, operation_id, agent_id or AgentId(""), operation_state, message
+    )
+
+
+def _agent_of_pending(
+    state: LeaderState, framework_id: FrameworkId, operation_id: OperationId
+) -> AgentId | None:
+    """Return the agent of an operation that waits for the log or for earlier steps."""
+    for accept in state.accepts.values():
+        steps = (accept.deciding, *accept.steps)
+        ids = (getattr(step, "operation_id", None) for step in steps)
+        if accept.framework_id == framework_id and operation_id in ids:
+            return accept.agent_id
+    return None
+
+
+def on_kill_requested(state: LeaderState, event: KillRequested, now_ms: int) -> list[LeaderEffect]:
+    stream = state.frameworks.subscribed(event.stream_id)
+    if stream is None:
+        return respond_to_request(event.request, NOT_SUBSCRIBED)
+    key = TaskKey(stream.framework_id, event.task_id)
+    if key in state.accepted:
+        state.accepted[key] = True
+        return respond_to_request(event.request)
+    task = state.registry.tasks.get(key)
+    is_alive = task is not None and not task.state.is_terminal
+    if not is_alive and key not in state.launching:
+        # No such task is running, so respond with its last known state.
+        asked = ReconciliationRequested(event.stream_id, ((event.task_id, event.agent_id),))
+        known = on_reconciliation_requested(state, asked, now_ms)
+        return known + respond_to_request(event.request)
+    # If its launch is still being decided, the log decides the launch first.
+    return [propose(state, RequestKill(*key, event.grace_ms), now_ms, event.request)]
+
+
+def on_kill_decided(
+    state: LeaderState, command: RequestKill, outcome: Outcome
+) -> list[LeaderEffect]:
+    if isinstance(outcome, Refused):
+        return []  # The task has already terminated, and its status update says so.
+    task = state.registry.tasks[TaskKey(command.framework_id, command.task_id)]
+    link = state.agents.active_link(task.agent_id)
+    if link is None:
+        return []  # The order is in the registry, and is sent when the agent reconnects.
+    return [
+        SendOrder(link.link_id, KillTask(command.framework_id, command.task_id, command.grace_ms))
+    ]

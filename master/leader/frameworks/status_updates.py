@@ -1,0 +1,149 @@
+"""Delivers status updates to frameworks and retries them until they are acknowledged."""
+
+from functools import partial
+from typing import Final
+
+from msgspec.structs import replace
+
+from master.leader.effects import LeaderEffect, SendUpdate
+from master.leader.frameworks.deliveries import Delivery
+from master.leader.frameworks.paced_responses import respond_in_batches
+from master.leader.periodic import Chore
+from master.leader.presence import FrameworkStream
+from master.leader.state import LeaderState
+from master.registry.records import unreachable_since_ms
+from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey
+from trimast.model.status_update import StatusReason, StatusSource, StatusUpdate
+from trimast.model.task_lifecycle import TaskState
+
+REPEATED_MAX: Final = 200
+
+
+def deliver(state: LeaderState, update: StatusUpdate, now_ms: int) -> list[LeaderEffect]:
+    """Send a committed status update. A disconnected framework receives it on its return."""
+    stream = state.frameworks.stream_of.get(update.framework_id)
+    if stream is None or update.task_id in stream.undelivered:
+        return []
+    return [_send(state, stream, update, now_ms)]
+
+
+def deliver_all(state: LeaderState, stream: FrameworkStream, now_ms: int) -> list[LeaderEffect]:
+    """Send all unacknowledged reports to a framework that has just subscribed."""
+    task_ids = state.registry.task_ids_with_reports(stream.framework_id)
+    stream.undelivered = dict.fromkeys(task_ids)
+    return respond_in_batches(stream, task_ids, partial(_send_reports, state, stream), now_ms)
+
+
+def _send_reports(
+    state: LeaderState, stream: FrameworkStream, task_id: TaskId, now_ms: int
+) -> list[LeaderEffect]:
+    stream.undelivered.pop(task_id)
+    task = state.registry.tasks.get(TaskKey(stream.framework_id, task_id))
+    reports = task.reports if task is not None else ()
+    return [_send(state, stream, report, now_ms) for report in reports]
+
+
+def _send(
+    state: LeaderState, stream: FrameworkStream, update: StatusUpdate, now_ms: int
+) -> SendUpdate:
+    key = TaskKey(update.framework_id, update.task_id)
+    again_ms = now_ms + state.settings.report_retry_first_ms
+    state.deliveries.add(Delivery(key, update.uuid, 1, again_ms))
+    return SendUpdate(stream.stream_id, _as_known(state, update))
+
+
+def retry_deliveries(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Resend overdue status updates with exponential backoff."""
+    effects: list[LeaderEffect] = []
+    due = state.deliveries.take_due(now_ms, REPEATED_MAX)
+    for delivery in due:
+        report = _waiting_report(state, delivery)
+        stream = state.frameworks.stream_of.get(delivery.key[0])
+        if report is None or stream is None:
+            continue
+        wait_ms = state.settings.report_retry_first_ms << min(delivery.attempts, 30)
+        again_ms = now_ms + min(wait_ms, state.settings.report_retry_max_ms)
+        state.deliveries.add(delivery._replace(attempts=delivery.attempts + 1, again_ms=again_ms))
+        effects.append(SendUpdate(stream.stream_id, _as_known(state, report), is_repeat=True))
+    state.reschedule(Chore.REPEAT_REPORTS, now_ms, is_more=len(due) == REPEATED_MAX)
+    return effects
+
+
+def _waiting_report(state: LeaderState, delivery: Delivery) -> StatusUpdate | None:
+    task = state.registry.tasks.get(delivery.key)
+    reports = task.reports if task is not None else ()
+    return next((report for report in reports if report.uuid == delivery.uuid), None)
+
+
+def _as_known(state: LeaderState, update: StatusUpdate) -> StatusUpdate:
+    known = state_known_to(state, update.framework_id, update.state)
+    return update if known is update.state else replace(update, state=known)
+
+
+def master_update(
+    state: LeaderState,
+    now_ms: int,
+    framework_id: FrameworkId,
+    task_id: TaskId,
+    agent_id: AgentId | None,
+    task_state: TaskState,
+    reason: StatusReason,
+    message: str,
+) -> StatusUpdate:
+    is_unreachable = task_state is TaskState.UNREACHABLE
+    agent = state.registry.agents.get(agent_id) if agent_id and is_unreachable else None
+    return StatusUpdate(
+        framework_id=framework_id,
+        task_id=task_id,
+        agent_id=agent_id or AgentId(""),
+        state=state_known_to(state, framework_id, task_state),
+        source=StatusSource.MASTER,
+        timestamp_ms=state.wall_ms(now_ms),
+        reason=reason,
+        message=message,
+        unreachable_ms=unreachable_since_ms(agent),
+    )
+
+
+def announce_tasks(
+    state: LeaderState,
+    agent_id: AgentId,
+    reason: StatusReason,
+    message: str,
+    now_ms: int,
+    task_state: TaskState | None = None,
+) -> list[LeaderEffect]:
+    """Send an update about each live task of the agent to its framework.
+
+    Args:
+        task_state: None for the state of each task.
+    """
+    effects: list[LeaderEffect] = []
+    for task in state.registry.tasks_of_agent(agent_id):
+        stream = state.frameworks.stream_of.get(task.framework_id)
+        if stream is None or task.state.is_terminal:
+            continue
+        shown = task_state or task.state
+        key = task.framework_id, task.info.task_id
+        update = master_update(state, now_ms, *key, agent_id, shown, reason, message)
+        effects.append(SendUpdate(stream.stream_id, replace(update, executor_id=task.executor_id)))
+    return effects
+
+
+def state_known_to(
+    state: LeaderState, framework_id: FrameworkId, task_state: TaskState
+) -> TaskState:
+    """Map newer task states to LOST for frameworks without PARTITION_AWARE, as Mesos does."""
+    framework = state.registry.frameworks.get(framework_id)
+    if framework is not None and framework.info.is_partition_aware:
+        return task_state
+    return TaskState.LOST if task_state in _FINER_THAN_LOST else task_state
+
+
+_FINER_THAN_LOST = {
+    TaskState.DROPPED,
+    TaskState.UNREACHABLE,
+    TaskState.GONE,
+    TaskState.GONE_BY_OPERATOR,
+    TaskState.UNKNOWN,
+}

@@ -1,0 +1,75 @@
+"""Starts the runs of cron jobs that are due, within the owner's job limits."""
+
+from typing import Final
+
+from master.leader.effects import LeaderEffect, propose
+from master.leader.jobs.starts import update_jobs
+from master.leader.jobs.stops import stop_if_cancelled
+from master.leader.periodic import Chore
+from master.leader.state import LeaderState
+from master.registry.jobs.cron import RunCronJob, is_past
+from master.registry.jobs.limits import JobBudget
+from master.registry.jobs.records import JobRecord
+from trimast.model.access import OPERATOR_RESERVE_DIVISOR, Grant
+from trimast.model.jobs.cron import last_due_ms, next_due_ms
+
+CHECKED_MAX: Final = 5
+"""The most cron jobs to check in one event loop iteration."""
+CHECKED_EVERY_MS: Final = 60_000
+"""The longest interval between checks, because the wall clock may be adjusted."""
+
+
+def run_cron_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    calendar_ms = now_ms + state.calendar_offset_ms
+    due = [name for name, check_ms in state.jobs.schedules.items() if check_ms <= now_ms]
+    state.reschedule(Chore.RUN_CRON_JOBS, now_ms, is_more=len(due) > CHECKED_MAX)
+    effects: list[LeaderEffect] = []
+    for name in due[:CHECKED_MAX]:
+        job = state.registry.jobs.records.get(name)
+        run, next_ms = _check(job, calendar_ms) if job is not None else (None, None)
+        if run is not None:
+            assert job is not None
+            budget = budget_for(state, state.registry.access.grant_of(job.owner))
+            effects.append(propose(state, run, now_ms, budget=budget))
+        wait_ms = CHECKED_EVERY_MS if next_ms is None else next_ms - calendar_ms
+        state.jobs.schedules[name] = now_ms + min(wait_ms, CHECKED_EVERY_MS)
+        state.jobs.next_run_ms[name] = next_ms
+    return effects
+
+
+def on_cron_run_decided(state: LeaderState, command: RunCronJob, now_ms: int) -> list[LeaderEffect]:
+    """Recheck the cron job, even after a refusal, since the log may have been overloaded."""
+    job = state.registry.jobs.records.get(command.job)
+    runs = job.schedule.runs if job is not None and job.schedule is not None else ()
+    update_jobs(state, (command.job, *runs), now_ms)
+    stop_if_cancelled(state, runs, now_ms)
+    return []
+
+
+def _check(job: JobRecord, calendar_ms: int) -> tuple[RunCronJob | None, int | None]:
+    """Return the run that is due now, if any, and the time of the next one."""
+    cron, schedule = job.info.cron, job.schedule
+    if cron is None or schedule is None or job.held or job.cancelled:
+        return None, None
+    try:
+        next_ms = next_due_ms(cron, calendar_ms)
+        due_ms = last_due_ms(cron, calendar_ms, after_ms=calendar_ms - cron.max_delay_ms)
+    except ValueError:
+        return None, None  # This master does not know the time zone; `explain` says so.
+    if due_ms is None or is_past(schedule, due_ms, calendar_ms):
+        return None, next_ms
+    return RunCronJob(job.info.name, due_ms), next_ms
+
+
+def budget_for(state: LeaderState, grant: Grant | None) -> JobBudget:
+    """Return the limits on jobs for a user with these permissions."""
+    settings = state.settings
+    jobs, size = settings.jobs_max, settings.job_bytes_max
+    if grant is not None and grant.is_operator:
+        return JobBudget(jobs, size, jobs, size)
+    return JobBudget(
+        settings.client_jobs_max,
+        settings.client_job_bytes_max,
+        jobs - jobs // OPERATOR_RESERVE_DIVISOR,
+        size - size // OPERATOR_RESERVE_DIVISOR,
+    )

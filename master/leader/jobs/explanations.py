@@ -1,0 +1,304 @@
+"""Explains why the instances of a job are waiting, and when a cron job runs."""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from itertools import islice
+
+from master.leader.jobs.feasibility import (
+    Room,
+    UnschedulableReason,
+    count_fitting,
+    unschedulable_reason,
+)
+from master.registry.jobs.cron import EARLIER_RUN, time_text
+from master.registry.jobs.records import CronState, JobRecord
+from trimast.model.ids import AgentId, JobName
+from trimast.model.jobs.info import JobInfo, UpdatePace
+from trimast.model.ports import PORTS, number_of_ports
+from trimast.model.resource_kind import kinds_in
+from trimast.model.resources import Resources, milli_text
+from trimast.model.units import duration_text
+
+NAMED_MAX = 3
+HolderOf = Callable[[AgentId, str], str]
+
+
+@dataclass(frozen=True, slots=True)
+class Queue:
+    """The state of the queue from the point of view of one job.
+
+    Attributes:
+        jobs_ahead, instances_ahead: Waiting work of the same role that is served first.
+        waits_for: The dependencies that have not finished.
+        reserved: The agents that are reserved for the job.
+        next_try_ms: The wall-clock time of the first retry, if all waiting instances back off.
+        unreachable: The number of running instances on unreachable agents.
+        replaced_at_ms: The wall-clock time at which the first of those is replaced, if ever.
+        update_waits: Whether a rolling update is blocked because no new instance fits.
+        limits: Descriptions of the quota limits that the role has reached.
+        to_restart: The number of service instances that still have to be restarted.
+        prefetched: The number of instances that are prefetched on agents.
+    """
+
+    jobs_ahead: int
+    instances_ahead: int
+    waits_for: tuple[JobName, ...] = ()
+    reserved: tuple[AgentId, ...] = ()
+    next_try_ms: int | None = None
+    update_waits: bool = False
+    unreachable: int = 0
+    replaced_at_ms: int | None = None
+    limits: tuple[str, ...] = ()
+    to_restart: int = 0
+    prefetched: int = 0
+
+
+def explain(
+    job: JobRecord,
+    running: int,
+    retrying: int,
+    rooms: list[Room],
+    queue: Queue,
+    holder_of: HolderOf = lambda _agent_id, _name: "",
+) -> Iterator[str]:
+    """Yield the lines of the explanation, the most important one first.
+
+    Args:
+        holder_of: Describes the largest user of a resource on an agent, or returns "".
+    """
+    name, info = job.info.name, job.info
+    waiting = job.unstarted + retrying
+    ports = f" and {pluralize(info.ports, 'port')}" if info.ports else ""
+    away = f"{queue.unreachable} unreachable, " if queue.unreachable else ""
+    yield (
+        f"{name}: {running - queue.unreachable} of {pluralize(info.count, 'instance')} "
+        f"running, {away}{waiting + queue.prefetched} waiting; each needs "
+        f"{info.template.resources}{ports}"
+    )
+    if queue.replaced_at_ms is not None:
+        yield f"  unreachable instances will be replaced after {clock_text(queue.replaced_at_ms)}"
+    elif queue.unreachable:
+        yield "  unreachable instances are not replaced: see `lost_after`, and trimast agents"
+    yield from _explain_update(job, queue.to_restart)
+    if job.ended_at_ms is not None:
+        yield (
+            f"  it has finished: {pluralize(job.done, 'instance')} done, {job.number_failed} failed"
+        )
+    elif job.cancelled:
+        yield f"  it was cancelled: {job.cancelled}"
+    elif job.held:
+        yield f"  it is held: {job.held}. Release it: trimast job release {name}"
+    elif queue.waits_for:
+        yield f"  it is waiting for dependencies: {', '.join(queue.waits_for)}"
+    elif queue.update_waits:
+        yield "  no old instance is stopped until a new one could start"
+        yield from _explain_agents(info, rooms, holder_of)
+    elif not waiting and queue.prefetched:
+        yield "  the waiting instances are prefetched on agents and start when others finish"
+    elif not waiting:
+        yield "  no instances are waiting"
+    elif running >= info.max_parallel:
+        yield f"  `max_parallel` allows only {pluralize(info.max_parallel, 'instance')} at a time"
+    elif queue.next_try_ms is not None:
+        at = clock_text(queue.next_try_ms)
+        yield f"  {pluralize(retrying, 'instance')} exited and will restart after {at}"
+    else:
+        if info.is_gang:
+            yield _explain_gang(info, running, rooms)
+        elif retrying:
+            yield f"  {pluralize(retrying, 'instance')} will be retried"
+        yield from (f"  {limit}" for limit in queue.limits)
+        if queue.reserved:
+            yield (
+                f"  {_agents(len(queue.reserved), _ARE)} reserved for it: {_listed(queue.reserved)}"
+            )
+        yield from _explain_agents(info, rooms, holder_of, starts_soon=not queue.limits)
+    if queue.jobs_ahead and waiting and job.ended_at_ms is None:
+        yield (
+            f"  ahead of it in the queue: {pluralize(queue.jobs_ahead, 'job')} with "
+            f"{pluralize(queue.instances_ahead, 'waiting instance')}"
+        )
+
+
+def explain_unschedulable(job: JobInfo, rooms: list[Room]) -> list[str]:
+    """Explain why no agent can ever run the job. Return [] if one can or there are none."""
+    if not _are_permanent(_group_by_reason(job, rooms)):
+        return []
+    return [line.strip() for line in _explain_agents(job, rooms)]
+
+
+def _group_by_reason(
+    job: JobInfo, rooms: list[Room]
+) -> dict[UnschedulableReason | None, list[Room]]:
+    """Group agents by the reason why they cannot run an instance, or under None if they can."""
+    reasons: dict[UnschedulableReason | None, list[Room]] = {}
+    for room in rooms:
+        reasons.setdefault(unschedulable_reason(job, room), []).append(room)
+    return reasons
+
+
+def _are_permanent(reasons: Iterable[UnschedulableReason | None]) -> bool:
+    found = [*reasons]
+    return bool(found) and all(reason is not None and reason.is_permanent for reason in found)
+
+
+def clock_text(wall_ms: int) -> str:
+    return f"{datetime.fromtimestamp(-(-wall_ms // 1000), UTC):%H:%M:%S} UTC"
+
+
+def _explain_update(job: JobRecord, to_restart: int) -> Iterator[str]:
+    if job.update_error:
+        yield f"  {job.update_error}"
+    if job.is_updating:
+        yield f"  rolling update to version {job.version}: {_pace_text(job.info.update)}"
+    elif to_restart:
+        instances = pluralize(to_restart, "instance")
+        yield f"  {instances} left to restart: {_pace_text(job.info.update)}"
+
+
+def _pace_text(pace: UpdatePace) -> str:
+    return (
+        f"at most {pluralize(pace.max_parallel, 'instance')} at a time, and each must be "
+        f"healthy for {duration_text(pace.healthy_ms)}"
+    )
+
+
+def _explain_gang(job: JobInfo, running: int, rooms: list[Room]) -> str:
+    if running:
+        return f"  gang scheduling: {pluralize(running, 'running instance')} must stop first"
+    fitting = (
+        count_fitting(
+            job, room.free, min(job.count, (job.max_per_agent or job.count) - room.running)
+        )
+        for room in rooms
+        if unschedulable_reason(job, room) is None
+    )
+    instances = pluralize(job.count, "instance")
+    return f"  gang scheduling: there is room for {sum(fitting)} of {instances}"
+
+
+def _explain_agents(
+    job: JobInfo,
+    rooms: list[Room],
+    holder_of: HolderOf = lambda _agent_id, _name: "",
+    *,
+    starts_soon: bool = True,
+) -> Iterator[str]:
+    if not rooms:
+        yield "  there are no agents; start one: trimast agent --help"
+        return
+    reasons = _group_by_reason(job, rooms)
+    if _are_permanent(reasons):
+        yield "  no agent can ever run it, unless a larger or matching one is added"
+    able = reasons.pop(None, None)
+    if able is not None and not job.is_gang and starts_soon:
+        yield f"  {_agents(len(able), _HAVE)} room: instances will start shortly"
+    for reason, found in sorted(reasons.items(), key=lambda item: str(item[0])):
+        assert reason is not None
+        verb, text = _TEXTS[reason]
+        shown = found[: NAMED_MAX + 1]
+        names = [_detail(job, reason, room, holder_of) for room in shown]
+        yield f"  {_agents(len(found), verb)} {text}: {_listed(names)}"
+        if reason.is_permanent:
+            yield from _explain_distrust(found)
+
+
+def _explain_distrust(rooms: list[Room]) -> Iterator[str]:
+    claiming = (room for room in rooms if room.agent.distrusted)
+    for room in islice(claiming, NAMED_MAX):
+        yield (
+            f"  {room.agent_id} is not trusted with what it claims "
+            f"({room.agent.distrusted}); an operator can allow it: trimast agent trust "
+            f"{room.agent_id}"
+        )
+
+
+_ARE = ("is", "are")
+_HAVE = ("has", "have")
+_TEXTS = {
+    UnschedulableReason.UNREACHABLE: (_ARE, "unreachable"),
+    UnschedulableReason.DRAINING: (_ARE, "draining"),
+    UnschedulableReason.CONSTRAINT: (("does", "do"), "not match `constraints`"),
+    UnschedulableReason.NO_BRIDGE: (
+        _HAVE,
+        "no `bridge` network, which needs root and the Debian package containernetworking-plugins",
+    ),
+    UnschedulableReason.TOO_SMALL: (_ARE, "too small"),
+    UnschedulableReason.MAX_PER_AGENT: (_HAVE, "reached `max_per_agent`"),
+    UnschedulableReason.FAILING: (
+        ("fails", "fail"),
+        "every instance of it, so attempts there are backing off",
+    ),
+    UnschedulableReason.RESERVED: (_ARE, "reserved for a job that has waited longer"),
+    UnschedulableReason.BUSY: (("lacks", "lack"), "free resources"),
+}
+
+
+def pluralize(number: int, noun: str) -> str:
+    """Return the number with its noun, such as "1 agent" or "2 agents"."""
+    return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
+
+
+def _agents(number: int, verb: tuple[str, str]) -> str:
+    """Return the number of agents, followed by the singular or plural form of the verb."""
+    singular, plural = verb
+    return f"{pluralize(number, 'agent')} {singular if number == 1 else plural}"
+
+
+def _listed(names: Sequence[str]) -> str:
+    return ", ".join(names[:NAMED_MAX]) + (", …" if len(names) > NAMED_MAX else "")
+
+
+def _detail(job: JobInfo, reason: UnschedulableReason, room: Room, holder_of: HolderOf) -> str:
+    if reason is UnschedulableReason.BUSY:
+        needed = job.template.resources.scalars
+        short = (name for name, milli in needed if room.free.scalar_milli(name) < milli)
+        holder = holder_of(room.agent_id, next(short, ""))
+        why = _missing(job, room.free, "free")
+        return f"{room.agent_id} ({why}; {holder})" if holder else f"{room.agent_id} ({why})"
+    if reason is UnschedulableReason.TOO_SMALL:
+        owners = {
+            f"{each.role} by {each.principal}" if each.principal else each.role
+            for each in kinds_in(room.total)
+            if each.role
+        }
+        rest = f"; the rest is reserved for {_listed(sorted(owners))}" if owners else ""
+        if room.agent.broken_gpus:
+            rest += f"; broken GPUs: {_listed([each.gpu for each in room.agent.broken_gpus])}"
+        return f"{room.agent_id} ({_missing(job, room.total, 'total')}{rest})"
+    return room.agent_id
+
+
+def _missing(job: JobInfo, found: Resources, which: str) -> str:
+    """Describe the resources that are insufficient for one instance."""
+    needed = job.template.resources.scalars
+    amounts = ((name, found.scalar_milli(name), milli) for name, milli in needed)
+    short = [f"{name}:{milli_text(has)}" for name, has, milli in amounts if has < milli]
+    if number_of_ports(found) < job.ports:
+        short.append(f"{PORTS}:{number_of_ports(found)}")
+    return f"{', '.join(short) or 'ranges or sets'} {which}"
+
+
+def explain_cron_job(job: JobRecord, schedule: CronState, next_run_ms: int | None) -> Iterator[str]:
+    """Yield the lines that explain the state of a cron job.
+
+    Args:
+        next_run_ms: The time of the next run, None if there is none, or 0 if not yet known.
+    """
+    name, cron = job.info.name, job.info.cron
+    assert cron is not None
+    yield f"{name}: cron job with schedule {cron.schedule} ({cron.time_zone})"
+    if job.cancelled:
+        yield f"  it was cancelled: {job.cancelled}"
+    elif job.held:
+        yield f"  it is held: {job.held}. Release it: trimast job release {name}"
+    elif next_run_ms is None:
+        yield f"  no run is planned; the leader may not know the time zone {cron.time_zone}"
+    elif next_run_ms:
+        yield f"  next run: {time_text(next_run_ms)}"
+    if schedule.skipped_ms:
+        why = schedule.skipped_why or EARLIER_RUN
+        yield f"  skipped {time_text(schedule.skipped_ms)}: {why}"
+    if schedule.runs:
+        yield f"  last run: {schedule.runs[-1]}"

@@ -1,0 +1,150 @@
+"""Prefetches short instances: queues them on an agent behind running ones.
+
+The agent starts the next instance as soon as its predecessor exits, so no core idles while the
+masters commit the exit and choose a successor. An instance is prefetched only if it would be chosen
+anyway, and only for the next fraction of a second: see `master/leader/jobs/scheduler.py`.
+"""
+
+from collections.abc import Iterable, Iterator
+from itertools import islice, takewhile
+from typing import Final
+
+from master.leader.agents.run_orders import run_task
+from master.leader.effects import LeaderEffect, SendOrder, propose
+from master.leader.events import CommandDecided
+from master.leader.jobs.starts import jobs_of, update_jobs
+from master.leader.periodic import Chore
+from master.leader.state import LeaderState
+from master.registry.jobs.records import JobRecord
+from master.registry.jobs.starts import PrefetchInstances, PrefetchQueue, can_prefetch
+from master.registry.records import TaskRecord
+from trimast.model.agent_link import KillTask
+from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
+from trimast.model.jobs.info import JOBS, task_id_of
+from trimast.model.refusal import Refused
+
+WAIT_MAX_MS: Final = 2_000
+REVOKED_MAX: Final = 500
+"""The most tasks to revoke in one event loop iteration. The others start shortly."""
+
+
+def prefetch_behind(
+    state: LeaderState, tasks: Iterable[TaskRecord], now_ms: int
+) -> list[LeaderEffect]:
+    """Prefetch further instances of the same jobs behind these running tasks."""
+    if not state.settings.place_jobs:
+        return []
+    by_job: dict[JobName, list[TaskRecord]] = {}
+    for task in tasks:
+        by_job.setdefault(task.instance_id.job, []).append(task)
+    commands = [_plan_prefetch(state, name, running, now_ms) for name, running in by_job.items()]
+    return [propose(state, command, now_ms) for command in commands if command is not None]
+
+
+def on_instances_prefetched(
+    state: LeaderState, command: PrefetchInstances, event: CommandDecided, now_ms: int
+) -> list[LeaderEffect]:
+    state.jobs.prefetches.end(command)
+    update_jobs(state, (command.job,), now_ms)
+    if isinstance(event.outcome, Refused):
+        return []
+    links = ((task, state.agents.active_link(task.agent_id)) for task in event.outcome.tasks)
+    return [run_task(state, link.link_id, task) for task, link in links if link is not None]
+
+
+def revoke_prefetched(state: LeaderState, tasks: Iterable[TaskRecord]) -> list[LeaderEffect]:
+    """Ask agents to give back those tasks that have not started.
+
+    The agents confirm with a report, which returns the instances to the queue.
+    """
+    effects: list[LeaderEffect] = []
+    for task in islice((task for task in tasks if task.behind is not None), REVOKED_MAX):
+        link = state.agents.active_link(task.agent_id)
+        if link is not None:
+            order = KillTask(JOBS, task.info.task_id, grace_ms=None, unless_started=True)
+            effects.append(SendOrder(link.link_id, order))
+    return effects
+
+
+def revoke_overdue_prefetches(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Revoke instances that are stuck behind a slow one, so that they can start elsewhere."""
+    state.reschedule(Chore.REVOKE_PREFETCHES, now_ms, is_more=False)
+    registry, since_ms = state.registry, state.wall_ms(now_ms) - WAIT_MAX_MS
+    prefetched = (registry.tasks[TaskKey(JOBS, task_id)] for task_id in registry.next_of.values())
+    return revoke_prefetched(
+        state, takewhile(lambda task: task.launched_at_ms <= since_ms, prefetched)
+    )
+
+
+def prefetched_tasks(state: LeaderState, name: JobName) -> Iterator[TaskRecord]:
+    """Yield the tasks of a job that are prefetched on agents."""
+    jobs = state.registry.jobs
+    for number in jobs.prefetched.get(name, ()):
+        task_id = task_id_of(name, number, jobs.instances[name][number].attempt)
+        yield state.registry.tasks[TaskKey(JOBS, task_id)]
+
+
+def _plan_prefetch(
+    state: LeaderState, name: JobName, running: list[TaskRecord], now_ms: int
+) -> PrefetchInstances | None:
+    jobs, job = state.registry.jobs, state.registry.jobs.records.get(name)
+    pace = state.jobs.paces.get(name)
+    if job is None or pace is None or not can_prefetch(job.info):
+        return None
+    left = job.unstarted + jobs.number_idle(name)
+    length = pace.prefetch_depth(jobs.number_running(name), left)
+    missing = _missing(state, job, running, length, now_ms)
+    numbers = state.jobs.next_numbers(job, sum(missing.values()), state.wall_ms(now_ms))
+    queues: dict[TaskId, list[int]] = {}
+    while numbers:
+        for behind in [each for each, count in missing.items() if count][: len(numbers)]:
+            queues.setdefault(behind, []).append(numbers.pop(0))
+            missing[behind] -= 1
+    if not queues:
+        return None
+    placed = tuple(PrefetchQueue(behind, tuple(each)) for behind, each in queues.items())
+    command = PrefetchInstances(name, placed, job.info.role)
+    state.jobs.prefetches.begin(command)
+    return command
+
+
+def _missing(
+    state: LeaderState, job: JobRecord, running: list[TaskRecord], length: int, now_ms: int
+) -> dict[TaskId, int]:
+    """Return how many more instances to prefetch, keyed by the last task of each queue."""
+    missing: dict[TaskId, int] = {}
+    is_next: dict[AgentId, bool] = {}
+    for task in running:
+        last, number = task.info.task_id, 0
+        while last in state.registry.next_of:
+            last, number = state.registry.next_of[last], number + 1
+        # Refill several at a time, to save messages.
+        if number > length // 2 or number == length or last in state.jobs.prefetches.extended:
+            continue
+        agent_id = task.agent_id
+        if agent_id not in is_next:
+            is_next[agent_id] = _is_next(state, job, agent_id, now_ms)
+        if is_next[agent_id]:
+            missing[last] = length - number
+    return missing
+
+
+def _is_next(state: LeaderState, job: JobRecord, agent_id: AgentId, now_ms: int) -> bool:
+    """Return whether the job would get the resources back if an instance on this agent exited."""
+    link = state.agents.active_link(agent_id)
+    if link is None or link.is_short_of_space:
+        return False
+    if agent_id in state.jobs.failing.streaks.get(job.info.name, {}):
+        return False
+    needed = job.info.template.resources
+    holder, held = jobs_of(job.info.role), state.ledger.held_by(jobs_of(job.info.role))
+    if not held.covers(needed.amounts):
+        return False
+    if not state.jobs.queue.is_next(job.info, job.owner, job.index):
+        return False
+    order = state.allocator.order
+    order.set_used(holder, held - needed.amounts)
+    try:
+        return state.allocator.is_next(holder, agent_id, needed, now_ms)
+    finally:
+        order.set_used(holder, held)

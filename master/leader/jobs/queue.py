@@ -1,0 +1,172 @@
+"""Orders the jobs that have waiting instances, and checks their dependencies."""
+
+from bisect import bisect_left, insort
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum
+
+from master.leader.allocator.role_tree import PAST_USAGE_SCALE
+from master.leader.allocator.shares import dominant_share
+from master.registry.jobs.records import JobRecord, JobState
+from master.registry.jobs.state import JobsState
+from trimast.model.ids import JobName
+from trimast.model.jobs.info import JobInfo
+
+
+class QueuePolicy(StrEnum):
+    """The policy that orders jobs with the same role and priority."""
+
+    SHARE = "share"
+    """The user with the smallest share first, then that user's smallest job, then the oldest."""
+    AGE = "age"
+    NEED = "need"
+    """The job with the smallest instances first."""
+
+
+_Level = tuple[int, str]
+"""The negated priority and the user."""
+_Position = tuple[int, int, JobName]
+"""The share or need, the log index of the submission, and the job name."""
+
+
+@dataclass(slots=True)
+class JobQueue:
+    """The waiting jobs of each role. A change costs O(log n).
+
+    Attributes:
+        cluster: The total of each resource over all agents, in thousandths.
+    """
+
+    ordering: QueuePolicy = QueuePolicy.SHARE
+    cluster: dict[str, int] = field(default_factory=dict)
+    _waiting: dict[str, dict[_Level, list[_Position]]] = field(default_factory=dict)
+    _position_of: dict[JobName, tuple[str, _Level, _Position]] = field(default_factory=dict)
+    _user_shares: dict[tuple[str, str], int] = field(default_factory=dict)
+    """The current shares, by role and user."""
+    _past_shares: dict[tuple[str, str], int] = field(default_factory=dict)
+    _job_shares: dict[JobName, int] = field(default_factory=dict)
+
+    def __len__(self) -> int:
+        return len(self._position_of)
+
+    def __contains__(self, job: JobName) -> bool:
+        return job in self._position_of
+
+    @property
+    def roles(self) -> list[str]:
+        """The roles that have waiting jobs."""
+        return list(self._waiting)
+
+    def add(self, job: JobInfo, user: str, index: int, running: int) -> None:
+        """Add a job with `running` running instances, or update its position."""
+        self.remove(job.name)
+        level = self._level_of(job, user)
+        place = (self._rank(job, running), index, job.name)
+        insort(self._waiting.setdefault(job.role, {}).setdefault(level, []), place)
+        self._position_of[job.name] = job.role, level, place
+
+    def remove(self, job: JobName) -> None:
+        found = self._position_of.pop(job, None)
+        if found is None:
+            return
+        role, level, place = found
+        levels = self._waiting[role]
+        places = levels[level]
+        del places[bisect_left(places, place)]
+        if not places:
+            del levels[level]
+        if not levels:
+            del self._waiting[role]
+
+    def count_use(self, job: JobInfo, user: str, running: int) -> None:
+        """Update the user's share with the number of running instances of a job."""
+        share = running * self._share_of_one(job)
+        before = self._job_shares.pop(job.name, 0)
+        if share:
+            self._job_shares[job.name] = share
+        key = job.role, user
+        self._user_shares[key] = self._user_shares.get(key, 0) + share - before
+        if not self._user_shares[key]:
+            del self._user_shares[key]
+
+    def set_past(self, past: Mapping[tuple[str, str], Mapping[str, float]]) -> None:
+        """Set the average past usage in thousandths, by role and user."""
+        self._past_shares = {}
+        for key, used in past.items():
+            finer = ((name, round(milli * PAST_USAGE_SCALE)) for name, milli in used.items())
+            self._past_shares[key] = dominant_share(finer, self.cluster) // PAST_USAGE_SCALE
+
+    def of(self, role: str) -> Iterator[JobName]:
+        """Yield the waiting jobs of a role in order. Do not change the queue while iterating."""
+        levels = self._waiting.get(role, {})
+
+        def sort_key(level: _Level) -> tuple[int, int, _Position]:
+            priority, user = level
+            return priority, self._share_of(role, user), levels[level][0]
+
+        for level in sorted(levels, key=sort_key):
+            yield from (name for _, _, name in levels[level])
+
+    def is_next(self, job: JobInfo, user: str, index: int) -> bool:
+        """Return whether the job would be first in its role with one running instance fewer."""
+        first = next(self.of(job.role), None)
+        if first in (None, job.name):
+            return True
+        one = self._share_of_one(job) if self._is_fair else 0
+        rank = self._job_shares.get(job.name, 0) - one if self._is_fair else self._rank(job, 0)
+        place, level = (rank, index, job.name), self._level_of(job, user)
+        _, other_level, other_place = self._position_of[first]
+        if level == other_level:
+            return place < other_place
+        shares = [self._share_of(job.role, each[1]) for each in (level, other_level)]
+        return (level[0], shares[0] - one, place) < (other_level[0], shares[1], other_place)
+
+    def _level_of(self, job: JobInfo, user: str) -> _Level:
+        return -job.priority, user if self._is_fair else ""
+
+    def _share_of(self, role: str, user: str) -> int:
+        key = role, user
+        return self._user_shares.get(key, 0) + self._past_shares.get(key, 0)
+
+    @property
+    def _is_fair(self) -> bool:
+        return self.ordering is QueuePolicy.SHARE
+
+    def _rank(self, job: JobInfo, running: int) -> int:
+        match self.ordering:
+            case QueuePolicy.SHARE:
+                return running * self._share_of_one(job)
+            case QueuePolicy.NEED:
+                return self._share_of_one(job)
+            case QueuePolicy.AGE:
+                return 0
+
+    def _share_of_one(self, job: JobInfo) -> int:
+        return dominant_share(job.template.resources.scalars, self.cluster)
+
+
+class NeverStarts(Exception):
+    """A dependency of the job can no longer succeed."""
+
+
+def pending_dependencies(jobs: JobsState, job: JobRecord) -> Iterator[JobName]:
+    """Yield the names of the dependencies that have not finished.
+
+    Raises:
+        NeverStarts: A dependency has failed, was cancelled or was removed.
+    """
+    for dependency in job.info.after:
+        name = dependency.job
+        other = jobs.records.get(name)
+        if other is None or other.index > job.index:
+            # A later job may have the same name.
+            if not dependency.may_fail and name not in job.met:
+                raise NeverStarts(f"its dependency {name} was removed")
+            continue
+        if other.ended_at_ms is None:
+            yield name
+        elif not dependency.may_fail and (state := jobs.state_of(other)) is not JobState.DONE:
+            raise NeverStarts(f"its dependency {name} has {_OUTCOMES[state]}")
+
+
+_OUTCOMES = {JobState.FAILED: "failed", JobState.CANCELLED: "been cancelled"}

@@ -1,0 +1,134 @@
+"""Handles status reports about tasks of jobs. One command commits many of them."""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from master.leader.effects import LeaderEffect, SendOrder, propose
+from master.leader.events import CommandDecided
+from master.leader.jobs.feasibility import UnschedulableReason, unschedulable_reason
+from master.leader.jobs.prefetch import prefetch_behind
+from master.leader.jobs.starts import rooms_for, update_jobs
+from master.leader.jobs.stops import kill_tasks, stop_if_cancelled
+from master.leader.state import LeaderState
+from master.registry.jobs.reports import UpdateInstanceStatuses
+from master.registry.outcome import Applied
+from trimast.model.agent_link import LinkId, ReportsTaken
+from trimast.model.ids import AgentId, TaskId, TaskKey
+from trimast.model.jobs.info import JOBS, InstanceId
+from trimast.model.refusal import Refused
+from trimast.model.status_update import StatusUpdate
+from trimast.model.task_lifecycle import TaskState
+
+_CANNOT_HELP: Final = {
+    UnschedulableReason.FAILING,
+    UnschedulableReason.UNREACHABLE,
+    UnschedulableReason.DRAINING,
+}
+"""If these reasons cover all agents, the job itself is broken. Some agents may never return."""
+MESSAGE_CHARS_MAX: Final = 1_000
+"""Jobs keep the messages of a hundred failures, and a message may contain a command or a URI."""
+
+
+def on_instances_reported(
+    state: LeaderState, link_id: LinkId, updates: list[StatusUpdate], now_ms: int
+) -> list[LeaderEffect]:
+    """Propose the newest state of each task. Reports about unknown tasks are only confirmed."""
+    newest: dict[tuple[TaskId, int], StatusUpdate] = {}
+    committed: list[bytes] = []
+    outdated: list[bytes] = []
+    for update in updates:
+        task = state.registry.tasks.get(TaskKey(JOBS, update.task_id))
+        is_known = task is not None and task.fence == update.fence
+        if is_known:
+            if len(update.message) > MESSAGE_CHARS_MAX:
+                update = replace(update, message=update.message[:MESSAGE_CHARS_MAX])
+            newest[update.task_id, update.fence] = update
+        (committed if is_known else outdated).append(update.uuid)
+    effects: list[LeaderEffect] = []
+    if outdated:
+        effects.append(SendOrder(link_id, ReportsTaken(tuple(outdated))))
+    if newest:
+        # Exits go first, because a prefetched task inherits the resources of its predecessor.
+        exits_first = sorted(newest.values(), key=lambda update: not update.state.is_terminal)
+        report = UpdateInstanceStatuses(tuple(exits_first))
+        correlation_id = state.jobs.wait_for_decision(tuple(committed))
+        effects.append(propose(state, report, now_ms, correlation_id))
+    return effects
+
+
+def on_instance_reports_decided(
+    state: LeaderState, command: UpdateInstanceStatuses, event: CommandDecided, now_ms: int
+) -> list[LeaderEffect]:
+    reports = state.jobs.reports.pop(event.correlation_id, ())
+    if isinstance(event.outcome, Refused):
+        return []  # The log was overloaded. The agent repeats its reports.
+    for agent_id, holder, freed in event.outcome.freed_on:
+        state.ledger.release(agent_id, holder, freed)
+    state.offer_soon({agent_id for agent_id, _, _ in event.outcome.freed_on}, now_ms)
+    ids = {update.task_id: InstanceId.parse(update.task_id) for update in command.updates}
+    names = {each.job for each in ids.values()}
+    for update in event.outcome.reports:
+        _note_result(state, ids[update.task_id], update, now_ms)
+    _note_pace(state, ids, event.outcome, now_ms)
+    update_jobs(state, names, now_ms)
+    stop_if_cancelled(state, names, now_ms)
+    effects = kill_tasks(state, event.outcome.tasks)
+    effects += prefetch_behind(state, event.outcome.began, now_ms)
+    return effects + _confirm(state, command.updates, reports)
+
+
+def _note_pace(
+    state: LeaderState, ids: Mapping[TaskId, InstanceId], outcome: Applied, now_ms: int
+) -> None:
+    done = (each.task_id for each in outcome.reports if each.state is TaskState.FINISHED)
+    followed = Counter(task.instance_id.job for task in outcome.began)
+    for name, number in Counter(ids[task_id].job for task_id in done).items():
+        pace = state.jobs.paces.get(name)
+        if pace is not None:
+            running = state.registry.jobs.number_running(name) + number - followed[name]
+            pace.note_ended(number, running, now_ms)
+
+
+def _note_result(
+    state: LeaderState, instance_id: InstanceId, update: StatusUpdate, now_ms: int
+) -> None:
+    """Note agents on which all instances of a job fail."""
+    name = instance_id.job
+    if update.state is TaskState.FINISHED:
+        state.jobs.failing.note_success(name, update.agent_id)
+        _note_work_done(state, instance_id, update)
+    job = state.registry.jobs.records.get(name)
+    if update.state is not TaskState.FAILED or job is None:
+        return
+    if name in state.jobs.updating and update.message:
+        state.jobs.last_errors[name] = update.message
+    if state.jobs.failing.note_failure(name, update.agent_id, now_ms):
+        reasons = (unschedulable_reason(job.info, room) for room in rooms_for(state, job.info))
+        if all(reason in _CANNOT_HELP or (reason and reason.is_permanent) for reason in reasons):
+            state.jobs.failing.faulty_jobs.add(name)
+
+
+def _note_work_done(state: LeaderState, instance_id: InstanceId, update: StatusUpdate) -> None:
+    """Count a new instance that exits successfully as proven, provided that it was healthy."""
+    name, number = instance_id.job, instance_id.number
+    instance = state.registry.jobs.instance(name, number)
+    healthy = state.jobs.updating.get(name)
+    if instance is None or healthy is None:
+        return
+    job = state.registry.jobs.records[name]
+    if update.fence < job.restart_before:
+        return  # It was stopped for a restart.
+    if update.task_id in healthy or job.info.template.health_check is None:
+        state.jobs.proven[name].add((number, instance.version))
+
+
+def _confirm(
+    state: LeaderState, updates: Iterable[StatusUpdate], reports: tuple[bytes, ...]
+) -> list[LeaderEffect]:
+    """Acknowledge the reports of a command, which all come from one agent."""
+    agent_id: AgentId = next(iter(updates)).agent_id
+    link = state.agents.link_of.get(agent_id)
+    return [SendOrder(link.link_id, ReportsTaken(reports))] if link is not None and reports else []

@@ -1,0 +1,221 @@
+"""Stops instances of jobs: of cancelled and restarted jobs, and on lost or draining agents."""
+
+from collections import deque
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from master.leader.effects import LeaderEffect, SendOrder, propose
+from master.leader.events import CommandDecided
+from master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
+from master.leader.jobs.starts import update_jobs
+from master.leader.periodic import Chore
+from master.leader.state import LeaderState
+from master.registry.jobs.records import Instance, JobRecord, StopReason
+from master.registry.jobs.reports import StopInstances, is_awaited
+from master.registry.jobs.submission import ControlJob, JobAction
+from master.registry.records import TaskRecord
+from trimast.model.agent_link import KillTask
+from trimast.model.ids import AgentId, JobName, TaskKey
+from trimast.model.jobs.info import JOBS, task_id_of
+from trimast.model.refusal import Refused
+
+STOPPED_MAX: Final = 500
+"""The most instances to stop in one event loop iteration."""
+PINGS_MISSED: Final = 4
+"""An agent that misses this many pings counts as unresponsive since its last message."""
+
+
+def on_job_action_decided(
+    state: LeaderState, command: ControlJob, event: CommandDecided, now_ms: int
+) -> list[LeaderEffect]:
+    if isinstance(event.outcome, Refused):
+        return []
+    if command.order is JobAction.RESTART:
+        restart_instances(state, command.job, now_ms)
+    if command.order is JobAction.CANCEL:
+        stop_later(state, command.job, now_ms)
+    update_jobs(state, (command.job,), now_ms)
+    if command.order is JobAction.HOLD:
+        return revoke_prefetched(state, prefetched_tasks(state, command.job))
+    return []
+
+
+def restart_instances(state: LeaderState, name: JobName, now_ms: int) -> None:
+    """Restart the instances of a job. A service gets a rolling restart, to stay available."""
+    job = state.registry.jobs.records.get(name)
+    if job is not None and _uses_rolling_restart(job):
+        state.jobs.begin_restart(name)
+    else:
+        stop_later(state, name, now_ms)
+
+
+def stop_later(state: LeaderState, name: JobName, now_ms: int) -> None:
+    """Schedule all instances of a cancelled or restarted job to be stopped in batches."""
+    state.jobs.stopping[name] = deque(state.registry.jobs.instances.get(name, ()))
+    state.jobs.cancelling.add(name)
+    state.schedule_by(Chore.STOP_INSTANCES, now_ms, now_ms)
+
+
+def stop_if_cancelled(state: LeaderState, names: Iterable[JobName], now_ms: int) -> None:
+    """Stop the jobs that are cancelled. Call this after reports, since failures can cancel a
+    job.
+    """
+    for name in names:
+        job = state.registry.jobs.records.get(name)
+        is_to_stop = job is not None and bool(job.cancelled) and job.ended_at_ms is None
+        if is_to_stop and name not in state.jobs.cancelling:
+            stop_later(state, name, now_ms)
+
+
+def stop_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    name = next(iter(state.jobs.stopping), None)
+    if name is None:
+        state.reschedule(Chore.STOP_INSTANCES, now_ms, is_more=False)
+        return []
+    left = state.jobs.stopping[name]
+    numbers: list[int] = []
+    job = state.registry.jobs.records.get(name)
+    while left and len(numbers) < STOPPED_MAX:
+        number = left.popleft()
+        if job is not None and _should_stop(state, job, number):
+            numbers.append(number)
+    if not left:
+        del state.jobs.stopping[name]
+    state.reschedule(Chore.STOP_INSTANCES, now_ms, is_more=bool(state.jobs.stopping))
+    if not numbers:
+        return []
+    why = StopReason.CANCELLED if job is not None and job.cancelled else StopReason.RESTARTED
+    return [propose(state, StopInstances(name, tuple(numbers), why), now_ms)]
+
+
+def on_instances_stopped(
+    state: LeaderState, command: StopInstances, event: CommandDecided, now_ms: int
+) -> list[LeaderEffect]:
+    if isinstance(event.outcome, Refused):
+        return []
+    update_jobs(state, (command.job,), now_ms)
+    stop_if_cancelled(state, (command.job,), now_ms)
+    return kill_tasks(state, event.outcome.tasks)
+
+
+def kill_tasks(state: LeaderState, tasks: Iterable[TaskRecord]) -> list[LeaderEffect]:
+    """Kill the tasks on connected agents. The others are killed when their agent reconnects."""
+    effects: list[LeaderEffect] = []
+    for task in tasks:
+        link = state.agents.active_link(task.agent_id)
+        if link is not None:
+            kill = SendOrder(link.link_id, KillTask(JOBS, task.info.task_id, grace_ms=None))
+            effects.append(kill)
+    return effects
+
+
+def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Reschedule instances whose agents have been unresponsive for too long."""
+    state.reschedule(Chore.REPLACE_LOST_INSTANCES, now_ms, is_more=False)
+    lost = state.jobs.lost_since_ms
+    _track_unresponsive(state, now_ms)
+    _note_given_up(state)
+    if is_partition_likely(state):
+        return []
+    numbers: dict[JobName, list[int]] = {}
+    for agent_id, since_ms in lost.items():
+        if agent_id in state.jobs.given_up or state.jobs.replaced_at_ms.get(agent_id, 0) > now_ms:
+            continue
+        for name, number in _overdue(state, agent_id, now_ms - since_ms, now_ms):
+            numbers.setdefault(name, []).append(number)
+        if sum(map(len, numbers.values())) >= STOPPED_MAX:
+            state.reschedule(Chore.REPLACE_LOST_INSTANCES, now_ms, is_more=True)
+            break
+    return [
+        propose(state, StopInstances(name, tuple(found), StopReason.LOST), now_ms)
+        for name, found in numbers.items()
+    ]
+
+
+def _track_unresponsive(state: LeaderState, now_ms: int) -> None:
+    """Update the set of unresponsive agents.
+
+    Rescheduling does not wait until an agent is marked unreachable. Unlike most frameworks, a job
+    tolerates two concurrent attempts for a while.
+    """
+    lost, links = state.jobs.lost_since_ms, state.agents.link_of
+    patience_ms = PINGS_MISSED * state.settings.ping_interval_ms(len(links))
+    for agent_id, link in links.items():
+        if now_ms - link.last_message_ms >= patience_ms:
+            lost.setdefault(agent_id, link.last_message_ms)
+        elif agent_id in lost:
+            state.jobs.clear_lost_agent(agent_id)
+    for agent_id in [each for each in lost if each not in state.registry.agents]:
+        state.jobs.clear_lost_agent(agent_id)
+
+
+def is_partition_likely(state: LeaderState) -> bool:
+    """Return whether unresponsive agents with tasks outnumber the connected agents.
+
+    That indicates a network partition. The tasks are probably running, so none is replaced.
+    """
+    lost = state.jobs.lost_since_ms
+    return len(lost) - len(state.jobs.given_up) > len(state.agents.link_of.keys() - lost.keys())
+
+
+def _note_given_up(state: LeaderState) -> None:
+    """Record unresponsive agents that have no wanted tasks left.
+
+    They may never return, so they are no evidence of a partition.
+    """
+    given_up = state.jobs.given_up
+    for agent_id in state.jobs.lost_since_ms:
+        if agent_id not in given_up and not any(
+            is_awaited(state.registry, task) for task in state.registry.tasks_of_agent(agent_id)
+        ):
+            given_up.add(agent_id)
+
+
+def _overdue(
+    state: LeaderState, agent_id: AgentId, lost_for_ms: int, now_ms: int
+) -> Iterator[tuple[JobName, int]]:
+    """Yield the instances to replace now, and record when to check the others."""
+    next_ms = now_ms + (1 << 40)
+    for task in state.registry.tasks_of_agent(agent_id):
+        if task.framework_id != JOBS or not is_awaited(state.registry, task):
+            continue
+        instance_id = task.instance_id
+        name, number = instance_id.job, instance_id.number
+        patience_ms = state.registry.jobs.records[name].info.lost_after_ms
+        if patience_ms is None:
+            continue
+        if lost_for_ms >= patience_ms:
+            next_ms = now_ms  # Until this is decided.
+            yield name, number
+        else:
+            next_ms = min(next_ms, now_ms + patience_ms - lost_for_ms)
+    state.jobs.replaced_at_ms[agent_id] = next_ms
+
+
+def _should_stop(state: LeaderState, job: JobRecord, number: int) -> bool:
+    instance = state.registry.jobs.instance(job.info.name, number)
+    if instance is None or instance.stopping is not None:
+        return False
+    if job.cancelled or number >= job.info.count:
+        return True
+    return not _uses_rolling_restart(job) and needs_restart(state, job, number, instance)
+
+
+def _uses_rolling_restart(job: JobRecord) -> bool:
+    return job.info.is_service and not job.info.is_gang
+
+
+def needs_restart(state: LeaderState, job: JobRecord, number: int, instance: Instance) -> bool:
+    """Return whether the instance started before the job's latest restart."""
+    if not instance.is_running or not job.restart_before:
+        return False
+    task = state.registry.tasks[TaskKey(JOBS, task_id_of(job.info.name, number, instance.attempt))]
+    return task.fence < job.restart_before
+
+
+def number_to_restart(state: LeaderState, job: JobRecord) -> int:
+    """Return how many instances of a service still have to be restarted."""
+    if job.info.name not in state.jobs.restarting:
+        return 0
+    instances = state.registry.jobs.instances.get(job.info.name, {})
+    return sum(needs_restart(state, job, number, each) for number, each in instances.items())

@@ -1,0 +1,227 @@
+"""Tracks which agents and frameworks are connected, and their failover deadlines."""
+
+from collections import deque
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import Any, NewType
+
+from trimast.model.agent import AgentInfo, BrokenGpu
+from trimast.model.agent_link import LinkId
+from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId
+
+
+class LinkStage(Enum):
+    ADMITTING = "admitting"
+    """Waiting for the registry to admit the agent."""
+    AWAITING_INVENTORY = "taking_stock"
+    """Waiting for the list of tasks that the agent has."""
+    ACTIVE = "active"
+    """Ready for tasks."""
+
+
+@dataclass(slots=True)
+class AgentLink:
+    """The leader's state for one agent connection.
+
+    Attributes:
+        last_message_ms: When the last message of any kind arrived.
+        pinged_ms, ping_after_ms: The time of the last ping, and the announced interval until the
+            next one. An agent that misses a ping asks the masters who the leader is.
+        was_unreachable: Whether frameworks were told that its tasks are unreachable, in which case
+            they must also be told that the tasks are back.
+        is_short_of_space: Whether its disk is nearly full, so that it accepts no new tasks.
+        ip_address: The address that it connected from, or "" if unknown.
+        is_new: Whether it has just been assigned its id.
+        can_bridge: Whether tasks without an image can have their own IP address there.
+        broken_gpus: The broken GPUs that it last reported.
+    """
+
+    link_id: LinkId
+    agent_id: AgentId
+    info: AgentInfo
+    digest: bytes
+    stage: LinkStage
+    last_message_ms: int
+    pinged_ms: int
+    ping_after_ms: int = 0
+    was_unreachable: bool = False
+    is_short_of_space: bool = False
+    ip_address: str = ""
+    is_new: bool = False
+    can_bridge: bool = False
+    broken_gpus: tuple[BrokenGpu, ...] = ()
+
+
+@dataclass(slots=True)
+class AgentPresence:
+    """The connections and disconnection deadlines of all agents.
+
+    Attributes:
+        links: All connected agents, least recently pinged first.
+        lost_at_ms: The deadline after which each disconnected agent becomes unreachable.
+        uncounted: Unreachable agents whose tasks still count in the fair shares.
+        marking: Agents with a pending `MarkAgentUnreachable` proposal.
+    """
+
+    links: dict[LinkId, AgentLink] = field(default_factory=dict)
+    link_of: dict[AgentId, AgentLink] = field(default_factory=dict)
+    lost_at_ms: dict[AgentId, int] = field(default_factory=dict)
+    uncounted: dict[AgentId, None] = field(default_factory=dict)
+    marking: set[AgentId] = field(default_factory=set)
+
+    def connect(self, link: AgentLink) -> AgentLink | None:
+        """Make this the agent's link, and return the link that it replaces."""
+        former = self.link_of.get(link.agent_id)
+        if former is not None:
+            del self.links[former.link_id]
+        self.links[link.link_id] = link
+        self.link_of[link.agent_id] = link
+        self.lost_at_ms.pop(link.agent_id, None)
+        return former
+
+    def disconnect(self, link_id: LinkId, lost_at_ms: int) -> AgentLink | None:
+        """Remove a link and return it, or return None if another link has replaced it."""
+        link = self.links.pop(link_id, None)
+        if link is None:
+            return None
+        del self.link_of[link.agent_id]
+        self.lost_at_ms[link.agent_id] = lost_at_ms
+        return link
+
+    def move_to_end(self, link: AgentLink) -> None:
+        """Move a link to the end of `links`, which is ordered by the time of the last ping."""
+        del self.links[link.link_id]
+        self.links[link.link_id] = link
+
+    def lost_by(self, now_ms: int) -> list[AgentId]:
+        """Return the agents that did not reconnect in time."""
+        return [agent_id for agent_id, due_ms in self.lost_at_ms.items() if due_ms <= now_ms]
+
+    def short_of_space(self) -> frozenset[AgentId]:
+        """Return the agents that accept no new tasks because their disk is nearly full."""
+        return frozenset(a for a, link in self.link_of.items() if link.is_short_of_space)
+
+    def active_link(self, agent_id: AgentId) -> AgentLink | None:
+        link = self.link_of.get(agent_id)
+        return link if link is not None and link.stage is LinkStage.ACTIVE else None
+
+
+StreamId = NewType("StreamId", int)
+
+
+@dataclass(frozen=True, slots=True)
+class ProposedUpdate:
+    """An UPDATE_FRAMEWORK call that is waiting to be committed.
+
+    Attributes:
+        request: The id of the request to respond to.
+        suppressed: The roles for which the framework gets no offers after this update.
+    """
+
+    request: int
+    suppressed: frozenset[str]
+
+
+@dataclass(frozen=True, slots=True)
+class BatchedResponse:
+    """A response that is sent in batches.
+
+    Attributes:
+        items: The items that remain to be processed.
+        answer: A function that takes an item and the time, and returns effects.
+    """
+
+    items: Iterator[Any]
+    answer: Callable[[Any, int], list[Any]]
+
+
+@dataclass(slots=True)
+class OfferBackoff:
+    """The backoff state of a framework that has ignored its latest offers.
+
+    Attributes:
+        times: How many times in a row. Offers that were outstanding together count once.
+        counted_ms: When `times` was last incremented.
+        ended: The last ignored offer by role and agent. These are not offered again for a while.
+    """
+
+    times: int = 0
+    counted_ms: int = -1
+    ended: dict[tuple[str, AgentId], OfferId] = field(default_factory=dict)
+
+
+@dataclass(slots=True)
+class FrameworkStream:
+    """The leader's state for one subscription stream.
+
+    Attributes:
+        suppressed: The roles for which offers were suppressed when the framework subscribed.
+        client: The user who subscribed the framework, or "" if unidentified.
+        is_enrolled: Whether the user has a certificate.
+        subscription: The registry's counter for this subscription, or 0 until it is admitted.
+        is_leaving: Whether the framework requested its teardown, so a disconnection is expected.
+        launched_ms: The time of its latest launch, or None.
+        answered_ms: The time of its latest response to an offer, or None.
+        updates: The pending framework updates, in order.
+        batched_responses: The responses still to be sent. The first one is in progress.
+        undelivered: Tasks whose status updates are still in `batched_responses`. Newer updates for
+            them must wait, to preserve the order.
+    """
+
+    stream_id: StreamId
+    framework_id: FrameworkId
+    suppressed: frozenset[str]
+    heartbeat_ms: int
+    client: str = ""
+    is_enrolled: bool = False
+    subscription: int = 0
+    is_leaving: bool = False
+    launched_ms: int | None = None
+    answered_ms: int | None = None
+    updates: deque[ProposedUpdate] = field(default_factory=deque)
+    batched_responses: deque[BatchedResponse] = field(default_factory=deque)
+    undelivered: dict[TaskId, None] = field(default_factory=dict)
+
+
+@dataclass(slots=True)
+class FrameworkPresence:
+    """The streams and failover deadlines of all frameworks.
+
+    Attributes:
+        streams: All open streams, including those that are still subscribing.
+        stream_of: The current stream of each subscribed framework.
+        removed_at_ms: The deadline after which each disconnected framework is removed.
+        backoffs: The frameworks that ignore offers. An entry survives a reconnection.
+        answered: The frameworks that have ever responded to an offer from this leader.
+    """
+
+    streams: dict[StreamId, FrameworkStream] = field(default_factory=dict)
+    stream_of: dict[FrameworkId, FrameworkStream] = field(default_factory=dict)
+    removed_at_ms: dict[FrameworkId, int] = field(default_factory=dict)
+    backoffs: dict[FrameworkId, OfferBackoff] = field(default_factory=dict)
+    answered: set[FrameworkId] = field(default_factory=set)
+
+    def subscribed(self, stream_id: StreamId) -> FrameworkStream | None:
+        """Return the stream if it is the current one of its framework, otherwise None."""
+        stream = self.streams.get(stream_id)
+        if stream is None or self.stream_of.get(stream.framework_id) is not stream:
+            return None
+        return stream
+
+    def subscribe(self, stream: FrameworkStream) -> FrameworkStream | None:
+        """Make this the framework's current stream, and return the one that it replaces."""
+        former = self.stream_of.get(stream.framework_id)
+        if former is not None:
+            del self.streams[former.stream_id]
+        self.stream_of[stream.framework_id] = stream
+        self.removed_at_ms.pop(stream.framework_id, None)
+        return former
+
+    def disconnect(self, stream_id: StreamId) -> FrameworkStream | None:
+        """Remove a stream, and return it if it was the current one of its framework."""
+        stream = self.streams.pop(stream_id, None)
+        if stream is None or self.stream_of.get(stream.framework_id) is not stream:
+            return None
+        del self.stream_of[stream.framework_id]
+        return stream

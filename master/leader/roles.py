@@ -1,0 +1,111 @@
+"""Applies role settings and recent usage to the allocator."""
+
+from collections import Counter
+from collections.abc import Iterator
+from math import log
+from typing import Final
+
+from master.leader.effects import LeaderEffect
+from master.leader.frameworks.offers import rescind, update_shares
+from master.leader.periodic import Chore
+from master.leader.state import LeaderState
+from master.registry.roles import SetRoles
+from master.registry.usage import DAY_MS
+from trimast.model.framework import Offer
+from trimast.model.resources import Resources, milli_text
+
+
+def validate_role_limits(state: LeaderState, command: SetRoles) -> str | None:
+    """Return an error if an unforced limit is below what a role uses or reserves, or None.
+
+    Offers do not count, because they are rescinded.
+    """
+    if command.is_forced:
+        return None
+    update_shares(state)
+    order = state.allocator.order
+    for change in command.changes:
+        for one in change.limit.each if change.limit is not None else ():
+            offered = sum(
+                offer.resources.amounts.scalar_milli(one.name)
+                for offer in _offers_in(state, change.name)
+            )
+            used = order.used(change.name, one.name) - offered
+            if used > one.milli:
+                return (
+                    f"{change.name} uses {milli_text(used)} {one.name}, which is more than"
+                    f" {milli_text(one.milli)}; with `force`, it starts nothing until it uses less"
+                )
+    return None
+
+
+def apply_role_changes(state: LeaderState, command: SetRoles, now_ms: int) -> list[LeaderEffect]:
+    """Rescind the newest offers that exceed a limit, and reallocate the free resources."""
+    order = state.allocator.order
+    order.set_up(change.name for change in command.changes)
+    effects: list[LeaderEffect] = []
+    for change in command.changes:
+        for offer in _offers_in(state, change.name):
+            if not order.is_exceeded(change.name):
+                break
+            effects += rescind(state, [offer], now_ms)
+            update_shares(state)
+    state.offer_soon(state.allocator.agents, now_ms)
+    return effects
+
+
+def limits_against(state: LeaderState, role: str, more: Resources) -> list[str]:
+    """Describe the limits that keep a role from using `more`, and who set them."""
+    return [
+        f"role {record.name} uses {milli_text(used)} of {milli_text(limit)} {name} in its"
+        f" quota{f'; {record.set_by} set this limit' if record.set_by else ''}"
+        for record, name, used, limit in state.allocator.order.limits_against(role, more)
+    ]
+
+
+def _offers_in(state: LeaderState, role: str) -> Iterator[Offer]:
+    """Yield the offers to a role and its descendants, newest first."""
+    for opened in reversed(list(state.ledger.open_offers.values())):
+        if f"{opened.offer.role}/".startswith(f"{role}/"):
+            yield opened.offer
+
+
+# Ranks users and roles with recent usage behind those without.
+#
+# Past usage is averaged over one half-life and counts like current usage. Source: Slurm's Fair Tree
+# algorithm and its usage decay.
+
+RECOUNT_INTERVAL_MS: Final = 300_000
+NEXT_DAY_MS: Final = 5
+HALF_LIVES: Final = 5
+"""Usage that is older than this many half-lives has negligible weight."""
+
+
+def count_past_usage(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Recompute past usage, adding one day per event loop iteration."""
+    half_life_ms = state.settings.share_half_life_ms
+    if not half_life_ms:
+        return []
+    today = state.wall_ms(now_ms) // DAY_MS
+    if not state.days_to_count:
+        first = today - HALF_LIVES * half_life_ms // DAY_MS
+        state.days_to_count = [day for day in state.registry.usage if day >= first]
+        state.past_use = {}
+    if state.days_to_count:
+        day = state.days_to_count.pop()
+        # As an average over the time in which the weights of all days add up to one half-life.
+        weight = 0.5 ** ((today - day) * DAY_MS / half_life_ms) * 1000 * log(2) / half_life_ms
+        for use, seconds in state.registry.usage.get(day, {}).items():
+            past = state.past_use.setdefault((use.role, use.client), Counter())
+            for name, milli in seconds.scalars:
+                past[name] += milli * weight
+    if state.days_to_count:
+        state.schedule_by(Chore.COUNT_PAST_USAGE, now_ms + NEXT_DAY_MS, now_ms)
+        return []
+    roles: dict[str, Counter[str]] = {}
+    for (role, _), past in state.past_use.items():
+        roles.setdefault(role, Counter()).update(past)
+    state.allocator.order.set_past(roles)
+    state.jobs.queue.set_past(state.past_use)
+    state.schedule_by(Chore.COUNT_PAST_USAGE, now_ms + RECOUNT_INTERVAL_MS, now_ms)
+    return []

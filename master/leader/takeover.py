@@ -1,0 +1,84 @@
+"""Builds the in-memory state of a new leader from the registry."""
+
+from collections import deque
+
+from master.leader.agents.loss import continue_removal
+from master.leader.jobs.starts import update_jobs
+from master.leader.jobs.stops import restart_instances, stop_later
+from master.leader.periodic import Chore
+from master.leader.settings import LeaderSettings
+from master.leader.state import LeaderState
+from master.registry.records import AgentState, Participant
+from master.registry.state import RegistryState
+from trimast.model.jobs.info import JOBS
+
+
+def take_over(
+    registry: RegistryState,
+    settings: LeaderSettings,
+    *,
+    id_prefix: str,
+    wall_offset_ms: int,
+    now_ms: int,
+    resumes_jobs: bool = True,
+) -> LeaderState:
+    """Return the state of a new leader. Call this once its `BeginEpoch` is applied.
+
+    No command of an earlier leader can take effect after that, so the registry is complete. Nothing
+    is sent yet: undelivered launches, kills and status updates are in the registry, and are sent
+    when their receivers connect.
+
+    Args:
+        resumes_jobs: False to leave jobs alone, because they made a previous leader fail.
+    """
+    state = LeaderState(
+        registry,
+        settings,
+        epoch=registry.epoch,
+        id_prefix=id_prefix,
+        wall_offset_ms=wall_offset_ms,
+    )
+    for periodic_task in Chore:
+        state.schedule_by(periodic_task, now_ms + settings.tick_ms, now_ms)
+    _resume_shares(state)
+    for agent in registry.agents.values():
+        used = registry.used_on(agent.agent_id)
+        state.ledger.add_agent(agent.agent_id, registry.total_on(agent.agent_id), used)
+        continue_removal(state, agent.agent_id, now_ms)
+        if agent.state is AgentState.ACTIVE:
+            state.agents.lost_at_ms[agent.agent_id] = now_ms + settings.agent_return_ms
+        else:
+            state.agents.uncounted[agent.agent_id] = None
+    for framework in registry.frameworks.values():
+        timeout_ms = max(framework.info.failover_timeout_ms, settings.framework_return_ms)
+        state.frameworks.removed_at_ms[framework.framework_id] = now_ms + timeout_ms
+    for framework_id in registry.frameworks_with_tasks():
+        if framework_id not in registry.frameworks and framework_id != JOBS:
+            state.retiring[framework_id] = deque(registry.task_ids_of(framework_id))
+    if resumes_jobs:
+        _resume_jobs(state, now_ms)
+    return state
+
+
+def _resume_shares(state: LeaderState) -> None:
+    """Copy the shares from the registry. Counting a million tasks would delay the takeover."""
+    for framework_id, held in state.registry.held.items():
+        for role, amounts in held.items():
+            state.ledger.resume(Participant(framework_id, role), amounts)
+
+
+def _resume_jobs(state: LeaderState, now_ms: int) -> None:
+    """Continue what an earlier leader has begun: starts, stops and replacements of instances."""
+    jobs = state.registry.jobs
+    update_jobs(state, [name for name in jobs.records if name not in jobs.ended], now_ms)
+    for name in jobs.instances:
+        job = jobs.records[name]
+        if job.restart_before:
+            restart_instances(state, name, now_ms)
+        if job.cancelled or job.has_surplus:
+            stop_later(state, name, now_ms)
+    for agent in state.registry.agents.values():
+        if agent.state is AgentState.UNREACHABLE:
+            state.jobs.lost_since_ms[agent.agent_id] = now_ms
+        if agent.last_port:
+            state.jobs.ports.resume(agent.info, agent.last_port)

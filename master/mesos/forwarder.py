@@ -1,0 +1,310 @@
+"""Forwards scheduler calls and event streams between a follower and the leader.
+
+Many Mesos clients know only one address, and some replace it with the leader's after a redirect. So
+a follower forwards instead of redirecting, and such clients can subscribe here again when the
+leader fails.
+"""
+
+import asyncio
+import select
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Final
+
+import aiohttp
+import structlog
+from aiohttp import web
+from prometheus_client import CollectorRegistry, Counter, Gauge
+
+from master.auth.interceptor import Caller, CallLimits
+from master.mesos.live_stream import LiveStream
+from master.mesos.redirects import leader_address
+from master.server.leader_check import LeaderCheck
+from master.server.streams import SlowReader
+from protos.mesos.v1.scheduler.scheduler_pb2 import Call
+from trimast.auth.http_guard import on_behalf_of
+from trimast.auth.principal import current_principal
+from trimast.mesos.calls import Refusal, parse_call, read_body
+from trimast.net.relay import whole_chunks
+from trimast.process.event_loop import Throttle, rest
+from trimast.process.fatal import start_critical_task
+
+log = structlog.get_logger()
+
+STREAM_ID: Final = "Mesos-Stream-Id"
+KNOWN_MAX: Final = 10_000
+CLOSE_BATCH_SIZE: Final = 50
+"""The number of streams that are closed in one event loop iteration."""
+
+
+class ForwardedStreams:
+    """The scheduler streams that this follower relays. `throttle` is shared with other streams."""
+
+    def __init__(self, throttle: Throttle, registry: CollectorRegistry) -> None:
+        self._throttle = throttle
+        self._leaders: dict[aiohttp.ClientResponse, str] = {}
+        self._known: dict[str, None] = {}
+        """The ids of recent streams, oldest first."""
+        gauge = Gauge(
+            "trimast_master_streams_forwarded",
+            "Schedulers that are subscribed at the leader through this follower.",
+            registry=registry,
+        )
+        gauge.set_function(self.__len__)
+
+    def __len__(self) -> int:
+        return len(self._leaders)
+
+    def knows(self, stream_id: str) -> bool:
+        """Return whether a stream was recently forwarded here, or was served here as leader."""
+        return stream_id in self._known
+
+    def remember(self, stream_id: str) -> None:
+        self._known[stream_id] = None
+        if len(self._known) > KNOWN_MAX:
+            del self._known[next(iter(self._known))]
+
+    async def forward(
+        self, request: web.Request, answer: aiohttp.ClientResponse, leader: str
+    ) -> web.StreamResponse:
+        """Relay a stream until the leader closes it or either side disconnects.
+
+        If the leader fails, the client's connection is cut in the middle of the response, as if the
+        client had been connected to the leader itself.
+
+        Args:
+            leader: The leader's HTTP address.
+        """
+        headers = {STREAM_ID: answer.headers[STREAM_ID]}
+        self.remember(answer.headers[STREAM_ID])
+        stream = LiveStream(request, answer.content_type, self._throttle, answer.close, headers)
+        self._leaders[answer] = leader
+        try:
+            await stream.begin()
+            async for record in whole_chunks(answer):
+                await stream.send_record(record)
+        except aiohttp.ClientError:
+            stream.end_early()
+        except ConnectionError:
+            pass  # The client has disconnected.
+        except SlowReader:
+            log.warning("slow_reader_disconnected", peer=request.remote)
+            stream.break_off()
+        finally:
+            del self._leaders[answer]
+            stream.end()
+            answer.close()
+        return stream.response
+
+    async def close_other_leaders(self, leader: str) -> None:
+        """Close all streams of earlier leaders, whose connections may stay open after a crash."""
+        outdated = [answer for answer, address in self._leaders.items() if address != leader]
+        for number, answer in enumerate(outdated, 1):
+            answer.close()
+            if number % CLOSE_BATCH_SIZE == 0:
+                await rest()
+
+
+FORWARDED_BY: Final = "Trimast-Forwarded-By"
+IN_PROGRESS_MAX: Final = 100
+TIMEOUT_S: Final = 8.0
+"""The timeout for a response, or for the start of a stream. Clients give up after 10 s."""
+ELECTION_MAX_S: Final = 5.0
+RETRY_INTERVAL_S: Final = 1.0
+HELD_BYTES_MAX: Final = 128 * 1024
+"""The largest subscription that waits for a leader, which bounds the memory of waiting requests."""
+_STALE_STREAM_ERRORS: Final = ("Framework is not subscribed", "didn't match the stream ID")
+"""Parts of the responses to calls whose stream was closed with its leader."""
+_DROPPABLE_CALLS: Final = (Call.ACKNOWLEDGE, Call.DECLINE, Call.REVIVE, Call.MESSAGE, Call.REQUEST)
+_REQUEST_HEADERS: Final = ("Accept", "Authorization", "Content-Type", STREAM_ID)
+_RESPONSE_HEADERS: Final = ("Allow", "Content-Type", "WWW-Authenticate")
+
+
+class CallForwarder:
+    """Forwards scheduler calls to the leader.
+
+    The follower has already checked the client's user and origin. Credentials are passed on, and
+    the leader checks them itself.
+    """
+
+    def __init__(
+        self,
+        leader_check: LeaderCheck,
+        limits: CallLimits,
+        throttle: Throttle,
+        registry: CollectorRegistry,
+    ) -> None:
+        self._leader_check = leader_check
+        self._limits = limits
+        self._session: aiohttp.ClientSession | None = None
+        self._in_progress = 0
+        self._streams = ForwardedStreams(throttle, registry)
+        self._leader_changed = asyncio.Event()
+        self._ending: asyncio.Task[None] | None = None
+        self._forwarded = Counter(
+            "trimast_master_calls_forwarded",
+            "Calls of schedulers forwarded to the leader, by result.",
+            ["result"],
+            registry=registry,
+        )
+        for result in ("answered", "failed"):
+            self._forwarded.labels(result)
+
+    async def forward(self, request: web.Request) -> web.StreamResponse:
+        """Forward a request and return the response, or relay a subscription until it closes.
+
+        A subscription waits while the masters elect a leader, since some clients never retry after
+        a 503 and others retry without a pause.
+
+        Raises:
+            Refusal: No leader is available.
+        """
+        if FORWARDED_BY in request.headers:
+            # Leadership is changing. The stream is closed, so the client has to subscribe again.
+            raise Refusal(503, "Leadership has changed")
+        body = await read_body(request)
+        if STREAM_ID in request.headers:
+            return await self._forward_call(request, body)
+        if len(body) > HELD_BYTES_MAX:
+            refuse_if_gone(request)
+            return await self._forward(request, body)
+        why = self._limits.refusal(Caller.FRAMEWORK, len(self._streams), str(request.remote))
+        if why is not None:
+            raise Refusal(503, why)
+        time_s = asyncio.get_running_loop().time
+        until_s = time_s() + ELECTION_MAX_S
+        while True:
+            refuse_if_gone(request)
+            leader_changed = self._leader_changed
+            try:
+                return await self._forward(request, body)
+            except Refusal:
+                if time_s() > until_s:
+                    raise
+            with suppress(TimeoutError):
+                async with asyncio.timeout(RETRY_INTERVAL_S):
+                    await leader_changed.wait()
+
+    async def _forward_call(self, request: web.Request, body: bytes) -> web.StreamResponse:
+        """Forward a call other than SUBSCRIBE. Raises `Refusal` if no leader is available."""
+        try:
+            answer = await self._forward(request, body)
+        except Refusal:
+            if self._may_be_lost(request, body):
+                return web.Response(status=202)
+            raise
+        text = (isinstance(answer, web.Response) and answer.text) or ""
+        is_of_lost_stream = any(known in text for known in _STALE_STREAM_ERRORS)
+        if is_of_lost_stream and self._may_be_lost(request, body):
+            return web.Response(status=202)
+        return answer
+
+    def _may_be_lost(self, request: web.Request, body: bytes) -> bool:
+        """Parse the call and apply `may_be_lost`. Raises `Refusal` if it is invalid."""
+        content_type = request.headers.get("Content-Type", "")
+        return self.knows(request) and self.may_be_lost(
+            request, parse_call(body, content_type, Call)
+        )
+
+    def may_be_lost(self, request: web.Request, call: Call) -> bool:
+        """Return whether a new subscription compensates for the loss of this call.
+
+        A 202 promises no more than that, and some clients, such as pymesos, give up if a call fails
+        during a failover.
+        """
+        return self.knows(request) and call.type in _DROPPABLE_CALLS
+
+    def knows(self, request: web.Request) -> bool:
+        """Return whether the request belongs to a stream that a failover may have closed."""
+        return self._streams.knows(request.headers.get(STREAM_ID, ""))
+
+    def remember_lost_stream(self, stream_id: str) -> None:
+        """Remember a stream that this master served before it lost leadership."""
+        self._streams.remember(stream_id)
+
+    async def _forward(self, request: web.Request, body: bytes) -> web.StreamResponse:
+        """Send a request to the leader. Raises `Refusal` if no leader is available."""
+        address = leader_address(self._leader_check)
+        if self._in_progress >= IN_PROGRESS_MAX:
+            raise Refusal(503, f"{IN_PROGRESS_MAX} calls are being forwarded to the leader already")
+        self._in_progress += 1
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                answer = await self._send(request, body, address)
+                is_stream = STREAM_ID in answer.headers
+                text = b"" if is_stream else await answer.read()
+        except (aiohttp.ClientError, TimeoutError) as error:
+            self._forwarded.labels("failed").inc()
+            why = str(error) or "no answer in time"
+            raise Refusal(503, f"The leader at {address} cannot be reached: {why}") from None
+        finally:
+            self._in_progress -= 1
+        self._forwarded.labels("answered").inc()
+        if is_stream:
+            return await self._streams.forward(request, answer, address)
+        if answer.status == 503:
+            raise Refusal(503, text.decode(errors="replace") or "Leadership has changed")
+        kept = {n: answer.headers[n] for n in _RESPONSE_HEADERS if n in answer.headers}
+        return web.Response(status=answer.status, body=text or None, headers=kept)
+
+    def leader_changed(self) -> None:
+        """Handle the news that another master leads."""
+        self._leader_changed.set()
+        self._leader_changed = asyncio.Event()
+        with suppress(Refusal):  # The next leader is not known yet.
+            address = leader_address(self._leader_check)
+            self._ending = start_critical_task(self._streams.close_other_leaders(address))
+
+    async def close(self, _app: web.Application) -> None:
+        if self._session is not None:
+            await self._session.close()
+
+    async def _send(
+        self, request: web.Request, body: bytes, address: str
+    ) -> aiohttp.ClientResponse:
+        """Send a request, and return once the response headers have arrived."""
+        leader = self._leader_check.directory.master_at(address)
+        return await self._client().request(
+            request.method,
+            leader.url(request.path),
+            data=body,
+            headers=self._headers_for(request.headers),
+            allow_redirects=False,
+            **leader.options,
+        )
+
+    def _headers_for(self, given: Mapping[str, str]) -> dict[str, str]:
+        headers = {name: given[name] for name in _REQUEST_HEADERS if name in given}
+        headers[FORWARDED_BY] = self._leader_check.directory.own_id
+        principal = current_principal()
+        if principal.kind is not None:
+            # The leader checks passwords itself. A machine may have the same name as a user.
+            headers |= on_behalf_of(principal.name if principal.is_enrolled else "")
+        return headers
+
+    def _client(self) -> aiohttp.ClientSession:
+        if self._session is None:
+            self._session = aiohttp.ClientSession(
+                # Calls and streams have limits of their own.
+                connector=aiohttp.TCPConnector(limit=0),
+                timeout=aiohttp.ClientTimeout(total=None),
+                cookie_jar=aiohttp.DummyCookieJar(),
+                auto_decompress=False,
+            )
+        return self._session
+
+
+def refuse_if_gone(request: web.Request) -> None:
+    """Raise `Refusal` if the client of a SUBSCRIBE has disconnected.
+
+    The client may have subscribed elsewhere since, and would lose that stream. This asks the
+    kernel, because a master that was frozen reads the request before its event loop notices the
+    closed connection.
+    """
+    transport = request.transport
+    if transport is not None and not transport.is_closing():
+        poll = select.poll()
+        poll.register(transport.get_extra_info("socket"), select.POLLRDHUP)
+        if not poll.poll(0):
+            return
+    raise Refusal(503, "The client has disconnected")

@@ -1,0 +1,82 @@
+"""Streams records to a client, and detects that it disconnects or stops reading."""
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from aiohttp import web
+from google.protobuf.message import Message
+
+from master.server.streams import SlowReader
+from trimast.mesos.record_stream import NotRead, RecordStream
+from trimast.process.event_loop import Throttle
+
+CONNECTION_CHECK_S: Final = 1.0
+"""Interval of checks for a closed connection while nothing is sent."""
+
+
+class LiveStream:
+    """
+    Args:
+        on_gone: called when the client has disconnected.
+    """
+
+    def __init__(
+        self,
+        request: web.Request,
+        content_type: str,
+        throttle: Throttle,
+        on_gone: Callable[[], None],
+        headers: dict[str, str] | None = None,
+    ) -> None:
+        self._request = request
+        self._on_gone = on_gone
+        self._watching: asyncio.Task[None] | None = None
+        self.response: Final = web.StreamResponse(
+            headers={"Content-Type": content_type, **(headers or {})}
+        )
+        self._records = RecordStream(self.response, content_type, throttle)
+
+    async def begin(self) -> None:
+        await self.response.prepare(self._request)
+        self._watching = asyncio.create_task(self._look_after())
+
+    async def send(self, message: Message) -> None:
+        """
+        Raises:
+            ConnectionError: the client has disconnected.
+            SlowReader: the client does not read.
+        """
+        try:
+            await self._records.write(message)
+        except NotRead:
+            raise SlowReader from None
+
+    async def send_record(self, record: bytes, *, taken_within_s: float | None = None) -> None:
+        """Like `send`, for an encoded record."""
+        try:
+            await self._records.write_record(record, taken_within_s=taken_within_s)
+        except NotRead:
+            raise SlowReader from None
+
+    def break_off(self) -> None:
+        """Reset the connection, so that the client notices lost records."""
+        if self._request.transport is not None:
+            self._request.transport.abort()
+
+    def end_early(self) -> None:
+        """Close the connection without the end of the response, so that the client notices that
+        the stream was lost. It still receives what was sent."""
+        if self._request.transport is not None:
+            self._request.transport.close()
+
+    def end(self) -> None:
+        if self._watching is not None:
+            self._watching.cancel()
+
+    async def _look_after(self) -> None:
+        # aiohttp does not report closed connections to a handler that is waiting.
+        request = self._request
+        while request.transport is not None and not request.transport.is_closing():  # noqa: ASYNC110
+            await asyncio.sleep(CONNECTION_CHECK_S)
+        self._on_gone()

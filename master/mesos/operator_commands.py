@@ -1,0 +1,367 @@
+"""Converts operator calls to registry commands, and executes them."""
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from typing import Final
+
+import structlog
+from aiohttp import web
+
+from master.auth.basic_auth import request_principal
+from master.leader.events import CommandRequested, ConversionRequested, LeaderEvent
+from master.leader.state import LeaderState
+from master.registry.agents import DrainAgent, RemoveAgent
+from master.registry.command import Command
+from master.registry.frameworks import RemoveFramework
+from master.registry.maintenance import ScheduleMaintenance, SetMachineMode
+from master.registry.records import Drain, MachineId, MachineRecord
+from master.registry.roles import RoleChange, SetRoles, check_role
+from master.registry.state import RegistryState
+from master.server.grpc_status import mesos_status_of
+from master.server.leadership import ActiveLeader
+from master.server.operator_requests import LeadershipLost, OperatorRequests
+from master.views.roles import fault_of_guarantees
+from protos.mesos.v1 import mesos_pb2
+from protos.mesos.v1.maintenance import maintenance_pb2
+from protos.mesos.v1.master import master_pb2
+from trimast.auth.access_log import note_refused
+from trimast.mesos.calls import Refusal
+from trimast.mesos.codecs.resources import check_few, resources_from_proto, scalar_milli
+from trimast.model.addresses import address_in
+from trimast.model.framework import DEFAULT_ROLE
+from trimast.model.ids import AgentId, FrameworkId
+from trimast.model.operation import Operation, OperationKind
+from trimast.model.refusal import RefusalReason, Refused
+from trimast.model.resource_kind import is_plain, kinds_in
+from trimast.model.resource_syntax import NO_QUANTITIES, Quantities, Quantity
+from trimast.net.messages import BadMessage
+from trimast.process.clock import wall_ms
+
+_Call = master_pb2.Call
+AGENT_COMMANDS: Final = frozenset(
+    {_Call.DRAIN_AGENT, _Call.DEACTIVATE_AGENT, _Call.REACTIVATE_AGENT, _Call.MARK_AGENT_GONE}
+)
+
+
+def agent_command(
+    registry: RegistryState, call: _Call, now_ms: int
+) -> DrainAgent | RemoveAgent | None:
+    """Return the command for a call, or None if the agent is already in the requested state.
+
+    Args:
+        now_ms: The wall-clock time.
+
+    Raises:
+        Refusal: The call is invalid. The status and message are those of Mesos, where it has one.
+    """
+    body = getattr(call, _Call.Type.Name(call.type).lower())
+    agent_id = AgentId(body.agent_id.value)
+    agent = registry.agents.get(agent_id)
+    if call.type == _Call.MARK_AGENT_GONE:
+        if agent is None:
+            raise Refusal(404, f"Agent '{agent_id}' not found")
+        return RemoveAgent(agent_id)
+    if call.type == _Call.REACTIVATE_AGENT:
+        if agent is None or agent.drain is None:
+            raise Refusal(400, "Agent is not deactivated")
+        return DrainAgent(agent_id, None)
+    if agent is None:
+        raise Refusal(400, "Unknown agent")
+    if call.type == _Call.DEACTIVATE_AGENT:
+        return None if agent.drain is not None else DrainAgent(agent_id, Drain(None))
+    if call.drain_agent.mark_gone:
+        raise Refusal(501, "DRAIN_AGENT with mark_gone is not supported yet")
+    is_draining = agent.drain is not None and agent.drain.deadline_ms is not None
+    return None if is_draining else DrainAgent(agent_id, Drain(now_ms))
+
+
+MAINTENANCE_COMMANDS: Final = frozenset(
+    {_Call.UPDATE_MAINTENANCE_SCHEDULE, _Call.START_MAINTENANCE, _Call.STOP_MAINTENANCE}
+)
+MACHINES_MAX: Final = 1_000
+HOSTNAME_CHARS_MAX: Final = 255
+
+
+def maintenance_command(call: _Call) -> ScheduleMaintenance | SetMachineMode:
+    """Raises Refusal, with the text of Mesos if it has one."""
+    if call.type == _Call.UPDATE_MAINTENANCE_SCHEDULE:
+        windows = call.update_maintenance_schedule.schedule.windows
+        _check_number(sum(len(window.machine_ids) for window in windows))
+        planned = tuple(_planned(windows))
+        _check_each_once(each.machine for each in planned)
+        return ScheduleMaintenance(planned)
+    is_start = call.type == _Call.START_MAINTENANCE
+    named = (call.start_maintenance if is_start else call.stop_maintenance).machines
+    if not named:
+        raise Refusal(400, "List of machines is empty")
+    _check_number(len(named))
+    machines = tuple(map(_machine, named))
+    _check_each_once(machines)
+    return SetMachineMode(machines, is_start)
+
+
+def changed_agents(
+    state: LeaderState, command: SetMachineMode, now_ms: int
+) -> Iterator[DrainAgent]:
+    """Drains the agents on the machines, or ends that.
+
+    Args:
+        now_ms: wall clock.
+    """
+    machines = frozenset(command.machines)
+    for agent in list(state.registry.agents.values()):
+        link = state.agents.link_of.get(agent.agent_id)
+        hostname = agent.info.hostname.lower()
+        ip = (link.ip_address if link is not None else "") or hostname
+        if machines.isdisjoint((MachineId(hostname, ip), MachineId(hostname), MachineId(ip=ip))):
+            continue
+        is_draining = agent.drain is not None and agent.drain.deadline_ms is not None
+        if command.is_down and not is_draining:
+            yield DrainAgent(agent.agent_id, Drain(now_ms))
+        elif not command.is_down and agent.drain is not None:
+            yield DrainAgent(agent.agent_id, None)
+
+
+def _planned(windows: Iterable[maintenance_pb2.Window]) -> Iterator[MachineRecord]:
+    for number, window in enumerate(windows):
+        if not window.machine_ids:
+            raise Refusal(400, "List of machines in the maintenance window is empty")
+        away = window.unavailability
+        duration_ns = away.duration.nanoseconds if away.HasField("duration") else None
+        if duration_ns is not None and duration_ns < 0:
+            raise Refusal(400, "Unavailability 'duration' is negative")
+        for machine in map(_machine, window.machine_ids):
+            yield MachineRecord(machine, number, away.start.nanoseconds, duration_ns)
+
+
+def _machine(named: mesos_pb2.MachineID) -> MachineId:
+    if not (named.hostname or named.ip):
+        raise Refusal(400, "Both 'hostname' and 'ip' for a machine are empty")
+    if named.ip and address_in(named.ip) is None:
+        raise Refusal(400, f"Failed to parse IPv4: {named.ip[:80]}")
+    if len(named.hostname) > HOSTNAME_CHARS_MAX:
+        raise Refusal(400, f"A hostname has more than {HOSTNAME_CHARS_MAX} characters")
+    return MachineId(named.hostname.lower(), named.ip)
+
+
+def _check_each_once(machines: Iterable[MachineId]) -> None:
+    known: set[MachineId] = set()
+    for machine in machines:
+        if machine in known:
+            raise Refusal(400, f"Machine '{machine}' appears more than once in the schedule")
+        known.add(machine)
+
+
+def _check_number(machines: int) -> None:
+    if machines > MACHINES_MAX:
+        raise Refusal(400, f"{machines} machines are too many; {MACHINES_MAX} are allowed")
+
+
+_FORCE: Final = "(use 'force' flag to bypass this check)"
+
+
+def role_command(registry: RegistryState, call: _Call) -> SetRoles:
+    """Return the command for a call. Raises `Refusal` if the call is invalid."""
+    try:
+        return ROLE_COMMANDS[call.type](registry, call)
+    except (BadMessage, ValueError) as error:
+        raise Refusal(400, f"Invalid {_Call.Type.Name(call.type)} call: {error}") from None
+
+
+def _update_quota(registry: RegistryState, call: _Call) -> SetRoles:
+    """Replace quotas. A resource that a configuration omits loses its limit and guarantee."""
+    check_few(call.update_quota.quota_configs)
+    changes = []
+    for config in call.update_quota.quota_configs:
+        check_role(config.role)
+        limit, guarantee = _quantities(config.limits), _quantities(config.guarantees)
+        changes.append(RoleChange(config.role, limit=limit, guarantee=guarantee))
+    command = SetRoles(tuple(changes), call.update_quota.force)
+    fault = fault_of_guarantees(registry, command)
+    if fault is not None:
+        raise Refusal(400, f"Invalid QuotaConfig: {fault} {_FORCE}")
+    return command
+
+
+def _set_quota(registry: RegistryState, call: _Call) -> SetRoles:
+    """Set a quota whose guarantee is also its limit."""
+    request = call.set_quota.quota_request
+    check_role(request.role)
+    check_few(request.guarantee)
+    if _has_quota(registry, request.role):
+        raise Refusal(400, f"Cannot set quota for role '{request.role}' which already has quota")
+    amounts = resources_from_proto(request.guarantee)
+    names = [resource.name for resource in request.guarantee]
+    is_reserved = any(resource.role not in {"", DEFAULT_ROLE} for resource in request.guarantee)
+    if is_reserved or not is_plain(amounts) or amounts.ranges or amounts.sets:
+        raise ValueError("a guarantee must have only numbers, and no reservations")
+    if not names or len(set(names)) < len(names):
+        raise ValueError("a guarantee must have some resources, and each of them once")
+    quota = Quantities(tuple(Quantity(*scalar) for scalar in amounts.scalars))
+    change = RoleChange(request.role, limit=quota, guarantee=quota)
+    command = SetRoles((change,), request.force)
+    fault = fault_of_guarantees(registry, command)
+    if fault is not None:
+        raise Refusal(409, f"Quota guarantees overcommit the cluster {_FORCE}: {fault}")
+    return command
+
+
+def _remove_quota(registry: RegistryState, call: _Call) -> SetRoles:
+    role = call.remove_quota.role
+    if not _has_quota(registry, role):
+        raise Refusal(400, f"Role '{role}' has no quota set")
+    return SetRoles((RoleChange(role, limit=NO_QUANTITIES, guarantee=NO_QUANTITIES),))
+
+
+def _update_weights(_registry: RegistryState, call: _Call) -> SetRoles:
+    check_few(call.update_weights.weight_infos)
+    changes = []
+    for info in call.update_weights.weight_infos:
+        check_role(info.role)
+        if not info.weight > 0:
+            raise ValueError(f"Invalid weight '{info.weight:g}': Weights must be positive")
+        changes.append(RoleChange(info.role, max(1, scalar_milli("weight", info.weight))))
+    return SetRoles(tuple(changes))
+
+
+def _has_quota(registry: RegistryState, name: str) -> bool:
+    role = registry.roles.get(name)
+    return role is not None and bool(role.limit.each or role.guarantee.each)
+
+
+def _quantities(amounts: Mapping[str, mesos_pb2.Value.Scalar]) -> Quantities:
+    """Convert scalar amounts. Raises `BadMessage` if one is invalid."""
+    found = {name: scalar_milli(name, scalar.value) for name, scalar in amounts.items()}
+    return Quantities(tuple(Quantity(name, milli) for name, milli in sorted(found.items())))
+
+
+ROLE_COMMANDS: Final[
+    Mapping["_Call.Type.ValueType", Callable[[RegistryState, _Call], SetRoles]]
+] = {
+    _Call.UPDATE_QUOTA: _update_quota,
+    _Call.SET_QUOTA: _set_quota,
+    _Call.REMOVE_QUOTA: _remove_quota,
+    _Call.UPDATE_WEIGHTS: _update_weights,
+}
+
+
+log = structlog.get_logger()
+
+
+_KINDS: Final[Mapping[int, OperationKind]] = {
+    _Call.RESERVE_RESOURCES: OperationKind.RESERVE,
+    _Call.UNRESERVE_RESOURCES: OperationKind.UNRESERVE,
+    _Call.CREATE_VOLUMES: OperationKind.CREATE,
+    _Call.DESTROY_VOLUMES: OperationKind.DESTROY,
+}
+COMMANDS: Final = frozenset(
+    {_Call.TEARDOWN, *_KINDS, *ROLE_COMMANDS, *AGENT_COMMANDS, *MAINTENANCE_COMMANDS}
+)
+UNKNOWN_FRAMEWORK: Final = "No framework found with specified ID"
+UNKNOWN_AGENT: Final = "No agent found with specified ID"
+_MESSAGES: Final = {
+    RefusalReason.AGENT_UNKNOWN: UNKNOWN_AGENT,
+    RefusalReason.FRAMEWORK_UNKNOWN: UNKNOWN_FRAMEWORK,
+}
+
+
+def log_command(request: web.Request, order: str) -> None:
+    """Log the client before the command is executed."""
+    log.info(
+        "operator_command_received",
+        command=order,
+        peer=request.remote,
+        principal=request_principal() or "",
+    )
+
+
+class OperatorCommands:
+    def __init__(self, operator_requests: OperatorRequests) -> None:
+        self._operator_requests = operator_requests
+
+    async def execute(self, leader: ActiveLeader, call: master_pb2.Call) -> web.Response:
+        """Execute a call. Raises `Refusal` with the reason if it fails."""
+        if call.type == _Call.TEARDOWN:
+            await self.tear_down(leader, call.teardown.framework_id.value)
+            return web.Response(status=200)
+        if call.type in ROLE_COMMANDS:
+            roles = role_command(leader.state.registry, call)
+            return await self._change(leader, roles if roles.changes else None)
+        if call.type in AGENT_COMMANDS:
+            return await self._change(leader, agent_command(leader.state.registry, call, wall_ms()))
+        if call.type in MAINTENANCE_COMMANDS:
+            return await self._maintain(leader, maintenance_command(call))
+        agent_id, operation = _operation(call)
+        await self._submit(leader, lambda number: ConversionRequested(number, agent_id, operation))
+        return web.Response(status=202)
+
+    async def _maintain(
+        self, leader: ActiveLeader, command: ScheduleMaintenance | SetMachineMode
+    ) -> web.Response:
+        fault = command.validate(leader.state.registry)
+        if fault is not None:
+            raise Refusal(400, fault)
+        if isinstance(command, SetMachineMode):
+            # Do this before the machines, so that the client can retry everything after a failover.
+            for change in changed_agents(leader.state, command, wall_ms()):
+                await self._change(leader, change)
+        return await self._change(leader, command)
+
+    async def _change(self, leader: ActiveLeader, command: Command | None) -> web.Response:
+        """Commit a command. None means that nothing has to change."""
+        if command is not None:
+            await self._submit(leader, lambda number: CommandRequested(number, command))
+        return web.Response(status=200)
+
+    async def tear_down(self, leader: ActiveLeader, framework_id: str) -> None:
+        """Remove a framework and kill its tasks. Raises `Refusal` if that fails."""
+        command = RemoveFramework(FrameworkId(framework_id), None)
+        await self._submit(leader, lambda number: CommandRequested(number, command))
+
+    async def _submit(self, leader: ActiveLeader, event: Callable[[int], LeaderEvent]) -> None:
+        try:
+            answer = await self._operator_requests.ask(leader, event)
+        except LeadershipLost as lost:
+            raise Refusal(503, str(lost)) from None
+        if isinstance(answer.outcome, Refused):
+            reason, detail = answer.outcome.reason, answer.outcome.detail
+            text = _MESSAGES.get(reason, f"{reason}: {detail}")
+            raise Refusal(mesos_status_of(reason), text)
+
+
+def _operation(call: master_pb2.Call) -> tuple[AgentId, Operation]:
+    """Return the agent and the operation of a call. Raises `Refusal` if it is invalid."""
+    kind = _KINDS[call.type]
+    agent, resources = _agent_and_resources(call)
+    try:
+        check_few(resources)
+        operation = Operation(kind, resources_from_proto(resources))
+    except BadMessage as error:
+        raise Refusal(400, f"Invalid {kind.name} operation: {error}") from None
+    principal = request_principal()
+    if kind is OperationKind.RESERVE and principal is not None:
+        _check_principal(operation, principal)
+    return AgentId(agent.value), operation
+
+
+def _agent_and_resources(
+    call: master_pb2.Call,
+) -> tuple[mesos_pb2.AgentID, Collection[mesos_pb2.Resource]]:
+    if call.type == _Call.RESERVE_RESOURCES:
+        return call.reserve_resources.agent_id, call.reserve_resources.resources
+    if call.type == _Call.UNRESERVE_RESOURCES:
+        return call.unreserve_resources.agent_id, call.unreserve_resources.resources
+    if call.type == _Call.CREATE_VOLUMES:
+        return call.create_volumes.agent_id, call.create_volumes.volumes
+    return call.destroy_volumes.agent_id, call.destroy_volumes.volumes
+
+
+def _check_principal(operation: Operation, principal: str) -> None:
+    """Check that an operator reserves resources only for their own principal."""
+    for kind in kinds_in(operation.resources):
+        if kind.principal != principal:
+            why = (
+                f"Invalid RESERVE operation: it is made by principal '{principal}', and reserves"
+                f" in the name of '{kind.principal}'"
+            )
+            note_refused(f"{operation.kind} {operation.resources}", why)
+            raise Refusal(400, why)

@@ -1,0 +1,1 @@
+"""Prometheus metrics of a master."""

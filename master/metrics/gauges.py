@@ -1,0 +1,308 @@
+"""Gauges of a master that are computed when Prometheus scrapes."""
+
+from collections import Counter as Tally
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from enum import StrEnum
+from typing import Final, TypeVar
+
+from prometheus_client.core import GaugeMetricFamily, Metric
+
+from master.leader.state import LeaderState
+from master.registry.jobs.records import JobState
+from master.registry.records import AgentRecord, AgentState, FrameworkState
+from master.registry.state import RegistryState
+from master.views.roles import role_rows
+from replication.node.raft_log import PeerStatus
+from replication.replicated_log import LogStatus
+from trimast.model.jobs.info import JOBS
+from trimast.model.resources import NOTHING, Resources
+from trimast.model.task_lifecycle import TaskState
+from trimast.process.clock import wall_ms
+
+_MIB: Final = 1024 * 1024
+_RESOURCES: Final = (
+    ("cpus", "trimast_master_cpus", "CPU cores of reachable agents", 1),
+    ("mem", "trimast_master_memory_bytes", "Memory of reachable agents", _MIB),
+    ("disk", "trimast_master_disk_bytes", "Disk space of reachable agents", _MIB),
+    ("gpus", "trimast_master_gpus", "GPUs of reachable agents", 1),
+)
+"""The resource name, metric name, description and unit of each resource."""
+
+
+class StateCollector:
+    """A Prometheus collector for the state of a master.
+
+    Args:
+        peers: Returns the status of the other masters.
+    """
+
+    def __init__(
+        self,
+        *,
+        log_status: Callable[[], LogStatus],
+        certificate_expires_in_s: Callable[[], float | None],
+        peers: Callable[[], Sequence[PeerStatus]],
+        registry: RegistryState,
+        leader: Callable[[], LeaderState | None],
+    ) -> None:
+        self._log_status = log_status
+        self._certificate_expires_in_s = certificate_expires_in_s
+        self._peers = peers
+        self._registry = registry
+        self._leader = leader
+
+    def collect(self) -> Iterator[Metric]:
+        status, leader = self._log_status(), self._leader()
+        yield _gauge(
+            "trimast_master_leading", "1 on the leader, 0 on followers.", leader is not None
+        )
+        yield _gauge(
+            "trimast_master_epoch",
+            "Current epoch, which increases with each leader.",
+            self._registry.epoch,
+        )
+        yield from _log_metrics(status)
+        yield from self._link_metrics()
+        yield from self._registry_metrics()
+        yield from _job_metrics(self._registry)
+        yield from self._resources(leader)
+        yield from _role_metrics(self._registry, leader)
+        outstanding = len(leader.ledger.open_offers) if leader else 0
+        yield _gauge(
+            "trimast_master_offers_outstanding",
+            "Offers that are neither accepted nor declined.",
+            outstanding,
+        )
+        runs = leader.allocation_runs if leader else 0
+        yield _gauge("trimast_master_allocation_runs", "Allocation runs of this leader.", runs)
+        connected = len(leader.agents.link_of) if leader else 0
+        yield _gauge("trimast_master_agents_connected", "Connected agents.", connected)
+        streams = len(leader.frameworks.stream_of) if leader else 0
+        yield _gauge("trimast_master_frameworks_connected", "Subscribed frameworks.", streams)
+        yield _gauge(
+            "trimast_master_frameworks_waiting",
+            "Frameworks that want offers, and hold neither offers nor tasks.",
+            _count_waiting_frameworks(leader) if leader else 0,
+        )
+
+    def _link_metrics(self) -> Iterator[Metric]:
+        links = GaugeMetricFamily(
+            "trimast_raft_link_up", "1 while the other master is connected.", labels=["peer"]
+        )
+        contacts = GaugeMetricFamily(
+            "trimast_raft_link_last_contact_seconds",
+            "Age of the latest message from this leader that the peer has acknowledged.",
+            labels=["peer"],
+        )
+        lags = GaugeMetricFamily(
+            "trimast_log_peer_lag_entries",
+            "Entries of this leader's log that the other master has not acknowledged.",
+            labels=["peer"],
+        )
+        trips = GaugeMetricFamily(
+            "trimast_raft_link_round_trip_seconds",
+            "Smoothed round-trip time from this leader to the peer. With new entries, it "
+            "includes their sync to disk.",
+            labels=["peer"],
+        )
+        for peer in self._peers():
+            links.add_metric([peer.replica_id], float(peer.connected))
+            if peer.contact_ago_ms is not None:
+                contacts.add_metric([peer.replica_id], peer.contact_ago_ms / 1000)
+            if peer.lag_entries is not None:
+                lags.add_metric([peer.replica_id], peer.lag_entries)
+            if peer.round_trip_ms is not None:
+                trips.add_metric([peer.replica_id], peer.round_trip_ms / 1000)
+        yield from (links, contacts, lags, trips)
+        expires_in_s = self._certificate_expires_in_s()
+        if expires_in_s is not None:
+            yield _gauge(
+                "trimast_raft_link_certificate_expiry_timestamp_seconds",
+                "When this master's TLS certificate expires, in seconds since 1970.",
+                wall_ms() / 1000 + expires_in_s,
+            )
+
+    def _resources(self, leader: LeaderState | None) -> Iterator[Metric]:
+        registry = self._registry
+        known = [a for a, agent in registry.agents.items() if agent.state is AgentState.ACTIVE]
+        accounts = leader.ledger.accounts if leader is not None else {}
+        sums = {
+            "total": _scalars(registry.total_on(agent_id) for agent_id in known),
+            "used": _scalars(registry.used_on(agent_id) for agent_id in known),
+            "offered": _scalars(accounts[a].offered for a in known if a in accounts),
+        }
+        for resource, name, description, unit in _RESOURCES:
+            description += ": total, used by tasks, and offered."
+            family = GaugeMetricFamily(name, description, labels=["of"])
+            for of, tally in sums.items():
+                family.add_metric([of], tally[resource] * unit / 1000)
+            yield family
+
+    def _registry_metrics(self) -> Iterator[Metric]:
+        registry = self._registry
+        yield _agents(registry.agents.values())
+        yield _gauge(
+            "trimast_master_agents_distrusted",
+            "Agents that claim more resources or other attributes than they are trusted with: see "
+            "trimast agents.",
+            sum(bool(agent.distrusted) for agent in registry.agents.values()),
+        )
+        frameworks: Tally[FrameworkState] = Tally(f.state for f in registry.frameworks.values())
+        frameworks[FrameworkState.REMOVED] = len(registry.completed_frameworks)
+        yield _by_state(
+            "trimast_master_frameworks", "Frameworks in the registry.", FrameworkState, frameworks
+        )
+        yield _by_state(
+            "trimast_master_tasks",
+            "Tasks that are running, or whose terminal status is not acknowledged.",
+            TaskState,
+            registry.tasks_by_state(),
+        )
+        yield _gauge(
+            "trimast_master_tasks_completed",
+            "Finished tasks in the registry's history.",
+            len(registry.completed_tasks),
+        )
+
+
+def _log_metrics(status: LogStatus) -> Iterator[Metric]:
+    behind = max(0, status.leader_commit_index - status.applied_index)
+    for name, description, value in (
+        ("term", "Current Raft term.", status.term),
+        ("has_leader", "1 while this master knows a leader.", status.leader_id is not None),
+        ("commit_index", "Index of the last committed log entry.", status.commit_index),
+        ("applied_index", "Index of the last applied log entry.", status.applied_index),
+        ("last_index", "Index of the last log entry.", status.last_index),
+        ("entries_behind", "Committed entries that this master has not applied yet.", behind),
+    ):
+        yield _gauge(f"trimast_log_{name}", description, value)
+
+
+def _job_metrics(registry: RegistryState) -> Iterator[Metric]:
+    """Yield the metrics of unfinished jobs and their instances."""
+    jobs = registry.jobs
+    states: Tally[JobState] = Tally()
+    running = unreachable = waiting = failed_updates = 0
+    first_ms = now_ms = wall_ms()
+    for name, job in jobs.records.items():
+        if name not in jobs.ended:
+            if job.schedule is not None:
+                continue
+            failed_updates += bool(job.update_error)
+            states[jobs.state_of(job)] += 1
+            if not (job.next or job.held or job.info.after):
+                first_ms = min(first_ms, job.submitted_at_ms)
+            away = registry.number_unreachable(name)
+            unreachable += away
+            running += jobs.number_running(name) - away
+            waiting += job.unstarted + jobs.number_idle(name)
+    for state, description in (
+        (JobState.WAITING, "Jobs without a running instance."),
+        (JobState.RUNNING, "Jobs with running instances."),
+    ):
+        yield _gauge(f"trimast_master_jobs_{state}", description, states[state])
+    yield _gauge(
+        "trimast_master_job_descriptions_bytes",
+        "Memory used by job descriptions. At job_bytes_max, new jobs are refused.",
+        sum(jobs.bytes_of.values()),
+    )
+    yield _gauge(
+        "trimast_master_client_jobs_most",
+        "Unfinished jobs of the user who has the most. At client_jobs_max, that user's "
+        "new jobs are refused.",
+        max(jobs.open_of.values(), default=0),
+    )
+    yield _gauge(
+        "trimast_master_job_wait_seconds",
+        "Longest time that a job has been waiting for its first instance to start. Held "
+        "jobs and jobs with dependencies are excluded.",
+        (now_ms - first_ms) / 1000,
+    )
+    yield _gauge(
+        "trimast_master_job_updates_failed",
+        "Services whose last rolling update failed and was rolled back.",
+        failed_updates,
+    )
+    for state_of_instances, number, description in (
+        ("running", running, "Running instances of jobs."),
+        ("unreachable", unreachable, "Instances of jobs on unreachable agents."),
+        ("waiting", waiting, "Waiting instances of jobs."),
+    ):
+        yield _gauge(f"trimast_master_job_instances_{state_of_instances}", description, number)
+
+
+def _role_metrics(registry: RegistryState, leader: LeaderState | None) -> Iterator[Metric]:
+    """Yield metrics only for roles that operators configured, since users can create any number
+    of others.
+    """
+    if not registry.roles:
+        return
+    rows = [row for row in role_rows(registry, leader) if row.settings.name in registry.roles]
+    weights = GaugeMetricFamily(
+        "trimast_master_role_weight",
+        "Weight of each configured role. A weight of 2 doubles the role's share.",
+        labels=["name"],
+    )
+    for row in rows:
+        weights.add_metric([row.settings.name], row.settings.weight_milli / 1000)
+    yield weights
+    for resource, name, description, unit in _RESOURCES:
+        family = GaugeMetricFamily(
+            name.replace("master", "master_role"),
+            f"{description.partition(' of ')[0]} of each configured role: quota limit, quota "
+            "guarantee, and amount used or reserved. At the limit, the role's work waits.",
+            labels=["name", "of"],
+        )
+        for row in rows:
+            for of, milli in (
+                ("limit", row.settings.limit.milli(resource)),
+                ("guarantee", row.settings.guarantee.milli(resource)),
+                ("used", row.consumed.scalar_milli(resource)),
+            ):
+                if milli is not None:
+                    family.add_metric([row.settings.name, of], milli * unit / 1000)
+        yield family
+
+
+def _count_waiting_frameworks(leader: LeaderState) -> int:
+    held_by = leader.ledger.held_by_framework
+    wanting = {each.framework_id for each in leader.allocator.order.wanting}
+    return sum(held_by(framework_id) == NOTHING for framework_id in wanting - {JOBS})
+
+
+def _scalars(amounts: Iterable[Resources]) -> Tally[str]:
+    tally: Tally[str] = Tally()
+    for amount in amounts:
+        for name, milli in amount.amounts.scalars:
+            tally[name] += milli
+    return tally
+
+
+_StateT = TypeVar("_StateT", bound=StrEnum)
+
+
+def _gauge(name: str, description: str, value: float) -> Metric:
+    return GaugeMetricFamily(name, description, value=float(value))
+
+
+def _agents(agents: Iterable[AgentRecord]) -> Metric:
+    description = (
+        "Agents in the registry. Drained ones that are not connected are retired, not unreachable."
+    )
+    tally = Tally(
+        "retired" if agent.drain and agent.state is AgentState.UNREACHABLE else agent.state.value
+        for agent in agents
+    )
+    family = GaugeMetricFamily("trimast_master_agents", description, labels=["state"])
+    for state in (*AgentState, "retired"):
+        family.add_metric([state], tally[state])
+    return family
+
+
+def _by_state(
+    name: str, description: str, states: Iterable[_StateT], tally: Mapping[_StateT, int]
+) -> Metric:
+    family = GaugeMetricFamily(name, description, labels=["state"])
+    for state in states:
+        family.add_metric([state.value], tally.get(state, 0))
+    return family

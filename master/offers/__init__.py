@@ -1,1 +1,0 @@
-"""Accounts for the resources of each agent: free, offered, promised or used."""

@@ -1,1 +1,0 @@
-"""Tracks connected agents and frameworks, and the timeouts of disconnected ones."""

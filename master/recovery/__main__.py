@@ -1,0 +1,92 @@
+"""Runs `trimast inspect`, `restore`, `recover`, and `backup` of a data directory."""
+
+import json
+import sys
+from pathlib import Path
+from typing import Any
+
+import click
+
+from master.recovery.backup import back_up_directory, restore_command, verify_backup
+from master.recovery.data_directories import inspect_directory
+from master.recovery.description import (
+    backup_fields,
+    backup_lines,
+    directory_fields,
+    directory_lines,
+)
+from master.recovery.quorum_loss import apply_command, plan_command
+
+INTERRUPTED = 130
+
+
+@click.group(context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100})
+def cli() -> None:
+    """Work with data directories and backups, without a running master."""
+
+
+@cli.command("inspect")
+@click.argument("path", type=click.Path(path_type=Path))
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@click.option("--backup", "is_backup", is_flag=True, hidden=True)
+def inspect(path: Path, as_json: bool, is_backup: bool) -> None:
+    """Show what a master's data directory holds and what is damaged in it, or check a backup.
+
+    Changes nothing, so it can be used on a copy, a read-only disk or the directory of a running
+    master. Exit code 1 if no master would start from it, or if the backup is damaged.
+    """
+    if is_backup or path.is_file():
+        fields = backup_fields(str(path), verify_backup(path))
+        _print(fields, backup_lines(fields), as_json=as_json)
+        return
+    fields = directory_fields(inspect_directory(path))
+    _print(fields, directory_lines(fields), as_json=as_json)
+    if not fields["sound"]:
+        sys.exit(1)
+
+
+@cli.command("backup")
+@click.option("--data-dir", required=True, type=click.Path(path_type=Path))
+@click.option("--out", required=True, type=click.Path(path_type=Path))
+@click.option("--force", is_flag=True)
+def backup(data_dir: Path, out: Path, force: bool) -> None:
+    """Make a backup from the data directory of a stopped master."""
+    back_up_directory(inspect_directory(data_dir), out, overwrite=force)
+    fields = backup_fields(str(out), verify_backup(out))
+    click.echo("\n".join(backup_lines(fields)), err=True)
+
+
+@cli.group("recover")
+def recover() -> None:
+    """Continue with one surviving master after the loss of a majority.
+
+    First run `plan`, which changes nothing and shows what may be lost. Then run `apply` on one
+    survivor.
+    """
+
+
+cli.add_command(restore_command)
+recover.add_command(plan_command)
+recover.add_command(apply_command)
+
+
+def _print(fields: dict[str, Any], lines: list[str], *, as_json: bool) -> None:
+    click.echo(json.dumps(fields, indent=2) if as_json else "\n".join(lines))
+
+
+def main() -> None:
+    try:
+        sys.exit(cli.main(prog_name="trimast", standalone_mode=False))
+    except click.UsageError as error:
+        where = error.ctx.command_path if error.ctx else "trimast"
+        click.echo(f"{where}: {error.format_message().rstrip('.')}; see: {where} --help", err=True)
+        sys.exit(error.exit_code)
+    except click.ClickException as error:
+        error.show()
+        sys.exit(error.exit_code)
+    except (click.Abort, KeyboardInterrupt):
+        sys.exit(INTERRUPTED)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,110 @@
+"""Reads data directories and backups without a running master."""
+
+import time
+from collections.abc import Iterable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from master.registry.restore import begin_restored_cluster
+from master.registry.snapshot import RegistrySnapshot, capture
+from master.registry.state import RegistryState
+from master.registry.summary import RegistryCounts, count
+from master.server.registry_log import CapturedRegistry, RegistryLog
+from replication.recovery.inspection import Findings, inspect
+from replication.storage.data_directory import IGNORED_FILES, check_data_format, is_in_use
+from replication.storage.files import OsDirectory
+from replication.storage.identity import DataFormatUnsupported
+
+_TRIES: Final = 5
+_PAUSE_S: Final = 0.2
+
+
+@dataclass(frozen=True, slots=True)
+class InspectedDirectory:
+    """An inspected data directory.
+
+    Attributes:
+        in_use: Whether a process uses the directory and may have written more since, or None if
+            that is unknown.
+    """
+
+    path: Path
+    in_use: bool | None
+    findings: Findings
+
+
+def inspect_directory(path: Path) -> InspectedDirectory:
+    """Inspect a data directory, and retry while a running master changes it.
+
+    Raises:
+        Failed: The directory does not exist, cannot be read, or has another format.
+    """
+    try:
+        is_directory = path.is_dir()
+        names = OsDirectory(path).names() if is_directory else []
+    except OSError as error:
+        raise Failed(f"{path} cannot be read: {error.strerror}") from error
+    if not is_directory:
+        what = "is not a directory" if path.exists() else "does not exist"
+        raise Failed(f"{path} {what}; name a master's data directory")
+    if not any(name not in IGNORED_FILES for name in names):
+        raise Failed(f"{path} is empty; name a master's data directory")
+    try:
+        check_data_format(path)
+    except DataFormatUnsupported as error:
+        raise Failed(str(error)) from error
+    in_use = is_in_use(path)
+    findings = inspect(OsDirectory(path))
+    for _ in range(_TRIES - 1):
+        if findings.is_sound or not is_in_use(path):
+            break
+        # The master may have written or removed a file while it was read.
+        time.sleep(_PAUSE_S)
+        findings = inspect(OsDirectory(path))
+    return InspectedDirectory(path, in_use, findings)
+
+
+def registry_after(findings: Findings, index: int) -> RegistryState:
+    """Return the registry after entry `index`. Raises one of `READ_ERRORS` if it is damaged."""
+    registry = RegistryLog()
+    findings.replay_to(index, registry)
+    return registry.state
+
+
+def load_registry(index: int, chunks: Iterable[bytes]) -> RegistryState:
+    """Load the registry from a snapshot's chunks. Raises `SnapshotUnreadable`."""
+    registry = RegistryLog()
+    restoration = registry.restore(index)
+    for chunk in chunks:
+        restoration.take(chunk)
+    restoration.install()
+    return registry.state
+
+
+def count_records(state: RegistryState) -> RegistryCounts:
+    return count(capture(state))
+
+
+def capture_registry(state: RegistryState) -> CapturedRegistry:
+    return CapturedRegistry(capture(state))
+
+
+def capture_for_restore(state: RegistryState) -> CapturedRegistry:
+    snapshot: RegistrySnapshot = begin_restored_cluster(capture(state))
+    return CapturedRegistry(snapshot)
+
+
+class Failed(click.ClickException):
+    """A command failed. The message has the reason and the remedy."""
+
+    exit_code = 1
+
+    def show(self, file: Any = None) -> None:
+        click.echo(f"trimast: {self.format_message()}", file=file, err=True)
+
+
+class InvalidUsage(Failed):
+    exit_code = 2

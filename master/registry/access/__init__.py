@@ -1,1 +1,0 @@
-"""Access control state: the certificate authority, identities, tokens and permissions."""

@@ -1,0 +1,313 @@
+"""Commands about the certificate authority, tokens, identities and permissions."""
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from master.registry.auth_state import TOKENS_MAX, AccessState
+from master.registry.command import Command, Commit
+from master.registry.jobs.cron import time_text
+from master.registry.outcome import APPLIED, Outcome, refused
+from master.registry.state import RegistryState
+from trimast.model.access import AuthorityRecord, Grant, IdentityRecord, Level, TokenRecord
+from trimast.model.identity import IdentityKind
+from trimast.model.refusal import RefusalReason, Refused
+
+
+class AccessCommand(Command):
+    """A command that changes identities or permissions."""
+
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
+        """Apply the change to a copy of the access state, which has no undo log.
+
+        Copying is affordable because the access state rarely changes.
+        """
+        access = state.access.copy()
+        outcome = self.change(access, commit.at_ms)
+        if outcome is APPLIED:
+            state.access = access
+        return outcome
+
+    def change(self, access: AccessState, at_ms: int) -> Outcome:
+        outcome = self._change(access, at_ms)
+        if outcome is APPLIED:
+            access.version += 1
+        return outcome
+
+    def _change(self, access: AccessState, at_ms: int) -> Outcome:
+        """Change `access` as the command requires, or return a refusal."""
+        raise NotImplementedError
+
+
+class RecordAction(AccessCommand):
+    """Records an action in the audit log without changing the registry.
+
+    Attributes:
+        action: A description, such as "transfer-leader m2".
+    """
+
+    action: str
+
+    def change(self, _access: AccessState, _at_ms: int) -> Outcome:
+        return APPLIED
+
+    def __str__(self) -> str:
+        return self.action
+
+
+def nothing(detail: str) -> Refused:
+    return refused(RefusalReason.NOTHING_TO_DO, detail)
+
+
+def invalid(detail: str) -> Refused:
+    return refused(RefusalReason.INVALID, detail)
+
+
+KEYS_MAX: Final = 16
+"""The maximum number of keys per user. A user has one for each machine that they log in from."""
+
+
+class CreateToken(AccessCommand):
+    token: TokenRecord
+
+    def _change(self, access: AccessState, at_ms: int) -> Outcome:
+        if not access.has_authority:
+            return nothing("the cluster has no authority of its own: see trimast init")
+        if len(access.tokens) >= TOKENS_MAX:
+            return refused(
+                RefusalReason.OVERLOADED, f"the limit of {TOKENS_MAX} tokens has been reached"
+            )
+        name = self.token.name
+        if name in access.revoked_users and not self.token.is_same_person:
+            return _revoked(access, name)
+        access.revoked_users.pop(name, None)
+        access.put_token(self.token, at_ms)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"create a token for {self.token.name or f'{self.token.kind}s'}"
+
+
+class DeleteToken(AccessCommand):
+    digest: bytes
+
+    def _change(self, access: AccessState, _at_ms: int) -> Outcome:
+        if access.tokens.pop(self.digest, None) is None:
+            return nothing("there is no such token")
+        return APPLIED
+
+    def __str__(self) -> str:
+        return "delete a token"
+
+
+class EnrollIdentity(AccessCommand):
+    """Adds an identity, or another key for a user, in exchange for a token.
+
+    Attributes:
+        token: The digest of the token.
+    """
+
+    token: bytes
+    identity: IdentityRecord
+
+    def _change(self, access: AccessState, at_ms: int) -> Outcome:
+        """Enroll idempotently: a machine that missed the response retries with the same key."""
+        refusal = self.validate(access, at_ms)
+        if refusal is not None:
+            return refusal
+        wanted, token = self.identity, access.tokens[self.token]
+        known = access.identities.get((wanted.kind, wanted.name))
+        keys = wanted.keys if known is None else (*known.keys, *wanted.keys)
+        access.put_identity(replace(wanted, keys=keys, enrolled_at_ms=at_ms, trusted=token.trusted))
+        access.tokens[self.token] = replace(token, uses=token.uses - 1)
+        return APPLIED
+
+    def validate(self, access: AccessState, at_ms: int) -> Refused | None:
+        """Return the refusal that the command would get at this time, or None.
+
+        The leader calls this before proposing, so that unauthenticated peers cannot fill the log.
+        """
+        wanted = self.identity
+        [key] = wanted.keys
+        if key in access.names_of_keys:
+            return nothing("this key has an identity already")
+        if key in access.revoked_masters:
+            return invalid(
+                "this machine was revoked: delete its folder `identity`, then join again"
+            )
+        token = access.tokens.get(self.token)
+        if token is None:
+            return invalid("the token is unknown to this cluster, or it expired long ago")
+        if at_ms >= token.ends_at_ms:
+            return invalid("the token has expired, by the clock of the leader")
+        if not token.uses:
+            return invalid("the token is used up")
+        if token.kind is not wanted.kind:
+            return invalid(f"the token is for {token.kind}s, not for {wanted.kind}s")
+        if token.kind is IdentityKind.USER and token.name != wanted.name:
+            return invalid(f"the token is for {token.name}, not for {wanted.name}")
+        known = access.identities.get((wanted.kind, wanted.name))
+        if known is not None and wanted.kind is not IdentityKind.USER:
+            return invalid(f"another machine is {wanted.kind} {wanted.name}; revoke it first")
+        if known is not None and len(known.keys) >= KEYS_MAX:
+            return invalid(f"{wanted.name} has {KEYS_MAX} machines already: revoke it, then log in")
+        return None
+
+    def __str__(self) -> str:
+        return f"enroll {self.identity.kind} {self.identity.name}"
+
+
+class RevokeIdentity(AccessCommand):
+    """Revokes an identity.
+
+    A user also loses their permissions and unused tokens, even if they have never logged in. The
+    name cannot be given to anybody else.
+    """
+
+    kind: IdentityKind
+    name: str
+
+    def _change(self, access: AccessState, at_ms: int) -> Outcome:
+        key, is_user = (self.kind, self.name), self.kind is IdentityKind.USER
+        tokens = access.tokens_of(self.name) if is_user else []
+        has_grant = is_user and self.name in access.grants
+        if key not in access.identities and not tokens and not has_grant:
+            if self.kind is IdentityKind.MASTER:  # Removing a master may be repeated.
+                return nothing(f"there is no {self.kind} {self.name}")
+            return invalid(f"there is no {self.kind} {self.name}: see trimast access")
+        if is_user:
+            if _is_last_admin(access, self.name):
+                return _last_admin(self.name)
+            access.grants.pop(self.name, None)
+            for digest in tokens:
+                del access.tokens[digest]
+            access.revoked_users[self.name] = at_ms
+        if key in access.identities:
+            access.remove_identity(key)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"revoke {self.kind} {self.name}"
+
+
+class GrantAccess(AccessCommand):
+    """Replaces the permissions of a user.
+
+    Attributes:
+        grant: The new permissions, or None to remove all of them.
+    """
+
+    user: str
+    grant: Grant | None
+
+    def _change(self, access: AccessState, _at_ms: int) -> Outcome:
+        user, grant = self.user, self.grant
+        if access.grants.get(user) == grant:
+            return nothing(f"{user} has these permissions already")
+        if user in access.revoked_users:
+            return _revoked(access, user)
+        if (grant is None or grant.level is not Level.ADMIN) and _is_last_admin(access, user):
+            return _last_admin(user)
+        if grant is None:
+            del access.grants[user]
+        else:
+            access.grants[user] = grant
+        return APPLIED
+
+    def __str__(self) -> str:
+        if self.grant is None:
+            return f"remove all permissions of {self.user}"
+        return f"grant {self.user} {self.grant.level}"
+
+
+def _is_last_admin(access: AccessState, user: str) -> bool:
+    admins = [name for name, grant in access.grants.items() if grant.level is Level.ADMIN]
+    usable = [name for name in admins if (IdentityKind.USER, name) in access.identities]
+    return usable == [user]
+
+
+def _last_admin(user: str) -> Refused:
+    return invalid(f"{user} is the last administrator: grant admin to another user first")
+
+
+def _revoked(access: AccessState, user: str) -> Refused:
+    return invalid(
+        f"{user} was revoked at {time_text(access.revoked_users[user])}, and this name "
+        "still owns the remaining jobs and output: use another name or, if the same "
+        f"person returns, run trimast token user {user} --same-person"
+    )
+
+
+class CreateAuthority(AccessCommand):
+    """Creates the certificate authority, the first identities and the first administrator.
+
+    Attributes:
+        admin: The name of one of the users in `identities`.
+    """
+
+    authority: AuthorityRecord
+    identities: tuple[IdentityRecord, ...]
+    admin: str
+    tokens: tuple[TokenRecord, ...] = ()
+    viewers: tuple[str, ...] = ()
+
+    def _change(self, access: AccessState, at_ms: int) -> Outcome:
+        if access.has_authority:
+            return nothing("the cluster has an authority already")
+        access.authorities = (self.authority,)
+        for identity in self.identities:
+            access.put_identity(replace(identity, enrolled_at_ms=at_ms))
+        access.grants[self.admin] = Grant(Level.ADMIN)
+        for viewer in self.viewers:
+            access.grants[viewer] = Grant(Level.VIEWER)
+        for token in self.tokens:
+            access.put_token(token, at_ms)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"create the authority, with administrator {self.admin}"
+
+
+class RotateAuthority(AccessCommand):
+    """Starts a rotation by trusting a new authority in addition to the old one.
+
+    The old one still signs, because peers that do not know the new one yet could not verify its
+    certificates.
+    """
+
+    authority: AuthorityRecord
+
+    def _change(self, access: AccessState, _at_ms: int) -> Outcome:
+        if len(access.authorities) != 1:
+            return nothing("the cluster has no authority of its own, or is rotating it already")
+        access.authorities = (*access.authorities, self.authority)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return "begin to rotate the authority"
+
+
+class SwitchAuthority(AccessCommand):
+    """Makes the new authority sign, as the second step. The old one stays trusted."""
+
+    def _change(self, access: AccessState, _at_ms: int) -> Outcome:
+        if len(access.authorities) != 2:
+            return nothing("no rotation of the authority has begun")
+        access.authorities = access.authorities[::-1]
+        return APPLIED
+
+    def __str__(self) -> str:
+        return "sign with the new authority"
+
+
+class FinishRotation(AccessCommand):
+    """Completes a rotation by no longer trusting the old authority."""
+
+    def _change(self, access: AccessState, _at_ms: int) -> Outcome:
+        if len(access.authorities) != 2:
+            return nothing("no rotation of the authority has begun")
+        access.authorities = access.authorities[:1]
+        return APPLIED
+
+    def __str__(self) -> str:
+        return "end the rotation of the authority"

@@ -1,0 +1,144 @@
+"""The part of the registry that says who may use the cluster."""
+
+from dataclasses import dataclass, field
+from typing import Final
+
+from msgspec.structs import replace
+
+from trimast.model.access import (
+    FULL_ACCESS,
+    NO_RULES,
+    AccessRules,
+    AuthorityRecord,
+    Grant,
+    IdentityRecord,
+    KnownIdentity,
+    TokenRecord,
+)
+from trimast.model.agent import AgentTraits
+from trimast.model.identity import IdentityKind
+
+TOKENS_MAX: Final = 10_000
+REVOKED_MAX: Final = 1_000
+"""Certificates of masters expire after 90 days."""
+
+IdentityKey = tuple[IdentityKind, str]
+
+
+@dataclass(slots=True)
+class AccessState:
+    """The certificate authorities, identities, tokens and permissions of a cluster.
+
+    Attributes:
+        authorities: The trusted authorities, of which the first one signs. Empty if the cluster has
+            no authority or keeps it offline.
+        identities: The identities by kind and name.
+        names_of_keys: The identity of each public key.
+        tokens: The tokens by digest, oldest first.
+        grants: The permissions of each user, by name.
+        version: The number of changes so far.
+        revoked_masters: Keys that are excluded from Raft, newest last. Unknown keys are allowed,
+            because a master that was down for long does not know who has joined since.
+        revoked_users: The time of each revocation, by the leader's clock. These names still own
+            their jobs, frameworks and output, so nobody else may get them.
+    """
+
+    authorities: tuple[AuthorityRecord, ...] = ()
+    identities: dict[IdentityKey, IdentityRecord] = field(default_factory=dict)
+    names_of_keys: dict[bytes, IdentityKey] = field(default_factory=dict)
+    tokens: dict[bytes, TokenRecord] = field(default_factory=dict)
+    grants: dict[str, Grant] = field(default_factory=dict)
+    version: int = 0
+    revoked_masters: tuple[bytes, ...] = ()
+    revoked_users: dict[str, int] = field(default_factory=dict)
+    _rules: AccessRules = NO_RULES
+
+    @property
+    def has_authority(self) -> bool:
+        return bool(self.authorities)
+
+    @property
+    def authorities_pem(self) -> bytes:
+        return b"".join(authority.certificate_pem for authority in self.authorities)
+
+    def knows(self, kind: IdentityKind, name: str, key: bytes) -> bool:
+        """Return whether a certificate for this name and key is accepted.
+
+        If the registry has no authority, every certificate signed by the offline one is accepted.
+        """
+        return not self.has_authority or self.names_of_keys.get(key) == (kind, name)
+
+    def grant_of(self, user: str) -> Grant | None:
+        """Return the user's permissions, which are unrestricted if the registry has no
+        authority.
+        """
+        return self.grants.get(user) if self.has_authority else FULL_ACCESS
+
+    def is_limited(self, user: str, *, is_enrolled: bool) -> bool:
+        """Return whether per-user limits apply.
+
+        Operators are exempt, and so are users without a certificate, who cannot be told apart.
+        """
+        grant = self.grant_of(user)
+        return is_enrolled and (grant is None or not grant.is_operator)
+
+    @property
+    def rules(self) -> AccessRules:
+        """The access rules that agents need. The same object is returned until they change."""
+        if self._rules.version != self.version:
+            self._rules = AccessRules(
+                self.version,
+                self.authorities_pem,
+                tuple(
+                    KnownIdentity(each.kind, each.name, each.keys)
+                    for each in self.identities.values()
+                    if each.kind is not IdentityKind.AGENT
+                ),
+                tuple(self.grants.items()),
+            )
+        return self._rules
+
+    def put_identity(self, identity: IdentityRecord) -> None:
+        name = (identity.kind, identity.name)
+        self.identities[name] = identity
+        self.names_of_keys.update(dict.fromkeys(identity.keys, name))
+
+    def trust(self, agent: IdentityRecord, trusted: AgentTraits) -> None:
+        """Set an agent's trusted traits. This cannot be rolled back, so a command does it last."""
+        if agent.trusted != trusted:
+            self.identities[agent.kind, agent.name] = replace(agent, trusted=trusted)
+
+    def remove_identity(self, name: IdentityKey) -> None:
+        keys = self.identities.pop(name).keys
+        for key in keys:
+            del self.names_of_keys[key]
+        if name[0] is IdentityKind.MASTER:
+            self.revoked_masters = (*self.revoked_masters, *keys)[-REVOKED_MAX:]
+
+    def tokens_of(self, user: str) -> list[bytes]:
+        """Return the digests of the tokens with which this user can log in."""
+        return [
+            digest
+            for digest, token in self.tokens.items()
+            if token.kind is IdentityKind.USER and token.name == user
+        ]
+
+    def put_token(self, token: TokenRecord, at_ms: int) -> None:
+        """Store a token and delete the expired ones."""
+        self.tokens = {
+            digest: known for digest, known in self.tokens.items() if known.ends_at_ms > at_ms
+        }
+        self.tokens[token.digest] = token
+
+    def copy(self) -> "AccessState":
+        """Return a copy, which is cheap because records are immutable."""
+        return AccessState(
+            self.authorities,
+            dict(self.identities),
+            dict(self.names_of_keys),
+            dict(self.tokens),
+            dict(self.grants),
+            self.version,
+            self.revoked_masters,
+            dict(self.revoked_users),
+        )

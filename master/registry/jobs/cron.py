@@ -1,0 +1,123 @@
+"""Cron jobs, which start no instances themselves but submit another job for each run.
+
+The name of a run contains its due time, which the leader chooses, so two leaders cannot start the
+same run twice.
+"""
+
+from datetime import UTC, datetime
+from typing import Final
+
+from msgspec.structs import replace
+
+from master.registry.command import Commit
+from master.registry.jobs.command import JobCommand, validate_start
+from master.registry.jobs.limits import validate_budget
+from master.registry.jobs.records import CronState, JobRecord, size_of_info
+from master.registry.jobs.state import JobsState
+from master.registry.outcome import APPLIED, Outcome, refused
+from master.registry.state import RegistryState
+from trimast.model.ids import JobName
+from trimast.model.jobs.choices import Overlap
+from trimast.model.refusal import RefusalReason
+
+RUNS_KEPT: Final = 10
+"""How many runs of each cron job are kept, so that a job that runs every minute does not evict
+all others from the history.
+"""
+_LATEST_S: Final = 253_402_300_799
+"""The end of the year 9999. Whatever is in the log, `apply` must not raise."""
+ACTIVE_MAX: Final = 100
+EARLIER_RUN: Final = "an earlier run had not finished"
+WRONG_CLOCK_MS: Final = 300_000
+"""A last run that lies further in the future was started by a leader whose clock was wrong."""
+
+
+class RunCronJob(JobCommand):
+    """Submits the run of a cron job that was due at `due_ms`, unless there was a later one.
+
+    The cron job is held if its owner may no longer run it.
+    """
+
+    job: JobName
+    due_ms: int
+
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
+        job = state.jobs.records.get(self.job)
+        if job is None or job.schedule is None or job.held or job.cancelled:
+            return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} is not an active cron job")
+        schedule = job.schedule
+        if is_past(schedule, self.due_ms, commit.at_ms):
+            return refused(
+                RefusalReason.NOTHING_TO_DO, f"this run of {self.job} has already been handled"
+            )
+        if job.is_enrolled:
+            error = validate_start(job.owner, state.access.grant_of(job.owner), job)
+            if error is not None:
+                state.jobs.put(replace(job, held=error), commit.at_ms)
+                return APPLIED
+        runs = [name for name in schedule.runs if name in state.jobs.records]
+        active = [name for name in runs if state.jobs.records[name].ended_at_ms is None]
+        name = run_name(self.job, self.due_ms)
+        overlap = job.info.cron.overlap if job.info.cron is not None else Overlap.SKIP
+        error = None
+        if (active and overlap is Overlap.SKIP) or len(active) >= ACTIVE_MAX:
+            error = EARLIER_RUN
+        elif commit.budget is not None:
+            error = validate_budget(state.jobs, job.owner, commit.budget, size_of_info(job.info))
+        if error is not None:
+            schedule = replace(
+                schedule, last_due_ms=self.due_ms, skipped_ms=self.due_ms, skipped_why=error
+            )
+            _put(state.jobs, job, schedule, commit.at_ms)
+            return APPLIED
+        if overlap is Overlap.REPLACE:
+            for each in active:
+                earlier = state.jobs.records[each]
+                replaced = earlier.cancelled or f"{name} takes its place"
+                state.jobs.put(replace(earlier, cancelled=replaced), commit.at_ms)
+        if name not in state.jobs.records:
+            info = replace(job.info, name=name, cron=None)
+            run = JobRecord(info, commit.index, commit.at_ms, owner=job.owner, met=job.met)
+            state.jobs.put(replace(run, is_run=True), commit.at_ms)
+            runs.append(name)
+        runs_kept = _prune_runs(state.jobs, runs)
+        schedule = replace(schedule, last_due_ms=self.due_ms, runs=runs_kept)
+        _put(state.jobs, job, schedule, commit.at_ms)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"run job {run_name(self.job, self.due_ms)}"
+
+
+def is_past(schedule: CronState, due_ms: int, now_ms: int) -> bool:
+    """Return whether the run that is due at `due_ms` has already been handled."""
+    if due_ms > schedule.last_due_ms:
+        return False
+    # After a clock error it is unknown which runs were missed, so none is started late.
+    was_clock_wrong = schedule.last_due_ms > now_ms + WRONG_CLOCK_MS
+    return not was_clock_wrong or due_ms < now_ms - WRONG_CLOCK_MS
+
+
+def run_name(job: JobName, due_ms: int) -> JobName:
+    return JobName(f"{job}@{time_text(due_ms)}")
+
+
+def time_text(at_ms: int) -> str:
+    return datetime.fromtimestamp(min(at_ms // 1000, _LATEST_S), UTC).strftime("%Y-%m-%dT%H:%MZ")
+
+
+def _put(jobs: JobsState, job: JobRecord, schedule: CronState, at_ms: int) -> None:
+    jobs.put(replace(job, schedule=schedule), at_ms)
+
+
+def _prune_runs(jobs: JobsState, runs: list[JobName]) -> tuple[JobName, ...]:
+    """Remove the oldest finished runs and return the names of the remaining runs."""
+    surplus = len(runs) - RUNS_KEPT
+    kept: list[JobName] = []
+    for name in runs:
+        if surplus > 0 and name in jobs.ended:
+            jobs.forget(name)
+            surplus -= 1
+        else:
+            kept.append(name)
+    return tuple(kept)

@@ -1,0 +1,258 @@
+"""Commands that finish attempts: status reports from agents, and stops ordered by the leader."""
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from master.registry.command import Commit
+from master.registry.jobs.command import JobCommand, format_numbers, weight_of
+from master.registry.jobs.lifecycle import (
+    End,
+    EndedAttempt,
+    Result,
+    end_of,
+    next_step,
+    reset_gang,
+    stop_all,
+    stop_task,
+)
+from master.registry.jobs.records import Failure, Instance, JobRecord, StopReason, Success
+from master.registry.outcome import Applied, Outcome, refused
+from master.registry.records import Participant, TaskRecord
+from master.registry.state import RegistryState
+from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
+from trimast.model.jobs.info import JOBS, task_id_of
+from trimast.model.refusal import RefusalReason
+from trimast.model.resources import Resources
+from trimast.model.status_update import StatusUpdate
+from trimast.model.task_lifecycle import NEXT_STATES, TaskState
+
+ENDS_KEPT: Final = 100
+
+
+class UpdateInstanceStatuses(JobCommand):
+    """Records the newest state of several job tasks. These need no acknowledgement."""
+
+    updates: tuple[StatusUpdate, ...]
+
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
+        freed: list[tuple[AgentId, Participant, Resources]] = []
+        stopped: list[TaskRecord] = []
+        taken: list[StatusUpdate] = []
+        successors: list[TaskId] = []
+        for update in self.updates:
+            task = state.tasks.get(TaskKey(JOBS, update.task_id))
+            if task is None or task.fence != update.fence or not _is_new(task, update):
+                continue
+            update = replace(update, agent_id=task.agent_id)
+            if update.state is TaskState.KILLED and task.kill is None:
+                update = _as_health_failure(task, update)
+            taken.append(update)
+            if update.state.is_terminal:
+                next_id = state.next_of.get(update.task_id)
+                released = state.drop_task(task)
+                if next_id is None:
+                    freed.append((task.agent_id, task.participant, released))
+                else:
+                    successors.append(next_id)
+                    # After any other terminal state, the agent returns the successor.
+                    if update.state is TaskState.FINISHED:
+                        state.jobs.begin(state.tasks[TaskKey(JOBS, next_id)].instance_id)
+                stopped += _finish_attempt(state, task, update, commit.at_ms)
+                continue
+            state.jobs.begin(task.instance_id)
+            running = replace(
+                task,
+                state=update.state,
+                latest=replace(update, uuid=b"", task_id=task.info.task_id, fence=task.fence),
+                sequence=max(task.sequence, update.sequence),
+                may_lack_reports=False,
+            )
+            state.replace_task(running)
+        began = (state.tasks.get(TaskKey(JOBS, task_id)) for task_id in successors)
+        return Applied(
+            freed_on=tuple(freed),
+            tasks=tuple(stopped),
+            reports=tuple(taken),
+            began=tuple(task for task in began if task is not None and task.holds_resources),
+        )
+
+    def __str__(self) -> str:
+        return ", ".join(f"task {each.task_id} is {each.state}" for each in self.updates)
+
+    @property
+    def weight(self) -> int:
+        return weight_of(len(self.updates))
+
+
+def _is_new(task: TaskRecord, update: StatusUpdate) -> bool:
+    # An update from a master about a task that is missing on its agent has no sequence number.
+    is_newer = update.sequence > task.sequence or not update.sequence
+    return is_newer and update.state in NEXT_STATES[task.state]
+
+
+def _as_health_failure(task: TaskRecord, update: StatusUpdate) -> StatusUpdate:
+    """Convert an unrequested kill, which means that a health check failed, into a failure."""
+    detail = task.latest.message if task.latest is not None and task.latest.healthy is False else ""
+    message = f"its health check has failed{f' ({detail})' if detail else ''}: {update.message}"
+    return replace(update, state=TaskState.FAILED, message=message)
+
+
+def _finish_attempt(
+    state: RegistryState, task: TaskRecord, update: StatusUpdate, at_ms: int
+) -> list[TaskRecord]:
+    """Record a finished attempt and return the tasks that must be stopped as a result."""
+    instance_id = task.instance_id
+    name, number, attempt = instance_id.job, instance_id.number, instance_id.attempt
+    job = state.jobs.records.get(name)
+    instance = state.jobs.instance(name, number)
+    if job is None or instance is None:
+        return []  # Another attempt has produced the result.
+    if task.fence < job.index:
+        return []  # It belongs to an earlier job with the same name.
+    ended = EndedAttempt(end_of(update.state), task.agent_id, at_ms - task.launched_at_ms, at_ms)
+    if attempt != instance.attempt or not instance.is_running:
+        return _finish_replaced_attempt(state, job, number, instance, ended)
+    if ended.end is End.INVALID and job.info.is_service and not job.is_updating:
+        job = replace(job, held=update.message or "its task is invalid")
+    step = next_step(job.info, number, instance, ended)
+    if step is Result.DONE:
+        success = Success(number, attempt, task.agent_id)
+        successes = (*job.successes, success)[-ENDS_KEPT:]
+        job = replace(job, done=job.done + 1, successes=successes)
+    elif job.cancelled or number >= job.info.count:
+        job = job.without_result(number)
+    elif step is Result.FAILED:
+        message = update.message or str(update.state)
+        failure = Failure(number, attempt, task.agent_id, at_ms, message, _exit_code(update))
+        job = fail(job, failure, is_invalid=ended.end is End.INVALID)
+    is_wanted = not job.cancelled and number < job.info.count
+    waiting = step if isinstance(step, Instance) and is_wanted else None
+    state.jobs.set_instance(name, number, waiting)
+    stopped: list[TaskRecord] = []
+    if job.info.is_gang and waiting is not None and instance.stopping is None:
+        job = reset_gang(state.jobs, job)
+        stopped = stop_all(state, job, StopReason.GANG)
+    state.jobs.put(job, at_ms)
+    return stopped
+
+
+def _finish_replaced_attempt(
+    state: RegistryState, job: JobRecord, number: int, instance: Instance, ended: EndedAttempt
+) -> list[TaskRecord]:
+    """Handle an attempt that was replaced while its agent was unreachable.
+
+    If it succeeded after all, the instance is done and the replacement is stopped.
+    """
+    if ended.end is not End.SUCCEEDED or job.info.is_service or job.info.is_gang:
+        return []
+    replacement = task_id_of(job.info.name, number, instance.attempt)
+    stopped = [stop_task(state, replacement)] if instance.is_running else []
+    state.jobs.set_instance(job.info.name, number, None)
+    state.jobs.put(replace(job, done=job.done + 1), ended.at_ms)
+    return stopped
+
+
+def _exit_code(update: StatusUpdate) -> int:
+    if update.signal is not None:
+        return 128 + update.signal
+    return update.exit_code if update.exit_code is not None else 1
+
+
+def fail(job: JobRecord, failure: Failure, *, is_invalid: bool) -> JobRecord:
+    job = replace(
+        job,
+        failed=job.failed | 1 << failure.number,
+        failures=(*job.failures, failure)[-ENDS_KEPT:],
+    )
+    if is_invalid:
+        return replace(job, cancelled=failure.message)
+    if job.number_failed > job.info.max_failed:
+        return replace(job, cancelled=f"{job.number_failed} instances have failed")
+    return job
+
+
+class StopInstances(JobCommand):
+    """Stops the running attempts of instances, which restart unless the job was cancelled."""
+
+    job: JobName
+    numbers: tuple[int, ...]
+    why: StopReason
+
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
+        job = state.jobs.records.get(self.job)
+        if job is None:
+            return refused(RefusalReason.JOB_UNKNOWN, self.job)
+        stopped: list[TaskRecord] = []
+        gives_up = self.why is StopReason.LOST
+        for number in self.numbers:
+            instance = state.jobs.instance(self.job, number)
+            if instance is None or (instance.stopping is not None and not gives_up):
+                continue
+            if not instance.is_running:
+                # It was waiting for a retry, which will not come.
+                if job.cancelled or number >= job.info.count:
+                    state.jobs.set_instance(self.job, number, None)
+                    job = job.without_result(number)
+                continue
+            task = state.tasks[TaskKey(JOBS, task_id_of(self.job, number, instance.attempt))]
+            stopped.append(stop_task(state, task.info.task_id))
+            if self.why is StopReason.LOST:
+                job = _replace_lost(state, job, number, instance, task, commit.at_ms)
+            else:
+                stopping = replace(instance, stopping=self.why)
+                state.jobs.set_instance(self.job, number, stopping)
+        if job.info.is_gang and stopped and not job.cancelled:
+            job = reset_gang(state.jobs, job)
+            stopped += stop_all(state, job, StopReason.GANG)
+        state.jobs.put(job, commit.at_ms)
+        return Applied(tasks=tuple(stopped))
+
+    def __str__(self) -> str:
+        return f"stop instances {format_numbers(self.numbers)} of job {self.job}: {self.why}"
+
+    @property
+    def weight(self) -> int:
+        return weight_of(len(self.numbers))
+
+
+def is_awaited(state: RegistryState, task: TaskRecord) -> bool:
+    """Return whether a job or framework is still waiting for this task.
+
+    A job also waits for an attempt that it has stopped to terminate, until it gives up on it.
+    """
+    if task.kill is None or task.framework_id != JOBS:
+        return task.kill is None and not task.state.is_terminal
+    instance_id = task.instance_id
+    name, number, attempt = instance_id.job, instance_id.number, instance_id.attempt
+    instance = state.jobs.instance(name, number)
+    return instance is not None and instance.is_running and instance.attempt == attempt
+
+
+def _replace_lost(
+    state: RegistryState,
+    job: JobRecord,
+    number: int,
+    instance: Instance,
+    task: TaskRecord,
+    at_ms: int,
+) -> JobRecord:
+    """Reschedule the instance of a lost task and return the updated job.
+
+    The old task may still be running, so it stays in the registry with a kill request.
+    """
+    was_killed = task.kill is not None
+    end = End.KILLED if was_killed else End.LOST
+    lost = EndedAttempt(end, task.agent_id, at_ms - task.launched_at_ms, at_ms)
+    step = next_step(job.info, number, instance, lost)
+    if number >= job.info.count or job.cancelled:
+        state.jobs.set_instance(job.info.name, number, None)
+        return job.without_result(number)
+    if isinstance(step, Instance):
+        state.jobs.set_instance(job.info.name, number, step)
+        return job
+    assert step is Result.FAILED
+    state.jobs.set_instance(job.info.name, number, None)
+    why = "it was killed, and its agent was lost" if was_killed else "its agents were lost"
+    failure = Failure(number, instance.attempt, task.agent_id, at_ms, why)
+    return fail(job, failure, is_invalid=False)

@@ -1,0 +1,275 @@
+"""Commands that start and prefetch instances of jobs."""
+
+from collections.abc import Iterable, Iterator
+from itertools import repeat
+
+from msgspec.structs import replace
+
+from master.registry.command import Commit
+from master.registry.jobs.command import JobCommand, format_numbers, weight_of
+from master.registry.jobs.lifecycle import is_whole_gang
+from master.registry.jobs.records import Instance, JobRecord
+from master.registry.outcome import Applied, Outcome, refused
+from master.registry.records import AgentState, TaskRecord
+from master.registry.state import RegistryState
+from trimast.model.framework import DEFAULT_ROLE
+from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
+from trimast.model.jobs.info import JOBS, InstanceId, JobInfo, resources_of, task_of
+from trimast.model.ports import number_of_ports
+from trimast.model.refusal import RefusalReason
+from trimast.model.value import Value
+
+
+class AgentAssignment(Value):
+    """The instances to start on one agent.
+
+    Attributes:
+        numbers: The instance numbers.
+        ports: The ports of all these instances, with as many per instance as the job requests.
+    """
+
+    agent_id: AgentId
+    numbers: tuple[int, ...]
+    ports: tuple[int, ...] = ()
+
+
+class StartInstances(JobCommand):
+    """Starts instances of one job. The log index of this command is the fence of all tasks.
+
+    Attributes:
+        starts: At most one assignment per agent.
+        version: The version of the job.
+        role: See `LaunchTask`.
+    """
+
+    job: JobName
+    starts: tuple[AgentAssignment, ...]
+    version: int = 1
+    role: str = DEFAULT_ROLE
+
+    @property
+    def numbers(self) -> tuple[int, ...]:
+        return tuple(number for start in self.starts for number in start.numbers)
+
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
+        """Start the instances that fit on their agent; the others keep waiting."""
+        job = state.jobs.records.get(self.job)
+        if job is None:
+            return refused(RefusalReason.JOB_UNKNOWN, self.job)
+        if job.held or job.cancelled or job.schedule or job.version != self.version:
+            return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} cannot start instances now")
+        if job.info.is_gang and not _starts_whole_gang(state, job, self):
+            detail = f"{self.job} starts all of its instances together, or none"
+            return refused(RefusalReason.NOT_ENOUGH_RESOURCES, detail)
+        started: list[TaskRecord] = []
+        job, waiting = open_instances(state, job, sorted(self.numbers))
+        for assignment in self.starts:
+            due = [number for number in assignment.numbers if number in waiting]
+            for number, ports in zip(
+                due, _ports_with_room(state, job.info, assignment), strict=False
+            ):
+                task = start_attempt(
+                    state,
+                    job,
+                    number,
+                    waiting.pop(number),
+                    assignment.agent_id,
+                    commit,
+                    ports,
+                    self.role,
+                )
+                started.append(task)
+                job = with_attempt(job, task)
+        state.jobs.put(job, commit.at_ms)
+        return Applied(tasks=tuple(started))
+
+    def __str__(self) -> str:
+        return f"start instances {format_numbers(self.numbers)} of job {self.job}"
+
+    @property
+    def weight(self) -> int:
+        return weight_of(len(self.numbers))
+
+
+def _starts_whole_gang(state: RegistryState, job: JobRecord, command: StartInstances) -> bool:
+    """Return whether the command covers all instances of the job and all of them fit."""
+    return is_whole_gang(state.jobs, job, command.numbers) and all(
+        len(list(_ports_with_room(state, job.info, assignment))) == len(assignment.numbers)
+        for assignment in command.starts
+    )
+
+
+def start_attempt(
+    state: RegistryState,
+    job: JobRecord,
+    number: int,
+    instance: Instance,
+    agent_id: AgentId,
+    commit: Commit,
+    ports: tuple[int, ...],
+    role: str,
+    behind: TaskId | None = None,
+) -> TaskRecord:
+    if instance.version != job.version:  # Earlier failures say nothing about this one.
+        instance = replace(instance, failures=0, forgiven=0, avoid=())
+    attempt = max(instance.attempt + 1, job.first_attempt)
+    running = replace(
+        instance,
+        attempt=attempt,
+        is_running=True,
+        stopping=None,
+        version=job.version,
+        is_prefetched=behind is not None,
+    )
+    state.jobs.set_instance(job.info.name, number, running)
+    task = TaskRecord(
+        JOBS,
+        task_of(job.info, number, attempt, agent_id, ports),
+        fence=commit.index,
+        launched_at_ms=commit.at_ms,
+        role=role,
+        behind=behind,
+        job_instance=InstanceId(job.info.name, number, attempt),
+    )
+    state.add_task(task)
+    if ports:
+        state.agents[agent_id] = replace(state.agents[agent_id], last_port=ports[-1])
+    return task
+
+
+def with_attempt(job: JobRecord, task: TaskRecord) -> JobRecord:
+    attempt = task.instance_id.attempt
+    return job if attempt <= job.highest_attempt else replace(job, highest_attempt=attempt)
+
+
+def open_instances(
+    state: RegistryState, job: JobRecord, numbers: Iterable[int]
+) -> tuple[JobRecord, dict[int, Instance]]:
+    """Open these instances, and return the updated job and the instances that may start.
+
+    Args:
+        numbers: Instance numbers in ascending order, because new instances open sequentially.
+    """
+    name = job.info.name
+    waiting: dict[int, Instance] = {}
+    for number in numbers:
+        instance = state.jobs.instance(name, number)
+        if instance is None:
+            if job.again >> number & 1 and number < job.info.count:
+                job = replace(job, again=job.again & ~(1 << number))
+            elif number == job.next < job.info.count:
+                job = replace(job, next=number + 1)
+            else:
+                continue  # It has a result.
+            instance = Instance(attempt=job.first_attempt - 1, is_running=False)
+            state.jobs.set_instance(name, number, instance)
+        if not instance.is_running and number < job.info.count:
+            waiting[number] = instance
+    return job, waiting
+
+
+def _ports_with_room(
+    state: RegistryState, job: JobInfo, assignment: AgentAssignment
+) -> Iterator[tuple[int, ...]]:
+    """Yield the ports of each instance for as long as the agent has resources for it."""
+    agent = state.agents.get(assignment.agent_id)
+    if agent is None or agent.state is not AgentState.ACTIVE or agent.drain is not None:
+        return
+    free = state.total_on(assignment.agent_id) - state.used_on(assignment.agent_id)
+    if not job.ports:
+        yield from repeat((), free.times_covered(job.template.resources, len(assignment.numbers)))
+        return
+    for position in range(len(assignment.numbers)):
+        ports = assignment.ports[position * job.ports :][: job.ports]
+        needed = resources_of(job, ports)
+        if number_of_ports(needed) < job.ports or not free.covers(needed):
+            return
+        free -= needed
+        yield ports
+
+
+# Prefetching: instances are sent to an agent before it has room for them.
+#
+# Each one is queued behind another task of its job and uses no resources while it waits. When that
+# task finishes, the agent immediately starts the next one on the same resources and reports both
+# later, so the CPU does not idle while waiting for the masters.
+
+
+class PrefetchQueue(Value):
+    """Instances that are queued behind one task.
+
+    Attributes:
+        behind: A task of the job. The first instance starts when this task finishes.
+        numbers: The instance numbers, in start order.
+    """
+
+    behind: TaskId
+    numbers: tuple[int, ...]
+
+
+class PrefetchInstances(JobCommand):
+    """Prefetches instances of one job. Its log index is their fence, as in `StartInstances`."""
+
+    job: JobName
+    lines: tuple[PrefetchQueue, ...]
+    role: str = DEFAULT_ROLE
+
+    @property
+    def numbers(self) -> tuple[int, ...]:
+        return tuple(number for line in self.lines for number in line.numbers)
+
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
+        """Prefetch the instances whose queue position is still available; the rest keep waiting."""
+        job = state.jobs.records.get(self.job)
+        if job is None:
+            return refused(RefusalReason.JOB_UNKNOWN, self.job)
+        if job.held or job.cancelled or job.schedule or not can_prefetch(job.info):
+            return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} cannot prefetch instances now")
+        prefetched: list[TaskRecord] = []
+        job, waiting = open_instances(state, job, sorted(self.numbers))
+        for line in self.lines:
+            last = state.tasks.get(TaskKey(JOBS, line.behind))
+            for number in line.numbers:
+                if last is None or number not in waiting or not _is_queue_tail(state, job, last):
+                    break
+                agent_id, behind = last.agent_id, last.info.task_id
+                last = start_attempt(
+                    state, job, number, waiting.pop(number), agent_id, commit, (), self.role, behind
+                )
+                prefetched.append(last)
+                job = with_attempt(job, last)
+        state.jobs.put(job, commit.at_ms)
+        return Applied(tasks=tuple(prefetched))
+
+    def __str__(self) -> str:
+        return f"prefetch instances {format_numbers(self.numbers)} of job {self.job}"
+
+    @property
+    def weight(self) -> int:
+        return weight_of(len(self.numbers))
+
+
+def can_prefetch(job: JobInfo) -> bool:
+    """Return whether the job's instances can take over each other's resources.
+
+    They must all need the same resources, with no ports or GPUs of their own. Containers start too
+    slowly to benefit.
+    """
+    container = job.template.container
+    has_image = container is not None and container.image is not None
+    has_own = bool(job.ports or job.template.resources.scalar_milli("gpus"))
+    return not (job.is_service or job.is_gang or has_own or has_image)
+
+
+def _is_queue_tail(state: RegistryState, job: JobRecord, task: TaskRecord) -> bool:
+    """Return whether an instance of the job can be prefetched behind this task."""
+    agent = state.agents.get(task.agent_id)
+    return (
+        agent is not None
+        and agent.state is AgentState.ACTIVE
+        and agent.drain is None
+        and task.kill is None
+        and task.fence > job.index
+        and task.instance_id.job == job.info.name
+        and task.info.task_id not in state.next_of
+    )

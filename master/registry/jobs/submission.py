@@ -1,0 +1,289 @@
+"""Commands about whole jobs: submit, update, hold, release, cancel, retry and restart."""
+
+from enum import StrEnum
+
+from msgspec.structs import replace
+
+from master.registry.command import Commit
+from master.registry.jobs.command import JobCommand
+from master.registry.jobs.lifecycle import reset_gang
+from master.registry.jobs.limits import JobBudget, make_room, validate_budget
+from master.registry.jobs.records import CronState, JobRecord, JobState, StableVersion, size_of_info
+from master.registry.jobs.state import JobsState
+from master.registry.outcome import APPLIED, Outcome, refused
+from master.registry.state import RegistryState
+from trimast.model.ids import JobName
+from trimast.model.jobs.info import JOBS, JobInfo
+from trimast.model.refusal import RefusalReason
+
+
+class JobAction(StrEnum):
+    HOLD = "hold"
+    """Start nothing more; running instances continue."""
+    RELEASE = "release"
+    CANCEL = "cancel"
+    """Stop all instances."""
+    RETRY = "retry"
+    """Start failed and cancelled instances again."""
+    RESTART = "restart"
+    """Restart the running instances, those of a service a few at a time."""
+    FORGET = "forget"
+    """Remove a finished job."""
+
+
+class SubmitJob(JobCommand):
+    """Adds a job to the queue. Submitting the same job again changes nothing."""
+
+    info: JobInfo
+
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
+        """Submit idempotently, so that a client can retry if the response was lost."""
+        name = self.info.name
+        known = state.jobs.records.get(name)
+        error = self.validate_capacity(state, commit.by, commit.budget)
+        if error is not None:
+            return refused(RefusalReason.OVERLOADED, error)
+        if known is None:
+            met: list[JobName] = []
+            for each in self.info.after:
+                other = state.jobs.records.get(each.job)
+                past = state.jobs.past.get(each.job) if other is None else None
+                if past is not None and (
+                    each.may_fail or state.jobs.state_of(past) is JobState.DONE
+                ):
+                    met.append(each.job)
+                    continue
+                if other is None:
+                    return refused(RefusalReason.INVALID, f"after: there is no job {each.job}")
+                if other.schedule is not None:
+                    return refused(
+                        RefusalReason.INVALID,
+                        f"after: {each.job} is a cron job, which never finishes",
+                    )
+            schedule = None if self.info.cron is None else CronState(commit.at_ms)
+            job = JobRecord(
+                self.info,
+                commit.index,
+                commit.at_ms,
+                owner=commit.by,
+                schedule=schedule,
+                met=tuple(met),
+                is_enrolled=commit.is_enrolled,
+            )
+            if state.jobs.running_on(name):
+                highest = _highest_attempt(state, name)
+                job = replace(job, highest_attempt=highest, first_attempt=highest + 1)
+            if commit.budget is not None:
+                size, needed = size_of_info(self.info), {each.job for each in self.info.after}
+                make_room(state.jobs, job.owner, commit.budget, size, needed)
+            state.jobs.put(job, commit.at_ms)
+            return APPLIED
+        if known.info == self.info:
+            return refused(RefusalReason.NOTHING_TO_DO, f"{name} has already been submitted")
+        return change_job(state, known, self.info, commit.at_ms)
+
+    def validate_capacity(
+        self, state: RegistryState, user: str, budget: JobBudget | None
+    ) -> str | None:
+        """Return an error if this job would exceed the user's budget, or None."""
+        known = state.jobs.records.get(self.info.name)
+        if budget is None or (known is not None and known.info == self.info):
+            return None
+        owner, size = user if known is None else known.owner, size_of_info(self.info)
+        return validate_budget(state.jobs, owner, budget, size, is_new=known is None)
+
+    def __str__(self) -> str:
+        return f"submit job {self.info.name}"
+
+
+def _highest_attempt(state: RegistryState, name: JobName) -> int:
+    """Return the highest attempt that an earlier job of this name left on unreachable agents."""
+    tasks = (task for agent in state.jobs.running_on(name) for task in state.tasks_of_agent(agent))
+    found = (task.instance_id for task in tasks if task.framework_id == JOBS)
+    return max((each.attempt for each in found if each.job == name), default=0)
+
+
+class ControlJob(JobCommand):
+    """Applies a `JobAction` to a job.
+
+    Attributes:
+        why: The reason, which is shown to the job's users.
+    """
+
+    job: JobName
+    order: JobAction
+    why: str = ""
+
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
+        job = state.jobs.records.get(self.job)
+        if job is None:
+            return refused(RefusalReason.JOB_UNKNOWN, f"there is no job {self.job}")
+        if self.order is JobAction.RETRY and job.rejected is not None and not job.cancelled:
+            return retry_update(state, job, commit.at_ms)
+        changed = _apply_action(state.jobs, job, self, commit.index)
+        if (job.held or job.cancelled) and not (changed.held or changed.cancelled):
+            changed = _without_missed_runs(changed, commit.at_ms)
+        if self.order is JobAction.FORGET:
+            if job.ended_at_ms is None:
+                detail = f"{self.job} has not finished; cancel it first"
+                return refused(RefusalReason.INVALID, detail)
+            state.jobs.forget(self.job)
+            return APPLIED
+        if changed == job:
+            return refused(RefusalReason.NOTHING_TO_DO, f"nothing to {self.order}")
+        state.jobs.put(changed, commit.at_ms)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"{self.order} job {self.job}"
+
+
+def _without_missed_runs(job: JobRecord, at_ms: int) -> JobRecord:
+    """Skip the runs that were due while a cron job was held or cancelled."""
+    if job.schedule is None:
+        return job
+    last_due_ms = max(job.schedule.last_due_ms, at_ms)
+    return replace(job, schedule=replace(job.schedule, last_due_ms=last_due_ms))
+
+
+def _apply_action(jobs: JobsState, job: JobRecord, command: ControlJob, index: int) -> JobRecord:
+    match command.order:
+        case JobAction.HOLD:
+            return replace(job, held=command.why or "by an operator")
+        case JobAction.RELEASE:
+            return replace(job, held="")
+        case JobAction.CANCEL:
+            if job.ended_at_ms is not None:
+                return job
+            return replace(job, cancelled=job.cancelled or command.why or "by an operator")
+        case JobAction.RETRY:
+            if not (job.failed or job.cancelled):
+                return job
+            if job.info.is_gang:
+                job = reset_gang(jobs, job)
+            return replace(
+                job,
+                cancelled="",
+                again=job.again | job.failed,
+                failed=0,
+                failures=(),
+                first_attempt=job.highest_attempt + 1,
+            )
+        case JobAction.RESTART:
+            return replace(job, restart_before=index)
+        case JobAction.FORGET:
+            return job
+
+
+# Resubmission of jobs with a changed specification, and rolling updates of services.
+#
+# The job record holds the desired version, and each instance holds the version that it runs. The
+# leader replaces instances of other versions a few at a time. A newer specification therefore takes
+# effect immediately, regardless of how the previous update went.
+
+_FIXED = {"is_service": "service", "is_gang": "gang", "role": "role", "after": "after"}
+"""The attributes that cannot be changed, mapped to their user-facing names."""
+
+
+def change_job(state: RegistryState, job: JobRecord, info: JobInfo, at_ms: int) -> Outcome:
+    error = _validate_change(job, info)
+    if error is not None:
+        return refused(RefusalReason.JOB_EXISTS, error)
+    if job.schedule is not None:
+        schedule = job.schedule
+        if info.cron != job.info.cron:  # Past times of the new schedule do not count as missed.
+            schedule = replace(schedule, last_due_ms=max(schedule.last_due_ms, at_ms))
+        state.jobs.put(replace(job, info=info, schedule=schedule), at_ms)
+        return APPLIED
+    if job.rejected is not None and info.runs_like(job.rejected):
+        detail = f"{job.update_error}. Change it, or try it again: trimast job retry {info.name}"
+        return refused(RefusalReason.JOB_EXISTS, detail)
+    if not info.runs_like(job.info):
+        version = job.newest_version + 1
+        good = job.good if job.is_updating else StableVersion(job.version, job.info)
+        job = replace(job, version=version, newest_version=version, good=good, is_updating=True)
+        _reset_backoff(state.jobs, job)
+    state.jobs.put(replace(job, info=info, update_error="", rejected=None), at_ms)
+    return APPLIED
+
+
+def retry_update(state: RegistryState, job: JobRecord, at_ms: int) -> Outcome:
+    """Retry the specification whose rolling update failed."""
+    assert job.rejected is not None
+    info = job.info.with_tasks_of(job.rejected)
+    return change_job(state, replace(job, rejected=None), info, at_ms)
+
+
+class FinishUpdate(JobCommand):
+    """Finishes the rolling update of a service to this version.
+
+    Attributes:
+        error: Why the update failed, or "" if all instances run this version and are healthy.
+            After a failure the job rolls back, unless the rollback itself is what failed.
+    """
+
+    job: JobName
+    version: int
+    error: str = ""
+
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
+        job = state.jobs.records.get(self.job)
+        if job is None or not job.is_updating or job.version != self.version:
+            return refused(
+                RefusalReason.NOTHING_TO_DO, f"{self.job} has no rolling update to finish"
+            )
+        if not self.error:
+            job = replace(job, is_updating=False, good=None)
+        elif job.good is None:
+            error = f"{job.update_error or f'version {job.version}'}; {self.error}, too"
+            job = replace(job, is_updating=False, update_error=f"{error}: the update has stopped")
+        else:
+            error = f"version {job.version} has failed: {self.error}"
+            good = job.good
+            info = job.info.with_tasks_of(good.info)
+            job = replace(
+                job,
+                info=info,
+                version=good.number,
+                good=None,
+                update_error=error,
+                rejected=job.info,
+            )
+            _reset_backoff(state.jobs, job)
+        state.jobs.put(job, commit.at_ms)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"end the update of job {self.job} to version {self.version}"
+
+
+def _validate_change(job: JobRecord, info: JobInfo) -> str | None:
+    name = info.name
+    if job.cancelled:
+        return f"{name} was cancelled; start it again first: trimast job retry {name}"
+    hint = "choose a new name, or remove the job: trimast job forget"
+    for attribute, field in _FIXED.items():
+        if getattr(info, attribute) != getattr(job.info, attribute):
+            return f"there is a job {name} with another `{field}`; {hint}"
+    if (info.cron is None) != (job.info.cron is None):
+        return f"there is a job {name} {'with' if job.info.cron else 'without'} `cron`; {hint}"
+    if info.cron is not None:
+        return None
+    if info.is_gang and info.count != job.info.count:
+        return f"there is a gang job {name} with another `count`; {hint}"
+    if info.is_service:
+        return None
+    if not info.runs_like(job.info):
+        return f"there is another job {name}, and only services can be updated; {hint}"
+    if info.count < job.next:
+        return f"count: {job.next} instances of {name} have started already"
+    return None
+
+
+def _reset_backoff(jobs: JobsState, job: JobRecord) -> None:
+    """Reset the backoff of all instances, since earlier failures concern another version."""
+    name = job.info.name
+    for number, instance in list(jobs.instances.get(name, {}).items()):
+        if instance.failures:
+            fresh = replace(instance, failures=0, forgiven=0, not_before_ms=0)
+            jobs.set_instance(name, number, fresh)

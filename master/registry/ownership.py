@@ -1,0 +1,85 @@
+"""Ownership checks: whose work a command changes, and whether a user may change it.
+
+The leader checks before it proposes a user's command, so most refusals are cheap. `apply` checks
+again, because ownership may have changed in between: two users can submit a job with the same new
+name at the same moment.
+"""
+
+from typing import Final
+
+from master.registry.command import Command
+from master.registry.frameworks import RemoveFramework
+from master.registry.jobs.command import validate_start
+from master.registry.jobs.reports import StopInstances
+from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from master.registry.state import RegistryState
+from master.registry.tasks import RequestKill
+from trimast.model.access import Grant, Verb, validate_permission, validate_run
+from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
+from trimast.model.jobs.info import JOBS
+
+OWNED_COMMANDS: Final = (SubmitJob, ControlJob, StopInstances, RequestKill, RemoveFramework)
+"""The commands with which users change work that has an owner."""
+_STARTING: Final = {JobAction.RELEASE, JobAction.RETRY, JobAction.RESTART}
+
+
+def validate_access(
+    state: RegistryState, command: Command, user: str, grant: Grant | None
+) -> str | None:
+    """Return an error if the user may not issue this command, or None.
+
+    Commands that are not in `OWNED_COMMANDS` always pass. The result affects `apply`, so a change
+    here or to the levels in `trimast/model/access.py` is a rule change: see docs/checklists.md.
+    """
+    match command:
+        case SubmitJob(info=info):
+            error = validate_permission(user, grant, Verb.RUN) or validate_run(
+                user, grant, info.role, (info.template.command.user,)
+            )
+            if error is None and info.name in state.jobs.records:  # It changes that job.
+                return validate_permission(
+                    user, grant, Verb.CONTROL, owner_of_job(state, info.name)
+                )
+            return error
+        case ControlJob() | StopInstances():
+            error = validate_permission(user, grant, Verb.CONTROL, owner_of_job(state, command.job))
+            job = state.jobs.records.get(command.job)
+            if error is None and job is not None and _starts_tasks(command):
+                return validate_start(user, grant, job)
+            return error
+        case RequestKill():
+            owner = owner_of_task(state, command.framework_id, command.task_id)
+            return validate_permission(user, grant, Verb.CONTROL, owner)
+        case RemoveFramework():
+            owner = owner_of_framework(state, command.framework_id)
+            return validate_permission(user, grant, Verb.CONTROL, owner)
+        case _:
+            return None
+
+
+def _starts_tasks(command: ControlJob | StopInstances) -> bool:
+    """Return whether the command starts or restarts instances."""
+    return isinstance(command, StopInstances) or command.order in _STARTING
+
+
+def owner_of_task(state: RegistryState, framework_id: FrameworkId, task_id: TaskId) -> str:
+    """Return the user who started the task's framework or job, or "" if unknown."""
+    if framework_id != JOBS:
+        return owner_of_framework(state, framework_id)
+    task = state.tasks.get(TaskKey(JOBS, task_id))
+    return owner_of_job(state, name_of_job(task_id)) if task is None else state.owner_of(task)
+
+
+def name_of_job(task_id: TaskId) -> JobName:
+    """Return the job name in a task id. For an invented id, no such job exists."""
+    return JobName(task_id.rsplit(".", 2)[0])
+
+
+def owner_of_framework(state: RegistryState, framework_id: FrameworkId) -> str:
+    framework = state.frameworks.get(framework_id) or state.completed_frameworks.get(framework_id)
+    return "" if framework is None else framework.info.principal
+
+
+def owner_of_job(state: RegistryState, name: JobName) -> str:
+    job = state.jobs.records.get(name)
+    return "" if job is None else job.owner

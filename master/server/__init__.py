@@ -1,0 +1,1 @@
+"""The master process around its cores: leadership, the replicated log, and client streams."""

@@ -1,0 +1,376 @@
+"""The gRPC service for agents: one stream per agent carries reports and orders."""
+
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
+from contextlib import aclosing
+from functools import partial
+from secrets import token_bytes
+from typing import Any, Final, NoReturn, assert_never
+
+import grpc.aio
+import structlog
+from google.protobuf.message import EncodeError
+from msgspec.structs import replace
+
+from master.auth.grpc_users import ip_address_of
+from master.leader import events as ev
+from master.leader.events import AgentDisconnected
+from master.server.leader_check import LeaderCheck
+from master.server.leadership import ActiveLeader
+from master.server.streams import IdleStreams, Streams
+from protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc
+from protos.trimast.v1 import agent_link_pb2 as pb
+from trimast.auth.codec import access_rules_to_proto
+from trimast.auth.principal import Principal, current_principal
+from trimast.mesos.codecs.agents import (
+    KILL,
+    PAUSE,
+    SINGLE_ORDERS,
+    agent_info_from_proto,
+    held_volume_from_proto,
+)
+from trimast.mesos.codecs.frameworks import framework_info_from_proto, framework_info_to_proto
+from trimast.mesos.codecs.resources import check_few
+from trimast.mesos.codecs.statuses import UUID_BYTES, status_report_from_proto
+from trimast.mesos.codecs.tasks import task_info_from_proto, task_info_to_proto
+from trimast.model import agent_link
+from trimast.model.access import AccessRules
+from trimast.model.agent import BrokenGpu, HeldTask
+from trimast.model.agent_link import (
+    Hello,
+    KeepVolumes,
+    KillTask,
+    LinkId,
+    Order,
+    PauseTask,
+    ReportsTaken,
+    RunTask,
+    StatusReports,
+)
+from trimast.model.framework import FrameworkInfo
+from trimast.model.identity import IdentityKind
+from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId, validate_id
+from trimast.model.status_update import StatusReason, StatusSource, StatusUpdate
+from trimast.model.strings import printable
+from trimast.model.task import TaskInfo
+from trimast.model.task_lifecycle import TaskState
+from trimast.net.grpc_server import MESSAGE_BYTES_MAX
+from trimast.net.message_map import Converter, MessageMap
+from trimast.net.messages import BATCH_BYTES_MAX, BadMessage, check_text, reads_a_message
+from trimast.process.clock import wall_ms
+
+log = structlog.get_logger()
+
+REPORTS_PER_BATCH_MAX: Final = 100
+
+_Context = grpc.aio.ServicerContext[Any, Any]
+
+
+class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
+    def __init__(
+        self, leader_check: LeaderCheck, links: Streams[Order], idle_streams: IdleStreams
+    ) -> None:
+        self._leader_check = leader_check
+        self._links = links
+        self._idle_streams = idle_streams
+
+    async def Connect(  # noqa: N802 - gRPC's name
+        self, request_iterator: AsyncIterator[agent_link_pb2.AgentMessage], context: _Context
+    ) -> AsyncIterator[agent_link_pb2.MasterMessage]:
+        leader = await self._leader_check.leader_or_redirect(context)
+        link_id = LinkId(self._links.new_number())
+        receiver = _Receiver(leader, link_id, ip_address_of(context.peer()))
+        messages = _in_parts(self._idle_streams.with_deadline(request_iterator))
+        exchange = self._leader_check.exchange(
+            self._links, link_id, leader, messages, receiver.receive, context
+        )
+        try:
+            async with aclosing(exchange) as batches:
+                async for batch in batches:
+                    for message in self._messages(leader, link_id, batch):
+                        yield message
+        finally:
+            leader.submit(AgentDisconnected(link_id))
+
+    def _messages(
+        self, leader: ActiveLeader, link_id: LinkId, orders: list[Order]
+    ) -> list[agent_link_pb2.MasterMessage]:
+        return messages_from_orders(
+            orders,
+            epoch=leader.state.epoch,
+            on_unsendable=partial(_on_unsendable, leader, link_id),
+        )
+
+
+def _on_unsendable(leader: ActiveLeader, link_id: LinkId, order: Order, why: str) -> None:
+    """Fail a task that cannot be sent to its agent, as if the agent had rejected it."""
+    log.error("order_not_sent", order=type(order).__name__, reason=why)
+    if isinstance(order, RunTask):
+        refused = StatusUpdate(
+            framework_id=order.framework_id,
+            task_id=order.task.task_id,
+            agent_id=order.task.agent_id,
+            state=TaskState.ERROR,
+            source=StatusSource.MASTER,
+            timestamp_ms=wall_ms(),
+            uuid=token_bytes(UUID_BYTES),
+            sequence=1,
+            fence=order.fence,
+            reason=StatusReason.TASK_INVALID,
+            message=f"refused: it cannot be sent to its agent: {why}",
+        )
+        leader.submit(StatusReports(link_id, (refused,)))
+
+
+async def _in_parts(
+    messages: AsyncIterator[agent_link_pb2.AgentMessage],
+) -> AsyncIterator[agent_link_pb2.AgentMessage]:
+    """Split messages with many reports, so that other streams are served in between."""
+    async for message in messages:
+        reports = message.reports.reports
+        if len(reports) <= REPORTS_PER_BATCH_MAX:
+            yield message
+            continue
+        for begin in range(0, len(reports), REPORTS_PER_BATCH_MAX):
+            part = reports[begin : begin + REPORTS_PER_BATCH_MAX]
+            yield agent_link_pb2.AgentMessage(reports=agent_link_pb2.StatusReports(reports=part))
+
+
+class _Receiver:
+    """A receiver that requires an agent to send its hello first, and only once.
+
+    Malformed messages after the hello are skipped. Closing the stream would not help, because the
+    agent resends them when it reconnects. The agent may also be newer than its masters.
+    """
+
+    def __init__(self, leader: ActiveLeader, link_id: LinkId, ip_address: str) -> None:
+        self._leader = leader
+        self._ip_address = ip_address
+        self._link_id = link_id
+        self._has_received_hello = False
+
+    def receive(self, message: agent_link_pb2.AgentMessage) -> None:
+        try:
+            event = event_from_message(self._link_id, message, self._ip_address)
+        except BadMessage as error:
+            if not self._has_received_hello:
+                raise
+            log.warning("agent_message_skipped", error=str(error))
+            return
+        if isinstance(event, Hello):
+            event = _apply_certificate_id(event, current_principal())
+        is_hello = isinstance(event, Hello)
+        if is_hello is self._has_received_hello:
+            raise BadMessage("an agent sends its hello first, and only once")
+        self._has_received_hello = True
+        self._leader.submit(event)
+
+
+def _apply_certificate_id(hello: Hello, principal: Principal) -> Hello:
+    """Return the hello with the agent id from the agent's certificate, if it has one.
+
+    Raises:
+        BadMessage: The hello names a different agent than the certificate.
+    """
+    if principal.kind is not IdentityKind.AGENT:
+        return hello
+    if hello.agent_id not in {None, principal.name}:
+        raise BadMessage(
+            f"the work directory belongs to agent {hello.agent_id}, and the certificate to agent"
+            f" {principal.name}: use an empty work directory, or the certificate of that agent"
+        )
+    return replace(hello, agent_id=AgentId(principal.name))
+
+
+_RUN: Final = MessageMap(
+    RunTask,
+    pb.RunTask,
+    {
+        TaskInfo: Converter(task_info_to_proto, task_info_from_proto),
+        FrameworkInfo: Converter(framework_info_to_proto, framework_info_from_proto),
+    },
+    besides=("decode_error",),
+)
+_FIELD_OF: Final = {codec.value_type: name for name, codec in SINGLE_ORDERS.items()}
+_MERGEABLE: Final = (RunTask, KillTask, PauseTask, ReportsTaken)
+"""Consecutive orders of these types are merged into one message."""
+_VOLUMES_PER_ORDER_MAX: Final = 1_000
+_BROKEN_GPUS_MAX: Final = 256
+_GPU_CHARS_MAX: Final = 10
+_REASON_CHARS_MAX: Final = 200
+_DETAILS: Final = ("timestamp", "labels", "limitation", "check_status", "container_status")
+"""Optional fields of a status, which are dropped if the status cannot be decoded."""
+
+
+class CannotSend(Exception):
+    """An order cannot be encoded, or is too large for a message."""
+
+
+@reads_a_message
+def event_from_message(
+    link_id: LinkId, message: pb.AgentMessage, ip_address: str = ""
+) -> ev.LeaderEvent:
+    """Convert a message from an agent to a leader event.
+
+    Args:
+        ip_address: The agent's IP address, or "" if it is unknown.
+    """
+    match message.WhichOneof("what"):
+        case "reports":
+            reports = message.reports.reports
+            return agent_link.StatusReports(link_id, tuple(map(_report_from_proto, reports)))
+        case "pong":
+            return agent_link.Pong(link_id)
+        case "hello":
+            return _hello_from_proto(link_id, message.hello, ip_address)
+        case "inventory":
+            held = (
+                HeldTask(FrameworkId(t.framework_id), TaskId(t.task_id), t.fence)
+                for t in message.inventory.tasks
+            )
+            return agent_link.Inventory(link_id, tuple(held))
+        case "disk_space":
+            return agent_link.DiskSpace(link_id, message.disk_space.is_short)
+        case "broken_gpus":
+            return agent_link.BrokenGpus(link_id, _broken_gpus(message.broken_gpus.gpus))
+        case "from_executor":
+            received = message.from_executor
+            framework_id, executor_id = _executor(received.framework_id, received.executor_id)
+            return agent_link.MessageFromExecutor(link_id, framework_id, executor_id, received.data)
+        case "executor_ended":
+            ended = message.executor_ended
+            framework_id, executor_id = _executor(ended.framework_id, ended.executor_id)
+            return agent_link.ExecutorExited(link_id, framework_id, executor_id, ended.status)
+        case "volumes_destroyed":
+            check_text(message.volumes_destroyed)
+            gone = map(held_volume_from_proto, message.volumes_destroyed.volumes)
+            return agent_link.VolumesDestroyed(link_id, tuple(gone))
+        case None:
+            raise BadMessage("the agent's message has no content that this master knows")
+        case never:
+            assert_never(never)
+
+
+def _raise_cannot_send(order: Order, why: str) -> NoReturn:
+    raise CannotSend(f"{type(order).__name__}: {why}")
+
+
+def messages_from_orders(
+    orders: Iterable[Order],
+    *,
+    epoch: int,
+    on_unsendable: Callable[[Order, str], None] = _raise_cannot_send,
+) -> list[pb.MasterMessage]:
+    """Encode orders in sequence, merging consecutive orders of one type up to a size limit.
+
+    Args:
+        on_unsendable: Called with each order that cannot be sent, and the reason. The other orders
+            are still sent. The default raises CannotSend.
+    """
+    messages: list[pb.MasterMessage] = []
+    last_bytes = 0
+    previous: Order | None = None
+    for order in _split_order(orders):
+        message = pb.MasterMessage(epoch=epoch)
+        try:
+            _put(message, order)
+            data = message.SerializeToString()
+        except (ValueError, TypeError, EncodeError) as error:
+            on_unsendable(order, str(error))
+            continue
+        if len(data) > MESSAGE_BYTES_MAX:
+            on_unsendable(order, f"it has {len(data)} bytes; {MESSAGE_BYTES_MAX} are allowed")
+            continue
+        if (
+            isinstance(order, _MERGEABLE)
+            and type(order) is type(previous)
+            and last_bytes + len(data) <= BATCH_BYTES_MAX
+        ):
+            messages[-1].MergeFromString(data)
+            last_bytes += len(data)
+        else:
+            messages.append(message)
+            last_bytes = len(data)
+        previous = order
+    return messages
+
+
+def _split_order(orders: Iterable[Order]) -> Iterator[Order]:
+    """Split orders with very many volumes.
+
+    This is safe because agents store each volume separately.
+    """
+    for order in orders:
+        if not isinstance(order, KeepVolumes):
+            yield order
+            continue
+        for begin in range(0, max(1, len(order.volumes)), _VOLUMES_PER_ORDER_MAX):
+            yield replace(order, volumes=order.volumes[begin : begin + _VOLUMES_PER_ORDER_MAX])
+
+
+def _report_from_proto(message: pb.StatusReport) -> StatusUpdate:
+    """Decode a status report, dropping its optional details if they are malformed.
+
+    Raises:
+        BadMessage: The report is malformed even without its details.
+    """
+    try:
+        return status_report_from_proto(message)
+    except (ValueError, KeyError, OverflowError) as error:
+        for detail in _DETAILS:
+            message.status.ClearField(detail)
+        message.status.message = f"The report of the agent cannot be read completely: {error}"
+        return status_report_from_proto(message)
+
+
+def _hello_from_proto(link_id: LinkId, hello: pb.Hello, ip_address: str) -> agent_link.Hello:
+    check_text(hello)
+    check_few(hello.info.attributes)
+    check_few(hello.info.resources)
+    error = validate_id(hello.agent_id) if hello.agent_id else None
+    if error is not None:
+        raise BadMessage(f"agent id: {error}")
+    return agent_link.Hello(
+        link_id,
+        AgentId(hello.agent_id) if hello.agent_id else None,
+        agent_info_from_proto(hello.info, boot_id=hello.boot_id, version=hello.version),
+        hello.inventory_digest,
+        hello.epoch_seen,
+        hello.is_short_of_space,
+        ip_address,
+        hello.can_bridge,
+        _broken_gpus(hello.broken_gpus),
+    )
+
+
+def _broken_gpus(messages: Sequence[pb.BrokenGpu]) -> tuple[BrokenGpu, ...]:
+    """Decode broken GPUs as bounded, printable strings, since they are stored and displayed."""
+    found = {
+        printable(each.gpu)[:_GPU_CHARS_MAX]: printable(each.why)[:_REASON_CHARS_MAX]
+        for each in messages[:_BROKEN_GPUS_MAX]
+    }
+    return tuple(BrokenGpu(gpu, why) for gpu, why in found.items())
+
+
+def _executor(framework_id: str, executor_id: str) -> tuple[FrameworkId, ExecutorId]:
+    for what, text in (("framework", framework_id), ("executor", executor_id)):
+        error = validate_id(text)
+        if error is not None:
+            raise BadMessage(f"{what} id: {error}")
+    return FrameworkId(framework_id), ExecutorId(executor_id)
+
+
+def _put(message: pb.MasterMessage, order: Order) -> None:
+    match order:
+        case RunTask():
+            _RUN.fill(message.run.tasks.add(), order)
+        case KillTask():
+            KILL.fill(message.kill.tasks.add(), order)
+        case PauseTask():
+            PAUSE.fill(message.pause.tasks.add(), order)
+        case AccessRules():
+            message.access.CopyFrom(access_rules_to_proto(order))
+        case _:
+            name = _FIELD_OF[type(order)]
+            content = getattr(message, name)
+            content.SetInParent()  # The order may have no fields to set.
+            SINGLE_ORDERS[name].fill(content, order)

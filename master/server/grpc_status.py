@@ -1,0 +1,108 @@
+"""Maps refusals to gRPC and HTTP status codes, and aborts gRPC calls with them."""
+
+from typing import Any, Final, NoReturn
+
+import grpc
+import grpc.aio
+from grpc import StatusCode
+
+from replication.membership import ChangeRefusalCause
+from replication.replicated_log import TransferOutcome
+from trimast.model.refusal import RefusalReason
+
+_STATUS: Final = {
+    RefusalReason.AGENT_GONE: StatusCode.NOT_FOUND,
+    RefusalReason.AGENT_UNKNOWN: StatusCode.NOT_FOUND,
+    RefusalReason.EXECUTOR_GONE: StatusCode.NOT_FOUND,
+    RefusalReason.FRAMEWORK_REMOVED: StatusCode.NOT_FOUND,
+    RefusalReason.FRAMEWORK_UNKNOWN: StatusCode.NOT_FOUND,
+    RefusalReason.INTERNAL_ERROR: StatusCode.INTERNAL,
+    RefusalReason.INVALID: StatusCode.INVALID_ARGUMENT,
+    RefusalReason.JOB_EXISTS: StatusCode.ALREADY_EXISTS,
+    RefusalReason.JOB_UNKNOWN: StatusCode.NOT_FOUND,
+    RefusalReason.MASTER_OUTDATED: StatusCode.UNIMPLEMENTED,
+    RefusalReason.NOT_ALLOWED: StatusCode.PERMISSION_DENIED,
+    RefusalReason.NOT_ENOUGH_RESOURCES: StatusCode.ABORTED,
+    RefusalReason.NOTHING_TO_DO: StatusCode.ALREADY_EXISTS,
+    RefusalReason.OUT_OF_ORDER: StatusCode.ABORTED,
+    RefusalReason.OVERLOADED: StatusCode.RESOURCE_EXHAUSTED,
+    RefusalReason.STALE_EPOCH: StatusCode.ABORTED,
+    RefusalReason.TASK_EXISTS: StatusCode.ALREADY_EXISTS,
+    RefusalReason.TASK_UNKNOWN: StatusCode.NOT_FOUND,
+    RefusalReason.UNREADABLE: StatusCode.UNIMPLEMENTED,
+}
+"""FAILED_PRECONDITION and UNAVAILABLE must not appear here, because clients retry such requests
+at the next leader (see `failure_of` in `trimast/net/failover.py`).
+"""
+_CHANGE_STATUS: Final = {
+    ChangeRefusalCause.IMPOSSIBLE: StatusCode.INVALID_ARGUMENT,
+    ChangeRefusalCause.NO_QUORUM: StatusCode.ABORTED,
+    ChangeRefusalCause.NOT_LEADING: StatusCode.UNAVAILABLE,
+    ChangeRefusalCause.IN_PROGRESS: StatusCode.ABORTED,
+    ChangeRefusalCause.UNKNOWN: StatusCode.UNAVAILABLE,
+    ChangeRefusalCause.UNREADY: StatusCode.ABORTED,
+}
+_TRANSFER_STATUS: Final = {
+    TransferOutcome.TIMED_OUT: StatusCode.DEADLINE_EXCEEDED,
+    TransferOutcome.NOT_LEADING: StatusCode.UNAVAILABLE,
+    TransferOutcome.UNREACHABLE: StatusCode.ABORTED,
+    TransferOutcome.SHORT_OF_SPACE: StatusCode.ABORTED,
+    TransferOutcome.IN_PROGRESS: StatusCode.ABORTED,
+    TransferOutcome.UNKNOWN_REPLICA: StatusCode.NOT_FOUND,
+}
+_HTTP_STATUS: Final = {
+    StatusCode.ABORTED: 409,
+    StatusCode.ALREADY_EXISTS: 409,
+    StatusCode.INTERNAL: 500,
+    StatusCode.INVALID_ARGUMENT: 400,
+    StatusCode.NOT_FOUND: 404,
+    StatusCode.PERMISSION_DENIED: 403,
+    StatusCode.RESOURCE_EXHAUSTED: 503,
+    StatusCode.UNIMPLEMENTED: 503,
+}
+
+
+def status_of(cause: RefusalReason | ChangeRefusalCause | TransferOutcome) -> StatusCode:
+    match cause:
+        case RefusalReason():
+            return _STATUS[cause]
+        case ChangeRefusalCause():
+            return _CHANGE_STATUS[cause]
+        case TransferOutcome():
+            return _TRANSFER_STATUS[cause]
+
+
+def http_status_of(reason: RefusalReason) -> int:
+    return _HTTP_STATUS[status_of(reason)]
+
+
+def mesos_status_of(reason: RefusalReason) -> int:
+    """Return the HTTP status for the Mesos API, which reports unknown objects as invalid
+    requests.
+    """
+    status = http_status_of(reason)
+    return 400 if status == 404 else status
+
+
+TEXT_CHARS_MAX: Final = 1_000
+"""gRPC sends the message in a header of at most 8 KiB. A longer message causes a different
+error.
+"""
+
+
+async def abort(
+    context: grpc.aio.ServicerContext[Any, Any],
+    code: grpc.StatusCode,
+    text: str,
+    trailing_metadata: tuple[tuple[str, str], ...] = (),
+) -> NoReturn:
+    """Abort the call with a status code and an error message.
+
+    Args:
+        text: The message, which may quote client input. It is truncated, and invalid UTF-8 is
+            escaped, because gRPC would otherwise send no response.
+    """
+    if len(text) > TEXT_CHARS_MAX:
+        text = f"{text[:TEXT_CHARS_MAX]}…"
+    text = text.encode("utf-8", "backslashreplace").decode("utf-8")
+    await context.abort(code, text, trailing_metadata)

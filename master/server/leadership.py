@@ -1,0 +1,507 @@
+"""Starts the leader when this master is elected, and stops it when leadership is lost.
+
+A newly elected master first commits `BeginEpoch`. Once that is applied, its registry holds
+everything that earlier leaders committed, and any commands that they still propose are refused.
+
+If the leader's core raises, its in-memory state may be inconsistent, but the registry is not. The
+master therefore discards that state and takes over again in a new epoch. From then on, all masters
+refuse the request that caused the error.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from time import perf_counter
+from typing import Final, Generic, Protocol, TypeVar
+
+import structlog
+
+from master.leader import events as ev
+from master.leader.dispatch import Leader
+from master.leader.effects import AnswerOperator, LeaderEffect, Propose
+from master.leader.events import DeadlinePassed, LeaderEvent
+from master.leader.requests import request_digest, request_number
+from master.leader.settings import LeaderSettings
+from master.leader.state import LeaderState
+from master.leader.takeover import take_over
+from master.metrics.counters import MasterMetrics
+from master.registry.command import Command, Entry
+from master.registry.epochs import BeginEpoch, RecordInternalError
+from master.registry.outcome import Applied, Outcome, refused
+from master.registry.records import AgentState
+from master.registry.versions import validate_supported
+from master.server.registry_codec import command_to_bytes
+from master.server.registry_log import RegistryLog
+from replication.replicated_log import (
+    Committed,
+    OutcomeUnknown,
+    ProposalOutcome,
+    ProposalRefused,
+    RefusalCause,
+    ReplicatedLog,
+)
+from trimast.model.encodable import validate_storable
+from trimast.model.ids import MasterId
+from trimast.model.refusal import RefusalReason, Refused
+from trimast.process.clock import monotonic_ms, wall_ms
+from trimast.process.core_runner import CoreRunner
+from trimast.process.fatal import abort_after_failure
+
+# Briefly delays bursts of proposals, so that they share a log entry (group commit).
+#
+# An entry costs the masters more than the commands in it do. A single proposal is forwarded
+# immediately.
+
+ItemT = TypeVar("ItemT")
+
+DELAY_BASE_S: Final = 0.0005
+DELAY_MAX_S: Final = 0.012
+"""The maximum delay.
+
+The delay grows with the square of the number of proposals in the last event loop iteration: it is
+almost zero after one proposal, and reaches the maximum after five.
+"""
+
+PER_ITERATION_MAX: Final = 100
+"""The limit for one event loop iteration, so that the leader's heartbeats are not delayed."""
+
+
+class ProposalBatcher(Generic[ItemT]):
+    """A queue that groups proposals into batches.
+
+    Args:
+        forward: Receives all items in order, either immediately or after a delay.
+    """
+
+    def __init__(self, forward: Callable[[ItemT], None]) -> None:
+        self._forward = forward
+        self._waiting: deque[ItemT] = deque()
+        self._iteration_count = 0
+        self._delay: asyncio.TimerHandle | None = None
+
+    def put(self, item: ItemT) -> None:
+        if self._delay is None and not self._waiting and self._iteration_count < PER_ITERATION_MAX:
+            self._send(item)
+        else:
+            self._waiting.append(item)
+
+    def drop(self) -> None:
+        """Discard the pending items."""
+        self._waiting.clear()
+
+    def _send(self, item: ItemT) -> None:
+        if not self._iteration_count:
+            asyncio.get_running_loop().call_soon(self._on_iteration_end)
+        self._iteration_count += 1
+        self._forward(item)
+
+    def _on_iteration_end(self) -> None:
+        delay_s = min(DELAY_MAX_S, DELAY_BASE_S * self._iteration_count**2)
+        self._iteration_count = 0
+        self._delay = asyncio.get_running_loop().call_later(delay_s, self._on_delay_end)
+
+    def _on_delay_end(self) -> None:
+        self._delay = None
+        while self._waiting and self._iteration_count < PER_ITERATION_MAX:
+            self._send(self._waiting.popleft())
+
+
+# Remembers requests that caused an internal error, and refuses them for a while.
+#
+# A client that mistakes its closed connection for a failover retries the request. Without this
+# quarantine, the request would crash one leader after another.
+
+REFUSED_FOR_MS: Final = 600_000
+REQUESTS_MAX: Final = 1_000
+
+
+def name_in_log(digest: bytes) -> str:
+    """Return the short id by which a master's log refers to a request."""
+    return digest.hex()[:8]
+
+
+@dataclass(slots=True)
+class RefusedRequests:
+    """The quarantined requests. They come from the replicated log, so all masters agree on them."""
+
+    _errors: dict[bytes, tuple[RecordInternalError, int]] = field(default_factory=dict)
+
+    def add(self, error: RecordInternalError, at_ms: int) -> None:
+        """Quarantine a request, unless its record has expired.
+
+        Args:
+            at_ms: The leader's wall-clock time of the record. A restarted master replays old
+                records.
+        """
+        if at_ms + REFUSED_FOR_MS < wall_ms():
+            return
+        self._errors[error.request] = error, at_ms
+        if len(self._errors) > REQUESTS_MAX:
+            del self._errors[next(iter(self._errors))]
+
+    def validate_event(self, event: LeaderEvent) -> str | None:
+        """Return the reason to refuse the event, or None if it may be handled."""
+        if not self._errors:
+            return None  # This is the common case, and a digest costs more than most requests.
+        digest = request_digest(event)
+        error, at_ms = self._errors.get(digest or b"", (None, 0))
+        if error is None:
+            return None
+        left_ms = at_ms + REFUSED_FOR_MS - wall_ms()
+        if left_ms <= 0:
+            del self._errors[error.request]
+            return None
+        return (
+            f"the same request caused an internal error of {error.master_id}, whose log has"
+            f" the details under {name_in_log(error.request)}; it is refused for another"
+            f" {left_ms // 1000} s"
+        )
+
+
+log = structlog.get_logger()
+
+JOB_SUSPENSION_S: Final = 600
+"""A leader that fails twice within this time suspends job placement for the same time."""
+CLOCK_CHANGE_MAX_MS: Final = 60_000
+"""A larger step of the wall clock begins a new epoch. Smaller steps affect only cron jobs."""
+
+
+class EffectHandler(Protocol):
+    """The server side of a leader's clients: agents, frameworks and operators."""
+
+    def perform(self, effect: LeaderEffect) -> None:
+        """Perform an effect. `Leadership` handles `Propose` itself."""
+
+    def decided(self, command: Command, outcome: Outcome) -> None:
+        """Observe the outcome of a proposed command, after the leader has handled it."""
+
+    def close_all(self) -> None:
+        """Disconnect all clients, because leadership was lost."""
+
+
+@dataclass(slots=True)
+class ActiveLeader:
+    """A running leader, from its `BeginEpoch` until it loses leadership.
+
+    Attributes:
+        submit: Passes an event to the leader. It does nothing once leadership is lost.
+        began_at_ms: Wall-clock time, for display only.
+    """
+
+    state: LeaderState
+    runner: CoreRunner[ev.LeaderEvent, LeaderEffect]
+    submit: Callable[[ev.LeaderEvent], None]
+    began_at_ms: int
+
+
+@dataclass(slots=True)
+class Leadership:
+    """The `LeadershipListener` that reacts to elections of the replicated log.
+
+    Attributes:
+        leader: None while this master is not the leader.
+    """
+
+    master_id: MasterId
+    id_prefix: str
+    registry_log: RegistryLog
+    settings: LeaderSettings
+    metrics: MasterMetrics
+    leader: ActiveLeader | None = None
+    refused_requests: RefusedRequests = field(default_factory=RefusedRequests)
+    _log: ReplicatedLog | None = None
+    _handler: EffectHandler | None = None
+    _elected_ms: int = 0
+    _leaderless_since_ms: int | None = None
+    _attempt: int = 0
+    _places_jobs: bool = True
+    _last_failure_ms: int = -1_000 * JOB_SUSPENSION_S
+    _to_record: deque[RecordInternalError] = field(default_factory=deque)
+    _batcher: ProposalBatcher[tuple[ActiveLeader, Propose]] = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._batcher = ProposalBatcher(self._propose)
+
+    def begin(self, replicated_log: ReplicatedLog, handler: EffectHandler) -> None:
+        """Attach to the log.
+
+        Call this in the event loop iteration that started the log, before any election.
+        """
+        self._log = replicated_log
+        self._handler = handler
+
+    def leadership_gained(self, term: int) -> None:
+        assert self._log is not None
+        self._elected_ms = monotonic_ms()
+        election = self._log.status().election
+        if election is not None:
+            self._leaderless_since_ms = self._elected_ms - election.heartbeat_ago_ms
+        self._begin_epoch()
+
+    def leadership_lost(self, term: int) -> None:
+        self._attempt += 1
+        self._stop_leading()
+
+    def submit(self, event: ev.LeaderEvent) -> None:
+        """Pass an event to the leader, if there is one."""
+        if self.leader is not None:
+            self.leader.submit(event)
+
+    def _begin_epoch(self) -> None:
+        assert self._log is not None
+        self._attempt += 1
+        attempt = self._attempt
+        begin = Entry(self.registry_log.state.epoch, wall_ms(), BeginEpoch(self.master_id))
+
+        def begun(outcome: ProposalOutcome) -> None:
+            if attempt != self._attempt:
+                return  # Leadership has changed in the meantime.
+            if isinstance(outcome, Committed):
+                self._take_over()
+            else:
+                log.warning("epoch_not_committed", outcome=str(outcome))
+                self._retry_begin_epoch(attempt)
+
+        self._log.propose(command_to_bytes(begin), begun)
+
+    def _retry_begin_epoch(self, attempt: int) -> None:
+        assert self._log is not None
+        if attempt == self._attempt and self._log.status().leading:
+            self._begin_epoch()
+
+    def _take_over(self) -> None:
+        started_ms = monotonic_ms()
+        settings = self.settings
+        if not self._places_jobs:
+            settings = replace(settings, place_jobs=False)
+        try:
+            state = take_over(
+                self.registry_log.state,
+                settings,
+                id_prefix=self.id_prefix,
+                wall_offset_ms=wall_ms() - started_ms,
+                now_ms=started_ms,
+                resumes_jobs=self._places_jobs,
+            )
+        except Exception as error:
+            self._restart_core(ev.DeadlinePassed(), error)
+            return
+
+        def now_ms() -> int:
+            state.calendar_offset_ms = wall_ms() - monotonic_ms()
+            if abs(state.calendar_offset_ms - state.wall_offset_ms) > CLOCK_CHANGE_MAX_MS:
+                asyncio.get_running_loop().call_soon(self._on_clock_step, state)
+            return monotonic_ms()
+
+        runner: CoreRunner[ev.LeaderEvent, LeaderEffect] = CoreRunner(
+            TimedAllocation(Leader(state), self.metrics.allocation.observe),
+            perform=self._perform,
+            now_ms=now_ms,
+            deadline_passed=ev.DeadlinePassed(),
+            failed=self._restart_core,
+        )
+        self.leader = ActiveLeader(state, runner, self._submit_to(runner), began_at_ms=wall_ms())
+        runner.start()
+        registry = self.registry_log.state
+        active = {a for a, agent in registry.agents.items() if agent.state is AgentState.ACTIVE}
+        self.metrics.leadership_began(
+            leaderless_since_ms=self._leaderless_since_ms,
+            elected_ms=self._elected_ms,
+            agents=active,
+        )
+        self._leaderless_since_ms = None
+        log.info(
+            "leadership_began",
+            epoch=state.epoch,
+            agents=len(registry.agents),
+            frameworks=len(registry.frameworks),
+            tasks=len(registry.tasks),
+        )
+        while self._to_record:
+            self.submit(ev.CommandRequested(0, self._to_record.popleft()))
+
+    def _submit_to(
+        self, runner: CoreRunner[ev.LeaderEvent, LeaderEffect]
+    ) -> Callable[[ev.LeaderEvent], None]:
+        def submit(event: ev.LeaderEvent) -> None:
+            # A stream of an earlier leader may deliver a last message, which must not reach the new
+            # leader.
+            if self.leader is None or self.leader.runner is not runner:
+                return
+            why = self.refused_requests.validate_event(event)
+            if why is not None:
+                log.warning("request_refused", what=type(event).__name__, reason=why)
+                event = ev.RequestRefused(event, why)
+            self.metrics.frameworks.handled(event)
+            runner.submit(event)
+
+        return submit
+
+    def _restart_core(self, event: ev.LeaderEvent, error: Exception) -> None:
+        """Begin a new epoch with a new core, after `event` made the previous core raise."""
+        assert self._handler is not None
+        digest = request_digest(event)
+        name = "" if digest is None else name_in_log(digest)
+        what = type(event).__name__
+        self.metrics.internal_errors.labels("leading").inc()
+        log.critical("leader_failed", what=what, request=name, exc_info=error)
+        if digest is None:
+            self._suspend_jobs_on_repeated_failure(event, error)
+        elif number := request_number(event):
+            self._handler.perform(self._build_failure_response(event, number, name))
+        self._stop_leading()
+        if digest is not None:
+            self._to_record.append(RecordInternalError(digest, self.master_id))
+        self._retry_begin_epoch(self._attempt)
+
+    def _build_failure_response(
+        self, event: ev.LeaderEvent, number: int, name: str
+    ) -> AnswerOperator:
+        if isinstance(event, ev.CommandDecided):
+            return AnswerOperator(number, event.outcome, event.index)  # The command is in the log.
+        detail = (
+            f"this request caused an internal error of {self.master_id}, and nothing was done;"
+            f" the log of {self.master_id} has the details under {name}"
+        )
+        return AnswerOperator(number, Refused(RefusalReason.INTERNAL_ERROR, detail), 0)
+
+    def _suspend_jobs_on_repeated_failure(self, event: ev.LeaderEvent, error: Exception) -> None:
+        """Suspend job placement if the core fails repeatedly, and abort if that does not help.
+
+        No request caused the error, so a new core may fail in the same way. Most work that no
+        request triggers concerns jobs. If the core also fails without jobs, another master may do
+        better.
+        """
+        is_repeated = monotonic_ms() < self._last_failure_ms + 1_000 * JOB_SUSPENSION_S
+        self._last_failure_ms = monotonic_ms()
+        if is_repeated and not self._places_jobs:
+            abort_after_failure(event, error)
+        if is_repeated:
+            log.critical("job_placement_suspended", for_s=JOB_SUSPENSION_S)
+            self._places_jobs = False
+            asyncio.get_running_loop().call_later(JOB_SUSPENSION_S, self._resume_jobs)
+
+    def _resume_jobs(self) -> None:
+        self._places_jobs = True
+        if self.leader is not None:
+            self._stop_leading()
+            self._retry_begin_epoch(self._attempt)
+
+    def _on_clock_step(self, state: LeaderState) -> None:
+        """Begin a new epoch after a step of the wall clock, so that time never jumps within an
+        epoch.
+        """
+        if self.leader is None or self.leader.state is not state:
+            return
+        changed_ms = state.calendar_offset_ms - state.wall_offset_ms
+        log.warning("clock_stepped", by_s=round(changed_ms / 1000))
+        self._stop_leading()
+        self._retry_begin_epoch(self._attempt)
+
+    def _stop_leading(self) -> None:
+        if self.leader is None:
+            return
+        self.leader.runner.stop()
+        self.leader = None
+        self._batcher.drop()
+        self.metrics.leadership_ended()
+        assert self._handler is not None
+        self._handler.close_all()
+
+    def _perform(self, effect: LeaderEffect) -> None:
+        if isinstance(effect, Propose):
+            assert self.leader is not None
+            self._batcher.put((self.leader, effect))
+        else:
+            assert self._handler is not None
+            self._handler.perform(effect)
+
+    def _propose(self, proposal: tuple[ActiveLeader, Propose]) -> None:
+        assert self._log is not None
+        leader, effect = proposal
+        unknown = self._refuse_if_unsupported(effect.entry.command)
+        if unknown is not None:
+            self._decided(leader, effect, 0, unknown)
+            return
+
+        def decided(outcome: ProposalOutcome) -> None:
+            self.metrics.answered(outcome)
+            if self.leader is not leader:
+                return  # An earlier leader proposed it. If it was committed, the registry has it.
+            if isinstance(outcome, OutcomeUnknown):
+                # The command may still be committed later. A new epoch rules that out: once
+                # `BeginEpoch` is applied, the command is either applied already, or will be
+                # refused.
+                log.warning("outcome_unknown", command=type(effect.entry.command).__name__)
+                self._stop_leading()
+                self._elected_ms = monotonic_ms()
+                self._retry_begin_epoch(self._attempt)
+                return
+            self._decided(leader, effect, *_verdict(outcome))
+
+        try:
+            data = command_to_bytes(effect.entry)
+        except (ValueError, TypeError, OverflowError) as error:
+            self._decided(leader, effect, 0, _refuse_unencodable(effect.entry, error))
+            return
+        self.metrics.proposed()
+        self._log.propose(data, decided, effect.entry.command.weight)
+
+    def _refuse_if_unsupported(self, command: Command) -> Refused | None:
+        if command.since <= self.registry_log.state.command_version:
+            return None
+        assert self._log is not None
+        why = validate_supported(command, self._log.membership().command_versions)
+        return None if why is None else refused(RefusalReason.MASTER_OUTDATED, why)
+
+    def _decided(self, leader: ActiveLeader, effect: Propose, index: int, verdict: Outcome) -> None:
+        command = effect.entry.command
+        self.metrics.command_decided(command, verdict)
+        leader.submit(ev.CommandDecided(command, index, verdict, effect.correlation_id))
+        assert self._handler is not None
+        self._handler.decided(command, verdict)
+
+
+def _refuse_unencodable(entry: Entry, error: Exception) -> Refused:
+    """Refuse a command that cannot be encoded.
+
+    Request validation should prevent this, but a request must never crash the leader.
+    """
+    what = type(entry.command).__name__
+    log.error("command_not_writable", command=what, by=entry.by, exc_info=error)
+    why = validate_storable(entry.command) or str(error)
+    return refused(RefusalReason.INVALID, f"{what} cannot be written to the log: {why}")
+
+
+def _verdict(outcome: Committed | ProposalRefused) -> tuple[int, Outcome]:
+    if isinstance(outcome, ProposalRefused):
+        if outcome.cause is RefusalCause.TOO_LARGE:
+            return 0, refused(RefusalReason.INVALID, "the command is too large for the log")
+        if outcome.cause is RefusalCause.DISK_FULL:
+            return 0, refused(RefusalReason.OVERLOADED, "the leader's disk is full")
+        return 0, refused(RefusalReason.OVERLOADED, f"the masters are overloaded: {outcome.cause}")
+    assert isinstance(outcome.result, Applied | Refused)
+    return outcome.index, outcome.result
+
+
+class TimedAllocation:
+    """A wrapper that times the leader's core, which has no clock of its own.
+
+    Args:
+        observe: Receives the duration in seconds of each iteration that runs an allocation.
+    """
+
+    def __init__(self, leader: Leader, observe: Callable[[float], None]) -> None:
+        self._leader = leader
+        self._observe = observe
+        self.next_deadline_ms = leader.next_deadline_ms
+
+    def handle(self, event: LeaderEvent, now_ms: int) -> list[LeaderEffect]:
+        if not isinstance(event, DeadlinePassed):
+            return self._leader.handle(event, now_ms)
+        runs, started_s = self._leader.state.allocation_runs, perf_counter()
+        effects = self._leader.handle(event, now_ms)
+        if self._leader.state.allocation_runs != runs:
+            self._observe(perf_counter() - started_s)
+        return effects

@@ -1,0 +1,129 @@
+"""Passes operator requests from gRPC and HTTP to the leader, and returns its responses."""
+
+import asyncio
+import itertools
+from collections.abc import Callable
+from dataclasses import replace
+
+from master.auth.permissions import validate_event_access
+from master.leader.effects import AnswerOperator
+from master.leader.events import CommandRequested, ConversionRequested, LeaderEvent, PauseRequested
+from master.registry.auth import RecordAction
+from master.server.leadership import ActiveLeader
+from trimast.auth.access_log import note_refused
+from trimast.auth.principal import Principal, current_principal
+from trimast.model.refusal import RefusalReason, Refused
+
+LOST = "leadership was lost before a response, so the outcome is unknown; try again"
+
+
+class LeadershipLost(Exception):
+    def __init__(self) -> None:
+        super().__init__(LOST)
+
+
+class OperatorRequests:
+    def __init__(self) -> None:
+        self._numbers = itertools.count(1)
+        self._waiting: dict[int, asyncio.Future[AnswerOperator | None]] = {}
+
+    async def ask(
+        self, leader: ActiveLeader, event: Callable[[int], LeaderEvent]
+    ) -> AnswerOperator:
+        """Submit a request to the leader, and return the response.
+
+        The request is refused if the current principal lacks the permission.
+
+        Args:
+            event: Creates the event from the request number.
+
+        Raises:
+            LeadershipLost: The outcome is unknown.
+        """
+        number = next(self._numbers)
+        request = event(number)
+        principal = current_principal()
+        error = _validate_permission(principal, request, leader)
+        if error is None and (action := _action_of(request)):
+            await self.record(leader, action)
+            # In the meantime, the task may have finished, and another user may have reused its
+            # name.
+            error = _validate_permission(principal, request, leader)
+        if error is not None:
+            note_refused(_describe(request), error)
+            return AnswerOperator(number, Refused(RefusalReason.NOT_ALLOWED, error), 0)
+        if isinstance(request, CommandRequested) and not request.by:
+            request = replace(request, by=principal.by, is_enrolled=principal.is_enrolled)
+        return await self._submit_and_wait(leader, number, request)
+
+    async def record(self, leader: ActiveLeader, action: str) -> None:
+        """Record an action in the audit logs of all masters, if no command names its user.
+
+        Call this before the action, because the action may end the leadership.
+
+        Raises:
+            LeadershipLost: The outcome is unknown.
+        """
+        by = current_principal().by
+        if by:
+            number = next(self._numbers)
+            record = CommandRequested(number, RecordAction(action), by)
+            await self._submit_and_wait(leader, number, record)
+
+    async def _submit_and_wait(
+        self, leader: ActiveLeader, number: int, event: LeaderEvent
+    ) -> AnswerOperator:
+        future: asyncio.Future[AnswerOperator | None] = asyncio.get_running_loop().create_future()
+        self._waiting[number] = future
+        try:
+            leader.submit(event)
+            answer = await future
+        finally:
+            self._waiting.pop(number, None)
+        if answer is None:
+            raise LeadershipLost
+        return answer
+
+    def resolve(self, effect: AnswerOperator) -> None:
+        future = self._waiting.pop(effect.request, None)
+        if future is not None and not future.done():
+            future.set_result(effect)
+
+    def fail_all(self) -> None:
+        """Fail all pending requests after leadership is lost.
+
+        They may or may not still be committed.
+        """
+        waiting, self._waiting = self._waiting, {}
+        for future in waiting.values():
+            if not future.done():
+                future.set_result(None)
+
+
+def _describe(event: LeaderEvent) -> str:
+    if isinstance(event, CommandRequested):
+        return str(event.command)
+    return _action_of(event) or type(event).__name__
+
+
+def _validate_permission(
+    principal: Principal, event: LeaderEvent, leader: ActiveLeader
+) -> str | None:
+    """Return why the principal may not make the request, or None. Local users may do everything."""
+    if principal.kind is None:
+        return None
+    return validate_event_access(principal, event, leader.state.registry)
+
+
+def _action_of(event: LeaderEvent) -> str:
+    """Return the action for the audit log, or "" if the event becomes a command that names its
+    user.
+    """
+    match event:
+        case PauseRequested():
+            return f"{'pause' if event.paused else 'resume'} task {event.task_id}"
+        case ConversionRequested():
+            operation = event.operation
+            return f"{operation.kind} {operation.resources} on agent {event.agent_id}"
+        case _:
+            return ""

@@ -1,0 +1,368 @@
+"""MessagePack encoding of the registry: commands in the replicated log, and snapshots.
+
+The classes are the format: a command is identified by the name of its class, and fields by their
+position. See docs/decisions/0043-msgspec-for-stored-formats.md.
+"""
+
+from collections.abc import Iterable, Iterator
+from functools import lru_cache, reduce
+from operator import or_
+from sys import intern
+from typing import TYPE_CHECKING, Any, Final
+
+from msgspec import Raw, msgpack
+from msgspec.structs import astuple, force_setattr, replace
+
+from master.registry.command import Command, Entry
+from master.registry.commands import COMMANDS
+from master.registry.jobs.records import Instance, JobRecord
+from master.registry.jobs.reports import UpdateInstanceStatuses
+from master.registry.records import (
+    AgentRecord,
+    FrameworkRecord,
+    MachineRecord,
+    OperationRecord,
+    RoleRecord,
+    TaskRecord,
+)
+from master.registry.snapshot import RegistrySnapshot
+from master.registry.state import RegistryState
+from master.registry.tasks import LaunchGroup, LaunchTask, UpdateTaskStatus
+from master.registry.usage import UsageKey
+from trimast.model.access import AuthorityRecord, Grant, IdentityRecord, TokenRecord
+from trimast.model.agent import VolumeRecord
+from trimast.model.ids import AgentId, JobName, MasterId
+from trimast.model.resources import Resources
+from trimast.model.status_update import StatusUpdate
+from trimast.model.task import TaskInfo
+from trimast.model.value import Value
+from trimast.net.messages import BadMessage
+
+_RECORDS_PER_CHUNK: Final = 128
+_CHUNK_BYTES: Final = 64 * 1024
+_SHARED_VALUES_MAX: Final = 10_000
+_CACHED_RESOURCES_MAX: Final = 1_024
+_CACHED_NAME_CHARS_MAX: Final = 1_024
+
+# Masters compare digests of their snapshots, so sets must be written in sorted order.
+_encode: Final = msgpack.Encoder(order="deterministic").encode
+
+if TYPE_CHECKING:
+    _AnyCommand = Command
+else:
+    _AnyCommand = reduce(or_, COMMANDS)
+
+
+class _StoredEntry(Entry):
+    """An entry whose type lists all commands, which the decoder needs."""
+
+    command: _AnyCommand
+
+
+_decode_entry: Final = msgpack.Decoder(_StoredEntry).decode
+
+
+def command_to_bytes(entry: Entry) -> bytes:
+    """Return the bytes of an entry in the log.
+
+    Raises:
+        OverflowError: an integer does not fit into 64 bits.
+        UnicodeEncodeError: a string has a lone surrogate.
+    """
+    return _encode(entry)
+
+
+def command_from_bytes(data: bytes) -> Entry:
+    """Return the entry that `data` encodes.
+
+    Raises:
+        BadMessage: it is not a command that this release knows.
+    """
+    try:
+        entry = Entry(*astuple(_decode_entry(data)))
+    except ValueError as error:
+        raise BadMessage(f"not a registry command: {error}") from error
+    _deduplicate_command(entry.command)
+    return entry
+
+
+class _Header(Value):
+    """The parts of the registry that are not collections of records."""
+
+    epoch: int
+    leader_id: MasterId | None
+    command_version: int
+    rules_version: int
+    access_version: int
+    authorities: tuple[AuthorityRecord, ...]
+    revoked_masters: tuple[bytes, ...]
+
+
+class _StoredJob(Value):
+    """A job with its bit sets as bytes, because MessagePack integers have only 64 bits."""
+
+    record: JobRecord
+    failed: bytes
+    again: bytes
+
+    @classmethod
+    def from_record(cls, job: JobRecord) -> "_StoredJob":
+        return cls(replace(job, failed=0, again=0), _to_bytes(job.failed), _to_bytes(job.again))
+
+    def to_record(self) -> JobRecord:
+        failed, again = (int.from_bytes(bits, "little") for bits in (self.failed, self.again))
+        return replace(self.record, failed=failed, again=again)
+
+
+def _to_bytes(bits: int) -> bytes:
+    return bits.to_bytes((bits.bit_length() + 7) // 8, "little")
+
+
+_SECTION_TYPES: Final[dict[str, Any]] = {
+    "header": list[_Header],
+    "agents": list[AgentRecord],
+    "frameworks": list[FrameworkRecord],
+    "tasks": list[TaskRecord],
+    "completed_tasks": list[TaskRecord],
+    "completed_frameworks": list[FrameworkRecord],
+    "used": list[tuple[AgentId, Resources]],
+    "reserved": list[tuple[AgentId, Resources]],
+    "volumes": list[tuple[AgentId, tuple[VolumeRecord, ...]]],
+    "roles": list[RoleRecord],
+    "machines": list[MachineRecord],
+    "usage": list[tuple[int, UsageKey, Resources]],
+    "identities": list[IdentityRecord],
+    "tokens": list[TokenRecord],
+    "grants": list[tuple[str, Grant]],
+    "revoked_users": list[tuple[str, int]],
+    "operations": list[OperationRecord],
+    "jobs": list[_StoredJob],
+    "instances": list[tuple[JobName, int, Instance]],
+    "past_jobs": list[_StoredJob],
+    "end": list[None],
+}
+"""Each chunk of a snapshot is the name of a section and a list of some of its records."""
+
+_SECTION_DECODERS: Final = {name: msgpack.Decoder(kind) for name, kind in _SECTION_TYPES.items()}
+_decode_chunk: Final = msgpack.Decoder(tuple[str, Raw]).decode
+
+
+def snapshot_chunks(snapshot: RegistrySnapshot) -> Iterator[bytes]:
+    """Yield chunks that take about a millisecond each to decode. This empties the snapshot."""
+    for section, records in _sections(snapshot).items():
+        batch: list[Raw] = []
+        size = 0
+        for data in map(_encode, records):
+            batch.append(Raw(data))
+            size += len(data)
+            if len(batch) == _RECORDS_PER_CHUNK or size >= _CHUNK_BYTES:
+                yield _encode((section, batch))
+                batch, size = [], 0
+        if batch:
+            yield _encode((section, batch))
+    yield _encode(("end", []))
+
+
+def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
+    access = snapshot.access
+    header = _Header(
+        snapshot.epoch,
+        snapshot.leader_id,
+        snapshot.command_version,
+        snapshot.rules_version,
+        access.version,
+        access.authorities,
+        access.revoked_masters,
+    )
+    return {
+        "header": [header],
+        "agents": snapshot.agents,
+        "frameworks": snapshot.frameworks,
+        "tasks": _drain(snapshot.tasks),
+        "completed_tasks": snapshot.completed_tasks,
+        "completed_frameworks": snapshot.completed_frameworks,
+        "used": snapshot.used,
+        "reserved": snapshot.reserved,
+        "volumes": snapshot.volumes,
+        "roles": snapshot.roles,
+        "machines": snapshot.machines,
+        "usage": snapshot.usage,
+        "identities": access.identities.values(),
+        "tokens": access.tokens.values(),
+        "grants": access.grants.items(),
+        "revoked_users": access.revoked_users.items(),
+        "operations": snapshot.operations,
+        "jobs": (_StoredJob.from_record(job) for job, _ in snapshot.jobs),
+        "instances": (
+            (job.info.name, number, instance)
+            for job, instances in snapshot.jobs
+            for number, instance in instances
+        ),
+        "past_jobs": map(_StoredJob.from_record, snapshot.past_jobs),
+    }
+
+
+def _drain(tasks: list[TaskRecord]) -> Iterator[TaskRecord]:
+    """Release records one by one: freeing a million at once would block the event loop."""
+    tasks.reverse()
+    while tasks:
+        yield tasks.pop()
+
+
+class SnapshotDecoder:
+    """Builds a registry from the chunks of a snapshot.
+
+    Attributes:
+        state: built from the chunks so far.
+        is_whole: the last chunk was read.
+    """
+
+    def __init__(self) -> None:
+        self.state: Final = RegistryState()
+        self.is_whole = False
+        self._seen: dict[Any, Any] = {}
+
+    def take(self, chunk: bytes) -> None:
+        """Add the records of the next chunk to the state.
+
+        Raises:
+            BadMessage: it is not part of a snapshot that this release knows.
+        """
+        if self.is_whole:
+            raise BadMessage("data after the end of a registry snapshot")
+        try:
+            section, data = _decode_chunk(chunk)
+            if section not in _SECTION_DECODERS:
+                raise ValueError(f"unknown section {section!r}")
+            records = _SECTION_DECODERS[section].decode(data)
+        except ValueError as error:
+            raise BadMessage(f"not a registry snapshot: {error}") from error
+        if section == "tasks":
+            self._deduplicate(records)
+            self.state.restore_tasks(records)
+        else:
+            for record in records:
+                self._add(section, record)
+        self.state.changes.commit()
+        self.is_whole = section == "end"
+
+    def _add(self, section: str, record: Any) -> None:
+        state, access = self.state, self.state.access
+        match section:
+            case "header":
+                state.epoch, state.leader_id = record.epoch, record.leader_id
+                state.command_version = record.command_version
+                state.rules_version = record.rules_version
+                access.version, access.authorities = record.access_version, record.authorities
+                access.revoked_masters = record.revoked_masters
+            case "instances":
+                state.jobs.set_instance(*record)
+            case "agents":
+                state.agents[record.agent_id] = record
+            case "frameworks" | "completed_frameworks":
+                getattr(state, section)[record.framework_id] = record
+            case "completed_tasks":
+                self._deduplicate([record])
+                state.completed_tasks[record.key, record.fence] = record
+            case "used" | "reserved" | "volumes":
+                agent_id, value = record
+                getattr(state, section)[agent_id] = value
+            case "roles":
+                state.roles[record.name] = record
+            case "machines":
+                state.machines[record.machine] = record
+            case "usage":
+                day, use, seconds = record
+                state.usage.setdefault(day, {})[use] = seconds
+            case "identities":
+                access.put_identity(record)
+            case "tokens":
+                access.tokens[record.digest] = record
+            case "grants":
+                access.grants.update([record])
+            case "revoked_users":
+                access.revoked_users.update([record])
+            case "operations":
+                state.add_operation(record)
+            case "jobs":
+                state.jobs.restore(record.to_record())
+            case "past_jobs":
+                state.jobs.put_past(record.to_record())
+            case _:
+                raise AssertionError(f"section {section} has no records")
+
+    def _deduplicate(self, tasks: list[TaskRecord]) -> None:
+        share = self._seen.setdefault
+        for task in tasks:
+            info, latest = task.info, task.latest
+            force_setattr(task, "framework_id", intern(task.framework_id))
+            force_setattr(task, "role", intern(task.role))
+            force_setattr(info, "agent_id", intern(info.agent_id))
+            force_setattr(info, "resources", share(info.resources, info.resources))
+            command = share(info.command, info.command)
+            if command is info.command:
+                _intern_variables(info)
+            else:
+                force_setattr(info, "command", command)
+            if task.job_instance is not None:
+                force_setattr(task.job_instance, "job", intern(task.job_instance.job))
+            if task.reports and task.reports[-1] == latest:
+                force_setattr(task, "latest", task.reports[-1])
+            elif latest is not None:
+                _deduplicate_update(latest, info)
+            for update in task.reports + task.earlier:
+                _deduplicate_update(update, info)
+        if len(self._seen) > _SHARED_VALUES_MAX:
+            self._seen.clear()
+
+
+# The decoder creates a new object for each string and value, although most tasks have the same
+# framework, agent and resources as thousands of others. The functions below replace such objects by
+# shared ones. They change frozen values in place, which is safe only directly after decoding.
+
+
+def _deduplicate_command(command: Command) -> None:
+    match command:
+        case UpdateTaskStatus():
+            for update in command.updates:
+                _deduplicate_update(update)
+        case UpdateInstanceStatuses():
+            for update in command.updates:
+                force_setattr(update, "framework_id", intern(update.framework_id))
+        case LaunchTask() | LaunchGroup():
+            force_setattr(command, "framework_id", intern(command.framework_id))
+            force_setattr(command, "role", intern(command.role))
+            for task in command.tasks:
+                force_setattr(task, "agent_id", intern(task.agent_id))
+                if _is_small(task.resources):
+                    force_setattr(task, "resources", _share_resources(task.resources))
+                _intern_variables(task)
+        case _:
+            pass
+
+
+def _deduplicate_update(update: StatusUpdate, task: TaskInfo | None = None) -> None:
+    force_setattr(update, "framework_id", intern(update.framework_id))
+    force_setattr(update, "agent_id", intern(update.agent_id))
+    if task is not None and update.task_id == task.task_id:
+        force_setattr(update, "task_id", task.task_id)
+
+
+def _intern_variables(task: TaskInfo) -> None:
+    variables = task.command.environment
+    if variables:
+        interned = tuple((intern(name), value) for name, value in variables)
+        force_setattr(task.command, "environment", interned)
+
+
+def _is_small(resources: Resources) -> bool:
+    """Return whether the resources may be cached, which keeps them after their task has ended."""
+    if resources.ranges or resources.sets:
+        return False
+    return sum(len(name) for name, _ in resources.scalars) <= _CACHED_NAME_CHARS_MAX
+
+
+@lru_cache(_CACHED_RESOURCES_MAX)
+def _share_resources(resources: Resources) -> Resources:
+    """Return the first equal value that was passed recently."""
+    return resources

@@ -1,0 +1,166 @@
+"""Applies committed log entries to the registry: the state machine of the replicated log."""
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+
+import structlog
+
+from master.registry.apply import apply
+from master.registry.command import Entry
+from master.registry.epochs import RecordInternalError
+from master.registry.jobs.command import JobCommand
+from master.registry.outcome import Outcome, refused
+from master.registry.ownership import owner_of_framework
+from master.registry.reservations import ConvertResources
+from master.registry.snapshot import RegistrySnapshot, capture, replace_all
+from master.registry.state import RegistryState
+from master.registry.tasks import LaunchGroup, LaunchTask
+from master.server.registry_codec import SnapshotDecoder, command_from_bytes, snapshot_chunks
+from master.views.events import ClusterHistory
+from replication.state_machine import SnapshotUnreadable
+from trimast.model.refusal import RefusalReason, Refused
+from trimast.net.messages import BadMessage
+
+log = structlog.get_logger()
+
+
+class RegistryLog:
+    """The `replication.state_machine.StateMachine` of the registry.
+
+    It never raises, and refuses invalid commands instead.
+    """
+
+    def __init__(self) -> None:
+        self.state = RegistryState()
+        self.history = ClusterHistory()
+        self.epoch_begun: Callable[[], None] = lambda: None
+        """Called after a new epoch has begun in `state`."""
+        self._newest = (0, 0)
+        self.applied: Callable[[tuple[int, int], Entry, Outcome], None] = lambda _at, _by, _out: (
+            None
+        )
+        """Called for each command that a user requested, with the index of its log entry and its
+        zero-based position in that entry. Under load, one entry holds many commands.
+        """
+        self.launched: Callable[[tuple[int, int], Entry, Outcome, str], None] = (
+            lambda _at, _entry, _outcome, _by: None
+        )
+        """Like `applied`, but for each launch and resource change that a framework requested.
+
+        It also receives the user who runs the framework.
+        """
+        self.replaced: Callable[[int], None] = lambda _index: None
+        """Called when another master's snapshot has replaced the entries up to this index."""
+        self.before_snapshot: Callable[[], Callable[[], None]] = lambda: lambda: None
+        """Called when a snapshot is captured. Returns a function that is called in another thread
+        before it is written."""
+        self.request_failed: Callable[[RecordInternalError, int], None] = lambda _record, _at: None
+        """Called with a leader's record of an internal error, and the time of the record."""
+        self.jobs_changed: Callable[[], None] = lambda: None
+        """Called after each command about jobs."""
+        self.failed: Callable[[str], None] = lambda _where: None
+        """Called for each internal error, with the component that failed."""
+
+    def apply(self, index: int, data: bytes) -> Outcome:
+        newest, position = self._newest
+        self._newest = (index, position + 1 if index == newest else 0)
+        try:
+            entry = command_from_bytes(data)
+        except BadMessage as error:
+            # All masters refuse it, so their states remain identical.
+            log.error("command_unreadable", index=index, error=str(error))
+            return refused(RefusalReason.UNREADABLE, str(error))
+        epoch = self.state.epoch
+        try:
+            outcome = apply(self.state, index, entry)
+        except MemoryError:
+            raise  # The error is local to this process, which applies the command after a restart.
+        except Exception as error:
+            outcome = self._refuse_failed(index, entry, error)
+        try:
+            self._announce(index, entry, outcome, is_new_epoch=self.state.epoch != epoch)
+        except Exception as error:
+            # Listeners only display and record what happened, so the outcome stands.
+            self.failed("announcing")
+            log.critical("announcement_failed", index=index, exc_info=error)
+        return outcome
+
+    def _refuse_failed(self, index: int, entry: Entry, error: Exception) -> Refused:
+        """Refuse a command that raised, as all masters do.
+
+        See docs/decisions/0026-commands-that-fail.md.
+        """
+        what = type(entry.command).__name__
+        self.failed("applying")
+        log.critical("command_failed", index=index, command=what, by=entry.by, exc_info=error)
+        detail = f"{what} caused an internal error and changed nothing (log entry {index})"
+        return refused(RefusalReason.INTERNAL_ERROR, detail)
+
+    def _announce(self, index: int, entry: Entry, outcome: Outcome, *, is_new_epoch: bool) -> None:
+        if entry.by:
+            self.applied(self._newest, entry, outcome)
+        match entry.command:
+            case LaunchTask() | LaunchGroup() | ConvertResources() as command:
+                if command.framework_id:
+                    by = owner_of_framework(self.state, command.framework_id)
+                    self.launched(self._newest, entry, outcome, by)
+            case _:
+                pass
+        self.history.applied(self.state, index, entry, outcome)
+        if isinstance(entry.command, JobCommand):
+            self.jobs_changed()
+        if isinstance(entry.command, RecordInternalError):
+            self.request_failed(entry.command, entry.at_ms)
+        if is_new_epoch:
+            self.epoch_begun()
+
+    def capture(self) -> "CapturedRegistry":
+        return CapturedRegistry(capture(self.state), self.before_snapshot())
+
+    def restore(self, index: int) -> "RestoredRegistry":
+        def on_installed() -> None:
+            self.replaced(index)
+            self.history.ring.restart_at(index)
+            self.epoch_begun()
+
+        return RestoredRegistry(self.state, index, on_installed)
+
+
+@dataclass(frozen=True, slots=True)
+class CapturedRegistry:
+    """A captured snapshot of the registry.
+
+    Attributes:
+        before: Called before the first chunk, in the thread that writes the chunks.
+    """
+
+    snapshot: RegistrySnapshot
+    before: Callable[[], None] = lambda: None
+
+    def chunks(self) -> Iterator[bytes]:
+        self.before()
+        yield from snapshot_chunks(self.snapshot)
+
+
+class RestoredRegistry:
+    """A snapshot that is being installed.
+
+    It replaces the contents of `state` in place, because other components hold references to it.
+    """
+
+    def __init__(self, state: RegistryState, index: int, on_installed: Callable[[], None]) -> None:
+        self._state = state
+        self._index = index
+        self._on_installed = on_installed
+        self._decoder = SnapshotDecoder()
+
+    def take(self, chunk: bytes) -> None:
+        try:
+            self._decoder.take(chunk)
+        except BadMessage as error:
+            raise SnapshotUnreadable(f"of entry {self._index}: {error}") from error
+
+    def install(self) -> None:
+        assert self._decoder.is_whole, "the engine gives all that was captured"
+        replace_all(self._state, self._decoder.state)
+        self._on_installed()

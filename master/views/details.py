@@ -1,0 +1,173 @@
+"""Views for the web UI: framework details, agent reservations and task search."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
+from master.leader.state import LeaderState
+from master.registry.records import FrameworkRecord, Participant, TaskRecord
+from master.registry.state import RegistryState
+from master.views.rows import FrameworkRow, framework_row
+from trimast.model.ids import AgentId
+from trimast.model.resource_kind import kind_of, kinds_in, plain, selected, without_volumes
+from trimast.model.resources import NOTHING, Resources
+
+ROWS_MAX: Final = 100
+
+
+@dataclass(frozen=True, slots=True)
+class HeldOffer:
+    """An outstanding offer, or resources that the framework has declined.
+
+    Attributes:
+        left_ms: The time until the offer is rescinded or the filter expires.
+    """
+
+    agent_id: AgentId
+    resources: str
+    left_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class FrameworkDetails:
+    """The allocation state of one framework.
+
+    Attributes:
+        share_milli: The dominant share of the cluster in thousandths, including offers.
+        offers, filters: At most `ROWS_MAX` of each.
+        offers_count, filters_count: The total number of each.
+    """
+
+    framework: FrameworkRow
+    roles: tuple[str, ...]
+    share_milli: int
+    offers: list[HeldOffer]
+    offers_count: int
+    filters: list[HeldOffer]
+    filters_count: int
+
+
+def framework_details(
+    state: LeaderState, framework: FrameworkRecord, now_ms: int
+) -> FrameworkDetails:
+    framework_id, ledger = framework.framework_id, state.ledger
+    held = ledger.held_by_framework(framework_id).amounts.scalars
+    share = dominant_share(held, state.allocator.order.cluster)
+    offers = ledger.offers_to(framework_id)
+    filters = [
+        declined
+        for role in framework.info.roles
+        for declined in state.allocator.filters.of(Participant(framework_id, role)).items()
+    ]
+    return FrameworkDetails(
+        framework_row(state.registry, framework, state.frameworks.stream_of),
+        framework.info.roles,
+        share * 1000 // WHOLE_CLUSTER,
+        [
+            HeldOffer(
+                offer.agent_id,
+                str(offer.resources),
+                max(0, ledger.open_offers[offer.offer_id].expires_ms - now_ms),
+            )
+            for offer in offers[:ROWS_MAX]
+        ],
+        len(offers),
+        [
+            HeldOffer(agent_id, str(declined.resources), max(0, declined.until_ms - now_ms))
+            for agent_id, declined in filters[:ROWS_MAX]
+        ],
+        len(filters),
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class ReservationRow:
+    """The resources that are reserved for one role, excluding volumes."""
+
+    role: str
+    resources: str
+
+
+@dataclass(frozen=True, slots=True)
+class VolumeRow:
+    """One persistent volume.
+
+    Attributes:
+        disk_milli: The size in thousandths of a MiB, or 0 once the volume is destroyed.
+        state: "kept", or "removing" until the agent confirms the removal.
+    """
+
+    id: str
+    role: str
+    disk_milli: int
+    state: str
+
+
+def reservation_rows(registry: RegistryState, agent_id: AgentId) -> list[ReservationRow]:
+    reserved = without_volumes(registry.reserved.get(agent_id, NOTHING))
+    roles = sorted({kind.role for kind in kinds_in(reserved)})
+    return [ReservationRow(role, str(plain(_of_role(reserved, role)))) for role in roles]
+
+
+def _of_role(reserved: Resources, role: str) -> Resources:
+    return selected(reserved, lambda kind: kind.role == role)
+
+
+def volume_rows(registry: RegistryState, agent_id: AgentId) -> list[VolumeRow]:
+    sizes = {
+        (kind.role, kind.volume.persistence_id): milli
+        for text, milli in registry.reserved.get(agent_id, NOTHING).scalars
+        if (kind := kind_of(text)).volume is not None
+    }
+    return [
+        VolumeRow(
+            record.volume.persistence_id,
+            record.volume.role,
+            sizes.get((record.volume.role, record.volume.persistence_id), 0),
+            "removing" if record.is_doomed else "kept",
+        )
+        for record in registry.volumes.get(agent_id, ())
+    ]
+
+
+STEP: Final = 1_000
+"""Tasks to inspect before other work may run."""
+
+
+@dataclass(frozen=True, slots=True)
+class TaskFilter:
+    """The criteria of a task search. Empty fields match all tasks.
+
+    Attributes:
+        text: A substring of the id or the name.
+    """
+
+    text: str = ""
+    state: str = ""
+    framework_id: str = ""
+    agent_id: str = ""
+
+    def matches(self, registry: RegistryState, task: TaskRecord) -> bool:
+        info = task.info
+        return (
+            (not self.text or self.text in info.task_id or self.text in info.name)
+            and self.framework_id in ("", task.framework_id)
+            and self.agent_id in ("", task.agent_id)
+            and self.state in ("", registry.state_of(task).value)
+        )
+
+
+def search_tasks(registry: RegistryState, wanted: TaskFilter) -> Iterator[TaskRecord | None]:
+    """Yield the matching tasks, newest first, followed by the completed ones.
+
+    Yield None periodically, so that the caller can pause.
+    """
+    inspected = 0
+    for tasks in (list(registry.tasks.values()), list(registry.completed_tasks.values())):
+        for task in reversed(tasks):
+            inspected += 1
+            if inspected % STEP == 0:
+                yield None
+            if wanted.matches(registry, task):
+                yield task

@@ -1,0 +1,278 @@
+"""Derives the event stream from committed commands, and keeps its recent history.
+
+Every master derives the same events under the same log index, so a client can continue the stream
+at any of them. Like `apply`, this reads no clock and depends on nothing but the log.
+"""
+
+from collections import deque
+from collections.abc import Sequence
+from enum import StrEnum
+from itertools import takewhile
+from typing import Final, assert_never
+
+from msgspec.structs import replace
+
+from master.registry.agents import (
+    AdmitAgent,
+    DrainAgent,
+    MarkAgentUnreachable,
+    RecordBrokenGpus,
+    RemoveAgent,
+    TrustAgent,
+)
+from master.registry.command import Entry
+from master.registry.epochs import BeginEpoch, RecordInternalError
+from master.registry.failovers import RecordFailover
+from master.registry.frameworks import AdmitFramework, MarkFrameworkDisconnected, RemoveFramework
+from master.registry.jobs.cron import RunCronJob, time_text
+from master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
+from master.registry.jobs.starts import PrefetchInstances, StartInstances
+from master.registry.jobs.submission import ControlJob, FinishUpdate, SubmitJob
+from master.registry.outcome import Applied, Outcome
+from master.registry.records import AgentRecord, TaskRecord
+from master.registry.reservations import ConvertResources
+from master.registry.state import RegistryState
+from master.registry.tasks import (
+    LaunchGroup,
+    LaunchTask,
+    MarkTaskGone,
+    RequestKill,
+    UpdateTaskStatus,
+)
+from trimast.model.ids import TaskKey
+from trimast.model.refusal import Refused
+from trimast.model.status_update import StatusUpdate
+from trimast.model.value import Value
+
+DETAIL_MAX: Final = 300
+LAUNCHED: Final = "staging"
+"""The state of a newly launched task. The index of this event is the task's fence."""
+
+
+class Subject(StrEnum):
+    LEADER = "leader"
+    AGENT = "agent"
+    FRAMEWORK = "framework"
+    JOB = "job"
+    TASK = "task"
+
+
+class LogEvent(Value):
+    """A change to one agent, framework, job or task, or to the leader.
+
+    Attributes:
+        index: The log index. Several events may share it.
+        at_ms: The leader's wall-clock time, for display only.
+        state: The subject's new state.
+        detail: Untrusted text from a client. It may be empty.
+        agent_id, framework_id: Set for tasks, and "" otherwise.
+    """
+
+    index: int
+    at_ms: int
+    subject: Subject
+    id: str
+    state: str
+    detail: str = ""
+    agent_id: str = ""
+    framework_id: str = ""
+
+
+def log_events(
+    registry: RegistryState, index: int, entry: Entry, outcome: Outcome
+) -> Sequence[LogEvent]:
+    """Return the events that a command causes. Call this right after applying it."""
+    if isinstance(outcome, Refused):
+        return ()
+    command, at = entry.command, (index, entry.at_ms)
+    match command:
+        case UpdateTaskStatus() | MarkTaskGone() | UpdateInstanceStatuses():
+            return [_reported(at, update) for update in outcome.reports]
+        case LaunchTask() | LaunchGroup():
+            keys = [TaskKey(command.framework_id, task.task_id) for task in command.tasks]
+            return [_launched(at, registry.tasks[key]) for key in keys]
+        case StartInstances() | PrefetchInstances():
+            return [_launched(at, task) for task in outcome.tasks]
+        case RequestKill():
+            assert outcome.task is not None
+            return [_killing(at, outcome.task, "kill requested")]
+        case StopInstances():
+            return [_killing(at, task, command.why) for task in outcome.tasks]
+        case BeginEpoch():
+            epoch = f"epoch {registry.epoch}"
+            return [LogEvent(*at, Subject.LEADER, command.leader_id, "leading", epoch)]
+        case RecordInternalError():
+            detail = f"search its log for {command.request.hex()[:8]}"
+            return [LogEvent(*at, Subject.LEADER, command.master_id, "internal error", detail)]
+        case SubmitJob() | ControlJob() | FinishUpdate() | RunCronJob():
+            return [_job_event(at, command)]
+        case AdmitAgent():
+            return [_admitted(at, registry.agents[command.agent_id])]
+        case TrustAgent():
+            trusted = str(command.trusted.resources)
+            return [LogEvent(*at, Subject.AGENT, command.agent_id, "trusted", trusted[:DETAIL_MAX])]
+        case MarkAgentUnreachable() | DrainAgent() | ConvertResources() | RecordBrokenGpus():
+            return [_agent_event(at, command)]
+        case RemoveAgent():
+            return [LogEvent(*at, Subject.AGENT, command.agent_id, "removed")]
+        case AdmitFramework() | MarkFrameworkDisconnected() | RemoveFramework():
+            return [_framework_event(at, command)]
+        case _:
+            return ()  # Changes to access control appear in the audit log instead.
+
+
+_At = tuple[int, int]
+"""The log index and the wall-clock time."""
+
+
+def _launched(at: _At, task: TaskRecord) -> LogEvent:
+    info = task.info
+    return LogEvent(*at, Subject.TASK, info.task_id, LAUNCHED, "", info.agent_id, task.framework_id)
+
+
+def _reported(at: _At, update: StatusUpdate) -> LogEvent:
+    return LogEvent(
+        *at,
+        Subject.TASK,
+        update.task_id,
+        update.state.value,
+        update.message[:DETAIL_MAX],
+        update.agent_id,
+        update.framework_id,
+    )
+
+
+def _killing(at: _At, task: TaskRecord, why: str) -> LogEvent:
+    return replace(_launched(at, task), state="killing", detail=str(why))
+
+
+def _job_event(at: _At, command: SubmitJob | ControlJob | FinishUpdate | RunCronJob) -> LogEvent:
+    if isinstance(command, RunCronJob):
+        return LogEvent(*at, Subject.JOB, command.job, "due", time_text(command.due_ms))
+    if isinstance(command, FinishUpdate):
+        state = "update failed" if command.error else "updated"
+        detail = f"version {command.version}{': ' * bool(command.error)}{command.error}"
+        return LogEvent(*at, Subject.JOB, command.job, state, detail[:DETAIL_MAX])
+    if isinstance(command, ControlJob):
+        why = command.why[:DETAIL_MAX]
+        return LogEvent(*at, Subject.JOB, command.job, command.order.value, why)
+    count = f"{command.info.count} instance{'s' * (command.info.count != 1)}"
+    return LogEvent(*at, Subject.JOB, command.info.name, "submitted", count)
+
+
+def _admitted(at: _At, agent: AgentRecord) -> LogEvent:
+    more = f", not trusted with {agent.distrusted}" if agent.distrusted else ""
+    detail = f"{agent.info.hostname}{more}"
+    return LogEvent(*at, Subject.AGENT, agent.agent_id, "active", detail[:DETAIL_MAX])
+
+
+def _agent_event(
+    at: _At, command: MarkAgentUnreachable | DrainAgent | ConvertResources | RecordBrokenGpus
+) -> LogEvent:
+    match command:
+        case MarkAgentUnreachable():
+            state, detail = "unreachable", ""
+        case DrainAgent():
+            state, detail = "activated" if command.drain is None else "draining", ""
+        case RecordBrokenGpus():
+            state = "GPUs broken" if command.gpus else "GPUs repaired"
+            detail = ",".join(each.gpu for each in command.gpus)
+        case ConvertResources():
+            state, detail = command.operation.kind.value, str(command.operation.resources)
+        case _:
+            assert_never(command)
+    return LogEvent(*at, Subject.AGENT, command.agent_id, state, detail[:DETAIL_MAX])
+
+
+def _framework_event(
+    at: _At, command: AdmitFramework | MarkFrameworkDisconnected | RemoveFramework
+) -> LogEvent:
+    match command:
+        case AdmitFramework():
+            state, detail = "subscribed", command.info.name
+        case MarkFrameworkDisconnected():
+            state, detail = "disconnected", ""
+        case RemoveFramework():
+            state, detail = "removed", ""
+        case _:
+            assert_never(command)
+    return LogEvent(*at, Subject.FRAMEWORK, command.framework_id, state, detail[:DETAIL_MAX])
+
+
+# Keeps the most recent events and failover reports.
+#
+# Each master builds the history from the log that it applies. It is not part of the registry, since
+# no decision depends on it. A restarted master recovers only what its log still holds.
+
+EVENTS_MAX: Final = 10_000
+FAILOVERS_MAX: Final = 50
+
+
+class EventRing:
+    """The most recent events, from which clients can resume the event stream at any master.
+
+    Attributes:
+        complete_after: The ring has all events after this index. A client with an earlier cursor
+            has missed some.
+        newest: The index of the latest applied entry.
+    """
+
+    def __init__(self, events_max: int = EVENTS_MAX) -> None:
+        self._events: deque[LogEvent] = deque()
+        self._events_max = events_max
+        self.complete_after = 0
+        self.newest = 0
+
+    def add(self, index: int, events: Sequence[LogEvent]) -> None:
+        self.newest = index
+        if not events:
+            return
+        self._events.extend(events)
+        while len(self._events) > self._events_max:
+            self.complete_after = self._events.popleft().index
+        # A cursor points between entries, so the remaining events of this entry are useless.
+        while self._events and self._events[0].index <= self.complete_after:
+            self._events.popleft()
+
+    def restart_at(self, index: int) -> None:
+        """Discard all events because a snapshot at `index` has replaced the state."""
+        self._events.clear()
+        self.complete_after = self.newest = index
+
+    def after(self, index: int) -> list[LogEvent]:
+        """Return the events of entries after `index`, oldest first."""
+        found = list(takewhile(lambda event: event.index > index, reversed(self._events)))
+        found.reverse()
+        return found
+
+    def before_last(self, count: int) -> int:
+        """Return the cursor before the last `count` events, or more if they share an entry."""
+        if count >= len(self._events):
+            return self.complete_after
+        return self._events[-count - 1].index if count else self.newest
+
+
+class ClusterHistory:
+    """The recent events and failovers of the cluster.
+
+    Attributes:
+        failovers: The latest report of each failover, by epoch, oldest first.
+        failovers_changed: The number of changes to `failovers`.
+    """
+
+    def __init__(self) -> None:
+        self.ring: Final = EventRing()
+        self.failovers: Final[dict[int, RecordFailover]] = {}
+        self.failovers_changed = 0
+
+    def applied(self, registry: RegistryState, index: int, entry: Entry, outcome: Outcome) -> None:
+        """Record a command. Call this right after applying it."""
+        self.ring.add(index, log_events(registry, index, entry, outcome))
+        if isinstance(entry.command, RecordFailover) and isinstance(outcome, Applied):
+            self._keep(entry.command)
+
+    def _keep(self, failover: RecordFailover) -> None:
+        self.failovers[failover.epoch] = failover
+        self.failovers_changed += 1
+        if len(self.failovers) > FAILOVERS_MAX:
+            del self.failovers[next(iter(self.failovers))]

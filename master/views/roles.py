@@ -1,0 +1,286 @@
+"""Views of roles: the role tree, the resources in use, and warnings about settings."""
+
+from collections import Counter, defaultdict
+from collections.abc import Generator, Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from master.leader.state import LeaderState
+from master.registry.jobs.state import JobsState
+from master.registry.records import (
+    AgentExecutorKey,
+    AgentState,
+    Participant,
+    RoleRecord,
+    TaskRecord,
+)
+from master.registry.roles import SetRoles
+from master.registry.state import RegistryState
+from master.views.registry_view import STEP, RegistryView
+from trimast.model.framework import Offer, ancestor_roles
+from trimast.model.ids import AgentId, FrameworkId
+from trimast.model.resource_kind import kind_of, reserved_amounts
+from trimast.model.resources import NOTHING, Resources, total_of, total_scalars
+
+
+@dataclass(slots=True)
+class RoleRow:
+    """One role. Its amounts and waiting jobs include those of its descendants.
+
+    Attributes:
+        allocated: The resources that tasks and executors hold, reserved or not. Only followers
+            include unreachable agents.
+        offered: The offered resources. This is empty on followers.
+        reserved: The reserved resources, whether used or not.
+        idle: The part of `reserved` that no task uses.
+        frameworks: The frameworks that subscribed with exactly this role.
+        all_frameworks: The frameworks of this role and its descendants.
+        waiting_jobs: The number of jobs with instances that wait to start.
+    """
+
+    settings: RoleRecord
+    allocated: Resources = NOTHING
+    offered: Resources = NOTHING
+    reserved: Resources = NOTHING
+    idle: Resources = NOTHING
+    frameworks: list[FrameworkId] = field(default_factory=list)
+    all_frameworks: set[FrameworkId] = field(default_factory=set)
+    waiting_jobs: int = 0
+
+    @property
+    def consumed(self) -> Resources:
+        """The resources that count toward the role's limit, excluding offers."""
+        return self.allocated + self.idle
+
+
+def role_rows(registry: RegistryState, leader: LeaderState | None) -> list[RoleRow]:
+    """Return all roles that are configured or in use, parents first.
+
+    This does not scan tasks, of which there may be a million.
+
+    Args:
+        leader: None on followers.
+    """
+    rows = _Rows(registry.roles)
+    for framework in registry.frameworks.values():
+        for name in framework.info.roles:
+            rows.path(name)[0].frameworks.append(framework.framework_id)
+            for row in rows.path(name):
+                row.all_frameworks.add(framework.framework_id)
+    for holder, amount in _used(registry, leader).items():
+        for row in rows.path(holder.role):
+            row.allocated += amount
+    for role, offers in _offered(leader).items():
+        offered = total_scalars(offers).amounts
+        for row in rows.path(role):
+            row.offered += offered
+    in_use = dict(reserved_amounts(total_scalars(map(registry.used_on, registry.reserved))))
+    for role, reserved in reserved_amounts(total_scalars(registry.reserved.values())):
+        idle = reserved - reserved.common(in_use.get(role, NOTHING))
+        for row in rows.path(role):
+            row.reserved += reserved
+            row.idle += idle
+    for role, number in _waiting_jobs(registry.jobs).items():
+        for row in rows.path(role):
+            row.waiting_jobs += number
+    return rows.sorted()
+
+
+class _Rows:
+    def __init__(self, settings: Mapping[str, RoleRecord]) -> None:
+        self._settings = settings
+        self._rows: dict[str, RoleRow] = {}
+        self._paths: dict[str, tuple[RoleRow, ...]] = {}
+        for name in settings:
+            self.path(name)
+
+    def path(self, name: str) -> tuple[RoleRow, ...]:
+        """Return the rows of this role and its ancestors."""
+        path = self._paths.get(name)
+        if path is None:
+            path = tuple(map(self._row, (name, *ancestor_roles(name))))
+            self._paths[name] = path
+        return path
+
+    def _row(self, name: str) -> RoleRow:
+        if name not in self._rows:
+            self._rows[name] = RoleRow(self._settings.get(name, RoleRecord(name)))
+        return self._rows[name]
+
+    def sorted(self) -> list[RoleRow]:
+        return [self._rows[name] for name in sorted(self._rows, key=lambda name: name.split("/"))]
+
+
+def _used(registry: RegistryState, leader: LeaderState | None) -> Mapping[Participant, Resources]:
+    """Return each participant's usage. Only the leader can exclude unreachable tasks."""
+    used = {
+        Participant(framework_id, role): amount
+        for framework_id, held in registry.held.items()
+        for role, amount in held.items()
+    }
+    for account in leader.ledger.accounts.values() if leader is not None else ():
+        for holder, lost in account.lost.items() if account.lost else ():
+            # The tasks may have terminated without the leader having handled it yet.
+            used[holder] = (before := used.get(holder, NOTHING)) - before.common(lost)
+    return used
+
+
+def _offered(leader: LeaderState | None) -> Mapping[str, list[Resources]]:
+    """Return the offered resources by role."""
+    found: dict[str, list[Resources]] = {}
+    for opened in leader.ledger.open_offers.values() if leader is not None else ():
+        found.setdefault(opened.offer.role, []).append(opened.offer.resources)
+    return found
+
+
+def _waiting_jobs(jobs: JobsState) -> Mapping[str, int]:
+    return Counter(
+        job.info.role
+        for name, job in jobs.records.items()
+        if name not in jobs.ended and (name in jobs.waiting or job.unstarted)
+    )
+
+
+RoleShares = Mapping[str, Resources]
+TasksByAgent = Mapping[AgentId, list[TaskRecord]]
+
+
+def shares_of_tasks(
+    registry: RegistryState | RegistryView, tasks: Iterable[TaskRecord]
+) -> RoleShares:
+    """Return the usage by role. Each executor counts once, and terminated tasks do not count."""
+    counts: dict[str, Counter[Resources]] = {}
+    executors: set[AgentExecutorKey] = set()
+    for task in tasks:
+        for held in _held_by(task, executors):
+            counts.setdefault(task.role, Counter())[held] += 1
+    return {role: _sum(count) for role, count in counts.items()}
+
+
+def shares_of_offers(offers: Iterable[Offer]) -> RoleShares:
+    counts: dict[str, Counter[Resources]] = {}
+    for offer in offers:
+        counts.setdefault(offer.role, Counter())[offer.resources] += 1
+    return {role: _sum(count) for role, count in counts.items()}
+
+
+def tasks_by_agent(view: RegistryView) -> Generator[Any, None, TasksByAgent]:
+    """Group tasks by agent. Yield "" periodically to let other work run."""
+    found: dict[AgentId, list[TaskRecord]] = {}
+    for number, task in enumerate(view.tasks, 1):
+        found.setdefault(task.agent_id, []).append(task)
+        if number % STEP == 0:
+            yield ""
+    return found
+
+
+def offers_by_agent(view: RegistryView) -> Mapping[AgentId, list[Offer]]:
+    found: dict[AgentId, list[Offer]] = {}
+    for offer in view.offers:
+        found.setdefault(offer.agent_id, []).append(offer)
+    return found
+
+
+@dataclass(slots=True)
+class RolePorts:
+    """Port counts by role. Each role includes its descendants.
+
+    Attributes:
+        used: The ports that tasks and executors use.
+        idle: The part of `reserved` that is not in use.
+    """
+
+    used: Counter[str] = field(default_factory=Counter)
+    offered: Counter[str] = field(default_factory=Counter)
+    reserved: Counter[str] = field(default_factory=Counter)
+    idle: Counter[str] = field(default_factory=Counter)
+
+
+def ports_by_role(view: RegistryView) -> Generator[Any, None, RolePorts]:
+    """Count ports by role. Yield "" periodically to let other work run."""
+    ports, reserved_in_use = RolePorts(), Counter[str]()
+    executors: set[AgentExecutorKey] = set()
+    for number, task in enumerate(view.tasks, 1):
+        for held in _held_by(task, executors):
+            if held.ranges:
+                _count_ports(ports.used, held, task.role)
+                _count_ports(reserved_in_use, held)
+        if number % STEP == 0:
+            yield ""
+    for offer in view.offers:
+        _count_ports(ports.offered, offer.resources, offer.role)
+    for reserved in view.reserved.values():
+        _count_ports(ports.reserved, reserved)
+    ports.idle = ports.reserved - reserved_in_use
+    return ports
+
+
+def _count_ports(ports: Counter[str], resources: Resources, role: str = "") -> None:
+    """Add the ports to `role` or, if it is "", to the role that each is reserved for."""
+    for name, spans in resources.ranges:
+        owner = role or kind_of(name).role
+        for each in (owner, *ancestor_roles(owner)) if owner else ():
+            ports[each] += sum(last - first + 1 for first, last in spans)
+
+
+def _held_by(task: TaskRecord, counted: set[AgentExecutorKey]) -> tuple[Resources, ...]:
+    """Return the task's resources, and its executor's unless it is in `counted`.
+
+    The executor is then added to `counted`.
+    """
+    if not task.holds_resources:
+        return ()
+    key, executor = task.executor_key, task.info.executor
+    if key is None or executor is None or key in counted:
+        return (task.info.resources,)
+    counted.add(key)
+    return task.info.resources, executor.resources
+
+
+def _sum(count: Counter[Resources]) -> Resources:
+    """Sum resources by their counts, which is fast because most tasks are identical."""
+    scalars = total_scalars(Resources(each.scalars).times(n) for each, n in count.items())
+    others = total_of(Resources((), each.ranges, each.sets) for each in count)
+    return Resources(scalars.scalars, others.ranges, others.sets)
+
+
+# Detects role settings that are probably mistakes and must be forced.
+#
+# The leader itself checks limits against current usage.
+
+
+def fault_of_names(registry: RegistryState, command: SetRoles) -> str | None:
+    """Return an error if a limit names a resource that no agent has, or None."""
+    limits = [change.limit for change in command.changes if change.limit is not None]
+    known = [name for name, _ in _total_of_agents(registry).scalars]
+    unknown = [one.name for limit in limits for one in limit.each if one.name not in known]
+    if command.is_forced or not known or not unknown:
+        return None
+    return f"no agent has {unknown[0]}, only {', '.join(known)}"
+
+
+def fault_of_guarantees(registry: RegistryState, command: SetRoles) -> str | None:
+    """Return an error if the guarantees add up to more than the cluster has, or None."""
+    if command.is_forced or not any(c.guarantee and c.guarantee.each for c in command.changes):
+        return None
+    total = _total_of_agents(registry)
+    guaranteed = _guaranteed(command.applied_to(registry.roles))
+    if total.covers(guaranteed):
+        return None
+    return f"the guarantees of all roles add up to {guaranteed}, but the agents have only {total}"
+
+
+def _total_of_agents(registry: RegistryState) -> Resources:
+    agents = registry.agents.values()
+    return total_scalars(a.info.resources for a in agents if a.state is AgentState.ACTIVE)
+
+
+def _guaranteed(roles: Mapping[str, RoleRecord]) -> Resources:
+    """Return the total of all guarantees. A role's guarantee includes its descendants'."""
+    below: defaultdict[str, Counter[str]] = defaultdict(Counter)
+    names = {each for name in roles for each in (name, *ancestor_roles(name))}
+    for name in sorted(names, key=lambda name: name.count("/"), reverse=True):
+        own = roles[name].guarantee.each if name in roles else ()
+        more = below[name] | Counter({one.name: one.milli for one in own})
+        below[name.rpartition("/")[0]] += more
+    return Resources(tuple(sorted(below[""].items())))

@@ -1,0 +1,461 @@
+"""One replica as a state machine, driven by frames, sessions, fsyncs and time.
+
+The engine never blocks or starts anything, so both an event loop and the simulator can drive it.
+After `wake`, the driver calls `step`, runs what `take_flush` and `take_job` return, and calls
+`step` again at `next_deadline_s`.
+"""
+
+from collections.abc import Callable
+from random import Random
+
+from replication.config import ReplicationConfig
+from replication.membership import ChangeListener, MembershipChange, MembershipStatus
+from replication.node.fail_stop import FailStop
+from replication.observer import LogObserver
+from replication.raft.applier import Applier
+from replication.raft.compaction import Compactor
+from replication.raft.leader import Progress
+from replication.raft.proposals import Proposals
+from replication.reconfiguration.participation import Participation
+from replication.reconfiguration.raft_instance import RaftInstance, ReplicaParts
+from replication.reconfiguration.store import MembershipStore
+from replication.replicated_log import (
+    LeadershipListener,
+    LogStatus,
+    OutcomeListener,
+    ReadListener,
+    TransferListener,
+)
+from replication.state_machine import Restoration, StateMachine
+from replication.storage import entry
+from replication.storage.files import Directory
+from replication.storage.job_queue import Job, JobQueue
+from replication.storage.snapshot_file import SnapshotInfo
+from replication.storage.snapshot_store import SnapshotStore
+from replication.storage.wal import Wal
+from replication.storage.wal_segments import Flush
+from replication.transport import wire
+from replication.transport.messages import NewerConfiguration, ReplicaInfo, StaleDisk
+from replication.transport.outbox import Links
+
+
+class Engine:
+    """Implements `ReplicatedLog` without performing I/O of its own.
+
+    Args:
+        state_machine: Holds the state of the store's newest snapshot, if there is one.
+        membership: The membership store in the same data directory as `wal` and `store`.
+        files: The data directory.
+        now_s: A `ListeningClock`, which excludes the time in which messages could not be read.
+        wake: Asks the driver to call `step` soon. It is called often.
+    """
+
+    def __init__(
+        self,
+        config: ReplicationConfig,
+        *,
+        state_machine: StateMachine,
+        listener: LeadershipListener,
+        observer: LogObserver,
+        wal: Wal,
+        store: SnapshotStore,
+        membership: MembershipStore,
+        files: Directory,
+        links: Links,
+        now_s: Callable[[], float],
+        random: Random,
+        wake: Callable[[], None],
+        fail_stop: FailStop,
+    ) -> None:
+        self._config = config
+        self._observer = observer
+        self._wal = wal
+        self._membership = membership
+        self._wake = wake
+        self._fail_stop = fail_stop
+        self._jobs = JobQueue()
+        self._compactor = Compactor(
+            config,
+            store=store,
+            files=files,
+            state_machine=state_machine,
+            wal=wal,
+            jobs=self._jobs,
+            observer=observer,
+            now_s=now_s,
+            needed_from=lambda: self._instance.replicator.snapshot_sender.needed_from(),
+            being_sent=lambda: self._instance.replicator.snapshot_sender.being_sent,
+        )
+        self._proposals = Proposals(config, now_s=now_s, observer=observer)
+        self._applier = Applier(
+            config,
+            state_machine=state_machine,
+            wal=wal,
+            proposals=self._proposals,
+            observer=observer,
+            applied_index=1 if store.newest is None else store.newest.index,
+            now_s=now_s,
+            on_entry=self._entry_applied,
+        )
+        self._notifier = LeadershipNotifier(
+            listener,
+            instance=lambda: self._instance,
+            applied_term=lambda: (
+                None
+                if self._participation.is_between_configurations
+                else self._applier.applied_term
+            ),
+            proposals=self._proposals,
+            observer=observer,
+        )
+        self._is_stopped = self._is_stepping = False
+        parts = ReplicaParts(
+            config=config,
+            membership=membership,
+            wal=wal,
+            store=store,
+            state_machine=state_machine,
+            jobs=self._jobs,
+            observer=observer,
+            links=links,
+            install=self._install,
+            now_s=now_s,
+            random=random,
+        )
+        self._participation = Participation(
+            parts,
+            applied_index=lambda: self._applier.applied_index,
+            before_end=self._notifier.step_down,
+            wake=wake,
+        )
+
+    # Called by the application.
+
+    def propose(self, command: bytes, on_outcome: OutcomeListener, weight: int = 1) -> None:
+        if self._has_stopped:
+            return
+        self._proposals.is_short_of_space = self._instance.is_short_of_space
+        self._proposals.add(command, on_outcome, weight, is_leading=self.is_leading)
+        if not self._is_stepping:
+            self._wake()
+
+    def read(self, on_outcome: ReadListener) -> None:
+        if self._has_stopped:
+            return
+        self._instance.reads.add(on_outcome, is_leading=self.is_leading)
+        self._wake()
+
+    def transfer_leadership(self, to: str | None, on_outcome: TransferListener) -> None:
+        if self._has_stopped:
+            return
+        self._instance.transfer.begin(to, on_outcome, is_leading=self.is_leading)
+        self._wake()
+
+    def change_members(self, change: MembershipChange, on_outcome: ChangeListener) -> None:
+        if self._has_stopped:
+            return
+        self._instance.member_changer.begin(change, on_outcome, is_leading=self.is_leading)
+        self._wake()
+
+    def membership(self) -> MembershipStatus:
+        return self._participation.status()
+
+    def status(self) -> LogStatus:
+        return LogStatus(
+            replica_id=self._config.replica_id,
+            leader_id=self.leader_id,
+            leading=self.is_leading,
+            term=self._instance.core.term,
+            commit_index=self._instance.core.commit_index,
+            applied_index=self._applier.applied_index,
+            leader_commit_index=self._instance.leader_commit_index,
+            last_index=self._wal.last_index,
+            entries_committed=self._applier.entries_committed,
+            commands_committed=self._applier.commands_committed,
+            is_short_of_space=self._participation.is_short_of_space,
+            election=self._instance.elections.last_election(),
+        )
+
+    @property
+    def is_leading(self) -> bool:
+        return (
+            not self._has_stopped
+            and self._notifier.term is not None
+            and self._instance.core.is_leader
+            and self._instance.replicator.has_quorum()
+        )
+
+    @property
+    def leader_id(self) -> str | None:
+        return None if self._has_stopped else self._instance.elections.known_leader
+
+    @property
+    def open_sessions(self) -> frozenset[str]:
+        return frozenset(self._participation.peer_infos)
+
+    @property
+    def info(self) -> ReplicaInfo:
+        """The replica's durable state, which is sent to a peer when a session opens."""
+        with self._fail_stop:
+            self._wal.make_term_durable()
+        return self._participation.info
+
+    def follower(self, peer: str) -> Progress | None:
+        """Return the leader's progress record of a peer, or None unless this replica leads."""
+        return self._instance.replicator.follower(peer) if self._instance.core.is_leader else None
+
+    # Called by the driver.
+
+    def session_opened(self, peer: str, info: ReplicaInfo) -> None:
+        if self._has_stopped:
+            return
+        with self._fail_stop:
+            self._participation.session_opened(peer, info)
+            self._wake()
+
+    def session_closed(self, peer: str, *, by_peer: bool) -> None:
+        """Handle a closed session. `by_peer` is also true if the peer's process was killed."""
+        if self._has_stopped:
+            return
+        with self._fail_stop:
+            self._participation.session_closed(peer, by_peer=by_peer)
+            self._wake()
+
+    def received(self, peer: str, frame: bytes) -> None:
+        """Handle a frame. Raises `wire.MalformedFrame`, without any effect, if it is invalid."""
+        if self._has_stopped or peer not in self._participation.peer_infos:
+            return
+        message = wire.decode(frame)
+        with self._fail_stop:
+            match message:
+                case NewerConfiguration():
+                    self._participation.on_newer_configuration(peer, message.configuration)
+                case StaleDisk():
+                    self._participation.on_stale_disk(message)
+                case _:
+                    self._participation.record_message(peer, message)
+                    self._instance.received(peer, message)
+                    if self._instance.needs_no_step(message.body):
+                        return
+            self._notifier.update()
+            self._wake()
+
+    def step(self) -> None:
+        if self._has_stopped:
+            return
+        with self._fail_stop:
+            if self._participation.run():
+                self._is_stepping = True
+                self._step()
+                self._is_stepping = False
+
+    def next_deadline_s(self) -> float:
+        """Return the latest time at which to call `step` again, or infinity after a stop."""
+        if self._has_stopped or self._participation.is_waiting_for_disk:
+            return float("inf")
+        return min(
+            self._instance.next_deadline_s(),
+            self._proposals.next_deadline_s(),
+            self._participation.next_deadline_s(),
+        )
+
+    def space_changed(self, *, is_short: bool) -> None:
+        """Record that the disk has run low on space, or has enough space again."""
+        self._participation.is_short_of_space = is_short
+        self._wake()
+
+    def take_flush(self) -> Flush | None:
+        return None if self._has_stopped else self._wal.take_flush()
+
+    def flushed(self, flush: Flush, duration_s: float) -> None:
+        if self._has_stopped:
+            return
+        with self._fail_stop:
+            self._observer.log_synced(duration_s, flush.size_bytes)
+            self._wal.flushed()
+            self._instance.log_became_durable()
+            is_quiet = self._instance.is_idle_leader or self._instance.is_following
+            if (
+                not is_quiet
+                or self._participation.is_between_configurations
+                or not self._wal.is_flushed
+            ):
+                self._wake()
+
+    def take_marker(self) -> Flush | None:
+        """Return the sync marker to write after an idle period, and expect `marker_written`."""
+        return None if self._has_stopped else self._wal.take_marker()
+
+    def marker_written(self) -> None:
+        self._wal.marker_written()
+        if self._participation.is_between_configurations:
+            self._wake()  # The next configuration begins once nothing is being written.
+
+    def take_job(self) -> Job | None:
+        """Return the next long file operation. Its steps may run in another thread."""
+        return None if self._has_stopped else self._jobs.take()
+
+    def job_finished(self, job: Job, error: Exception | None) -> None:
+        if self._has_stopped:
+            return
+        with self._fail_stop:
+            self._jobs.finish(job, error)
+            self._wake()
+
+    def stop(self) -> None:
+        """Resolve all pending requests and stop leading. Later calls do nothing."""
+        if self._has_stopped:
+            return
+        with self._fail_stop:
+            self._notifier.step_down()
+            self._proposals.report_refusals()
+            self._instance.reads.abandon_all()
+            self._instance.transfer.abandon()
+            self._instance.member_changer.abandon()
+        self._is_stopped = True
+
+    @property
+    def _has_stopped(self) -> bool:
+        return self._is_stopped or self._fail_stop.fatal is not None
+
+    @property
+    def _can_go_on(self) -> bool:
+        instance = self._instance
+        return (self._proposals.has_pending_work and instance.may_tick) or instance.has_pending_work
+
+    @property
+    def _instance(self) -> RaftInstance:
+        return self._participation.instance
+
+    def _step(self) -> None:
+        self._instance.run_timers()
+        self._notifier.update()
+        self._proposals.report_refusals()
+        self._proposals.expire()
+        self._instance.transfer.transfer_if_low_on_space(is_leading=self.is_leading)
+        self._instance.transfer.run(applied_index=self._applier.applied_index)
+        commit_index, last_index = self._instance.core.commit_index, self._wal.last_index
+        self._tick()
+        self._seal()
+        self._apply()
+        if self._proposals.has_pending_work and not self._participation.is_between_configurations:
+            # Commits have made room for waiting proposals, or their callbacks have proposed more.
+            self._tick()
+        if commit_index < self._instance.core.commit_index and last_index == self._wal.last_index:
+            self._instance.replicator.commit_advanced()
+        self._compactor.run(self._applier.applied_index)
+        self._notifier.update()
+        self._instance.reads.run(applied_index=self._applier.applied_index)
+        if self._can_go_on:
+            self._wake()
+
+    def _tick(self) -> None:
+        core = self._instance.core
+        if not self._instance.may_tick:
+            return
+        self._proposals.is_held = self._instance.is_holding
+        payload = self._proposals.pack() if self._notifier.term is not None else None
+        if payload is not None:
+            core.append(payload)
+        first_new = self._wal.last_index + 1
+        core.tick()
+        self._instance.replicator.ticked()
+        if core.is_leader and self._wal.last_index >= first_new:
+            core.send()
+        for index in range(first_new, self._wal.last_index + 1):
+            found = self._wal.entry_at(index)
+            assert found is not None
+            if entry.holds_commands(found[0][1:]):
+                self._proposals.logged(index)
+
+    def _apply(self) -> None:
+        if self._participation.is_between_configurations:
+            return
+        settled_index = self._instance.core.settled_index
+        sealed = self._applier.run(settled_index, number=self._membership.configuration.number)
+        if sealed is not None:
+            self._participation.seal_applied(sealed)
+        elif self._applier.applied_index < settled_index:
+            self._wake()
+
+    def _entry_applied(self, index: int, size_bytes: int) -> None:
+        self._compactor.applied(size_bytes)
+        self._instance.digester.applied(index)
+
+    def _install(self, snapshot: SnapshotInfo, restoration: Restoration) -> None:
+        """Install a leader's durable snapshot, unless the local state is newer (S4f)."""
+        index, term = snapshot.index, snapshot.term
+        if index > self._applier.applied_index:
+            restoration.install()
+            if self._wal.term_at(index) != term:
+                # The log conflicts with what was committed, or ends before the snapshot.
+                self._wal.restart_after(index, term)
+            self._wal.setRaftCommitIndex(index)
+            self._instance.core.skip_to(index)
+            self._applier.applied_index = index
+            self._observer.snapshot_installed(index, snapshot.size_bytes)
+        self._compactor.compact_before(snapshot)
+
+    def _seal(self) -> None:
+        member_changer = self._instance.member_changer
+        configuration = member_changer.run(is_leading=self.is_leading)
+        if configuration is not None:
+            self._instance.core.append(entry.pack_seal(configuration))
+            self._tick()
+        member_changer.deliver_outcomes()
+        self._participation.update_learners()
+
+
+class LeadershipNotifier:
+    """Reports leadership changes to the listener and the observer.
+
+    Args:
+        instance: Returns the Raft instance of the current configuration.
+        applied_term: Returns the term of the last applied entry, or None between configurations.
+
+    Attributes:
+        term: The term in which this replica leads, once the listener was notified; otherwise None.
+    """
+
+    def __init__(
+        self,
+        listener: LeadershipListener,
+        *,
+        instance: Callable[[], RaftInstance],
+        applied_term: Callable[[], int | None],
+        proposals: Proposals,
+        observer: LogObserver,
+    ) -> None:
+        self._listener = listener
+        self._instance = instance
+        self._applied_term = applied_term
+        self._proposals = proposals
+        self._observer = observer
+        self._leader_id: str | None = None
+        self.term: int | None = None
+
+    def update(self) -> None:
+        """Notify the listener if leadership has changed."""
+        instance = self._instance()
+        core = instance.core
+        leads = core.is_leader
+        if self.term is not None and not (leads and core.term == self.term):
+            self.step_down()
+        # N24: a new leader does not know which entries its predecessors have committed until an
+        # entry of its own term is committed (section 6.4, step 1). Before that, it would serve
+        # stale state.
+        if leads and self.term is None and self._applied_term() == core.term:
+            self.term = core.term
+            self._listener.leadership_gained(self.term)
+        leader_id = instance.elections.known_leader
+        if leader_id != self._leader_id:
+            self._leader_id = leader_id
+            self._observer.leader_changed(leader_id)
+
+    def step_down(self) -> None:
+        if self.term is None:
+            return
+        term, self.term = self.term, None
+        self._proposals.abandon_all()
+        self._instance().reads.abandon_all()
+        self._listener.leadership_lost(term)

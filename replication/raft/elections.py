@@ -1,0 +1,308 @@
+"""Starts elections and responds to vote requests.
+
+An election has two rounds. In the pre-vote (Ongaro, "Consensus: Bridging Theory and Practice",
+2014, section 9.6), a follower asks whether it could win, and no term changes. Only with a majority
+of pre-votes does it increment its term and request votes (section 3.4). A replica that has heard
+from a leader within the minimum election timeout refuses both (section 4.2.3). So a partitioned
+replica cannot depose a leader that works for all others (S6).
+
+This module checks whether a candidate's log is up to date (section 3.6.1) for pre-votes, and
+pysyncobj checks it for votes. pysyncobj also counts the votes: see `on_vote` and `core.py`.
+"""
+
+from collections.abc import Callable, Sequence
+from random import Random
+from typing import Final
+
+from replication.config import ReplicationConfig
+from replication.membership import is_majority
+from replication.raft.core import RaftCore
+from replication.replicated_log import ElectionTimes
+from replication.storage.wal import Wal
+from replication.transport import messages as msg
+from replication.transport.outbox import Outbox
+
+_LONG_AGO_S: Final = float("-inf")
+_EARLY_START_S: Final = 0.02
+_EARLY_RANK_S: Final = 0.05
+_EARLY_RETRY_S: Final = 0.15
+_EARLY_TRIES: Final = 3
+_LOW_SPACE_DELAY_TIMEOUTS: Final = 2
+"""The number of election timeouts by which a replica that is low on disk space waits longer."""
+
+
+class Elections:
+    """The election timer and the voting rules of one replica.
+
+    Args:
+        voters: All other members.
+        may_vote: Returns whether the configuration names this replica's disk. If it does not, the
+            replica ignores vote requests (N13).
+        may_campaign: Returns whether the log also reaches the start of the configuration. A replica
+            with a shorter log may still vote for others.
+
+    Attributes:
+        is_short_of_space: Whether this replica could not write as a leader. It then starts an
+            election only if no other replica could be elected.
+    """
+
+    def __init__(
+        self,
+        config: ReplicationConfig,
+        *,
+        voters: Sequence[str],
+        may_vote: Callable[[], bool],
+        may_campaign: Callable[[], bool],
+        core: RaftCore,
+        wal: Wal,
+        outbox: Outbox,
+        now_s: Callable[[], float],
+        random: Random,
+    ) -> None:
+        self._replica_id = config.replica_id
+        self._peers = sorted(voters)
+        self._may_vote = may_vote
+        self._may_campaign = may_campaign
+        self._timeout_min_s = config.election_timeout_min_ms / 1000
+        self._timeout_max_s = config.election_timeout_max_ms / 1000
+        self._core = core
+        self._wal = wal
+        self._outbox = outbox
+        self._now_s = now_s
+        self._random = random
+        # This replica's rank among the followers of each leader. See `_set_staggered_timer`.
+        self._rank_below = {peer: self._rank_without(peer) for peer in self._peers}
+        self._leader_contact_s = _LONG_AGO_S
+        self._heartbeat_s: float | None = None
+        self._candidate_s: float | None = None
+        self._elected_s: float | None = None
+        self._early_tries = 0
+        self._early_rank = 0
+        self._pre_votes: tuple[int, set[str]] | None = None
+        self._votes: tuple[int, set[str]] = (0, set())
+        self._transfer_term = 0
+        self._defers_until_s: float | None = None
+        self.is_short_of_space = False
+        self.deadline_s = now_s()
+        if self._peers:
+            self._restart_timer()
+
+    @property
+    def known_leader(self) -> str | None:
+        """The id of the leader, which may be this replica, or None without a recent heartbeat."""
+        if self._core.is_leader:
+            return self._replica_id
+        if self._now_s() - self._leader_contact_s > self._timeout_max_s:
+            return None
+        return self._core.leader_id
+
+    def last_election(self) -> ElectionTimes | None:
+        """Return the last election's timing, or None unless this replica replaced a leader."""
+        heartbeat_s, candidate_s, elected_s = self._heartbeat_s, self._candidate_s, self._elected_s
+        if heartbeat_s is None or candidate_s is None or elected_s is None:
+            return None
+        now_s = self._now_s()
+        heartbeat_ms, candidate_ms, elected_ms = (
+            round((now_s - at_s) * 1000) for at_s in (heartbeat_s, candidate_s, elected_s)
+        )
+        is_handover = self._core.term == self._transfer_term
+        return ElectionTimes(heartbeat_ms, candidate_ms, elected_ms, is_handover)
+
+    def record_leader_contact(self) -> None:
+        self._leader_contact_s = self._heartbeat_s = self._now_s()
+        self._candidate_s = self._elected_s = None
+        self._defers_until_s = None
+        self._early_tries = 0
+        self._pre_votes = None
+        self._set_staggered_timer()
+
+    def session_closed(self, peer: str, *, by_peer: bool) -> None:
+        """Start an election early, because a leader that closed its session is most likely dead.
+
+        If the leader is alive, the pre-vote fails, since the other followers still receive its
+        heartbeats. Followers start one after the other, so that they do not split the vote.
+        """
+        if not by_peer or self._core.is_leader or self._core.leader_id != peer:
+            return
+        self._leader_contact_s = _LONG_AGO_S
+        self._start_early(self._rank_below[peer])
+
+    def start_early(self, *, first: bool) -> None:
+        """Start an election without waiting for a timeout, since a new configuration has no
+        leader.
+        """
+        others = sorted({self._replica_id, *self._peers})
+        self._start_early(0 if first else 1 + others.index(self._replica_id))
+
+    def _start_early(self, rank: int) -> None:
+        self._early_rank = rank
+        self._early_tries = _EARLY_TRIES
+        delay_s = _EARLY_START_S * (1 + self._random.random()) + _EARLY_RANK_S * rank
+        self.deadline_s = min(self.deadline_s, self._now_s() + delay_s)
+
+    def run_timer(self) -> None:
+        if self._core.is_leader or self._now_s() < self.deadline_s:
+            return
+        if not self._may_campaign():
+            self._restart_timer()
+            return
+        if self.is_short_of_space and self._peers and self._should_defer():
+            return
+        if self._early_tries > 0:
+            self._early_tries -= 1
+            delay_s = (
+                _EARLY_RETRY_S * (1 + self._random.random()) + _EARLY_RANK_S * self._early_rank
+            )
+            self.deadline_s = self._now_s() + delay_s
+        else:
+            self._restart_timer()
+        self._record_candidacy()
+        proposed_term = self._core.term + 1
+        self._pre_votes = (proposed_term, {self._replica_id})
+        if self._is_quorum(1):
+            self._campaign()
+            return
+        request = msg.PreVoteRequest(proposed_term, self._wal.last_index, self._wal.last_term)
+        for peer in self._peers:
+            self._outbox.send(peer, request)
+
+    def on_pre_vote_request(self, peer: str, request: msg.PreVoteRequest) -> None:
+        if not self._may_vote():
+            return
+        is_up_to_date = (request.last_term, request.last_index) >= (
+            self._wal.last_term,
+            self._wal.last_index,
+        )
+        if (
+            request.proposed_term > self._core.term
+            and is_up_to_date
+            and not self._leader_is_alive()
+        ):
+            self._outbox.send(peer, msg.PreVote(request.proposed_term))
+        else:
+            # The envelope carries this replica's term, which may be newer than the sender's.
+            self._outbox.send(peer, msg.Stale())
+
+    def on_pre_vote(self, peer: str, term: int, response: msg.PreVote) -> None:
+        if term > self._core.term:
+            self._core.adopt_term(term)
+            return
+        if self._core.is_leader or self._pre_votes is None:
+            return
+        proposed_term, granted = self._pre_votes
+        if response.proposed_term != proposed_term or proposed_term != self._core.term + 1:
+            return
+        granted.add(peer)
+        if self._is_quorum(len(granted)):
+            self._campaign()
+
+    def on_vote_request(self, peer: str, term: int, request: msg.VoteRequest) -> None:
+        if term < self._core.term:
+            self._outbox.send(peer, msg.Stale())
+            return
+        if not self._may_vote():
+            return
+        is_transfer = request.is_transfer and term == self._core.term + 1
+        if term > self._core.term and self._leader_is_alive() and not is_transfer:
+            # S6: a higher term alone does not depose a leader (section 4.2.3). Otherwise one
+            # replica that misses heartbeats would force elections on all others. A transfer is
+            # exempt, because the leader itself requested the election (section 3.10).
+            return
+        # pysyncobj grants one vote per term, and only to a candidate whose log is at least as up to
+        # date as this one (section 3.6.1). `Outbox.send` makes the vote durable before sending it.
+        self._core.receive_vote_request(
+            peer, term, last_index=request.last_index, last_term=request.last_term
+        )
+
+    def on_timeout_now(self, peer: str, term: int) -> None:
+        """Campaign without a pre-vote, because the leader is transferring leadership (3.10)."""
+        if term != self._core.term or self._core.is_leader or self._core.leader_id != peer:
+            return
+        if self.is_short_of_space or not self._may_campaign():
+            return
+        self._transfer_term = term + 1
+        self._record_candidacy()
+        self._campaign()
+
+    def request_vote(self, peer: str, *, last_index: int, last_term: int) -> None:
+        is_transfer = self._core.term == self._transfer_term
+        self._outbox.send(peer, msg.VoteRequest(last_index, last_term, is_transfer))
+
+    def grant_vote(self, peer: str) -> None:
+        self._restart_timer()
+        self._outbox.send(peer, msg.Vote())
+
+    def on_vote(self, peer: str, term: int) -> None:
+        """Pass a vote to pysyncobj, which counts it and becomes leader with a majority.
+
+        See `__votesCount += 1` in `SyncObj.__onMessageReceived`. pysyncobj counts messages
+        regardless of their sender and term (S11), so only one vote per member may reach it, and
+        only for this term. A vote from an earlier election is worthless, since the same member may
+        have voted for another candidate since.
+        """
+        if term > self._core.term:
+            self._core.adopt_term(term)
+            return
+        if term != self._core.term:
+            return
+        if self._votes[0] != term:
+            self._votes = (term, set())
+        if peer in self._votes[1]:
+            return
+        self._votes[1].add(peer)
+        self._core.receive_vote(peer, term)
+        self._record_result()
+
+    def on_stale(self, term: int) -> None:
+        if term > self._core.term:
+            self._core.adopt_term(term)
+
+    def _campaign(self) -> None:
+        self._pre_votes = None
+        self._core.start_election()
+        self._core.tick()
+        self._record_result()
+
+    def _record_candidacy(self) -> None:
+        if self._candidate_s is None:
+            self._candidate_s = self._now_s()
+
+    def _record_result(self) -> None:
+        if self._core.is_leader and self._elected_s is None:
+            self._elected_s = self._now_s()
+
+    def _should_defer(self) -> bool:
+        if self._defers_until_s is None:
+            self._restart_timer()
+            self._defers_until_s = self.deadline_s + _LOW_SPACE_DELAY_TIMEOUTS * self._timeout_max_s
+        self.deadline_s = max(self.deadline_s, self._defers_until_s)
+        return self._now_s() < self._defers_until_s
+
+    def _leader_is_alive(self) -> bool:
+        if self._core.is_leader:
+            return True
+        return self._now_s() - self._leader_contact_s < self._timeout_min_s
+
+    def _is_quorum(self, count: int) -> bool:
+        return is_majority(count, len(self._peers) + 1)
+
+    def _rank_without(self, leader_id: str) -> int:
+        return sorted({self._replica_id, *self._peers} - {leader_id}).index(self._replica_id)
+
+    def _set_staggered_timer(self) -> None:
+        """Set the timer to this replica's slot between the minimum and the maximum timeout.
+
+        Raft uses random timeouts (section 3.4). With slots, the first follower starts earlier on
+        average, and two followers never split the vote.
+        """
+        rank = self._rank_below.get(self._core.leader_id or "")
+        if rank is None:
+            self._restart_timer()
+            return
+        slot_s = (self._timeout_max_s - self._timeout_min_s) / len(self._peers)
+        place = rank + 0.25 + 0.5 * self._random.random()
+        self.deadline_s = self._now_s() + self._timeout_min_s + slot_s * place
+
+    def _restart_timer(self) -> None:
+        spread_s = self._timeout_max_s - self._timeout_min_s
+        self.deadline_s = self._now_s() + self._timeout_min_s + spread_s * self._random.random()

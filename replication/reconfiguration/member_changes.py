@@ -1,0 +1,304 @@
+"""Changes the membership: lets new members catch up, then seals the configuration.
+
+The last entry of a configuration, its seal, names the members of the next one (Lamport, Malkhi,
+Zhou, "Reconfiguring a State Machine", 2010). Two configurations are never active in one log, so
+there is no joint consensus (Ongaro, "Consensus: Bridging Theory and Practice", 2014, section 4.3),
+and several members may change at once. New members first receive the log as learners (section
+4.2.1), so that writes do not wait for them. A member whose disk differs from the one in the
+configuration, such as an emptied disk, is readmitted in the same way (N13). See
+`docs/decisions/0006`.
+"""
+
+from collections import deque
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+import structlog
+
+from replication.config import ReplicationConfig
+from replication.membership import (
+    ChangeListener,
+    ChangeOutcome,
+    ChangeRefusalCause,
+    ChangeRefused,
+    Configuration,
+    Member,
+    MembershipChange,
+    MembershipChanged,
+    NewMember,
+    intersects_every_majority,
+    is_majority,
+)
+from replication.raft.core import RaftCore
+from replication.raft.leader import Replicator
+from replication.reconfiguration.store import MembershipStore
+from replication.storage.configuration_codec import MEMBERS_MAX
+from replication.storage.wal import Wal
+from replication.transport.messages import ReplicaInfo
+
+log = structlog.get_logger(__name__)
+
+_LAG_MAX: Final = 64
+"""A replica that lacks at most this many entries counts as up to date."""
+_READMIT_PAUSE_S: Final = 1.0
+
+
+@dataclass(slots=True)
+class _Change:
+    """A membership change in progress.
+
+    Attributes:
+        targets: The ids of the next configuration's members.
+        term: The term in which this replica leads.
+        lacking: The smallest lag of the new members so far, in entries.
+        progress_s: When that lag last decreased.
+        is_sealed: Whether the seal is in this replica's log.
+    """
+
+    targets: frozenset[str]
+    added: Mapping[str, NewMember]
+    term: int
+    progress_s: float
+    on_outcome: ChangeListener
+    lacking: float = float("inf")
+    is_sealed: bool = False
+
+
+@dataclass(slots=True)
+class MembershipChanger:
+    """Runs the leader's membership changes, one at a time.
+
+    Attributes:
+        peer_infos: The description of each connected peer, by id.
+    """
+
+    config: ReplicationConfig
+    membership: MembershipStore
+    core: RaftCore
+    wal: Wal
+    replicator: Replicator
+    peer_infos: Mapping[str, ReplicaInfo]
+    now_s: Callable[[], float]
+    _change: _Change | None = None
+    _readmit_not_before_s: float = float("-inf")
+    _outcomes: deque[tuple[ChangeListener, ChangeOutcome]] = field(default_factory=deque)
+
+    @property
+    def is_holding(self) -> bool:
+        """Whether proposals must wait, because any entry after the seal would be void."""
+        return self._change is not None and self._change.is_sealed
+
+    @property
+    def is_in_progress(self) -> bool:
+        return self._change is not None or self.has_pending_work
+
+    @property
+    def has_pending_work(self) -> bool:
+        return bool(self._outcomes)
+
+    @property
+    def deadline_s(self) -> float:
+        if self._change is None or self._change.is_sealed:
+            return float("inf")
+        return self._change.progress_s + self.config.change_timeout_ms / 1000
+
+    @property
+    def learners(self) -> Mapping[str, NewMember]:
+        return {} if self._change is None else self._change.added
+
+    @property
+    def lacking(self) -> dict[str, int | None]:
+        """The lag of each replica that is catching up. See `lag_of`."""
+        returning = [
+            n for n in self.membership.configuration.members if self.replicator.is_learner(n)
+        ]
+        return {name: self.lag_of(name) for name in sorted({*self.learners, *returning})}
+
+    def lag_of(self, peer: str) -> int | None:
+        """Return the number of entries that a peer lacks, or None if it is not connected."""
+        if peer not in self.peer_infos:
+            return None
+        return max(0, self.wal.last_index - self.replicator.follower(peer).matched_index)
+
+    def begin(
+        self, change: MembershipChange, on_outcome: ChangeListener, *, is_leading: bool
+    ) -> None:
+        refused = self._validate_change(change, is_leading=is_leading)
+        if refused is not None:
+            self._outcomes.append((on_outcome, refused))
+            return
+        current = self.membership.configuration
+        targets = (frozenset(current.members) - change.remove) | frozenset(change.add)
+        added = {name: new for name, new in change.add.items() if self._is_new(name, new)}
+        if targets == frozenset(current.members) and not added:
+            self._outcomes.append((on_outcome, MembershipChanged(current)))
+            return
+        self._begin(targets, added, on_outcome)
+
+    def run(self, *, is_leading: bool) -> Configuration | None:
+        """Advance the change. Return the next configuration once, when it must be sealed."""
+        change = self._change
+        if change is not None and self.core.term != change.term:
+            self._fail(ChangeRefusalCause.UNKNOWN, "leadership was lost meanwhile")
+        elif change is None and is_leading:
+            self._readmit()
+        if change is None or self._change is not change or change.is_sealed or not is_leading:
+            return None
+        lacking = self._excess_lag(change)
+        if lacking < change.lacking:
+            change.lacking, change.progress_s = lacking, self.now_s()
+        if lacking > 0:
+            if self.now_s() >= self.deadline_s:
+                self._fail(ChangeRefusalCause.UNREADY, self._unready_detail(change))
+            return None
+        missing = self._missing_for_quorum(change)
+        if missing:
+            self._fail(ChangeRefusalCause.NO_QUORUM, missing)
+            return None
+        change.is_sealed = True
+        return self._next_configuration(change)
+
+    def deliver_outcomes(self) -> None:
+        for _ in range(len(self._outcomes)):
+            on_outcome, outcome = self._outcomes.popleft()
+            on_outcome(outcome)
+
+    def sealed(self, configuration: Configuration) -> None:
+        """Report the outcome of the change, now that the next configuration has started."""
+        change, self._change = self._change, None
+        if change is not None:
+            is_it = change.targets == frozenset(configuration.members)
+            refused = ChangeRefused(ChangeRefusalCause.UNKNOWN, "another change came first")
+            outcome = MembershipChanged(configuration) if is_it else refused
+            self._outcomes.append((change.on_outcome, outcome))
+        self.deliver_outcomes()
+
+    def abandon(self) -> None:
+        """Abandon the change, because this replica stops."""
+        if self._change is not None:
+            self._fail(ChangeRefusalCause.UNKNOWN, "this replica stopped")
+        self.deliver_outcomes()
+
+    def _validate_change(
+        self, change: MembershipChange, *, is_leading: bool
+    ) -> ChangeRefused | None:
+        members = self.membership.configuration.members
+        left = (frozenset(members) - change.remove) | frozenset(change.add)
+        unknown = sorted(change.remove - frozenset(members) - frozenset(change.add))
+        impossible = ChangeRefusalCause.IMPOSSIBLE
+        if not is_leading:
+            return ChangeRefused(ChangeRefusalCause.NOT_LEADING, "this replica is not the leader")
+        if self._change is not None:
+            return ChangeRefused(ChangeRefusalCause.IN_PROGRESS, "another change is in progress")
+        if unknown:
+            listed = ", ".join(sorted(members))
+            return ChangeRefused(impossible, f"{unknown[0]} is not a member; members are {listed}")
+        if not left:
+            return ChangeRefused(impossible, "no member would be left")
+        # Every majority that can commit the seal must include a member that stays. If only
+        # departing members had the seal and were then switched off, the next configuration would be
+        # lost.
+        staying = frozenset(members) - change.remove
+        if not intersects_every_majority(len(staying), len(members)):
+            return ChangeRefused(
+                impossible,
+                f"only {len(staying)} of {len(members)} members would stay; at least half must: "
+                "first add the new members, then remove the old ones",
+            )
+        if len(left) > MEMBERS_MAX:
+            return ChangeRefused(impossible, f"{len(left)} members; at most {MEMBERS_MAX}")
+        return None
+
+    def _is_new(self, name: str, new: NewMember) -> bool:
+        member = self.membership.configuration.members.get(name)
+        if member is None or (member.address, member.note) != (new.address, new.note):
+            return True
+        info = self.peer_infos.get(name)
+        return info is not None and info.disk_id != member.disk_id
+
+    def _begin(
+        self, targets: frozenset[str], added: Mapping[str, NewMember], on_outcome: ChangeListener
+    ) -> None:
+        self._change = _Change(targets, added, self.core.term, self.now_s(), on_outcome)
+        log.info("membership_change_started", members=sorted(targets), added=sorted(added))
+
+    def _readmit(self) -> None:
+        """Seal a configuration that names a member's new disk, once that disk has caught up."""
+        if self.now_s() < self._readmit_not_before_s:
+            return
+        members = self.membership.configuration.members
+        if not any(self._has_caught_up_again(name) for name in members):
+            return
+        self._readmit_not_before_s = self.now_s() + _READMIT_PAUSE_S
+        self._begin(frozenset(members), {}, _log_outcome)
+
+    def _has_caught_up_again(self, name: str) -> bool:
+        lacks = self.lag_of(name) if self.replicator.is_learner(name) else None
+        return lacks is not None and lacks <= _LAG_MAX
+
+    def _excess_lag(self, change: _Change) -> float:
+        """Return the largest lag of any new member beyond the allowed one."""
+        lacks = [self.lag_of(name) for name in change.added if name != self.membership.replica_id]
+        return max((float("inf") if n is None else max(0, n - _LAG_MAX) for n in lacks), default=0)
+
+    def _unready_detail(self, change: _Change) -> str:
+        unready: list[str] = []
+        for name, new in sorted(change.added.items()):
+            lacks = self.lag_of(name)
+            host, port = new.address
+            if lacks is None:
+                unready.append(f"{name} was not reached at {host}:{port}; is it running there?")
+            elif lacks > _LAG_MAX:
+                unready.append(f"{name} still lacks {lacks} entries")
+        return "; ".join(unready)
+
+    def _missing_for_quorum(self, change: _Change) -> str:
+        ready = {
+            name
+            for name in change.targets
+            if name == self.membership.replica_id or self._is_ready(name)
+        }
+        if is_majority(len(ready), len(change.targets)):
+            return ""
+        missing = ", ".join(sorted(change.targets - ready))
+        return (
+            f"{missing} of the next members {', '.join(sorted(change.targets))} are not connected "
+            "or not up to date; without them nothing could be committed"
+        )
+
+    def _is_ready(self, name: str) -> bool:
+        lacks = self.lag_of(name)
+        return lacks is not None and lacks <= _LAG_MAX
+
+    def _next_configuration(self, change: _Change) -> Configuration:
+        current = self.membership.configuration
+        departed = {n: m for n, m in current.members.items() if n not in change.targets}
+        members = {name: self._member(name, change) for name in sorted(change.targets)}
+        return Configuration(current.number + 1, members, departed)
+
+    def _member(self, name: str, change: _Change) -> Member:
+        old = self.membership.configuration.members.get(name)
+        new = change.added.get(name)
+        if name == self.membership.replica_id:
+            disk_id = self.membership.disk_id
+        elif name in self.peer_infos and (new is not None or self._has_caught_up_again(name)):
+            disk_id = self.peer_infos[name].disk_id
+        else:
+            assert old is not None, "a new member is connected"
+            disk_id = old.disk_id
+        if new is not None:
+            return Member(disk_id, new.address, new.note)
+        assert old is not None
+        return Member(disk_id, old.address, old.note)
+
+    def _fail(self, cause: ChangeRefusalCause, detail: str) -> None:
+        change, self._change = self._change, None
+        assert change is not None
+        log.warning("membership_change_failed", cause=cause, detail=detail)
+        self._outcomes.append((change.on_outcome, ChangeRefused(cause, detail)))
+
+
+def _log_outcome(outcome: ChangeOutcome) -> None:
+    if isinstance(outcome, MembershipChanged):
+        log.info("member_readmitted", configuration=outcome.configuration.number)

@@ -1,0 +1,241 @@
+"""Writes, reads and checks backups: a header, followed by a snapshot file.
+
+Little endian: `magic, crc, format, length`, then `length` bytes of JSON; the checksum covers all of
+that except the magic and itself. Then a snapshot in the format of
+`replication/storage/snapshot_file.py`, and nothing after it. So a backup is written from start to
+end, and a checksum covers every bit of it.
+"""
+
+import hashlib
+import os
+import struct
+import time
+import zlib
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec import Struct, convert, json, structs
+
+from replication.config import ID_PATTERN
+from replication.membership import Configuration
+from replication.storage.configuration_codec import ConfigurationUnreadable, as_fields, from_fields
+from replication.storage.files import OsDirectory
+from replication.storage.snapshot_file import (
+    SnapshotDamaged,
+    SnapshotInfo,
+    SnapshotReader,
+    SnapshotWriter,
+)
+
+_PREFIX: Final = struct.Struct("<4sIII")
+_MAGIC: Final = b"TMBK"
+_MAGIC_BEFORE_FORMAT_1: Final = b"TmB1"
+_FORMAT: Final = 1
+_CHECKED_FROM: Final = 8
+_HEADER_BYTES_MAX: Final = 1024 * 1024
+_HASHED_BYTES: Final = 1024 * 1024
+_PAUSE_S: Final = 0.0001
+"""The pause after each chunk, which lets the event loop take the GIL."""
+
+
+class BackupRefused(Exception):
+    """The file cannot be used as a backup. The message names the file and the reason."""
+
+
+class BackupHeader(Struct, frozen=True):
+    """The metadata at the start of a backup.
+
+    Attributes:
+        configuration: The newest configuration when the backup was made.
+        index, term: The position of the last entry that the backup includes.
+        made_at_ms: The wall-clock time of the backup.
+        made_by: The id of the replica whose state was saved.
+        contents: An opaque summary from the application.
+    """
+
+    cluster_id: str
+    configuration: Configuration
+    index: int
+    term: int
+    made_at_ms: int
+    made_by: str
+    contents: Mapping[str, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class BackupInfo:
+    """One verified backup.
+
+    Attributes:
+        sha256: The hexadecimal digest of the whole file.
+    """
+
+    header: BackupHeader
+    snapshot: SnapshotInfo
+    size_bytes: int
+    sha256: str
+
+
+def backup_parts(header: BackupHeader, chunks: Iterator[bytes]) -> Iterator[bytes]:
+    """Yield a backup's bytes, about 1 MiB at a time. Run it in a thread, since it sleeps."""
+    yield _encode(header)
+    buffer = _Buffer()
+    writer = SnapshotWriter(buffer, header.index, header.term)
+    for chunk in chunks:
+        writer.append(chunk)
+        time.sleep(_PAUSE_S)
+        if buffer.data:
+            yield buffer.take()
+    writer.finish()
+    yield buffer.take()
+
+
+class BackupFile:
+    """A backup on this machine. Every method raises `BackupRefused` if it is damaged."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._start = 0
+
+    def check(self) -> BackupInfo:
+        """Read and check the whole file."""
+        try:
+            header = self._read_header()
+            reader = SnapshotReader(self, self._path.name)
+            for _ in reader.chunks():
+                pass
+            digest, size_bytes = self._digest()
+        except OSError as error:
+            raise BackupRefused(f"{self._path} cannot be read: {error.strerror}") from error
+        except SnapshotDamaged as error:
+            raise self._damaged(str(error).partition(" is damaged: ")[2]) from error
+        assert reader.info is not None
+        if (reader.info.index, reader.info.term) != (header.index, header.term):
+            raise self._damaged("its header belongs to another snapshot")
+        return BackupInfo(header, reader.info, size_bytes, digest)
+
+    def chunks(self) -> Iterator[bytes]:
+        """Yield the chunks of the state. Call `check` first."""
+        self._read_header()
+        yield from SnapshotReader(self, self._path.name).chunks()
+
+    def read_part(self, name: str, start: int, size_bytes: int) -> bytes:
+        """Implement `ChunkReader` for the snapshot in the file."""
+        with self._path.open("rb") as file:
+            return os.pread(file.fileno(), size_bytes, self._start + start)
+
+    def _read_header(self) -> BackupHeader:
+        with self._path.open("rb") as file:
+            prefix = file.read(_PREFIX.size)
+            if prefix[:4] == _MAGIC_BEFORE_FORMAT_1:
+                raise BackupRefused(
+                    f"{self._path} was written by a development build from before format 1, and "
+                    "cannot be converted. Restore it with that build"
+                )
+            if prefix[:4] != _MAGIC:
+                raise BackupRefused(
+                    f"{self._path} is not a backup: it does not start with a backup header"
+                )
+            if len(prefix) < _PREFIX.size:
+                raise self._damaged("it is truncated")
+            _, crc, file_format, length = _PREFIX.unpack(prefix)
+            if length > _HEADER_BYTES_MAX:
+                raise self._damaged(f"a header of {length} bytes")
+            body = file.read(length)
+        if len(body) < length:
+            raise self._damaged("it is truncated")
+        if zlib.crc32(prefix[_CHECKED_FROM:] + body) != crc:
+            raise self._damaged("its header has a wrong checksum")
+        if file_format != _FORMAT:
+            raise BackupRefused(
+                f"{self._path} has format {file_format}, not {_FORMAT}: a newer release wrote it"
+            )
+        self._start = _PREFIX.size + length
+        return self._header(body)
+
+    def _header(self, body: bytes) -> BackupHeader:
+        try:
+            fields = json.decode(body, type=dict[str, Any])
+            configuration = from_fields(fields["configuration"])
+            header = convert(fields | {"configuration": configuration}, BackupHeader)
+        except (ValueError, LookupError, TypeError, ConfigurationUnreadable) as error:
+            raise self._damaged(f"its header is invalid: {error!r}") from error
+        if not ID_PATTERN.fullmatch(header.cluster_id):
+            raise self._damaged(f"its header names the cluster {header.cluster_id!r}")
+        return header
+
+    def _digest(self) -> tuple[str, int]:
+        digest = hashlib.sha256()
+        size_bytes = 0
+        with self._path.open("rb") as file:
+            while part := file.read(_HASHED_BYTES):
+                digest.update(part)
+                size_bytes += len(part)
+        return digest.hexdigest(), size_bytes
+
+    def _damaged(self, why: str) -> BackupRefused:
+        return BackupRefused(f"{self._path} is damaged: {why}; no part of it may be used")
+
+
+def write_backup(
+    path: Path, parts: Iterator[bytes], *, overwrite: bool, on_progress: Callable[[int], None]
+) -> None:
+    """Write the file atomically. Durable on return.
+
+    Args:
+        on_progress: called after each part with the number of bytes so far.
+
+    Raises:
+        BackupRefused: the file exists already.
+        OSError: it cannot be written; a partial file is removed.
+    """
+    if path.exists() and not overwrite:
+        raise BackupRefused(f"{path} already exists; name another file, or use --force")
+    draft = path.with_name(path.name + ".partial")
+    size_bytes = 0
+    try:
+        with draft.open("wb") as file:
+            os.fchmod(file.fileno(), 0o600)
+            for part in parts:
+                file.write(part)
+                size_bytes += len(part)
+                on_progress(size_bytes)
+            file.flush()
+            os.fsync(file.fileno())
+        draft.rename(path)
+    except BaseException:
+        draft.unlink(missing_ok=True)
+        raise
+    OsDirectory(path.parent).sync()
+
+
+class _Buffer:
+    """An in-memory `AppendOnlyFile` whose bytes are consumed as they are written."""
+
+    def __init__(self) -> None:
+        self.data: list[bytes] = []
+
+    def append(self, data: bytes) -> None:
+        self.data.append(data)
+
+    def sync(self) -> None:
+        """Do nothing, since `write_backup` syncs."""
+
+    def finish(self) -> None:
+        """Do nothing, since `write_backup` syncs."""
+
+    def close(self) -> None:
+        """Do nothing, since the file is in memory."""
+
+    def take(self) -> bytes:
+        taken, self.data = b"".join(self.data), []
+        return taken
+
+
+def _encode(header: BackupHeader) -> bytes:
+    fields = structs.asdict(header) | {"configuration": as_fields(header.configuration)}
+    body = json.encode(fields, order="deterministic")
+    checked = _PREFIX.pack(_MAGIC, 0, _FORMAT, len(body))[_CHECKED_FROM:] + body
+    return _MAGIC + zlib.crc32(checked).to_bytes(4, "little") + checked

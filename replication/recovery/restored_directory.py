@@ -1,0 +1,95 @@
+"""Writes the data directory of a restored cluster, whose log starts far beyond the lost one.
+
+Agents, frameworks and lost masters may know indexes, terms and configurations that the backup does
+not have. So the restored cluster starts at an index, a term and a configuration number that the
+lost cluster cannot have reached.
+"""
+
+from dataclasses import dataclass
+from typing import Final
+
+from replication.membership import Configuration
+from replication.state_machine import Capture
+from replication.storage.configuration_codec import store_configuration
+from replication.storage.data_directory import IGNORED_FILES
+from replication.storage.files import Directory
+from replication.storage.identity import DataDirectoryRefused, Identity, store_identity
+from replication.storage.snapshot_store import SnapshotStore
+from replication.storage.term_file import Ballot, TermFile
+from replication.storage.wal import Wal
+from replication.storage.wal_segments import SUFFIX, flush_now
+
+INDEXES_SKIPPED: Final = 1_000_000_000
+"""The gap in log indexes. At a maximum of about 300 entries per second, it lasts a month."""
+TERMS_SKIPPED: Final = 1_000_000
+"""The gap in terms. Continuous elections would need a week to fill it."""
+NUMBERS_SKIPPED: Final = 1_000
+"""The gap in configuration numbers. Each configuration is created by an operator."""
+_SEGMENT_BYTES_MAX: Final = 64 * 1024 * 1024
+
+
+@dataclass(frozen=True, slots=True)
+class Base:
+    """The entry after which a restored cluster begins. A snapshot holds everything before it."""
+
+    index: int
+    term: int
+
+
+def base_beyond(index: int, term: int) -> Base:
+    return Base(index + INDEXES_SKIPPED, term + TERMS_SKIPPED)
+
+
+def make_directory(
+    directory: Directory, identity: Identity, configuration: Configuration, capture: Capture
+) -> None:
+    """Fill an empty data directory, and sync it.
+
+    The identity is written last, so a replica refuses a directory that a crash left incomplete.
+
+    Raises:
+        DataDirectoryRefused: The directory is not empty.
+    """
+    foreign = [name for name in directory.names() if name not in IGNORED_FILES]
+    if foreign:
+        raise DataDirectoryRefused(
+            f"it is not empty ({foreign[0]!r} is in it); name an empty directory, or a new one"
+        )
+    TermFile.create(directory)
+    write_base_snapshot(directory, configuration, capture)
+    store_identity(directory, identity)
+
+
+def write_base_snapshot(
+    directory: Directory, configuration: Configuration, capture: Capture
+) -> None:
+    """Write a snapshot at the base of the configuration, and start the log after it.
+
+    The result is durable, and the call can be repeated after a crash at any point. The
+    configuration is written first: until the snapshot exists, the log does not reach its base, and
+    the replica cannot vote.
+    """
+    index, term = configuration.base_index, configuration.base_term
+    store_configuration(directory, configuration)
+    ballot = TermFile.open(directory)
+    if ballot.ballot.term < term:
+        ballot.store(Ballot(term, None))
+    store = SnapshotStore(directory)
+    if store.newest is None or store.newest.index < index:
+        for info in store.write(capture, index, term):
+            if info is not None:
+                store.newest = info
+    wal = _open_wal(directory, store)
+    flush_now(wal)
+    wal.close()
+
+
+def _open_wal(directory: Directory, store: SnapshotStore) -> Wal:
+    assert store.newest is not None
+    newest = store.newest
+    if not any(name.endswith(SUFFIX) for name in directory.names()):
+        # A new directory: its log begins after the snapshot.
+        wal = Wal(directory, segment_bytes_max=_SEGMENT_BYTES_MAX)
+        wal.restart_after(newest.index, newest.term)
+        return wal
+    return Wal(directory, segment_bytes_max=_SEGMENT_BYTES_MAX, snapshot=newest)

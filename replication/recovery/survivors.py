@@ -1,0 +1,168 @@
+"""Chooses the best surviving replica after a quorum of disks is lost, and assesses the data loss.
+
+An entry is committed once a majority has it on disk, so nothing is lost while a majority of the
+disks survives. With fewer disks, the best survivor is the one whose last entry has the highest
+term, and among those the one with the longest log. It has every committed entry that any survivor
+has (Ongaro, "Consensus: Bridging Theory and Practice", 2014, section 3.6). If the missing disks
+form a majority, they may have committed further entries that no survivor knows.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from replication.membership import Configuration, majority_of
+
+
+class RecoveryRefused(Exception):
+    """Recovery is unnecessary or impossible. The message has the reason and the remedy."""
+
+
+@dataclass(frozen=True, slots=True)
+class Survivor:
+    """One intact data directory.
+
+    Attributes:
+        place: The directory's name in messages, such as its path.
+        ballot_term: The highest term that the replica has seen.
+        commit_index: The highest index that the replica knows to be committed.
+    """
+
+    place: str
+    cluster_id: str
+    replica_id: str
+    disk_id: str
+    starts: int
+    configuration: Configuration
+    first_index: int
+    last_index: int
+    last_term: int
+    ballot_term: int
+    commit_index: int
+
+    @property
+    def is_member(self) -> bool:
+        return self.configuration.is_voter(self.replica_id, self.disk_id)
+
+    @property
+    def has_base(self) -> bool:
+        return self.last_index >= self.configuration.base_index
+
+
+@dataclass(frozen=True, slots=True)
+class Assessment:
+    """The result of comparing the survivors.
+
+    Attributes:
+        best: The survivor whose log the cluster continues from.
+        certain_index: The highest index that is certainly committed.
+        missing: The members of the configuration without a surviving disk.
+        may_be_lost: Whether there may be committed entries that no survivor has.
+        why: A sentence that explains `may_be_lost`.
+        set_aside: A message for each survivor that cannot be used.
+    """
+
+    best: Survivor
+    certain_index: int
+    missing: tuple[str, ...]
+    may_be_lost: bool
+    why: str
+    set_aside: tuple[str, ...]
+
+    @property
+    def possible(self) -> tuple[int, int] | None:
+        """The first and last index of the entries that may or may not be committed."""
+        first = self.certain_index + 1
+        return (first, self.best.last_index) if first <= self.best.last_index else None
+
+
+def assess_survivors(survivors: Sequence[Survivor]) -> Assessment:
+    """Choose the survivor to continue from.
+
+    Raises:
+        RecoveryRefused: Recovery is unnecessary or impossible.
+    """
+    _require_same_cluster(survivors)
+    number = max(survivor.configuration.number for survivor in survivors)
+    newest = [each for each in survivors if each.configuration.number == number]
+    configuration = newest[0].configuration
+    if number == 0:
+        raise RecoveryRefused(
+            "none of these directories ever belonged to a cluster: there is nothing to "
+            "recover. Masters with empty directories form a new cluster"
+        )
+    if any(each.configuration.members != configuration.members for each in newest):
+        raise RecoveryRefused(
+            f"these directories have different members in configuration {number}: some "
+            "are from before a restore of the cluster, others from after it; name only "
+            "those from after it"
+        )
+    eligible = [each for each in newest if each.has_base]
+    members = sorted(configuration.members)
+    quorum = majority_of(len(members))
+    present = {each.replica_id for each in eligible if each.is_member}
+    missing = tuple(name for name in members if name not in present)
+    if len(present) >= quorum:
+        raise RecoveryRefused(
+            f"{len(present)} of {len(members)} survive, and {quorum} are enough: nothing to "
+            f"recover, start them ({', '.join(sorted(present))})"
+        )
+    if not eligible:
+        raise RecoveryRefused(
+            f"none of these directories has entry {configuration.base_index}, with which "
+            f"configuration {number} begins: their logs are too old. Restore a backup"
+        )
+    best = max(eligible, key=lambda each: (each.last_term, each.last_index, each.is_member))
+    return Assessment(
+        best,
+        max(each.commit_index for each in eligible),
+        missing,
+        len(missing) >= quorum,
+        _explain_loss(len(members), quorum, missing, best),
+        tuple(_explain_exclusion(each, number) for each in survivors if each not in eligible),
+    )
+
+
+def _require_same_cluster(survivors: Sequence[Survivor]) -> None:
+    if not survivors:
+        raise RecoveryRefused("none of the named data directories can be read")
+    clusters = sorted({survivor.cluster_id for survivor in survivors})
+    if len(clusters) > 1:
+        places = "; ".join(f"{each.place} belongs to {each.cluster_id!r}" for each in survivors)
+        raise RecoveryRefused(
+            f"these directories belong to different clusters: {places}. Name the "
+            "directories of one cluster"
+        )
+    by_id: dict[str, Survivor] = {}
+    for survivor in survivors:
+        other = by_id.setdefault(survivor.replica_id, survivor)
+        if other is not survivor:
+            raise RecoveryRefused(
+                f"{other.place} and {survivor.place} both belong to "
+                f"{survivor.replica_id}; name only the newer one"
+            )
+
+
+def _explain_loss(members: int, quorum: int, missing: Sequence[str], best: Survivor) -> str:
+    names = ", ".join(missing)
+    if len(missing) < quorum:
+        return (
+            f"{len(missing)} of {members} are missing ({names}), fewer than the {quorum} that can "
+            f"commit: every committed entry is on a survivor, and {best.replica_id} has all of them"
+        )
+    return (
+        f"{len(missing)} of {members} are missing ({names}), and {quorum} are enough to commit: "
+        f"they may have committed entries after {best.last_index} that no survivor has, and even "
+        "changed the members"
+    )
+
+
+def _explain_exclusion(survivor: Survivor, number: int) -> str:
+    if survivor.configuration.number < number:
+        return (
+            f"{survivor.place} knows only configuration {survivor.configuration.number}, but there "
+            f"is a configuration {number}: its last entries may be void"
+        )
+    return (
+        f"{survivor.place} ends with entry {survivor.last_index}, before entry "
+        f"{survivor.configuration.base_index}, with which its configuration begins"
+    )

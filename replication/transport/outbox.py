@@ -1,0 +1,55 @@
+"""Sends messages only after the term and vote that they reveal are on disk.
+
+A replica that forgot its vote in a power failure could vote again in the same term, and that term
+could have two leaders (Ongaro, "Consensus: Bridging Theory and Practice", 2014, section 3.8; R6).
+"""
+
+from collections.abc import Mapping
+from typing import Final, Protocol
+
+from replication.config import PeerAddress
+from replication.storage.wal import Wal
+from replication.transport import wire
+from replication.transport.messages import Body, Envelope, Stale
+
+
+class Links(Protocol):
+    """Sessions with the other replicas. Each delivers frames in order, or closes."""
+
+    def send(self, peer: str, frame: bytes) -> None:
+        """Send a frame. This must not call back into the engine, even if the session breaks."""
+
+    def close_session(self, peer: str) -> None:
+        """Close the session without calling `session_closed`, and reconnect to a current contact.
+
+        Messages that were sent earlier may be lost.
+        """
+
+    def set_contacts(self, contacts: Mapping[str, PeerAddress]) -> None:
+        """Keep sessions with these replicas only."""
+
+
+class Outbox:
+    """Puts the sender's term on each message (S1)."""
+
+    def __init__(self, wal: Wal, links: Links) -> None:
+        self._wal = wal
+        self._links = links
+        self._last: tuple[int, int, Body, bytes] = (0, 0, Stale(), b"")
+        self._is_short_of_space = False
+        self.open_sessions: Final[set[str]] = set()
+
+    def space_changed(self, *, is_short: bool) -> None:
+        """Set the disk space flag that every envelope carries, starting with the next message."""
+        self._is_short_of_space = is_short
+        self._last = (0, 0, Stale(), b"")
+
+    def send(self, peer: str, body: Body, *, echo: int = 0) -> None:
+        if peer not in self.open_sessions:
+            return
+        self._wal.make_term_durable()
+        term, (last_term, last_echo, last_body, frame) = self._wal.term, self._last
+        if body is not last_body or (term, echo) != (last_term, last_echo):
+            frame = wire.encode(Envelope(term, echo, body, self._is_short_of_space))
+            self._last = (term, echo, body, frame)
+        self._links.send(peer, frame)

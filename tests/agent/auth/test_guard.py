@@ -1,0 +1,109 @@
+"""The permissions of an agent's HTTP paths."""
+
+import asyncio
+import json
+from pathlib import Path
+
+import pytest
+
+from agent.auth.guard import AGENT_ROUTES, NAME, RulesFile, add_audit_routes
+from tests.agent.server.pages import showing
+from trimast.auth.hash_chain import ChainedFile
+from trimast.model.access import FULL_ACCESS, AccessRules, Grant, KnownIdentity, Level, Verb
+from trimast.model.identity import IdentityKind
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "verb"),
+    [
+        ("GET", "/health", None),
+        ("GET", "/sandbox/f/t/stdout", Verb.LOGS),
+        ("GET", "/slave(1)/files/read.json", Verb.LOGS),
+        ("POST", "/exec/f/t", Verb.EXEC),
+        ("GET", "/attach/f/t", Verb.EXEC),
+        ("POST", "/api/v1", Verb.VIEW),
+        ("GET", "/state", Verb.VIEW),
+        ("GET", "/isolation", Verb.VIEW),
+        ("GET", "/audit", Verb.OPERATE),
+        ("GET", "/audit/check", Verb.OPERATE),
+    ],
+)
+def test_each_path_needs_its_permission(method: str, path: str, verb: Verb | None) -> None:
+    assert AGENT_ROUTES.verb(method, path) is verb
+
+
+def test_other_paths_are_refused() -> None:
+    with pytest.raises(KeyError):
+        AGENT_ROUTES.verb("GET", "/new")
+
+
+def get(path: str, file: ChainedFile) -> tuple[int, str]:
+    async def main() -> tuple[int, str]:
+        async with showing(lambda app: add_audit_routes(app, file)) as get, get(path) as answer:
+            return answer.status, await answer.text()
+
+    return asyncio.run(main())
+
+
+def with_entries(folder: Path) -> ChainedFile:
+    file = ChainedFile(folder / "access.jsonl")
+    for number, by in enumerate(("ann", "bob", "ann")):
+        file.append({"at": str(number), "by": by})
+    return file
+
+
+@pytest.mark.parametrize(
+    ("query", "wanted"),
+    [("", "012"), ("?by=ann", "02"), ("?by=ann&last=1", "2"), ("?last=2", "12")],
+)
+def test_entries_are_selected_by_client_and_number(tmp_path: Path, query: str, wanted: str) -> None:
+    status, text = get(f"/audit{query}", with_entries(tmp_path))
+    assert status == 200
+    assert "".join(json.loads(line)["at"] for line in text.splitlines()) == wanted
+
+
+def test_a_number_that_is_none_is_refused(tmp_path: Path) -> None:
+    assert get("/audit?last=all", with_entries(tmp_path))[0] == 400
+
+
+def test_a_changed_entry_is_found(tmp_path: Path) -> None:
+    file = with_entries(tmp_path)
+    assert json.loads(get("/audit/check", file)[1]) == {"entries": 3, "faults": []}
+    path = tmp_path / "access.jsonl"
+    path.write_text(path.read_text().replace("bob", "eve"))
+    [fault] = json.loads(get("/audit/check", file)[1])["faults"]
+    assert fault.startswith("access.jsonl, line 3: the line before it was changed")
+
+
+def test_an_agent_without_entries_is_unchanged(tmp_path: Path) -> None:
+    file = ChainedFile(tmp_path / "access.jsonl")
+    assert get("/audit", file) == (200, "")
+    assert json.loads(get("/audit/check", file)[1]) == {"entries": 0, "faults": []}
+
+
+ALICE = KnownIdentity(IdentityKind.USER, "alice", (b"k1", b"k2"))
+RULES = AccessRules(3, b"authorities", (ALICE,), (("alice", Grant(Level.VIEWER, ("a/*",))),))
+
+
+def test_rules_hold_after_a_restart(tmp_path: Path) -> None:
+    RulesFile(tmp_path).keep(RULES)
+    kept = RulesFile(tmp_path)
+    assert kept.rules == RULES
+    assert kept.knows(IdentityKind.USER, "alice", b"k2")
+    assert not kept.knows(IdentityKind.USER, "alice", b"other")
+    assert kept.knows(IdentityKind.AGENT, "S1", b"any"), "nobody has revoked it"
+    assert kept.grant_of("alice") == Grant(Level.VIEWER, ("a/*",))
+    assert kept.grant_of("bob") is None
+
+
+def test_without_rules_the_authority_alone_decides(tmp_path: Path) -> None:
+    rules = RulesFile(tmp_path)
+    assert rules.knows(IdentityKind.USER, "anybody", b"key")
+    assert rules.grant_of("anybody") == FULL_ACCESS
+
+
+def test_a_damaged_file_is_replaced_by_the_next_leader(tmp_path: Path) -> None:
+    (tmp_path / NAME).write_bytes(b"\xff" * 9)
+    rules = RulesFile(tmp_path)
+    rules.keep(RULES)
+    assert RulesFile(tmp_path).rules == RULES

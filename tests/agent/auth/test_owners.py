@@ -1,0 +1,96 @@
+"""The owner of a task and its files is that of the launch, whatever its name is."""
+
+from pathlib import Path
+
+import pytest
+from aiohttp.test_utils import make_mocked_request
+from aiohttp.web import UrlMappingMatchInfo
+
+from agent.auth import owners
+from agent.auth.owners import OrderedLaunches, RequestOwners
+from agent.sandbox.files import PathLookup
+from agent.sandbox.sandboxes import Sandboxes
+from tests.agent.one_agent import AGENT, task_info
+from trimast.model.agent_link import RunTask
+from trimast.model.ids import FrameworkId, TaskId, TaskKey
+
+DECOY = "/frameworks/jobs/executors/web.0.1/runs/3"
+WEB = {"framework_id": "jobs", "task_id": "web.0.1"}
+OUTPUT = {**WEB, "file": "stdout"}
+
+
+def run(key: TaskKey, fence: int, owner: str) -> RunTask:
+    return RunTask(key.framework_id, task_info(key), fence, "", owner=owner)
+
+
+def launched(folder: Path) -> Sandboxes:
+    """bob has launched a task, alice one with the same name, and later bob again."""
+    ordered = OrderedLaunches()
+    boxes = Sandboxes(folder, kept_max=9, age_max_ms=10**9, owner_of=ordered.owner_of)
+    web = TaskKey(FrameworkId("jobs"), TaskId("web.0.1"))
+    other = TaskKey(FrameworkId("f1"), TaskId("t1"))
+    for key, fence, owner in ((web, 3, "bob"), (web, 5, "alice"), (other, 6, "carl")):
+        ordered.note([run(key, fence, owner)])
+        boxes.create(AGENT, key, fence)
+    boxes.create(AGENT, TaskKey(FrameworkId("f1"), TaskId("nobody's")), 7)
+    return boxes
+
+
+@pytest.mark.parametrize(
+    ("path", "names", "owner"),
+    [
+        ("/sandbox/jobs/web.0.1/stdout", OUTPUT, "alice"),
+        ("/sandbox/jobs/web.0.1/stdout?fence=3", OUTPUT, "bob"),
+        ("/sandbox/jobs/web.0.1/stdout?fence=0", OUTPUT, "alice"),
+        ("/sandbox/jobs/web.0.1/stdout?fence=9", OUTPUT, ""),
+        ("/sandbox/jobs/web.0.1", WEB, None),
+        ("/exec/jobs/web.0.1?fence=3", WEB, "alice"),
+        ("/attach/jobs/web.0.1?fence=3", WEB, "alice"),
+        ("/exec/f1/nobody's", {"framework_id": "f1", "task_id": "nobody's"}, ""),
+        ("/exec/jobs/x", {"framework_id": "jobs", "task_id": "x"}, ""),
+        ("/jobs/files/files", {"name": "files"}, None),
+        ("/files/read?path=/frameworks/jobs/executors/web.0.1/latest/x", {}, "alice"),
+        ("/files/read?path=/frameworks/jobs/executors/web.0.1/latest/x&fence=3", {}, "bob"),
+        (f"/files/read?path=/w/slaves/{AGENT}{DECOY}", {}, "bob"),
+        (f"/files/read?path=/w/slaves/{AGENT}{DECOY}&fence=5", {}, "bob"),
+        (f"/slave(1)/files/read?path=/frameworks/./f1/executors//t1/latest{DECOY}", {}, "carl"),
+        ("/files/read?path=/etc/passwd", {}, ""),
+        ("/state", {}, None),
+    ],
+)
+def test_the_owner_is_that_of_the_launch(
+    tmp_path: Path, path: str, names: dict[str, str], owner: str | None
+) -> None:
+    boxes = launched(tmp_path)
+    match_info = UrlMappingMatchInfo(names, None)  # type: ignore[arg-type]
+    request = make_mocked_request("GET", path, match_info=match_info)
+    assert RequestOwners(boxes, PathLookup(boxes, Path("/w"))).owner_of_request(request) == owner
+
+
+@pytest.mark.parametrize(
+    ("path", "names", "is_missing"),
+    [
+        ("/sandbox/jobs/web.0.1/stdout", OUTPUT, False),
+        ("/sandbox/jobs/web.0.1/stdout?fence=9", OUTPUT, True),
+        ("/exec/jobs/x", {"framework_id": "jobs", "task_id": "x"}, True),
+        ("/files/read?path=/frameworks/jobs/executors/web.0.1/latest/x", {}, False),
+        ("/files/read?path=/frameworks/jobs/executors/new.0.0/latest/x", {}, True),
+        ("/files/read?path=/etc/passwd", {}, False),
+    ],
+)
+def test_a_task_without_a_sandbox_is_missing(
+    tmp_path: Path, path: str, names: dict[str, str], is_missing: bool
+) -> None:
+    boxes = launched(tmp_path)
+    match_info = UrlMappingMatchInfo(names, None)  # type: ignore[arg-type]
+    request = make_mocked_request("GET", path, match_info=match_info)
+    assert RequestOwners(boxes, PathLookup(boxes, Path("/w"))).is_missing(request) is is_missing
+
+
+def test_owners_of_orders_are_kept_until_there_are_many(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(owners, "ORDERED_MAX", 2)
+    ordered = OrderedLaunches()
+    key = TaskKey(FrameworkId("f1"), TaskId("t1"))
+    for fence in (1, 2, 3):
+        ordered.note([run(key, fence, "bob")])
+    assert [ordered.owner_of(fence) for fence in (1, 2, 3)] == ["", "bob", "bob"]

@@ -1,0 +1,16 @@
+"""Killing tasks that an executor runs."""
+
+from agent.core.effects import KillProcess, TerminateProcess
+from agent.core.events import KillTasks
+from agent.core.executor_messages import EndTask
+from tests.agent.core.executors.one_executor import agent_with_executor, told
+from tests.agent.one_agent import KEY, of_type, said
+from trimast.model.agent_link import KillTask
+
+
+def test_the_executor_gets_the_grace_period_of_the_order() -> None:
+    agent = agent_with_executor()
+    effects = said(agent, KillTasks((KillTask(*KEY, 500),)))
+    assert told(effects) == [EndTask(KEY.task_id, 500)]
+    assert of_type(effects, TerminateProcess, KillProcess) == []
+    assert told(said(agent, KillTasks((KillTask(*KEY, None),)))) == [EndTask(KEY.task_id, None)]

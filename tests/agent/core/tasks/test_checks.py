@@ -1,0 +1,219 @@
+"""Checks and time limits of running tasks."""
+
+from msgspec.structs import replace
+
+from agent.core import events as ev
+from agent.core.dispatch import Agent
+from agent.core.effects import AgentEffect, KillProcess, RunProbe, TerminateProcess
+from agent.core.events import ProbeCompleted
+from agent.core.recovery import recover
+from agent.core.tasks.task import ProbePurpose
+from agent.core.write_ahead import records_of
+from tests.agent.one_agent import (
+    AGENT,
+    INFO,
+    KEY,
+    LINK,
+    RULES,
+    CountedStamps,
+    of_type,
+    on_disk,
+    said,
+    started,
+    task_info,
+    welcome,
+    welcomed_agent,
+)
+from trimast.model.agent_link import RunTask
+from trimast.model.checks import Check, CheckResult, HealthCheck, Probe, ProbeKind
+from trimast.model.command import CommandInfo
+from trimast.model.status_update import StatusReason, StatusUpdate
+from trimast.model.task import TaskInfo
+from trimast.model.task_lifecycle import TaskState
+
+FENCE = 7
+HTTP = Probe(ProbeKind.HTTP, port=80)
+CHECK = Check(HTTP, delay_ms=1_000, interval_ms=500, timeout_ms=200)
+HEALTH = HealthCheck(CHECK, failures_max=2, grace_ms=3_000)
+
+
+def agent_with(task: TaskInfo) -> Agent:
+    agent = welcomed_agent()
+    said(agent, ev.RunTasks((RunTask(KEY.framework_id, task, FENCE, "user"),)))
+    on_disk(agent)
+    agent.handle(started(), 0)
+    on_disk(agent)
+    return agent
+
+
+def healthy_task() -> TaskInfo:
+    command = CommandInfo("true", environment=(("A", "1"),))
+    return replace(task_info(), command=command, health_check=HEALTH)
+
+
+def ended(
+    agent: Agent,
+    now_ms: int,
+    is_healthy: bool,
+    of: ProbePurpose = ProbePurpose.HEALTH,
+    code: int = 0,
+) -> list[AgentEffect]:
+    number = agent.state.tasks[KEY].probes[of].tries
+    result = CheckResult(ProbeKind.HTTP, status_code=code)
+    event = ProbeCompleted(KEY, FENCE, of, number, result, is_healthy, "why")
+    return agent.handle(event, now_ms)
+
+
+def tries(agent: Agent, now_ms: int) -> list[AgentEffect]:
+    return of_type(agent.handle(ev.DeadlinePassed(), now_ms), RunProbe)
+
+
+def last(agent: Agent) -> StatusUpdate:
+    return agent.state.tasks[KEY].stream.unacknowledged[-1]
+
+
+def reports(agent: Agent) -> int:
+    return agent.state.tasks[KEY].stream.made
+
+
+def test_the_first_check_runs_after_the_delay_with_the_tasks_environment() -> None:
+    agent = agent_with(healthy_task())
+    assert tries(agent, 999) == []
+    assert tries(agent, 1_000) == [
+        RunProbe(AGENT, KEY, FENCE, ProbePurpose.HEALTH, 1, HTTP, 200, (("A", "1"),), "user")
+    ]
+
+
+def test_the_next_check_runs_an_interval_after_the_end_of_the_last() -> None:
+    agent = agent_with(healthy_task())
+    tries(agent, 1_000)
+    assert tries(agent, 5_000) == []
+    ended(agent, 5_100, is_healthy=True)
+    assert tries(agent, 5_599) == []
+    assert len(tries(agent, 5_600)) == 1
+
+
+def test_health_is_reported_when_it_changes() -> None:
+    agent = agent_with(healthy_task())
+    tries(agent, 1_000)
+    ended(agent, 1_100, is_healthy=True)
+    report = last(agent)
+    assert (report.state, report.healthy) == (TaskState.RUNNING, True)
+    assert report.reason is StatusReason.TASK_HEALTH_CHECK_STATUS_UPDATED
+    made = reports(agent)
+    tries(agent, 1_600)
+    ended(agent, 1_700, is_healthy=True)
+    assert reports(agent) == made
+    tries(agent, 2_200)
+    ended(agent, 2_300, is_healthy=False)
+    assert (last(agent).healthy, last(agent).message) == (False, "why")
+
+
+def test_failures_in_the_grace_period_count_only_after_a_success() -> None:
+    agent = agent_with(healthy_task())
+    made = reports(agent)
+    tries(agent, 1_000)
+    ended(agent, 3_000, is_healthy=False)
+    assert reports(agent) == made
+    tries(agent, 3_500)
+    ended(agent, 3_501, is_healthy=False)
+    assert last(agent).healthy is False
+
+
+def test_too_many_failures_in_a_row_kill_the_task() -> None:
+    agent = agent_with(healthy_task())
+    tries(agent, 4_000)
+    assert of_type(ended(agent, 4_000, is_healthy=False), TerminateProcess) == []
+    tries(agent, 4_500)
+    assert of_type(ended(agent, 4_500, is_healthy=False), TerminateProcess) != []
+    agent.handle(ev.ProcessExited(KEY, FENCE, None, 15), 4_600)
+    assert (last(agent).state, last(agent).healthy) == (TaskState.KILLED, False)
+    assert tries(agent, 60_000) == []
+
+
+def test_a_success_resets_the_count_of_failures() -> None:
+    agent = agent_with(healthy_task())
+    for now_ms, is_healthy in ((4_000, False), (4_500, True), (5_000, False)):
+        tries(agent, now_ms)
+        assert of_type(ended(agent, now_ms, is_healthy), TerminateProcess) == []
+
+
+def test_changed_check_results_are_reported_and_never_kill_the_task() -> None:
+    agent = agent_with(replace(task_info(), check=CHECK))
+    assert last(agent).check == CheckResult(ProbeKind.HTTP)
+    for now_ms, code, made in ((1_000, 500, 3), (1_500, 500, 3), (2_000, 200, 4)):
+        tries(agent, now_ms)
+        ended(agent, now_ms, False, ProbePurpose.CHECK, code)
+        assert reports(agent) == made
+        assert last(agent).check == CheckResult(ProbeKind.HTTP, status_code=code)
+        assert last(agent).reason is StatusReason.TASK_CHECK_STATUS_UPDATED
+
+
+def test_a_late_result_is_ignored() -> None:
+    agent = agent_with(healthy_task())
+    tries(agent, 1_000)
+    result = CheckResult(ProbeKind.HTTP)
+    assert (
+        agent.handle(ProbeCompleted(KEY, FENCE + 1, ProbePurpose.HEALTH, 1, result, True), 1_000)
+        == []
+    )
+    assert (
+        agent.handle(ProbeCompleted(KEY, FENCE, ProbePurpose.HEALTH, 9, result, True), 1_000) == []
+    )
+
+
+def test_a_task_that_exceeds_its_run_time_is_killed_and_failed() -> None:
+    agent = agent_with(replace(task_info(), max_completion_ms=10_000))
+    effects = agent.handle(ev.DeadlinePassed(), 10_000)
+    assert of_type(effects, TerminateProcess) == [TerminateProcess(KEY, FENCE, by_order=False)]
+    forced = agent.handle(ev.DeadlinePassed(), 10_000 + RULES.kill_grace_ms)
+    assert of_type(forced, KillProcess) == [KillProcess(KEY, FENCE)]
+    agent.handle(ev.ProcessExited(KEY, FENCE, None, 9), 14_000)
+    report = last(agent)
+    assert report.state is TaskState.FAILED
+    assert report.reason is StatusReason.MAX_COMPLETION_TIME_REACHED
+
+
+def test_a_task_that_ends_in_time_has_finished() -> None:
+    agent = agent_with(replace(task_info(), max_completion_ms=10_000))
+    agent.handle(ev.ProcessExited(KEY, FENCE, 0, None), 9_000)
+    assert last(agent).state is TaskState.FINISHED
+    assert of_type(agent.handle(ev.DeadlinePassed(), 10_000), TerminateProcess) == []
+
+
+def back(agent: Agent, now_ms: int, asked: ev.StopReason | None = None) -> Agent:
+    """The agent was killed and restarted, and finds the task, which was started at 990 ms."""
+    state, _ = recover(records_of(agent.state), RULES, INFO)
+    again = Agent(state, CountedStamps(made=100))
+    again.handle(ev.LinkOpened(LINK), now_ms)
+    said(again, welcome(), now_ms=now_ms)
+    on_disk(again, now_ms)
+    on_disk(again, now_ms)
+    again.handle(ev.ProcessStarted(KEY, FENCE, 42, 99, asked), now_ms)
+    return again
+
+
+def test_the_run_time_includes_the_time_without_an_agent() -> None:
+    agent = back(agent_with(replace(task_info(), max_completion_ms=10_000)), 8_000)
+    assert of_type(agent.handle(ev.DeadlinePassed(), 10_989), TerminateProcess) == []
+    assert of_type(agent.handle(ev.DeadlinePassed(), 10_990), TerminateProcess) != []
+
+
+def test_a_task_that_exits_after_its_run_time_was_over_has_failed() -> None:
+    agent = agent_with(replace(task_info(), max_completion_ms=10_000))
+    agent = back(agent, 12_000, ev.StopReason.AGENT_STOPS)
+    agent.handle(ev.ProcessExited(KEY, FENCE, None, 15), 12_100)
+    assert last(agent).reason is StatusReason.MAX_COMPLETION_TIME_REACHED
+
+
+def test_checks_continue_at_once_after_a_restart() -> None:
+    agent = back(agent_with(healthy_task()), 8_000)
+    assert len(tries(agent, 8_000)) == 1
+
+
+def test_a_paused_task_is_not_checked() -> None:
+    agent = agent_with(healthy_task())
+    agent.handle(ev.ProcessPaused(KEY, FENCE, True), 0)
+    assert tries(agent, 1_000) == []
+    agent.handle(ev.ProcessPaused(KEY, FENCE, False), 1_200)
+    assert len(tries(agent, 1_500)) == 1

@@ -1,0 +1,250 @@
+"""Registration with a master, and the loss of the link."""
+
+import pytest
+from msgspec.structs import replace
+
+from agent.core import effects as fx
+from agent.core import events as ev
+from agent.core.effects import ExitAgent, KillProcess, TerminateProcess
+from agent.core.events import DeadlinePassed, LinkClosed, LinkOpened
+from agent.core.log_effects import LogRegistered
+from agent.core.records import AgentRegistered, EpochSeen
+from agent.core.timers import Timer, TimerKind
+from tests.agent.one_agent import (
+    AGENT,
+    EPOCH,
+    INFO,
+    KEY,
+    LINK,
+    MASTER,
+    OTHER,
+    SILENCE_MS,
+    agent_with_running_task,
+    new_agent,
+    of_type,
+    on_disk,
+    run_order,
+    said,
+    started,
+    uuid,
+    welcome,
+    welcomed_agent,
+)
+from trimast.model import agent_link
+from trimast.model.agent import HeldTask, inventory_digest
+from trimast.model.agent_link import AgentRejected, LinkId, Ping, ReportsTaken, StatusReports
+from trimast.model.ids import AgentId
+
+HELD = (HeldTask(KEY.framework_id, KEY.task_id, 7),)
+
+
+def test_a_new_agent_sends_a_hello_without_an_id() -> None:
+    agent = new_agent()
+    assert agent.handle(LinkOpened(LINK), 0) == [
+        agent_link.Hello(LINK, None, INFO, inventory_digest(()), 0)
+    ]
+
+
+def test_the_id_is_recorded_at_the_first_registration() -> None:
+    agent = new_agent()
+    agent.handle(LinkOpened(LINK), 0)
+    assert said(agent, welcome()) == [fx.WriteRecords(1, (EpochSeen(EPOCH),))]
+    assert on_disk(agent) == [
+        fx.WriteRecords(2, (AgentRegistered(AGENT),)),
+        LogRegistered(AGENT, MASTER, EPOCH),
+    ]
+
+
+def test_a_new_agent_sends_its_inventory_once_its_id_is_on_disk() -> None:
+    """Otherwise it could return with another id after a crash, and leave tasks behind."""
+    agent = new_agent()
+    agent.handle(LinkOpened(LINK), 0)
+    said(agent, welcome(send_inventory=True))
+    assert of_type(on_disk(agent), agent_link.Inventory) == []
+    assert on_disk(agent) == [agent_link.Inventory(LINK, ())]
+
+
+def test_a_known_agent_sends_its_id_epoch_and_task_digest() -> None:
+    agent = agent_with_running_task()
+    assert agent.handle(LinkClosed(LINK, "gone"), 0) == [fx.OpenLink(EPOCH)]
+    assert agent.handle(LinkOpened(LinkId(2)), 1) == [
+        agent_link.Hello(LinkId(2), AGENT, INFO, inventory_digest(HELD), EPOCH)
+    ]
+
+
+def test_the_inventory_is_sent_when_it_is_asked_for() -> None:
+    agent = agent_with_running_task()
+    agent.handle(LinkClosed(LINK, "gone"), 0)
+    agent.handle(LinkOpened(LinkId(2)), 1)
+    effects = said(agent, welcome(send_inventory=True))
+    assert effects[:2] == [
+        LogRegistered(AGENT, MASTER, EPOCH),
+        agent_link.Inventory(LinkId(2), HELD),
+    ]
+
+
+def test_a_registration_with_another_id_is_refused() -> None:
+    agent = welcomed_agent()
+    agent.handle(LinkClosed(LINK, "gone"), 0)
+    agent.handle(LinkOpened(LinkId(2)), 1)
+    why = "registered as agent-2, but this is agent-1"
+    assert said(agent, welcome(agent_id=AgentId("agent-2"))) == [
+        fx.CloseLink(LinkId(2), why),
+        fx.OpenLink(EPOCH),
+    ]
+    assert agent.state.agent_id == AGENT
+
+
+def test_the_link_to_a_silent_master_is_closed() -> None:
+    agent = welcomed_agent()
+    assert agent.next_deadline_ms() == SILENCE_MS
+    why = f"the master has been silent for {SILENCE_MS} ms"
+    assert agent.handle(DeadlinePassed(), SILENCE_MS) == [
+        fx.CloseLink(LINK, why),
+        fx.OpenLink(EPOCH),
+    ]
+    assert agent.next_deadline_ms() is None
+
+
+def test_every_message_of_the_master_resets_the_timeout() -> None:
+    agent = welcomed_agent()
+    said(agent, Ping(), now_ms=4_000)
+    assert agent.handle(DeadlinePassed(), SILENCE_MS) == []
+    assert agent.next_deadline_ms() == 14_000
+    assert agent.handle(DeadlinePassed(), 14_000)[1:] == [fx.OpenLink(EPOCH)]
+
+
+def test_a_master_that_does_not_register_the_agent_is_left() -> None:
+    agent = new_agent()
+    agent.handle(LinkOpened(LINK), 0)
+    assert of_type(agent.handle(DeadlinePassed(), 10_000), fx.CloseLink)
+
+
+def test_the_end_of_an_earlier_link_is_ignored() -> None:
+    agent = welcomed_agent()
+    agent.handle(LinkClosed(LINK, "gone"), 0)
+    agent.handle(LinkOpened(LinkId(2)), 0)
+    assert agent.handle(LinkClosed(LINK, "gone"), 1) == []
+
+
+def test_an_agent_that_is_rejected_for_now_tries_again() -> None:
+    agent = welcomed_agent()
+    why = "rejected by the master: busy"
+    assert said(agent, AgentRejected("busy", is_permanent=False)) == [
+        fx.CloseLink(LINK, why),
+        fx.OpenLink(EPOCH),
+    ]
+
+
+def test_an_agent_that_is_rejected_for_ever_exits_without_ending_its_tasks() -> None:
+    for agent in (welcomed_agent(), agent_with_running_task()):
+        effects = said(agent, AgentRejected("removed", is_permanent=True))
+        assert effects[-1] == fx.ExitAgent(1, "rejected by the master: removed")
+        assert of_type(effects, fx.TerminateProcess) == []
+
+
+END = ExitAgent(0, "asked to stop and to end its tasks")
+
+
+def test_an_agent_without_tasks_stops_at_once() -> None:
+    assert welcomed_agent().handle(ev.StopRequested(end_tasks=True), 0) == [END]
+
+
+def test_tasks_get_sigterm_then_sigkill() -> None:
+    agent = agent_with_running_task(kill_grace_ms=600_000)
+    assert agent.handle(ev.StopRequested(end_tasks=True), 0) == [
+        TerminateProcess(KEY, 7, by_order=False)
+    ]
+    assert agent.handle(ev.DeadlinePassed(), 3_000) == [KillProcess(KEY, 7)]
+
+
+def test_the_agent_waits_for_the_disk_then_for_acknowledgements() -> None:
+    agent = agent_with_running_task()
+    agent.handle(ev.StopRequested(end_tasks=True), 0)
+    assert of_type(agent.handle(ev.ProcessExited(KEY, 7, None, 15), 100), ExitAgent) == []
+    assert of_type(agent.handle(ev.DeadlinePassed(), 2_100), ExitAgent) == []
+    [sent] = on_disk(agent, 2_099)
+    assert isinstance(sent, StatusReports)
+    # The acknowledgement is being written, and the agent waits for that, too.
+    assert of_type(said(agent, ReportsTaken((uuid(3),)), now_ms=2_099), ExitAgent) == []
+    assert on_disk(agent, 2_099) == [END]
+
+
+def test_the_wait_for_acknowledgements_is_limited() -> None:
+    agent = agent_with_running_task()
+    agent.handle(ev.StopRequested(end_tasks=True), 0)
+    agent.handle(ev.LinkClosed(LINK, "gone"), 0)
+    agent.handle(ev.ProcessExited(KEY, 7, None, 15), 100)
+    assert on_disk(agent, 100) == []
+    assert agent.next_deadline_ms() == 2_100
+    assert agent.handle(ev.DeadlinePassed(), 2_100) == [END]
+
+
+def test_a_process_that_hangs_in_the_kernel_does_not_block_the_stop() -> None:
+    agent = agent_with_running_task()
+    agent.handle(ev.StopRequested(end_tasks=True), 0)
+    agent.handle(ev.DeadlinePassed(), 3_000)
+    assert of_type(agent.handle(ev.DeadlinePassed(), 9_999), ExitAgent) == []
+    assert of_type(agent.handle(ev.DeadlinePassed(), 10_000), ExitAgent) == [END]
+
+
+def test_a_task_that_was_not_started_yet_never_starts() -> None:
+    agent = welcomed_agent()
+    said(agent, run_order())
+    agent.handle(ev.StopRequested(end_tasks=True), 0)
+    [sent] = on_disk(agent)
+    assert isinstance(sent, StatusReports)
+
+
+@pytest.mark.parametrize("again_ms", [0, 50, 5_000])
+def test_a_second_stop_request_is_ignored(again_ms: int) -> None:
+    agent = welcomed_agent()
+    agent.handle(ev.StopRequested(end_tasks=True), 0)
+    assert agent.handle(ev.StopRequested(end_tasks=True), again_ms) == []
+    assert not agent.state.timers.is_set(Timer(TimerKind.STOP))
+
+
+def test_its_timer_is_never_in_the_past() -> None:
+    agent = agent_with_running_task()
+    agent.handle(ev.StopRequested(end_tasks=True), 0)
+    agent.handle(ev.ProcessExited(KEY, 7, None, 15), 100)
+    for now_ms in (100, 2_100, 5_000):
+        agent.handle(ev.DeadlinePassed(), now_ms)
+        deadline_ms = agent.next_deadline_ms()
+        assert deadline_ms is not None
+        assert deadline_ms > now_ms
+
+
+def test_tasks_keep_running_unless_they_should_end() -> None:
+    assert agent_with_running_task().handle(ev.StopRequested(), 0) == [
+        ExitAgent(0, "asked to stop")
+    ]
+
+
+def test_the_agent_waits_for_tasks_that_are_starting() -> None:
+    agent = welcomed_agent()
+    said(agent, run_order())
+    assert agent.handle(ev.StopRequested(), 0) == []
+    on_disk(agent)
+    agent.handle(started(), 0)
+    assert of_type(on_disk(agent), ExitAgent) == [ExitAgent(0, "asked to stop")]
+
+
+def test_tasks_keep_running_if_a_master_rejects_the_agent() -> None:
+    agent = agent_with_running_task()
+    effects = said(agent, AgentRejected("its tasks hold more than it has", is_permanent=True))
+    assert of_type(effects, TerminateProcess, KillProcess) == []
+    assert of_type(effects, ExitAgent) != []
+
+
+def test_a_task_of_a_framework_that_does_not_checkpoint_ends_with_the_agent() -> None:
+    agent = welcomed_agent()
+    [run] = run_order().tasks
+    said(agent, ev.RunTasks((replace(run, ends_with_agent=True), *run_order(OTHER, 8).tasks)))
+    on_disk(agent)
+    agent.handle(started(), 0)
+    agent.handle(started(OTHER, 8), 0)
+    on_disk(agent)
+    assert agent.handle(ev.StopRequested(), 0) == [TerminateProcess(KEY, 7, by_order=False)]
+    agent.handle(ev.ProcessExited(KEY, 7, None, 15), 0)
+    assert of_type(on_disk(agent), ExitAgent) == [ExitAgent(0, "asked to stop")]

@@ -1,0 +1,90 @@
+import pytest
+from msgspec.structs import replace
+
+from agent.core.effects import StartProcess
+from agent.core.events import RunTasks
+from agent.core.state import AgentRules
+from agent.core.users import EVERY_USER, TaskUsers
+from tests.agent.core.executors.one_executor import INFO
+from tests.agent.one_agent import (
+    AGENT,
+    KEY,
+    of_type,
+    on_disk,
+    run_order,
+    said,
+    task_info,
+    welcomed_agent,
+)
+from trimast.model.agent_link import RunTask
+from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind
+from trimast.model.command import CommandInfo
+from trimast.model.status_update import StatusReason
+from trimast.model.task import TaskInfo
+from trimast.model.task_lifecycle import TaskState
+
+USERS = TaskUsers(("web", "batch"), "web")
+TASK = task_info()
+ROOT = CommandInfo("true", user="root")
+CHECK = Check(Probe(ProbeKind.COMMAND, ROOT))
+
+
+def test_a_task_that_names_no_user_gets_the_default() -> None:
+    run = RunTask(KEY.framework_id, TASK, 7, "")
+    assert USERS.with_default(run).user == "web"
+    assert USERS.with_default(replace(run, user="batch")).user == "batch"
+
+
+@pytest.mark.parametrize(
+    ("task", "user", "is_refused"),
+    [
+        (TASK, "web", False),
+        (TASK, "root", True),
+        (replace(TASK, command=ROOT), "web", True),
+        (replace(TASK, command=replace(ROOT, user="batch")), "root", False),
+        (replace(TASK, executor=replace(INFO, command=ROOT)), "web", True),
+        (replace(TASK, check=CHECK), "web", True),
+        (replace(TASK, health_check=HealthCheck(CHECK)), "web", True),
+    ],
+)
+def test_every_command_of_a_task_has_an_allowed_user(
+    task: TaskInfo, user: str, is_refused: bool
+) -> None:
+    run = RunTask(KEY.framework_id, task, 7, user)
+    assert EVERY_USER.validate_task(run) is None
+    assert ("not run as user 'root'" in (USERS.validate_task(run) or "")) is is_refused
+
+
+def test_a_task_with_a_forbidden_user_fails_and_the_reason_names_the_setting() -> None:
+    agent = welcomed_agent(AgentRules(task_users=USERS))
+    said(agent, run_order())
+    assert of_type(on_disk(agent), StartProcess) == []
+    task = agent.state.tasks[KEY]
+    [update] = task.stream.unacknowledged
+    assert (update.state, update.reason) == (TaskState.ERROR, StatusReason.TASK_UNAUTHORIZED)
+    assert "user 'user' on this agent, only as web, batch" in update.message
+    assert "--task-users" in update.message
+
+
+def test_a_task_with_an_allowed_user_is_started_as_that_user() -> None:
+    agent = welcomed_agent(AgentRules(task_users=USERS))
+    said(agent, RunTasks((RunTask(KEY.framework_id, TASK, 7, ""),)))
+    assert of_type(on_disk(agent), StartProcess) == [StartProcess(AGENT, KEY, 7, TASK, "web")]
+
+
+def test_clients_get_a_user_each_unless_the_task_names_one() -> None:
+    users = TaskUsers(("nobody",), "nobody", per_client=True)
+    run = RunTask(KEY.framework_id, TASK, 7, "", owner="ann")
+    assert users.with_default(run).user == "client:ann"
+    assert users.validate_task(users.with_default(run)) is None
+    assert users.with_default(replace(run, owner="")).user == "nobody"
+    assert users.with_default(replace(run, user="nobody")).user == "nobody"
+
+
+def test_nobody_can_run_as_another_client() -> None:
+    users = TaskUsers(("nobody",), "nobody", per_client=True)
+    run = RunTask(KEY.framework_id, TASK, 7, "client:bob", owner="ann")
+    assert "client:bob" in (users.validate_task(run) or "")
+    bobs = replace(TASK, command=replace(ROOT, user="client:bob"))
+    assert "client:bob" in (users.validate_task(replace(run, user="", task=bobs)) or "")
+    assert "200001" in (users.validate_task(replace(run, user="200001")) or "")

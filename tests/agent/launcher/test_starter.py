@@ -1,0 +1,223 @@
+"""A task gets the cgroup and the /dev/shm of the one before it, but nothing that this has left."""
+
+import os
+import signal
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from agent.launcher.cgroups.interface import CGROUP_1
+from agent.launcher.journal_format import frame, read_frames
+from agent.launcher.json_codec import encode
+from agent.launcher.restrictions import USUAL_CAPABILITIES
+from tests.agent.cgroup_root import cgroup_root
+from tests.agent.launcher.rig import (
+    BOUNDS,
+    Plain,
+    Rig,
+    await_that,
+    groups_of,
+    is_alive,
+    kind_of,
+    launch_id,
+)
+from tests.agent.launcher.test_vfork import WITH_A_LIMIT
+
+UNTIL_GO = "until test -e $BOX/go; do sleep 0.01; done"
+USUAL = {"capabilities": [*USUAL_CAPABILITIES]}
+WHERE = "grep -o 'g-[a-z]*$' /proc/self/cgroup | uniq"
+
+
+@pytest.fixture
+def line(tmp_path: Path) -> Iterator[Rig]:
+    """A launcher with the first task of a line. Its slots never get old, even on a busy machine."""
+    rig = Rig(tmp_path, root=cgroup_root(tmp_path), module="tests.agent.launcher.lasting_slots")
+    rig.connect()
+    try:
+        if not rig.has_cgroups:
+            pytest.skip("needs cgroups")
+        rig.start("first", UNTIL_GO)
+        assert rig.next()["phase"] == "running"
+        yield rig
+    finally:
+        rig.close()
+
+
+def line_up(rig: Rig, *commands: str, **more: Any) -> None:
+    """The tasks are called a, b, c."""
+    before = "first"
+    for name, command in zip("abc", commands, strict=False):
+        rig.start(
+            name, command, predecessor=before, own_shm=True, **{"restrictions": USUAL, **more}
+        )
+        before = name
+
+
+def go(rig: Rig, until: str, phase: str = "ended") -> Plain:
+    rig.say(type="ListTasks")
+    while rig.next()["type"] != "TaskList":  # Now the launcher has all orders.
+        pass
+    (rig.boxes / "go").touch()
+    return report(rig, until, phase)
+
+
+def report(rig: Rig, launch: str, phase: str = "ended") -> Plain:
+    return next(n for n in iter(rig.next, None) if (n["launch"], n["phase"]) == (launch, phase))
+
+
+def output(rig: Rig, name: str) -> str:
+    return (rig.boxes / f"{name}.stdout").read_text().strip()
+
+
+@pytest.mark.parametrize("more", [{}, WITH_A_LIMIT], ids=["vforked", "forked"])
+def test_tasks_of_a_line_share_a_cgroup_that_ends_with_the_last(line: Rig, more: Plain) -> None:
+    line_up(line, WHERE, WHERE, WHERE, restrictions=USUAL | more)
+    go(line, until="c")
+    assert [output(line, name) for name in "abc"] == ["g-a"] * 3
+    assert groups_of(line) == []
+
+
+def test_the_next_task_has_all_limits(line: Rig) -> None:
+    line_up(line, "true", "exec sleep 60", bounds=BOUNDS | {"cpu_quota_us": 50_000})
+    go(line, until="b", phase="running")
+    expected = {"cpu.shares": "102", "cpu.cfs_quota_us": "50000"}
+    if kind_of(line) != CGROUP_1:
+        expected = {"cpu.weight": "4", "cpu.max": "50000 100000"}
+    for name, value in (expected | {"pids.max": "100"}).items():
+        [file] = Path("/sys/fs/cgroup").glob(f"**/{line.root}/g-a/{name}")
+        assert file.read_text().strip() == value
+
+
+def test_processes_that_a_task_has_left_end_before_the_next_one_starts(line: Rig) -> None:
+    line_up(line, "setsid sleep 60 & echo $!", WHERE)
+    go(line, until="b")
+    assert not is_alive(int(output(line, "a")))
+    assert output(line, "b") == "g-b"
+
+
+def test_memory_that_a_task_has_left_does_not_count_for_the_next_one(line: Rig) -> None:
+    line_up(line, "head -c 8M /dev/zero > $BOX/large", WHERE)
+    go(line, until="b")
+    assert output(line, "b") == "g-b"
+
+
+def test_a_failure_is_not_blamed_on_memory_that_an_earlier_task_has_lacked(line: Rig) -> None:
+    line_up(line, f"{sys.executable} -S -c 'x = bytearray(100 << 20)'; true", "exit 1")
+    if go(line, until="a")["exit_code"] == 0:  # With v2, the kernel kills all of the task.
+        assert report(line, "b")["memory"] == []
+
+
+def test_a_cgroup_is_not_passed_on_by_a_task_that_has_survived_a_kill_for_memory(line: Rig) -> None:
+    score = "/proc/self/oom_score_adj"
+    too_much = f"echo 0 > {score}; exec {sys.executable} -S -c 'x = bytearray(100 << 20)'"
+    line_up(line, f"echo -1000 > {score}; ({too_much}); true", "exit 1", restrictions={})
+    if go(line, until="a")["exit_code"] == 0:  # Not every root may protect a process.
+        assert report(line, "b")["memory"] == []
+
+
+@pytest.mark.parametrize(
+    "more", [{"bounds": BOUNDS | {"pids_max": 50}}, {"restrictions": {}}, {"user": [1, 1, []]}]
+)
+def test_a_task_with_other_limits_or_rights_gets_a_new_cgroup(line: Rig, more: Plain) -> None:
+    line_up(line, "true")
+    line.start("b", WHERE, predecessor="a", **{"restrictions": USUAL, "folder": "/", **more})
+    go(line, until="b")
+    assert (output(line, "b"), groups_of(line)) == ("g-b", [])
+
+
+@pytest.mark.parametrize(
+    "order",
+    [
+        {"type": "ResizeTask", "bounds": BOUNDS | {"pids_max": 50}},
+        {"type": "PauseTask", "paused": False},
+        {"type": "SignalTask", "number": int(signal.SIGCONT), "mark": ""},
+    ],
+)
+def test_a_cgroup_that_may_have_changed_is_not_passed_on(line: Rig, order: Plain) -> None:
+    line_up(line, "exec timeout 60 cat $BOX/pipe", WHERE)
+    os.mkfifo(line.boxes / "pipe")
+    go(line, until="a", phase="running")
+    line.say(**order, launch="a")
+    line.say(type="ListTasks")
+    while line.next()["type"] != "TaskList":
+        pass
+    (line.boxes / "pipe").write_text("")
+    report(line, "b")
+    assert output(line, "b") == "g-b"
+
+
+def test_an_old_cgroup_is_not_passed_on(line: Rig) -> None:
+    line.kill()
+    line.through = ["env", "AGE_MAX_S=0"]
+    line.run()
+    line.connect()
+    line.start("second", UNTIL_GO)
+    line.start("a", WHERE, predecessor="second")
+    line.start("b", WHERE, predecessor="a")
+    go(line, until="b")
+    assert output(line, "b") == "g-b"
+
+
+def test_shared_memory_is_passed_on_only_while_it_is_empty(line: Rig) -> None:
+    files = Path(f"/proc/{line.process.pid}/fd")
+    before = len(list(files.iterdir()))
+    line_up(line, "chmod 1770 /dev/shm", "stat -c %a /dev/shm; touch /dev/shm/x", "ls /dev/shm")
+    go(line, until="c")
+    assert (output(line, "b"), output(line, "c")) == ("1770", "")
+    assert len(list(files.iterdir())) == before - 1  # That of the first task.
+
+
+def test_tasks_that_can_mount_do_not_pass_on_their_mounts(line: Rig) -> None:
+    line_up(line, "chmod 1770 /dev/shm", "stat -c %a /dev/shm", restrictions={})
+    go(line, until="b")
+    assert output(line, "b") == "1777"
+
+
+def test_a_task_that_cannot_start_leaves_no_cgroup(line: Rig) -> None:
+    line_up(line, "true")
+    line.start("b", "", predecessor="a", own_shm=True, restrictions=USUAL, program="/nothing")
+    go(line, until="b", phase="failed")
+    await_that(lambda: groups_of(line) == [])
+
+
+@pytest.mark.parametrize("lost", ["nothing", "the end before it", "all"])
+def test_the_next_launcher_finds_a_task_in_the_cgroup_of_another(line: Rig, lost: str) -> None:
+    line_up(line, "true", "setsid sleep 60 & echo $!; wait")
+    running = go(line, until="b", phase="running")
+    await_that(lambda: bool(output(line, "b")))
+    line.kill()
+    journal = line.folder / "journal"
+    kept, _ = read_frames(b"" if lost == "all" else journal.read_bytes())
+    if lost == "the end before it":
+        kept = [each for each in kept if b'"LaunchEnded",' + encode(launch_id("a")) not in each]
+    journal.write_bytes(b"".join(map(frame, kept)))
+    line.run()
+    line.connect()
+    place = {name: running[name] for name in ("pid", "start_ticks", "boot_id")}
+    line.say(type="WatchTask", launch="b", folder=str(line.boxes), cgroup="g-b", **place)
+    line.say(type="ListTasks")
+    assert next(n for n in iter(line.next, None) if n["type"] == "TaskList")["live"] == ["b"]
+    assert line.watch("b")["phase"] == "running"
+    assert is_alive(running["pid"])
+    line.say(type="SignalTask", launch="b", number=int(signal.SIGKILL), mark="")
+    await_that(lambda: not is_alive(int(output(line, "b"))))
+
+
+def test_a_task_whose_launcher_died_before_limiting_its_cpu_gets_its_limit(line: Rig) -> None:
+    bounds = BOUNDS | {"cpu_quota_us": 50_000}
+    line_up(line, "true", "exec sleep 60", bounds=bounds)
+    go(line, until="b", phase="running")
+    name, unlimited = (
+        ("cpu.cfs_quota_us", "-1") if kind_of(line) == CGROUP_1 else ("cpu.max", "max")
+    )
+    [file] = Path("/sys/fs/cgroup").glob(f"**/{line.root}/g-a/{name}")
+    line.kill()
+    file.write_text(unlimited)
+    line.run()
+    line.connect()
+    line.start("b", "exec sleep 60", predecessor="a", bounds=bounds)
+    report(line, "b", "running")
+    assert file.read_text().split()[0] == "50000"

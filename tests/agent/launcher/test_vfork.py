@@ -1,0 +1,221 @@
+"""Tasks started by vfork have the same environment as forked ones."""
+
+import os
+import resource
+import signal
+import threading
+from glob import glob
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from agent.launcher.cgroups.interface import CGROUP_1, PROCESS
+from agent.launcher.journal import Journal, LaunchStarted, starting_record
+from agent.launcher.messages import Order, StartTask
+from agent.launcher.proc_stat import boot_id
+from agent.launcher.restrictions import USUAL_CAPABILITIES
+from agent.launcher.vfork import VFORK_PIDS_MIN, WorkerThread, can_vfork
+from agent.launcher.wire import ORDERS, FrameReader
+from tests.agent.launcher.rig import (
+    BOUNDS,
+    Rig,
+    groups_of,
+    is_alive,
+    kind_of,
+    launch_id,
+    order_frame,
+)
+
+SAY_ALL = (
+    "cat /proc/self/cgroup; grep -E '^(SigIgn|SigBlk|NoNew|Cap|Uid|Gid|Groups)' /proc/self/status;"
+    " umask; pwd; ulimit -n; ls /proc/self/fd; ps -o sid= -p $$ | grep -c $$; env"
+)
+CORE = [None if bound == -1 else bound for bound in resource.getrlimit(resource.RLIMIT_CORE)]
+WITH_A_LIMIT = {"rlimits": [[int(resource.RLIMIT_CORE), *CORE]]}
+"""Equal to the limit that it has anyway. But limits are set in the process itself, so it must be
+forked."""
+
+
+def order(**more: Any) -> Order:
+    defaults = {"user": None, "cgroup": "g", "bounds": BOUNDS, "restrictions": {}}
+    process = {"program": "p", "arguments": [], "environment": {}}
+    files = {"folder": "/", "stdout": "", "stderr": ""}
+    start = {"type": "StartTask", "launch": "t", **process, **files, **defaults, **more}
+    [decoded] = FrameReader(ORDERS).feed(order_frame(start))
+    return decoded
+
+
+def ended(rig: Rig) -> dict[str, Any]:
+    while (news := rig.next())["phase"] == "running":
+        pass
+    return news
+
+
+def without_kept_signals(path: Path) -> str:
+    """The C library reserves two signals, and child processes ignore them."""
+    settable = sum(1 << (number - 1) for number in signal.valid_signals())
+    name, _, rest = path.read_text().partition("SigIgn:\t")
+    mask, _, more = rest.partition("\n")
+    return f"{name}{int(mask, 16) & settable}{more}"
+
+
+@pytest.mark.parametrize(
+    ("more", "is_suitable"),
+    [
+        ({}, True),
+        ({"restrictions": {"no_new_privs": True, "capabilities": None, "rlimits": []}}, True),
+        ({"bounds": {**BOUNDS, "pids_max": None}}, True),
+        ({"bounds": {**BOUNDS, "pids_max": VFORK_PIDS_MIN - 1}}, False),
+        ({"cgroup": ""}, False),
+        ({"user": [1, 1, []]}, False),
+        ({"restrictions": {"namespaces": ["pid"]}}, False),
+        ({"restrictions": WITH_A_LIMIT}, False),
+        ({"restrictions": {"capabilities": []}}, os.geteuid() != 0),
+        ({"restrictions": {"capabilities": [*USUAL_CAPABILITIES]}}, True),
+    ],
+)
+def test_tasks_whose_process_needs_changes_are_forked(
+    more: dict[str, Any], is_suitable: bool
+) -> None:
+    start = order(**more)
+    assert isinstance(start, StartTask)
+    assert can_vfork(start) is is_suitable
+
+
+@pytest.mark.parametrize("no_new_privs", [False, True])
+@pytest.mark.parametrize("capabilities", [None, [*USUAL_CAPABILITIES]])
+def test_a_vforked_task_has_the_same_environment_as_a_forked_one(
+    held: Rig, no_new_privs: bool, capabilities: list[int] | None
+) -> None:
+    box = {"no_new_privs": no_new_privs, "capabilities": capabilities}
+    held.start("t", SAY_ALL, restrictions=box)
+    assert ended(held)["exit_code"] == 0, (held.boxes / "t.stderr").read_text()
+    same_group = {"cgroup": "g-t"} if held.has_cgroups else {}
+    held.start("u", SAY_ALL, restrictions={**box, **WITH_A_LIMIT}, **same_group)
+    assert ended(held)["exit_code"] == 0
+    said = [without_kept_signals(held.boxes / f"{name}.stdout") for name in ("t", "u")]
+    assert said[0] == said[1]
+    assert f"NoNewPrivs:\t{int(no_new_privs)}" in said[0]
+    if capabilities and os.geteuid() == 0:
+        mask = sum(1 << number for number in capabilities)
+        assert {f"Cap{name}:\t{mask:016x}" for name in ("Bnd", "Prm", "Eff")} <= {
+            *said[0].split("\n")
+        }
+
+
+def test_a_failed_start_is_reported_and_leaves_nothing(held: Rig) -> None:
+    held.start("t", "", program="no-such-program", environment={"PATH": "/usr/bin:/bin"})
+    failed = held.next()
+    assert (failed["phase"], failed["launch"]) == ("failed", "t")
+    assert "No such file or directory" in failed["why"]
+    assert "no-such-program" in failed["why"]
+    held.start("u", "true", stdout=str(held.boxes / "missing" / "stdout"))
+    assert "missing/stdout" in held.next()["why"]
+    held.start("v", "true", folder=str(held.boxes / "nowhere"))
+    assert "nowhere" in held.next()["why"]
+    held.start("w", "true")
+    assert ended(held)["exit_code"] == 0
+    assert groups_of(held) == []
+
+
+def test_the_program_is_searched_in_the_tasks_path(held: Rig) -> None:
+    (held.boxes / "bin").mkdir()
+    program = held.boxes / "bin" / "say"
+    program.write_text("#!/bin/sh\necho found\n")
+    program.chmod(0o755)
+    path = f"/nowhere:{held.boxes}/t.stdout:{program.parent}:/bin"
+    held.start("t", "", program="say", arguments=["type"], environment={"PATH": path})
+    assert ended(held)["exit_code"] == 0
+    assert (held.boxes / "t.stdout").read_text() == "found\n"
+
+
+def test_the_launcher_leaves_the_cgroups_of_tasks(held: Rig) -> None:
+    kind = kind_of(held)
+    for name in ("t", "u"):
+        held.start(name, "exec sleep 60")
+        assert held.next()["phase"] == "running"
+    threads = Path(f"/proc/{held.process.pid}/task").iterdir()
+    places = "".join((thread / "cgroup").read_text() for thread in threads)
+    assert "/g-" not in places
+    assert (f"/{held.root}/launcher" in places) == (kind != PROCESS)
+
+
+def test_each_task_has_its_own_limits_and_the_launcher_none(held: Rig) -> None:
+    kind = kind_of(held)
+    orders = [
+        held.order(f"t{shares}", "exec sleep 60", bounds={**BOUNDS, "cpu_shares": shares})
+        for shares in (64, 128, 256)
+    ]
+    held.say_all(orders)
+    for _ in orders:
+        assert held.next()["phase"] == "running"
+    found = {
+        Path(path).parent.name: Path(path).read_text().strip()
+        for path in glob(f"/sys/fs/cgroup/**/{held.root}/*/cpu.shares", recursive=True)
+    }
+    if kind == CGROUP_1:
+        groups = {"g-t64": "64", "g-t128": "128", "g-t256": "256"}
+        assert found == {**groups, "launcher": "1024"}
+    held.say(type="Shutdown")
+    assert held.process.wait(10) == 0
+
+
+def test_a_task_whose_launcher_died_while_starting_it_is_killed(held: Rig) -> None:
+    """Without a keeper it is unknown whether the task has run."""
+    kind = kind_of(held)
+    held.start("t", "exec sleep 60")
+    pid = held.next()["pid"]
+    held.kill()
+    (held.folder / "journal").unlink()
+    journal = Journal(str(held.folder))
+    journal.append(
+        [starting_record(launch_id(name), boot_id(), f"g-{name}", "1-1") for name in ("t", "u")]
+    )
+    journal.close()
+    held.run()
+    held.connect()
+    for name in ("t", "u"):
+        news = held.watch(name)
+        assert (news["phase"], news["why"], news["pid"]) == ("vanished", "launcher_died", 0)
+    assert is_alive(pid) == (kind == PROCESS)
+    if is_alive(pid):
+        os.kill(pid, 9)
+    assert groups_of(held) == []
+
+
+def test_a_task_inherits_no_open_files(held: Rig) -> None:
+    held.start("t", "", program="/bin/ls", arguments=["ls", "/proc/self/fd"])
+    assert ended(held)["exit_code"] == 0
+    assert (held.boxes / "t.stdout").read_text().split() == ["0", "1", "2", "3"]
+
+
+def test_only_one_start_at_a_time_has_no_recorded_pid(held: Rig) -> None:
+    """Whether a task without one has run is not always known after the death of the launcher."""
+    orders = [held.order(f"t{number}", "sleep 60") for number in range(4)]
+    held.say_all(orders)
+    assert [held.next()["phase"] for _ in orders] == ["running"] * 4
+    starts = [record for record in held.records() if isinstance(record, LaunchStarted)]
+    began = [(record.launch.key.task_id, record.pid != 0) for record in starts]
+    # Without cgroups, tasks are forked, and wait at a gate until their pids are recorded.
+    steps = (False, True) if held.has_cgroups else (True,)
+    assert began == [(f"t{number}", has_pid) for number in range(4) for has_pid in steps]
+
+
+def test_all_jobs_run_in_the_same_thread_in_order() -> None:
+    done: list[int] = []
+    thread = WorkerThread()
+    for _ in range(3):
+        thread.run(lambda: done.append(threading.get_native_id()))
+    assert len(done) == 3
+    assert len(set(done)) == 1
+    assert done[0] != threading.get_native_id()
+
+
+def test_a_failed_job_raises_in_the_caller_and_the_next_one_runs() -> None:
+    done: list[str] = []
+    thread = WorkerThread()
+    with pytest.raises(ZeroDivisionError):
+        thread.run(lambda: done.append(str(1 // 0)))
+    thread.run(lambda: done.append("went on"))
+    assert done == ["went on"]

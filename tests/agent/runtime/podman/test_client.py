@@ -1,0 +1,83 @@
+"""Calls of podman, and its failures."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from agent.core.limits import ImagePull
+from agent.runtime.podman.client import Podman, PodmanFailed
+from agent.runtime.podman.settings import PodmanRules
+from tests.agent.runtime.container_node import fake_rules
+
+
+@pytest.fixture
+def rules(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> PodmanRules:
+    return fake_rules(tmp_path / "home", monkeypatch)
+
+
+def ask(rules: PodmanRules, question: Callable[[Podman], Awaitable[object]]) -> object:
+    async def main() -> object:
+        return await question(Podman(rules))
+
+    return asyncio.run(main())
+
+
+def pulls(tmp_path: Path) -> int:
+    return (tmp_path / "home/podman/calls").read_text().count('"pull"')
+
+
+def test_an_image_is_pulled_if_it_is_missing_or_a_new_pull_is_wanted(
+    rules: PodmanRules, tmp_path: Path
+) -> None:
+    ask(rules, lambda podman: podman.provide("good", always=False))
+    assert pulls(tmp_path) == 0
+    ask(rules, lambda podman: podman.provide("good", always=True))
+    assert pulls(tmp_path) == 1
+    always = replace(rules, pull=ImagePull.ALWAYS)
+    ask(always, lambda podman: podman.provide("good", always=False))
+    assert pulls(tmp_path) == 2
+
+    async def many(podman: Podman) -> None:
+        await asyncio.gather(*(podman.provide("far", always=False) for _ in range(3)))
+
+    ask(rules, many)
+    assert pulls(tmp_path) == 3
+
+
+def test_with_image_pull_never_a_missing_image_fails(rules: PodmanRules, tmp_path: Path) -> None:
+    never = replace(rules, pull=ImagePull.NEVER)
+    ask(never, lambda podman: podman.provide("good", always=True))
+    with pytest.raises(PodmanFailed, match="the agent has --image-pull never"):
+        ask(never, lambda podman: podman.provide("far", always=True))
+    assert pulls(tmp_path) == 0
+
+
+def test_a_missing_container_has_no_state_and_can_be_removed(rules: PodmanRules) -> None:
+    assert ask(rules, lambda podman: podman.inspect("x")) is None
+    ask(rules, lambda podman: podman.remove("x"))
+    assert ask(rules, lambda podman: podman.containers_of("me")) == {}
+
+
+@pytest.mark.parametrize(
+    ("program", "fault"),
+    [
+        ("", "tasks with images are disabled"),
+        ("no-such-podman", "no-such-podman is not installed"),
+        ("/etc/passwd", "is not installed on this machine"),
+    ],
+)
+def test_without_podman_the_error_says_what_is_missing(program: str, fault: str) -> None:
+    with pytest.raises(PodmanFailed, match=fault):
+        ask(PodmanRules(program), lambda podman: podman.check())
+
+
+def test_a_hanging_podman_times_out(rules: PodmanRules, tmp_path: Path) -> None:
+    slow = tmp_path / "slow"
+    slow.write_text("#!/bin/sh\nexec sleep 60\n")
+    slow.chmod(0o755)
+    hasty = replace(rules, program=str(slow), pull=ImagePull.ALWAYS, pull_timeout_ms=50)
+    with pytest.raises(PodmanFailed, match=r"podman pull x timed out after 0.05 s"):
+        ask(hasty, lambda podman: podman.provide("x", always=True))

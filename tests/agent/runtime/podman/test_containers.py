@@ -1,0 +1,442 @@
+"""Tasks in containers, with a fake podman, and with the real one where it is installed."""
+
+import asyncio
+import os
+import re
+import signal
+import stat
+import subprocess
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from agent.core import events as ev
+from agent.core.limits import Isolation
+from agent.runtime.containerizer import ContainerEvent
+from agent.runtime.podman.client import ContainerState, Podman
+from agent.runtime.podman.containers import clean_up_leftovers, outcome
+from agent.runtime.podman.settings import PodmanRules
+from tests.agent.launcher.rig import is_alive
+from tests.agent.one_agent import KEY, OTHER
+from tests.agent.runtime.container_node import (
+    FAKE_IMAGE,
+    REAL_IMAGE,
+    ContainerNode,
+    Story,
+    fake_rules,
+    real_rules,
+    why_no_real_podman,
+)
+from tests.agent.server.waiting import until
+from tests.other_user import own_name
+from trimast.local.lifecycle import free_ports
+from trimast.model.container import PortMapping
+from trimast.model.ids import LaunchId
+
+Tell = Callable[[Story], None]
+STUBBORN = "trap '' TERM; while :; do sleep 1; done"
+POLITE = "trap 'exit 5' TERM; while :; do sleep 0.05; done"
+
+
+def play(root: Path, rules: PodmanRules, isolation: Isolation, image: str, story: Story) -> None:
+    async def main() -> None:
+        node = ContainerNode(root, rules, isolation, image)
+        try:
+            await node.processes.open()
+            await story(node)
+        finally:
+            await node.processes.close(end=True)
+            node.boxes.close()
+        assert node.left_cgroups() == []
+
+    asyncio.run(main())
+
+
+@pytest.fixture(params=["fake", "fake-cgroup", "podman", "podman-cgroup"])
+def tell(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Tell:
+    is_real = request.param.startswith("podman")
+    if is_real and why_no_real_podman():
+        pytest.skip(why_no_real_podman())
+    rules = real_rules() if is_real else fake_rules(tmp_path / "home", monkeypatch)
+    isolation = Isolation.AUTO if request.param.endswith("cgroup") else Isolation.PROCESS
+    image = REAL_IMAGE if is_real else FAKE_IMAGE
+    return lambda story: play(tmp_path, rules, isolation, image, story)
+
+
+@pytest.fixture
+def tell_fake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Tell:
+    rules = fake_rules(tmp_path / "home", monkeypatch)
+    return lambda story: play(tmp_path, rules, Isolation.PROCESS, FAKE_IMAGE, story)
+
+
+def test_a_container_is_removed_before_the_end_of_its_task_is_reported(tell: Tell) -> None:
+    async def story(node: ContainerNode) -> None:
+        node.start("echo out; echo err >&2; exit 3")
+        assert await node.exit_code() == 3
+        assert not node.has_container()
+        assert [type(event) for event in node.events] == [ev.ProcessStarted, ev.ProcessExited]
+        assert (node.written(), node.written("stderr")) == ("out\n", "err\n")
+
+    tell(story)
+
+
+def test_a_container_can_have_a_terminal(tell: Tell) -> None:
+    async def story(node: ContainerNode) -> None:
+        node.start("read line; tty -s && echo got $line", terminal=(24, 80))
+        await node.next(ev.ProcessStarted)
+        terminal = await node.processes.terminals.attach(LaunchId(KEY, 7))
+        assert terminal is not None
+        await terminal.write(b"hello\n")
+        shown = b""
+        while data := await terminal.read():
+            shown += data
+        terminal.close()
+        # podman sometimes adds a line when the container has ended.
+        assert re.search(rb"got hello\r\n(.*container not running *\r\n)?$", shown)
+        assert await node.exit_code() == 0
+
+    tell(story)
+
+
+def test_a_container_behind_a_bridge_has_an_address_also_for_the_next_agent(tell: Tell) -> None:
+    async def story(node: ContainerNode) -> None:
+        [port] = free_ports(1, Random())
+        node.start("sleep 60", ports=(PortMapping(port, 80),))
+        started = await node.next(ev.ProcessStarted)
+        assert started.address.startswith("10.")
+        await node.restart()
+        node.find()
+        assert (await node.next(ev.ProcessStarted)).address == started.address
+
+    tell(story)
+
+
+def command_lines() -> list[bytes]:
+    lines: list[bytes] = []
+    for path in Path("/proc").glob("[0-9]*/cmdline"):
+        with suppress(OSError):  # The process has just ended.
+            lines.append(path.read_bytes())
+    return lines
+
+
+def test_the_environment_is_on_no_command_line_and_stays_in_no_file(tell: Tell) -> None:
+    async def story(node: ContainerNode) -> None:
+        secret = "s3cret '\"# $x"
+        node.start('echo "$PASSWORD"; sleep 60', environment=(("PASSWORD", secret),))
+        await node.next(ev.ProcessStarted)
+        await until(lambda: node.written() == f"{secret}\n")
+        lines = command_lines()
+        assert [line for line in lines if b"s3cret" in line] == []
+        assert list((node.root / "launcher").rglob("*.env")) == []
+
+    tell(story)
+
+
+@pytest.mark.parametrize(("user", "modes"), [("", [0o700, 0o755]), (own_name(), [0o711, 0o700])])
+def test_a_sandbox_is_open_to_the_user_of_the_image_and_not_to_the_machine(
+    tell_fake: Tell, user: str, modes: list[int]
+) -> None:
+    if user.isdecimal():
+        pytest.skip("the user of a task needs a name")
+
+    async def story(node: ContainerNode) -> None:
+        node.start("true", user=user)
+        assert await node.exit_code() == 0
+        box = node.boxes.find(KEY)
+        assert box is not None
+        assert [stat.S_IMODE(os.stat(path).st_mode) for path in (box.parent, box)] == modes
+
+    tell_fake(story)
+
+
+def test_sigterm_reaches_the_container(tell: Tell) -> None:
+    async def story(node: ContainerNode) -> None:
+        node.start(POLITE)
+        await node.next(ev.ProcessStarted)
+        await asyncio.sleep(0.5)
+        node.processes.terminate(KEY, 7, by_order=True)
+        assert await node.exit_code() == 5
+        assert not node.has_container()
+
+    tell(story)
+
+
+def test_a_killed_container_is_removed(tell: Tell) -> None:
+    async def story(node: ContainerNode) -> None:
+        node.start(STUBBORN)
+        await node.next(ev.ProcessStarted)
+        node.processes.kill(KEY, 7)
+        assert (await node.next(ev.ProcessExited)).exit_code in {None, 137}
+        assert not node.has_container()
+
+    tell(story)
+
+
+def test_nothing_remains_of_a_container_that_is_killed_as_it_starts(tell: Tell) -> None:
+    async def story(node: ContainerNode) -> None:
+        node.start(STUBBORN)
+        await until(lambda: node.pid() != 0)
+        pid = node.pid()
+        node.processes.kill(KEY, 7)
+        await node.next((ev.ProcessExited, ev.StartFailed))
+        assert not is_alive(pid)
+
+    tell(story)
+
+
+def test_a_container_outlives_its_agent_and_is_found_by_the_next(tell: Tell) -> None:
+    async def story(node: ContainerNode) -> None:
+        node.start(STUBBORN)
+        started = await node.next(ev.ProcessStarted)
+        await node.restart()
+        node.find()
+        node.processes.end_unknown()
+        assert await node.next(ev.ProcessStarted) == started
+        assert node.has_container()
+        node.processes.kill(KEY, 7)
+        await node.next(ev.ProcessExited)
+        assert not node.has_container()
+
+    tell(story)
+
+
+def test_an_end_is_repeated_after_a_restart_until_it_is_forgotten(tell: Tell) -> None:
+    async def story(node: ContainerNode) -> None:
+        node.start("exit 3")
+        await node.next(ev.ProcessExited)
+        await node.restart()
+        node.find()
+        assert await node.exit_code() == 3
+        node.processes.forget(KEY, 7)
+        assert not list((node.root / "launcher/containers").iterdir())
+
+    tell(story)
+
+
+def test_agents_of_two_clusters_can_have_tasks_with_the_same_name(tell: Tell) -> None:
+    async def story(node: ContainerNode) -> None:
+        other = ContainerNode(node.root / "other", node.podman, node.isolation, node.image)
+        await other.processes.open()
+        try:
+            node.start("exec sleep 60")
+            await node.next(ev.ProcessStarted)
+            other.start("exit 3")
+            assert await other.exit_code() == 3
+            assert (node.has_container(), other.has_container()) == (True, False)
+        finally:
+            await other.processes.close(end=True)
+            other.boxes.close()
+
+    tell(story)
+
+
+def test_unknown_containers_are_removed(tell: Tell) -> None:
+    async def story(node: ContainerNode) -> None:
+        for key in (KEY, OTHER):
+            node.start(STUBBORN, key=key)
+            await node.next(ev.ProcessStarted, key)
+        await node.restart()
+        node.find(OTHER)
+        node.processes.end_unknown()
+        await until(lambda: not node.has_container())
+        assert node.has_container(OTHER)
+
+    tell(story)
+
+
+def test_the_exit_code_is_known_even_if_the_launcher_has_died(tell: Tell) -> None:
+    async def story(node: ContainerNode) -> None:
+        node.start("until test -e go; do sleep 0.05; done; exit 4")
+        await node.next(ev.ProcessStarted)
+        os.kill(node.processes.link.pid, signal.SIGKILL)
+        box = node.boxes.find(KEY)
+        assert box is not None
+        (box / "go").touch()
+        assert await node.exit_code() == 4
+        assert not node.has_container()
+
+    tell(story)
+
+
+def test_a_container_can_be_paused(tell: Tell) -> None:
+    async def story(node: ContainerNode) -> None:
+        node.start("while :; do echo x; sleep 0.02; done")
+        await node.next(ev.ProcessStarted)
+        await until(lambda: "x" in node.written())
+        node.processes.pause(KEY, 7, paused=True)
+        assert await node.next(ev.ProcessPaused) == ev.ProcessPaused(KEY, 7, True)
+        written = node.written()
+        node.events.clear()
+        node.processes.pause(KEY, 7, paused=False)
+        assert await node.next(ev.ProcessPaused) == ev.ProcessPaused(KEY, 7, False)
+        await until(lambda: len(node.written()) > len(written))
+
+    tell(story)
+
+
+def test_a_task_may_be_forgotten_before_its_container_is_paused(tell_fake: Tell) -> None:
+    async def story(node: ContainerNode) -> None:
+        node.start("sleep 1")
+        await node.next(ev.ProcessStarted)
+        node.processes.pause(KEY, 7, paused=True)
+        node.processes.forget(KEY, 7)
+        node.start("true", key=OTHER)
+        assert isinstance(await node.next(ev.ProcessExited, OTHER), ev.ProcessExited)
+
+    tell_fake(story)
+
+
+def test_a_container_that_cannot_start_has_never_run(tell_fake: Tell) -> None:
+    async def story(node: ContainerNode) -> None:
+        node.start("true", image="bad")
+        failed = await node.next(ev.StartFailed)
+        assert failed.why == "Cannot start the task: podman run: this image cannot be run"
+        assert not node.has_container()
+        node.start("true", key=OTHER, image="nowhere")
+        failed = await node.next(ev.StartFailed, OTHER)
+        assert "podman pull nowhere: nowhere: no such image anywhere" in failed.why
+        assert len(node.events) == 2
+
+    tell_fake(story)
+
+
+def test_a_hanging_start_can_be_cancelled(tell_fake: Tell) -> None:
+    async def story(node: ContainerNode) -> None:
+        node.start("true", image="deaf")
+        await until(node.has_container)
+        node.processes.cancel_start(KEY, 7)
+        assert (await node.next(ev.StartFailed)).why.startswith(
+            "Cannot start the task: podman run:"
+        )
+        assert not node.has_container()
+
+    tell_fake(story)
+
+
+def test_an_exceeded_memory_limit_is_reported(tell_fake: Tell, tmp_path: Path) -> None:
+    async def story(node: ContainerNode) -> None:
+        (tmp_path / "home/podman/oom").touch()
+        node.start("exit 137")
+        memory = (await node.next(ev.ProcessExited)).memory
+        assert memory is not None
+        assert memory == ev.MemoryExceeded(memory.limit, memory.peak, memory.peak)
+
+    tell_fake(story)
+
+
+def test_the_end_of_a_task_waits_for_the_removal_of_its_container(
+    tell_fake: Tell, tmp_path: Path
+) -> None:
+    async def story(node: ContainerNode) -> None:
+        broken = tmp_path / "home/podman/broken"
+        calls = tmp_path / "home/podman/calls"
+        node.start("sleep 0.3")
+        await node.next(ev.ProcessStarted)
+        broken.touch()
+        await until(lambda: calls.read_text().count('"rm"') >= 2)
+        assert [type(event) for event in node.events] == [ev.ProcessStarted]
+        broken.unlink()
+        assert await node.exit_code() == 0
+
+    tell_fake(story)
+
+
+def test_without_podman_a_task_with_an_image_fails(tmp_path: Path) -> None:
+    async def story(node: ContainerNode) -> None:
+        node.start("true")
+        failed = await node.next(ev.StartFailed)
+        assert "no-such-podman is not installed on this machine" in failed.why
+        assert "--podman" in failed.why
+        assert not any(isinstance(event, ev.ProcessVanished) for event in node.events)
+
+    play(tmp_path, PodmanRules("no-such-podman"), Isolation.PROCESS, FAKE_IMAGE, story)
+
+
+def test_with_a_broken_podman_a_task_with_an_image_fails(tell_fake: Tell, tmp_path: Path) -> None:
+    async def story(node: ContainerNode) -> None:
+        (tmp_path / "home/podman/broken").touch()
+        node.start("true")
+        failed = await node.next(ev.StartFailed)
+        assert failed.why == "Cannot start the task: podman info: podman is broken"
+        (tmp_path / "home/podman/broken").unlink()
+        node.start("true", key=OTHER)
+        assert await node.exit_code(OTHER) == 0
+
+    tell_fake(story)
+
+
+@pytest.mark.parametrize(
+    ("container_id", "is_killed"),
+    [("c1", True), ("c2", False), ("", False)],
+    ids=["monitor", "other_process_with_its_pid", "never_created"],
+)
+def test_only_the_monitor_of_the_container_is_killed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, container_id: str, is_killed: bool
+) -> None:
+    podman = Podman(fake_rules(tmp_path / "home", monkeypatch))
+    id_file, monitor_file = tmp_path / "id", tmp_path / "monitor"
+    id_file.write_text(container_id)
+    command = ["sh", "-c", "echo; read line", "conmon", "c1"]
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, stdin=pipe, stdout=pipe, start_new_session=True) as process:
+        assert process.stdout is not None
+        process.stdout.read(1)  # Its command line cannot be read while it still starts.
+        monitor_file.write_text(str(process.pid))
+        asyncio.run(clean_up_leftovers(podman, id_file, monitor_file))
+        process.communicate(b"\n")
+    assert (process.returncode == -9) is is_killed
+
+
+STARTED = ev.ProcessStarted(KEY, 7, 50, 1)
+EXITED = ev.ProcessExited(KEY, 7, 125, None)
+VANISHED = ev.ProcessVanished(KEY, 7, ev.VanishReason.LAUNCHER_DIED)
+OVER = ContainerState(True, 4, False)
+
+
+def told(
+    event: ContainerEvent,
+    state: ContainerState | None = OVER,
+    unreported: ev.ProcessStarted | None = None,
+    has_begun: bool = True,
+) -> list[ContainerEvent]:
+    return outcome(
+        event,
+        state,
+        unreported=unreported,
+        has_begun=has_begun,
+        mem_bytes=64,
+        last_error="no such thing",
+    )
+
+
+def test_the_exit_code_is_that_of_podman_run() -> None:
+    assert told(EXITED) == [EXITED]
+    assert told(EXITED, None) == [EXITED]
+    assert told(EXITED, unreported=STARTED) == [STARTED, EXITED]
+
+
+def test_without_a_container_the_start_has_failed() -> None:
+    assert told(EXITED, None, STARTED, has_begun=False) == [
+        ev.StartFailed(KEY, 7, "Cannot start the task: podman run: no such thing")
+    ]
+
+
+def test_podman_reports_an_exceeded_memory_limit() -> None:
+    [end] = told(EXITED, ContainerState(True, 137, True))
+    assert end == ev.ProcessExited(KEY, 7, 125, None, ev.MemoryExceeded(64, 64, 64))
+
+
+def test_podman_knows_the_exit_code_if_the_launcher_has_died() -> None:
+    assert told(VANISHED) == [ev.ProcessExited(KEY, 7, 4, None)]
+    assert told(VANISHED, unreported=STARTED) == [STARTED, ev.ProcessExited(KEY, 7, 4, None)]
+    assert told(VANISHED, ContainerState(True, None, False)) == [VANISHED]
+    assert told(VANISHED, None) == [VANISHED]
+
+
+def test_all_other_events_are_unchanged() -> None:
+    restarted = ev.ProcessVanished(KEY, 7, ev.VanishReason.MACHINE_RESTARTED)
+    for event in (restarted, ev.ProcessMissing(KEY, 7), ev.StartFailed(KEY, 7, "why")):
+        assert told(event, unreported=STARTED) == [event]

@@ -1,0 +1,59 @@
+"""Exec processes: their start, their end, and the loss of the launcher."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from agent.launcher.messages import ExecReport, LaunchPhase, SignalExec, StartExec
+from agent.runtime.exec import ExecFailed, ExecOrder, ExecProcesses
+from tests.agent.launcher.rig import launch_id
+from tests.agent.server.waiting import until
+
+ORDER = ExecOrder(launch_id("t"), "sh", ["sh"], Path("/box"), has_pipes=True)
+
+
+def test_start_and_end_are_reported() -> None:
+    async def main() -> None:
+        sent: list[StartExec | SignalExec] = []
+        exec_processes = ExecProcesses(sent.append)
+        starting = asyncio.create_task(exec_processes.start(ORDER))
+        await until(lambda: bool(sent))
+        exec_processes.on_report(ExecReport(1, LaunchPhase.RUNNING, 42))
+        process = await starting
+        assert (process.pid, process.remote_files) == (42, [])
+        exec_processes.on_report(ExecReport(1, LaunchPhase.ENDED, code=7))
+        assert await process.ended == 7
+        await exec_processes.end(process)
+        assert [type(order) for order in sent] == [StartExec]
+
+    asyncio.run(main())
+
+
+def test_a_failed_start_raises_the_reason() -> None:
+    async def main() -> None:
+        sent: list[StartExec | SignalExec] = []
+        exec_processes = ExecProcesses(sent.append)
+        starting = asyncio.create_task(exec_processes.start(ORDER))
+        await until(lambda: bool(sent))
+        exec_processes.on_report(
+            ExecReport(1, LaunchPhase.FAILED, why="no such", errno=2, at="program")
+        )
+        with pytest.raises(ExecFailed, match="no such") as failure:
+            await starting
+        assert (failure.value.errno, failure.value.is_program) == (2, True)
+
+    asyncio.run(main())
+
+
+def test_exec_processes_fail_when_the_launcher_is_lost() -> None:
+    async def main() -> None:
+        sent: list[StartExec | SignalExec] = []
+        exec_processes = ExecProcesses(sent.append)
+        starting = asyncio.create_task(exec_processes.start(ORDER))
+        await until(lambda: bool(sent))
+        exec_processes.on_launcher_lost()
+        with pytest.raises(ExecFailed, match="launcher"):
+            await starting
+
+    asyncio.run(main())

@@ -1,0 +1,22 @@
+from pathlib import Path
+
+import pytest
+
+from agent.launcher.restrictions import USUAL_CAPABILITIES
+from agent.runtime.isolation import DEFAULT_CAPABILITIES, default_capabilities
+from trimast.model.container import CAPABILITIES
+
+
+def test_the_launcher_knows_the_usual_ones_by_number() -> None:
+    assert tuple(map(CAPABILITIES.index, DEFAULT_CAPABILITIES)) == USUAL_CAPABILITIES
+
+
+@pytest.mark.parametrize(
+    ("effective", "found"),
+    [("101", ("CHOWN", "SETPCAP")), ("1ffffffffff", DEFAULT_CAPABILITIES), ("ff", None)],
+)
+def test_tasks_get_the_usual_capabilities_that_the_agent_has_itself(
+    tmp_path: Path, effective: str, found: tuple[str, ...] | None
+) -> None:
+    (tmp_path / "status").write_text(f"Name:\tx\nCapEff:\t{effective}\n")
+    assert default_capabilities(tmp_path / "status") == found

@@ -1,0 +1,183 @@
+"""A task that cannot be prepared fails alone, also if that is because of a bug."""
+
+import asyncio
+import os
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from agent.core.effects import StartProcess
+from agent.core.events import ProcessExited, ProcessStarted, StartFailed
+from agent.core.limits import Isolation
+from agent.runtime.command_line import CannotStart
+from agent.runtime.containerizer import ContainerEvent
+from agent.runtime.isolation import IsolationSettings
+from agent.runtime.launch_pipeline import LaunchPreparerPool
+from agent.runtime.launcher_containerizer import LauncherContainerizer
+from agent.runtime.uids import UidAllocator
+from agent.sandbox.fetcher.fetcher import Fetcher
+from agent.sandbox.sandboxes import Sandboxes
+from tests.agent.one_agent import AGENT, KEY, OTHER, task_info
+from tests.agent.sandbox.fetcher.rig import Rig, fetching
+from trimast.model.command import CommandInfo, Uri
+
+
+@pytest.mark.parametrize(
+    ("error", "why"),
+    [
+        (CannotStart("no such user"), "Cannot start the task: no such user"),
+        (KeyError("a bug"), "Cannot start the task: an internal error of the agent, see its log"),
+    ],
+)
+def test_a_task_that_cannot_be_prepared_fails_alone(error: Exception, why: str) -> None:
+    class FakePreparer:
+        def prepare(self, order: StartProcess) -> str:
+            if order.key == KEY:
+                raise error
+            return "prepared"
+
+    async def main() -> None:
+        outcomes: asyncio.Queue[Any] = asyncio.Queue()
+        preparing: Any = FakePreparer()
+        threads = LaunchPreparerPool(
+            preparing, lambda _control, outcome: outcomes.put_nowait(outcome)
+        )
+        for key in (KEY, OTHER):
+            threads.add(StartProcess(AGENT, key, 7, task_info(key), ""))
+        async with asyncio.timeout(20):
+            failed, prepared = await outcomes.get(), await outcomes.get()
+        await threads.close()
+        assert isinstance(failed, StartFailed)
+        assert failed.why.startswith(why)
+        assert prepared == "prepared"
+
+    asyncio.run(main())
+
+
+class Node:
+    def __init__(self, root: Path, rig: Rig) -> None:
+        self.server = rig.server
+        self.boxes = Sandboxes(root / "boxes", kept_max=9, age_max_ms=10**9)
+        self.events: asyncio.Queue[ContainerEvent] = asyncio.Queue()
+        uids = UidAllocator(root, range(900_000, 900_010))
+        self.processes = LauncherContainerizer(
+            root / "launcher",
+            self.boxes,
+            self.events.put_nowait,
+            idle_s=5,
+            fetcher=rig.fetcher,
+            isolation=IsolationSettings(Isolation.PROCESS, client_uids=uids),
+        )
+
+    def start(self, line: str, *uris: Uri, user: str = "") -> None:
+        task = replace(task_info(), command=CommandInfo(line, uris=uris))
+        self.processes.start(StartProcess(AGENT, KEY, 7, task, user))
+
+    async def event(self) -> ContainerEvent:
+        async with asyncio.timeout(20):
+            return await self.events.get()
+
+
+def tell(root: Path, story: Callable[[Node], Awaitable[None]]) -> None:
+    async def main() -> None:
+        async with fetching(root) as rig:
+            node = Node(root, rig)
+            await node.processes.open()
+            try:
+                await story(node)
+            finally:
+                await node.processes.close(end=True)
+                node.boxes.close()
+
+    asyncio.run(main())
+
+
+def test_uris_are_in_the_sandbox_when_the_task_starts(tmp_path: Path) -> None:
+    async def story(node: Node) -> None:
+        node.server.pages = {"/run": b"#!/bin/sh\necho it runs\n"}
+        node.start("./run", node.server.uri("/run", executable=True))
+        assert isinstance(await node.event(), ProcessStarted)
+        assert await node.event() == ProcessExited(KEY, 7, 0, None)
+        box = node.boxes.find(KEY)
+        assert box is not None
+        assert (box / "stdout").read_text() == "it runs\n"
+
+    tell(tmp_path, story)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root may run tasks as others")
+def test_files_belong_to_the_uid_of_the_client(tmp_path: Path) -> None:
+    async def story(node: Node) -> None:
+        node.server.pages = {"/a": b"x"}
+        node.start("echo more >> a", node.server.uri("/a"), user="client:ann")
+        assert isinstance(await node.event(), ProcessStarted)
+        assert await node.event() == ProcessExited(KEY, 7, 0, None)
+        box = node.boxes.find(KEY)
+        assert box is not None
+        assert ((box / "a").read_text(), (box / "a").stat().st_uid) == ("xmore\n", 900_000)
+
+    tell(tmp_path, story)
+
+
+def test_a_task_fails_if_a_uri_cannot_be_fetched(tmp_path: Path) -> None:
+    async def story(node: Node) -> None:
+        node.start("true", node.server.uri("/missing"))
+        failed = await node.event()
+        assert isinstance(failed, StartFailed)
+        uri = f"http://{node.server.address}/missing"
+        assert f"cannot fetch '{uri}': 127.0.0.1 returned HTTP 404" in failed.why
+
+    tell(tmp_path, story)
+
+
+def test_a_bug_in_the_fetcher_fails_only_its_task(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def broken(*_: object) -> None:
+        raise KeyError("a bug")
+
+    monkeypatch.setattr(Fetcher, "fetch", broken)
+
+    async def story(node: Node) -> None:
+        node.start("true", node.server.uri("/x"))
+        failed = await node.event()
+        assert isinstance(failed, StartFailed)
+        assert "an internal error of the agent, see its log: KeyError: 'a bug'" in failed.why
+
+    tell(tmp_path, story)
+
+
+def test_a_task_killed_while_fetching_never_starts(tmp_path: Path) -> None:
+    async def story(node: Node) -> None:
+        node.start("true", node.server.uri("/slow"))
+        await node.server.is_waiting.wait()
+        node.processes.cancel_start(KEY, 7)
+        failed = await node.event()
+        assert isinstance(failed, StartFailed)
+        assert "killed while its URIs were being fetched" in failed.why
+
+    tell(tmp_path, story)
+
+
+def test_nothing_is_fetched_for_a_task_that_was_killed_before(tmp_path: Path) -> None:
+    async def story(node: Node) -> None:
+        node.start("true", node.server.uri("/slow"))
+        node.processes.cancel_start(KEY, 7)
+        failed = await node.event()
+        assert isinstance(failed, StartFailed)
+        assert node.server.asked == []
+
+    tell(tmp_path, story)
+
+
+def test_an_agent_that_closes_while_fetching_starts_nothing(tmp_path: Path) -> None:
+    async def story(node: Node) -> None:
+        node.start("true", node.server.uri("/slow"))
+        await node.server.is_waiting.wait()
+        await node.processes.close(end=False)
+        assert node.events.empty()
+
+    tell(tmp_path, story)

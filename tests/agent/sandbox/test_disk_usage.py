@@ -1,0 +1,129 @@
+import asyncio
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+from prometheus_client import CollectorRegistry
+
+from agent.core.events import DiskExceeded
+from agent.core.tasks.task import Phase
+from agent.sandbox import disk_usage
+from agent.sandbox.disk_usage import (
+    INTERVAL_MS_MIN,
+    DiskLimits,
+    DiskWatch,
+    SandboxSizes,
+    bytes_used,
+)
+from agent.sandbox.sandboxes import Sandboxes
+from tests.agent.one_agent import AGENT, KEY, agent_with_running_task
+
+MIB = 1024 * 1024
+
+
+def test_a_task_that_exceeds_its_disk_is_reported(tmp_path: Path) -> None:
+    state = agent_with_running_task().state
+    task = state.tasks[KEY]
+    task.metadata = replace(task.metadata, resources="cpus:1;disk:1")
+    boxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9)
+    box = boxes.create(AGENT, KEY, 7)
+    registry = CollectorRegistry()
+    told: list[DiskExceeded] = []
+    limits = DiskLimits(has_quota=True, usual_bytes=0)
+    watch = DiskWatch(state, boxes, told.append, limits=limits, every_ms=1000, registry=registry)
+    (box / "file").write_bytes(bytes(MIB // 2))
+    asyncio.run(watch.check())
+    assert told == []
+    (box / "file").write_bytes(bytes(2 * MIB))
+    asyncio.run(watch.check())
+    [exceeded] = told
+    assert (exceeded.key, exceeded.fence, exceeded.over.limit_bytes) == (KEY, 7, MIB)
+    assert exceeded.over.used_bytes >= 2 * MIB
+    assert registry.get_sample_value("trimast_agent_disk_quota_exceeded_total") == 1
+    watch.close()
+
+
+@pytest.mark.parametrize(
+    ("has_quota", "usual_mib", "asked_mib", "limit_mib"),
+    [
+        (False, 0, 4, None),
+        (True, 0, 0, None),
+        (True, 0, 4, 4),
+        (False, 9, 0, 9),
+        (False, 9, 4, 9),
+        (False, 9, 20, 20),
+        (True, 9, 4, 4),
+        (True, 9, 0, 9),
+    ],
+)
+def test_a_task_may_use_what_it_asked_for_or_what_is_usual(
+    has_quota: bool, usual_mib: int, asked_mib: int, limit_mib: int | None
+) -> None:
+    task = agent_with_running_task().state.tasks[KEY]
+    task.metadata = replace(task.metadata, resources=f"cpus:1;disk:{asked_mib}")
+    limits = DiskLimits(has_quota, usual_mib * MIB)
+    assert limits.of(task) == (None if limit_mib is None else limit_mib * MIB)
+    task.phase = Phase.ENDED
+    assert limits.of(task) is None
+
+
+KIB = 1024
+
+
+def test_files_count_with_the_disk_space_that_they_use(tmp_path: Path) -> None:
+    (tmp_path / "a/b").mkdir(parents=True)
+    (tmp_path / "a/b/file").write_bytes(bytes(100 * KIB))
+    used = bytes_used(tmp_path)
+    os.link(tmp_path / "a/b/file", tmp_path / "again")
+    os.truncate(os.open(tmp_path / "sparse", os.O_CREAT | os.O_WRONLY), 2**40)
+    (tmp_path / "out").symlink_to("/usr")
+    (tmp_path / "loop").symlink_to(".")
+    assert 100 * KIB <= used <= 120 * KIB
+    assert bytes_used(tmp_path) == used
+
+
+def test_deeply_nested_directories_are_measured(tmp_path: Path) -> None:
+    make_deep(tmp_path, 3000)
+    assert bytes_used(tmp_path) > 0
+    subprocess.run(["rm", "-rf", tmp_path / "d"], check=True)
+
+
+def make_deep(root: Path, depth: int) -> None:
+    here = os.open(root, os.O_RDONLY)
+    for _ in range(depth):
+        os.mkdir("d", dir_fd=here)
+        below = os.open("d", os.O_RDONLY, dir_fd=here)
+        os.close(here)
+        here = below
+    os.close(here)
+
+
+def test_a_sandbox_is_measured_again_when_it_is_due(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    now_ms = [0]
+    monkeypatch.setattr(disk_usage, "monotonic_ms", lambda: now_ms[0])
+
+    async def story() -> None:
+        sizes = SandboxSizes()
+        first = await sizes.of(tmp_path)
+        assert first is not None
+        (tmp_path / "file").write_bytes(bytes(100_000))
+        assert await sizes.of(tmp_path) == first
+        now_ms[0] += INTERVAL_MS_MIN
+        assert (await sizes.of(tmp_path) or 0) >= first + 100_000
+        assert await sizes.of(tmp_path / "missing") is None
+
+    asyncio.run(story())
+
+
+def test_others_get_the_former_size_while_it_is_measured(tmp_path: Path) -> None:
+    async def story() -> None:
+        sizes = SandboxSizes()
+        first, second = await asyncio.gather(sizes.of(tmp_path), sizes.of(tmp_path))
+        assert first is not None
+        assert second is None
+
+    asyncio.run(story())

@@ -1,0 +1,179 @@
+"""The files of a job's instances, as `trimast job logs` and `Job.files` read them."""
+
+import asyncio
+import json
+import os
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestClient, TestServer
+from prometheus_client import CollectorRegistry
+
+from agent.sandbox.job_files import WholeOutput, add_job_files_route, newest_runs
+from agent.sandbox.log_rotation import LogRotation
+from agent.sandbox.sandboxes import Sandboxes
+from trimast.auth.access_log import AccessLog
+from trimast.auth.principal import Principal, acting_for, unrestricted
+from trimast.model.access import Grant, Level
+from trimast.model.identity import IdentityKind
+from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
+from trimast.model.jobs.info import JOBS, task_id_of
+
+
+def sandbox(
+    boxes: Sandboxes, number: int, attempt: int, job: str = "job", fence: int | None = None
+) -> Path:
+    task_id: TaskId = task_id_of(JobName(job), number, attempt)
+    fence = number * 10 + attempt if fence is None else fence
+    return boxes.create(AgentId("a1"), TaskKey(JOBS, task_id), fence)
+
+
+def answer(boxes: Sandboxes, path: str) -> tuple[int, bytes]:
+    async def ask() -> tuple[int, bytes]:
+        app = web.Application()
+        add_job_files_route(app, boxes, threading.Lock())
+        async with TestClient(TestServer(app)) as client, client.get(path) as response:
+            return response.status, await response.read()
+
+    return asyncio.run(ask())
+
+
+def test_the_newest_attempt_of_each_instance_is_sent(tmp_path: Path) -> None:
+    boxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9)
+    (sandbox(boxes, 0, 0) / "stdout").write_text("old\n")
+    (sandbox(boxes, 0, 1) / "stdout").write_text("new\n")
+    sandbox(boxes, 1, 0)
+    (sandbox(boxes, 5, 0, job="job2") / "stdout").write_text("another job\n")
+    head = b'{"number": 0, "attempt": 1, "fence": 1, "path": "stdout", "bytes": 4, "dropped": 0}\n'
+    assert answer(boxes, "/jobs/job/files?pattern=stdout") == (200, head + b"new\n")
+    empty = b'{"number": 1, "attempt": 0, "fence": 10, "path": "", "bytes": 0, "dropped": 0}\n'
+    assert answer(boxes, "/jobs/job/files?pattern=stdout&list=1") == (200, head + empty)
+    assert answer(boxes, "/jobs/none/files") == (200, b"")
+
+
+def test_patterns_and_numbers_select_files(tmp_path: Path) -> None:
+    boxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9)
+    for number in range(3):
+        folder = sandbox(boxes, number, 0) / "d"
+        folder.mkdir()
+        (folder / "a.npy").write_bytes(b"x" * 2_000_000)
+        (folder / "b.txt").touch()
+    _, data = answer(boxes, "/jobs/job/files?pattern=*.npy&numbers=0,2")
+    assert data.count(b'"path": "d/a.npy"') == 2
+    assert len(data) > 4_000_000
+    assert answer(boxes, "/jobs/job/files?numbers=0,x")[0] == 400
+
+
+def test_temporary_files_are_sent_only_if_they_are_named(tmp_path: Path) -> None:
+    boxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9)
+    folder = sandbox(boxes, 0, 0) / ".tmp"
+    folder.mkdir()
+    (folder / "a").touch()
+    assert answer(boxes, "/jobs/job/files?pattern=*") == (200, b"")
+    assert b'"path": ".tmp/a"' in answer(boxes, "/jobs/job/files?pattern=.tmp/*")[1]
+
+
+def test_only_regular_files_are_read(tmp_path: Path) -> None:
+    boxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9)
+    (tmp_path / "secret").write_text("secret")
+    (sandbox(boxes, 0, 0) / "stdout").symlink_to(tmp_path / "secret")
+    os.mkfifo(sandbox(boxes, 1, 0) / "stdout")
+    (sandbox(boxes, 2, 0) / "folder").symlink_to(tmp_path)
+    for pattern in ("stdout", "*", "../../secret", "folder/secret", str(tmp_path / "secret")):
+        assert answer(boxes, f"/jobs/job/files?pattern={pattern}") == (200, b"")
+
+
+def test_a_later_job_with_the_same_name_has_only_its_own_files(tmp_path: Path) -> None:
+    boxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9)
+    (sandbox(boxes, 0, 7) / "stdout").write_text("old")
+    (sandbox(boxes, 1, 0) / "stdout").write_text("new")
+    assert answer(boxes, "/jobs/job/files?since=8")[1].endswith(b"}\nnew")
+    assert b"old" not in answer(boxes, "/jobs/job/files?since=8")[1]
+    assert answer(boxes, "/jobs/job/files?since=-1")[0] == 400
+
+
+def test_a_client_gets_files_of_its_own_launches_only(tmp_path: Path) -> None:
+    owners = {0: "ann", 1: "bob", 10: "bob"}
+    boxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9, owner_of=owners.__getitem__)
+    for number, attempt in ((0, 0), (0, 1), (1, 0)):
+        (sandbox(boxes, number, attempt) / "stdout").write_text("x")
+    found = {}
+    for name in ("ann", "bob", "eve"):
+        with acting_for(Principal(IdentityKind.USER, name, Grant(Level.DEVELOPER))):
+            runs, why_not = newest_runs(boxes, JobName("job"), 0)
+        found[name] = [run.fence for run in runs.values()]
+        assert why_not, "those of others are left out"
+    assert found == {"ann": [0], "bob": [1, 10], "eve": []}
+
+
+def test_a_client_keeps_its_files_when_another_has_reused_the_names_of_its_tasks(
+    tmp_path: Path,
+) -> None:
+    owners = {1: "ann", 2: "bob"}
+    boxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9, owner_of=owners.__getitem__)
+    for fence in owners:
+        sandbox(boxes, 0, 0, fence=fence)
+    with acting_for(Principal(IdentityKind.USER, "ann", Grant(Level.DEVELOPER))):
+        runs, _ = newest_runs(boxes, JobName("job"), 0)
+    assert [run.fence for run in runs.values()] == [1]
+
+
+def test_reading_files_of_others_and_refusals_are_in_the_access_log(tmp_path: Path) -> None:
+    boxes = Sandboxes(tmp_path / "boxes", kept_max=9, age_max_ms=10**9, owner_of=lambda _: "ann")
+    sandbox(boxes, 0, 0)
+    log = AccessLog(tmp_path)
+    levels = {"ann": Level.DEVELOPER, "bob": Level.DEVELOPER, "op": Level.OPERATOR}
+    clients = [Principal(IdentityKind.USER, name, Grant(level)) for name, level in levels.items()]
+    for client in (*clients, unrestricted("a user of this machine")):
+        with acting_for(client):
+            log.begin_call("10.0.0.7")
+            answer(boxes, "/jobs/job/files?pattern=stdout")
+    refused, read = map(json.loads, log.file.lines())
+    assert (refused["by"], "refused" in refused) == ("bob", True)
+    assert (read["by"], read["action"]) == ("op", "read stdout in the sandboxes of job job")
+
+
+BYTES_MAX = 16 * 1024
+
+
+@pytest.fixture(name="box")
+def _box(tmp_path: Path) -> Iterator[int]:
+    folder = os.open(tmp_path, os.O_RDONLY)
+    yield folder
+    os.close(folder)
+
+
+@pytest.fixture(name="logs")
+def _logs(tmp_path: Path) -> LogRotation:
+    boxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9)
+    return LogRotation(boxes, bytes_max=BYTES_MAX, files_max=2, registry=CollectorRegistry())
+
+
+def write(sandbox: Path, logs: LogRotation, begin: int, count: int) -> None:
+    with (sandbox / "stdout").open("ab") as out:
+        out.write(b"".join(b"%07d\n" % number for number in range(begin, begin + count)))
+    logs.rotate_all([sandbox])
+
+
+def test_rotated_parts_are_read_too(tmp_path: Path, box: int, logs: LogRotation) -> None:
+    for begin in range(0, 3000, 600):
+        write(tmp_path, logs, begin, 600)
+    output = WholeOutput(box, "stdout", logs.lock)
+    assert (tmp_path / "stdout.1").exists()
+    assert (output.kept_bytes, output.dropped_bytes) == (24_000, 0)
+    contents = output.contents()
+    write(tmp_path, logs, 3000, 1500)
+    assert b"".join(contents) == b"".join(b"%07d\n" % number for number in range(3000))
+
+
+def test_lost_parts_are_counted(tmp_path: Path, box: int, logs: LogRotation) -> None:
+    """More was written at once than is kept."""
+    write(tmp_path, logs, 0, 10_000)
+    output = WholeOutput(box, "stdout", logs.lock)
+    kept = b"".join(output.contents())
+    assert len(kept) == output.kept_bytes >= 2 * BYTES_MAX
+    assert len(kept) + output.dropped_bytes == 80_000
+    assert kept.endswith(b"0009999\n")

@@ -1,0 +1,207 @@
+import asyncio
+import os
+import stat
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from agent.sandbox.sandboxes import Sandboxes, open_to_container, owner_of
+from tests.agent.one_agent import AGENT, KEY, OTHER
+from tests.agent.sandbox.test_disk_usage import make_deep
+from tests.agent.server import waiting
+from trimast.model.ids import TaskId, TaskKey
+
+
+def sandboxes(root: Path, *, kept_max: int = 9, age_max_ms: int = 10**9) -> Sandboxes:
+    return Sandboxes(root, kept_max=kept_max, age_max_ms=age_max_ms)
+
+
+def collect(
+    boxes: Sandboxes,
+    until: Callable[[], bool],
+    held: set[tuple[TaskKey, int]] | None = None,
+) -> None:
+    async def main() -> None:
+        collecting = asyncio.create_task(boxes.keep_collecting(held or set()))
+        await waiting.until(until)
+        collecting.cancel()
+
+    asyncio.run(main())
+    boxes.close()
+
+
+def test_the_path_of_a_sandbox_is_that_of_mesos(tmp_path: Path) -> None:
+    path = sandboxes(tmp_path).create(AGENT, KEY, 7)
+    assert path == tmp_path / "agent-1/frameworks/f/executors/t/runs/7"
+    assert path.is_dir()
+    assert os.readlink(path.parent / "latest") == "7"
+
+
+def test_a_sandbox_is_private_and_its_parents_let_the_user_pass(
+    tmp_path: Path,
+) -> None:
+    path = sandboxes(tmp_path).create(AGENT, KEY, 7)
+    above = [folder for folder in path.parents if tmp_path in folder.parents]
+    assert stat.S_IMODE(path.stat().st_mode) == 0o700
+    assert {stat.S_IMODE(folder.stat().st_mode) for folder in above} == {0o711}
+    assert len(above) == 6
+
+
+def test_for_an_image_with_its_own_user_the_parent_directory_is_private(
+    tmp_path: Path,
+) -> None:
+    boxes = sandboxes(tmp_path)
+    path = boxes.create(AGENT, KEY, 7)
+    open_to_container(path)
+    modes = [stat.S_IMODE(folder.stat().st_mode) for folder in (path.parent, path)]
+    assert modes == [0o700, 0o755]
+    boxes.create(AGENT, KEY, 8)
+    assert stat.S_IMODE(path.parent.stat().st_mode) == 0o711
+
+
+def test_the_next_run_does_not_open_the_sandbox_of_a_container_to_all(tmp_path: Path) -> None:
+    boxes = sandboxes(tmp_path)
+    earlier = boxes.create(AGENT, KEY, 7)
+    open_to_container(earlier)
+    boxes.create(AGENT, KEY, 8)
+    assert stat.S_IMODE(earlier.stat().st_mode) == 0o700
+    assert stat.S_IMODE(earlier.parent.stat().st_mode) == 0o711
+
+
+def test_a_later_launch_has_a_new_sandbox_which_is_the_latest(tmp_path: Path) -> None:
+    boxes = sandboxes(tmp_path)
+    first, second = boxes.create(AGENT, KEY, 7), boxes.create(AGENT, KEY, 8)
+    assert (first.is_dir(), boxes.find(KEY)) == (True, second)
+    assert os.readlink(second.parent / "latest") == "8"
+
+
+def test_creating_the_same_sandbox_twice_fails(tmp_path: Path) -> None:
+    boxes = sandboxes(tmp_path)
+    boxes.create(AGENT, KEY, 7)
+    with pytest.raises(FileExistsError):
+        boxes.create(AGENT, KEY, 7)
+
+
+def test_unknown_tasks_have_no_sandbox(tmp_path: Path) -> None:
+    (tmp_path / "agent-1/frameworks/f/executors/t/runs/7").mkdir(parents=True)
+    assert sandboxes(tmp_path).find(KEY) is None
+
+
+def test_sandboxes_from_before_a_restart_are_found(tmp_path: Path) -> None:
+    path = sandboxes(tmp_path).create(AGENT, KEY, 7)
+    boxes = sandboxes(tmp_path)
+    collect(boxes, until=lambda: boxes.find(KEY) == path)
+
+
+def test_the_oldest_sandboxes_are_removed_when_there_are_too_many(tmp_path: Path) -> None:
+    boxes = sandboxes(tmp_path, kept_max=1)
+    first, second = boxes.create(AGENT, KEY, 7), boxes.create(AGENT, OTHER, 8)
+    boxes.release(AGENT, KEY, 7)
+    boxes.release(AGENT, OTHER, 8)
+    collect(boxes, until=lambda: not (tmp_path / "agent-1/frameworks/f/executors/t").exists())
+    assert (first.exists(), second.exists(), boxes.find(KEY)) == (False, True, None)
+
+
+def test_a_task_whose_name_is_too_long_for_a_directory_has_no_sandbox_to_remove(
+    tmp_path: Path,
+) -> None:
+    boxes = sandboxes(tmp_path, kept_max=0)
+    boxes.release(AGENT, TaskKey(KEY.framework_id, TaskId("\N{SNOWMAN}" * 200)), 6)
+    after = boxes.create(AGENT, KEY, 7)
+    boxes.release(AGENT, KEY, 7)
+    collect(boxes, until=lambda: not after.exists())
+
+
+def test_the_sandbox_of_a_live_task_is_kept(tmp_path: Path) -> None:
+    boxes = sandboxes(tmp_path, kept_max=0)
+    settled, live = boxes.create(AGENT, KEY, 7), boxes.create(AGENT, OTHER, 8)
+    boxes.release(AGENT, KEY, 7)
+    collect(boxes, until=lambda: not settled.exists())
+    assert live.exists()
+
+
+def test_the_sandbox_of_a_recovered_task_is_kept(tmp_path: Path) -> None:
+    before = sandboxes(tmp_path)
+    held, settled = before.create(AGENT, KEY, 7), before.create(AGENT, OTHER, 8)
+    boxes = sandboxes(tmp_path, kept_max=0)
+    collect(boxes, until=lambda: not settled.exists(), held={(KEY, 7)})
+    assert (held.exists(), boxes.find(KEY)) == (True, held)
+
+
+def test_sandboxes_that_are_too_old_are_removed(tmp_path: Path) -> None:
+    path = sandboxes(tmp_path).create(AGENT, KEY, 7)
+    (path / "stdout").write_text("x")
+    os.utime(path, (1, 1))
+    boxes = sandboxes(tmp_path, age_max_ms=1000)
+    collect(boxes, until=lambda: not (tmp_path / "agent-1/frameworks/f").exists())
+
+
+def test_a_link_out_of_a_sandbox_is_not_followed(tmp_path: Path) -> None:
+    outside = tmp_path / "outside"
+    outside.mkdir()
+    (outside / "precious").write_text("x")
+    root = tmp_path / "slaves"
+    boxes = sandboxes(root, kept_max=0)
+    path = boxes.create(AGENT, KEY, 7)
+    (path / "link").symlink_to(outside)
+    boxes.release(AGENT, KEY, 7)
+    collect(boxes, until=lambda: not path.exists())
+    assert (outside / "precious").exists()
+
+
+def test_a_fuller_disk_lowers_the_age_limit(tmp_path: Path) -> None:
+    path = sandboxes(tmp_path).create(AGENT, KEY, 7)
+    a_minute_ago_s = time.time() - 60
+    os.utime(path, (a_minute_ago_s, a_minute_ago_s))
+    boxes = Sandboxes(
+        tmp_path, kept_max=9, age_max_ms=10**9, headroom=0.1, disk_share_used=lambda _: 0.9
+    )
+    collect(boxes, until=lambda: not path.exists())
+
+
+def test_a_sandbox_nested_deeper_than_the_recursion_limit_is_removed(tmp_path: Path) -> None:
+    boxes = sandboxes(tmp_path, kept_max=0)
+    path = boxes.create(AGENT, KEY, 7)
+    make_deep(path, 3000)
+    boxes.release(AGENT, KEY, 7)
+    collect(boxes, until=lambda: not path.exists())
+
+
+def test_the_output_of_an_ended_task_is_checked_once_more(tmp_path: Path) -> None:
+    boxes = sandboxes(tmp_path)
+    path = boxes.create(AGENT, KEY, 7)
+    assert (boxes.written_paths(), boxes.written_paths()) == (([path], []), ([path], []))
+    boxes.release(AGENT, KEY, 7)
+    assert (boxes.written_paths(), boxes.written_paths()) == (([], [path]), ([], []))
+    boxes.close()
+
+
+def test_after_a_restart_the_newest_launch_of_a_task_is_found(tmp_path: Path) -> None:
+    before = sandboxes(tmp_path)
+    first, second = before.create(AGENT, KEY, 7), before.create(AGENT, KEY, 8)
+    hour_ago_s = time.time() - 3600
+    os.utime(first, (hour_ago_s, hour_ago_s))
+    boxes = sandboxes(tmp_path)
+    collect(boxes, until=lambda: boxes.find(KEY) is not None)
+    assert boxes.find(KEY) == second
+
+
+def test_an_agent_that_has_restarted_knows_the_owner(tmp_path: Path) -> None:
+    Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9, owner_of=lambda _: "ann").create(
+        AGENT, KEY, 7
+    )
+    restarted = Sandboxes(tmp_path, kept_max=0, age_max_ms=10**9)
+    assert owner_of(restarted.path(AGENT, KEY, 7)) == "ann"
+    assert owner_of(restarted.path(AGENT, KEY, 8)) == ""
+
+    runs = restarted.path(AGENT, KEY, 7).parent
+
+    async def collect() -> None:
+        collecting = asyncio.create_task(restarted.keep_collecting(set()))
+        await waiting.until(lambda: not runs.exists())
+        collecting.cancel()
+
+    asyncio.run(collect())
+    restarted.close()

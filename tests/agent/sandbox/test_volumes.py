@@ -1,0 +1,217 @@
+"""Persistent volumes on a real disk, also after a crash at any step."""
+
+import asyncio
+import os
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from agent.core.effects import LinkVolumes
+from agent.core.events import VolumesGone, VolumesLinked
+from agent.launcher.durable_files import sync_folder
+from agent.sandbox import volumes as volumes_module
+from agent.sandbox.volumes import VolumeMissing, Volumes
+from tests.agent.core.executors.one_executor import EXECUTOR
+from tests.agent.one_agent import AGENT, KEY
+from tests.agent.server import waiting
+from trimast.model.agent import HeldVolume, VolumeRecord
+from trimast.model.resource_kind import VolumeName
+
+VOLUME = HeldVolume("eng/db", "files", 7)
+KEPT = VolumeRecord(VOLUME)
+DOOMED = VolumeRecord(VOLUME, is_doomed=True)
+AGAIN = VolumeRecord(HeldVolume("eng/db", "files", 9))
+WANTED = [("eng/db", VolumeName("files", "deep/data"))]
+ME = (os.geteuid(), os.getegid())
+
+
+def volumes_in(root: Path) -> Volumes:
+    return Volumes(root / "volumes", lambda gone: None)
+
+
+def place_in(root: Path) -> Path:
+    return root / "volumes" / "roles" / "eng db" / "files"
+
+
+def test_the_path_of_a_volume_is_that_of_mesos(tmp_path: Path) -> None:
+    volumes = volumes_in(tmp_path)
+    assert volumes.reconcile_now((KEPT,)) == ()
+    (place_in(tmp_path) / "file").write_text("kept")
+    assert volumes_in(tmp_path).reconcile_now((KEPT,)) == ()
+    assert (place_in(tmp_path) / "file").read_text() == "kept"
+
+
+def test_a_volume_is_linked_into_the_sandbox(tmp_path: Path) -> None:
+    volumes = volumes_in(tmp_path)
+    sandbox = tmp_path / "sandbox"
+    sandbox.mkdir()
+    with pytest.raises(VolumeMissing, match="'files' of role 'eng/db' does not exist"):
+        volumes.link(sandbox, WANTED, ME)
+    volumes.reconcile_now((KEPT,))
+    volumes.link(sandbox, WANTED, ME)
+    (sandbox / "deep" / "data" / "file").write_text("by the task")
+    assert (place_in(tmp_path) / "file").read_text() == "by the task"
+    volumes.close()
+
+
+def test_a_destroyed_volume_is_removed_with_its_files(tmp_path: Path) -> None:
+    volumes = volumes_in(tmp_path)
+    volumes.reconcile_now((KEPT,))
+    (place_in(tmp_path) / "file").write_text("kept")
+    assert volumes.reconcile_now((DOOMED, AGAIN)) == (VOLUME,)
+    assert os.listdir(place_in(tmp_path)) == []
+    assert volumes.reconcile_now((DOOMED, AGAIN)) == (VOLUME,)
+    asyncio.run(waiting.until(lambda: os.listdir(tmp_path / "volumes" / "trash") == []))
+
+
+def test_a_volume_whose_directory_was_removed_is_not_created_again(tmp_path: Path) -> None:
+    volumes = volumes_in(tmp_path)
+    volumes.reconcile_now((KEPT,))
+    place_in(tmp_path).rmdir()
+    volumes.reconcile_now((KEPT,))
+    assert not place_in(tmp_path).exists()
+
+
+def test_unexpected_files_are_moved_aside(tmp_path: Path) -> None:
+    place_in(tmp_path).mkdir(parents=True)
+    (place_in(tmp_path) / "secret").write_text("of another")
+    volumes_in(tmp_path).reconcile_now((KEPT,))
+    assert os.listdir(place_in(tmp_path)) == []
+    [aside] = (tmp_path / "volumes" / "aside").iterdir()
+    assert (aside / "secret").read_text() == "of another"
+
+
+def test_other_volumes_are_not_touched(tmp_path: Path) -> None:
+    volumes = volumes_in(tmp_path)
+    volumes.reconcile_now((KEPT,))
+    volumes.reconcile_now(())
+    assert place_in(tmp_path).is_dir()
+
+
+def test_destroyed_volumes_are_reported_and_links_wait_for_earlier_orders(tmp_path: Path) -> None:
+    told: list[VolumesGone | VolumesLinked] = []
+
+    async def story() -> None:
+        volumes = Volumes(tmp_path / "volumes", told.append)
+        volumes.open()
+        volumes.reconcile((KEPT,))
+        (tmp_path / "sandbox").mkdir()
+        volumes.link(tmp_path / "sandbox", WANTED, ME)
+        volumes.reconcile((DOOMED,))
+        await waiting.until(lambda: bool(told))
+        volumes.close()
+
+    asyncio.run(story())
+    assert told == [VolumesGone((VOLUME,))]
+
+
+def linked_soon(tmp_path: Path, sandbox: Path, wanted: list[tuple[str, VolumeName]]) -> str:
+    """Returns the reason if it failed."""
+    told: list[VolumesGone | VolumesLinked] = []
+    order = LinkVolumes(AGENT, KEY, 8, EXECUTOR, 7, tuple(wanted))
+
+    async def story() -> None:
+        volumes = Volumes(tmp_path / "volumes", told.append)
+        volumes.reconcile_now((KEPT,))
+        volumes.link_soon(sandbox, order)
+        await waiting.until(lambda: bool(told))
+        volumes.close()
+
+    asyncio.run(story())
+    [linked] = told
+    assert isinstance(linked, VolumesLinked)
+    assert (linked.key, linked.fence) == (KEY, 8)
+    return linked.why_not
+
+
+def test_volumes_of_several_tasks_are_linked_for_one_executor(tmp_path: Path) -> None:
+    sandbox = tmp_path / "sandbox"
+    sandbox.mkdir()
+    for _ in range(2):
+        assert linked_soon(tmp_path, sandbox, WANTED) == ""
+    [(_, volume)] = WANTED
+    assert os.readlink(sandbox / volume.container_path) == str(place_in(tmp_path))
+
+
+def test_a_missing_volume_or_an_occupied_name_is_an_error(tmp_path: Path) -> None:
+    sandbox = tmp_path / "sandbox"
+    sandbox.mkdir()
+    other = [("eng/db", VolumeName("other", "there"))]
+    assert "'other' of role 'eng/db' does not exist" in linked_soon(tmp_path, sandbox, other)
+    [(_, volume)] = WANTED
+    (sandbox / volume.container_path).parent.mkdir(parents=True, exist_ok=True)
+    (sandbox / volume.container_path).write_text("mine")
+    assert "File exists" in linked_soon(tmp_path, sandbox, WANTED)
+
+
+def test_links_in_the_sandbox_are_not_followed(tmp_path: Path) -> None:
+    sandbox, elsewhere = tmp_path / "sandbox", tmp_path / "elsewhere"
+    sandbox.mkdir()
+    elsewhere.mkdir()
+    (sandbox / "in").symlink_to(elsewhere)
+    wanted = [("eng/db", VolumeName("files", "in/data"))]
+    assert linked_soon(tmp_path, sandbox, wanted)
+    assert os.listdir(elsewhere) == []
+
+
+class Died(Exception):
+    """The agent has died at this point."""
+
+
+def dying_after(calls: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Dies before one of the calls that change or sync the disk."""
+    left = [calls]
+
+    def counted(call: Callable[..., object]) -> Callable[..., object]:
+        def counting(*args: object, **kwargs: object) -> object:
+            if left[0] == 0:
+                raise Died
+            left[0] -= 1
+            return call(*args, **kwargs)
+
+        return counting
+
+    monkeypatch.setattr(volumes_module, "sync_folder", counted(sync_folder))
+    monkeypatch.setattr(os, "rename", counted(os.rename))
+    monkeypatch.setattr(os, "fsync", counted(os.fsync))
+    monkeypatch.setattr(Path, "mkdir", counted(Path.mkdir))
+    monkeypatch.setattr(Path, "unlink", counted(Path.unlink))
+
+
+@pytest.mark.parametrize("calls", range(30))
+def test_an_interrupted_creation_is_completed_after_a_restart(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, calls: int
+) -> None:
+    with monkeypatch.context() as dying:
+        dying_after(calls, dying)
+        try:
+            volumes_in(tmp_path).reconcile_now((KEPT,))
+        except Died:
+            assert calls < 29
+    back = volumes_in(tmp_path)
+    back.reconcile_now((KEPT,))
+    sandbox = tmp_path / "sandbox"
+    sandbox.mkdir()
+    back.link(sandbox, WANTED, ME)
+    assert os.listdir(sandbox / "deep" / "data") == []
+    back.close()
+
+
+@pytest.mark.parametrize("calls", range(30))
+def test_an_interrupted_removal_is_completed_after_a_restart(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, calls: int
+) -> None:
+    volumes_in(tmp_path).reconcile_now((KEPT,))
+    (place_in(tmp_path) / "file").write_text("kept")
+    with monkeypatch.context() as dying:
+        dying_after(calls, dying)
+        try:
+            volumes_in(tmp_path).reconcile_now((DOOMED, AGAIN))
+        except Died:
+            assert calls < 29
+    back = volumes_in(tmp_path)
+    assert back.reconcile_now((DOOMED, AGAIN)) == (VOLUME,)
+    assert os.listdir(place_in(tmp_path)) == []
+    back.open()
+    back.close()

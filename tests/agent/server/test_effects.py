@@ -1,0 +1,102 @@
+"""Metrics of performed effects. `test_assembly` tests the effects themselves."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from prometheus_client import CollectorRegistry
+
+from agent.core import effects as fx
+from agent.core.log_effects import (
+    LogRegistered,
+    LogReportsAcknowledged,
+    LogTaskFinished,
+    OrderRefusal,
+    RefuseOrder,
+)
+from agent.mesos.executor_streams import ExecutorStreams
+from agent.sandbox.sandboxes import Sandboxes
+from agent.server.effects import Performer
+from agent.server.metrics import AgentMetrics
+from tests.agent.one_agent import (
+    AGENT,
+    INFO,
+    KEY,
+    MASTER,
+    RUNNING,
+    STARTING,
+    agent_with_running_task,
+    task_info,
+)
+from tests.agent.runtime.fake_containerizer import FakeContainerizer
+from trimast.model import agent_link
+from trimast.model.agent_link import LinkId
+from trimast.model.task_lifecycle import TaskState
+
+
+class Unlinked:
+    """A link that accepts all messages."""
+
+    def send(self, message: object) -> None:
+        pass
+
+
+class Stage:
+    def __init__(self, tmp_path: Path) -> None:
+        state = agent_with_running_task().state
+        self.registry = CollectorRegistry()
+        self.told: list[Any] = []
+        unused: Any = Unlinked()
+        self.performer = Performer(
+            state,
+            link=unused,
+            checkpoints=unused,
+            containerizer=FakeContainerizer(self.told.append),
+            sandboxes=Sandboxes(tmp_path, kept_max=1, age_max_ms=1),
+            metrics=AgentMetrics(self.registry, state),
+            executors=ExecutorStreams(),
+            prober=unused,
+            volumes=unused,
+            access=unused,
+            on_admitted=lambda: self.told.append("admitted"),
+            on_end=self.told.append,
+        )
+
+
+@pytest.mark.parametrize(
+    ("effect", "name", "labels", "count"),
+    [
+        (fx.StartProcess(AGENT, KEY, 7, task_info(), ""), "launches", {}, 1),
+        (agent_link.StatusReports(LinkId(1), (STARTING, RUNNING)), "reports_sent", {}, 2),
+        (
+            agent_link.StatusReports(LinkId(1), (STARTING, RUNNING), again=True),
+            "reports_resent",
+            {},
+            2,
+        ),
+        (LogReportsAcknowledged(3), "reports_taken", {}, 3),
+        (LogTaskFinished(KEY, 7, TaskState.FAILED, ""), "task_ends", {"state": "failed"}, 1),
+        (agent_link.Hello(LinkId(1), AGENT, INFO, b"", 0), "link_reconnects", {}, 0),
+        (agent_link.Hello(LinkId(2), AGENT, INFO, b"", 0), "link_reconnects", {}, 1),
+        (
+            RefuseOrder(OrderRefusal.STALE_EPOCH, 1),
+            "orders_refused",
+            {"reason": "stale_epoch"},
+            1,
+        ),
+    ],
+    ids=lambda value: type(value).__name__,
+)
+def test_effects_are_counted(
+    tmp_path: Path, effect: fx.AgentEffect, name: str, labels: dict[str, str], count: int
+) -> None:
+    stage = Stage(tmp_path)
+    stage.performer.perform(effect)
+    assert stage.registry.get_sample_value(f"trimast_agent_{name}_total", labels) == count
+
+
+def test_registration_and_exit_call_their_callbacks(tmp_path: Path) -> None:
+    stage = Stage(tmp_path)
+    stage.performer.perform(LogRegistered(AGENT, MASTER, 3))
+    stage.performer.perform(fx.ExitAgent(1, "why"))
+    assert stage.told == ["admitted", 1]

@@ -1,0 +1,279 @@
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from agent.core.events import KillTasks, RunTasks, UnreadableOrder
+from agent.server.link_codec import message_to_protos, order_from_proto, run_task_from_proto
+from protos.mesos.v1 import mesos_pb2
+from protos.trimast.v1 import access_pb2, agent_link_pb2
+from tests.agent.fake_master import run_task
+from tests.agent.one_agent import AGENT, FINISHED, INFO, KEY, LINK, MASTER, RUNNING
+from tests.recorded_bytes import assert_as_recorded
+from trimast.mesos.codecs.resources import resources_to_proto
+from trimast.mesos.codecs.statuses import status_report_from_proto
+from trimast.model.access import AccessRules, Grant, KnownIdentity, Level
+from trimast.model.agent import HeldTask, HeldVolume, VolumeRecord
+from trimast.model.agent_link import (
+    AgentMessage,
+    AgentRejected,
+    DiskSpace,
+    ExecutorExited,
+    Hello,
+    Inventory,
+    KeepVolumes,
+    KillTask,
+    MessageFromExecutor,
+    Ping,
+    Pong,
+    ReportsTaken,
+    StatusReports,
+    VolumesDestroyed,
+    Welcome,
+)
+from trimast.model.identity import IdentityKind
+from trimast.model.ids import ExecutorId, ExecutorKey, FrameworkId, TaskId, TaskKey
+from trimast.model.resources import Resources
+from trimast.model.task import ExecutorKind
+from trimast.net.grpc_server import MESSAGE_BYTES_MAX
+from trimast.net.messages import BadMessage
+
+
+def message(epoch: int = 3, **what: Any) -> agent_link_pb2.MasterMessage:
+    return agent_link_pb2.MasterMessage(epoch=epoch, **what)
+
+
+def kill(framework_id: str = "f", task_id: str = "t", **more: Any) -> agent_link_pb2.KillTasks:
+    task = agent_link_pb2.KillTask(framework_id=framework_id, task_id=task_id, **more)
+    return agent_link_pb2.KillTasks(tasks=[task])
+
+
+def welcome(agent_id: str = AGENT, link_timeout_ms: int = 5_000) -> agent_link_pb2.Welcome:
+    return agent_link_pb2.Welcome(
+        agent_id=agent_id, master_id=MASTER, link_timeout_ms=link_timeout_ms, send_inventory=True
+    )
+
+
+def test_every_order_is_converted() -> None:
+    assert order_from_proto(message(welcome=welcome())) == Welcome(AGENT, MASTER, 5_000, True)
+    assert order_from_proto(message(kill=kill())) == KillTasks((KillTask(*KEY, None),))
+    assert order_from_proto(message(kill=kill(grace_ms=0))) == KillTasks((KillTask(*KEY, 0),))
+    taken = agent_link_pb2.ReportsTaken(uuids=[b"a", b"b"])
+    assert order_from_proto(message(taken=taken)) == ReportsTaken((b"a", b"b"))
+    assert order_from_proto(message(ping=agent_link_pb2.Ping())) == Ping()
+    away = agent_link_pb2.AgentRejected(reason="r", is_permanent=True)
+    assert order_from_proto(message(rejected=away)) == AgentRejected("r", True)
+
+
+def test_an_order_to_run_a_task_is_converted_completely() -> None:
+    run = run_task("t", "echo", 7, arguments=["a"], shell=False)
+    run.group_size = 3
+    run.user = "daemon"
+    run.role = "web"
+    run.ends_with_agent = True
+    order = order_from_proto(message(run=agent_link_pb2.RunTasks(tasks=[run])))
+    assert isinstance(order, RunTasks)
+    [task] = order.tasks
+    assert (task.key, task.fence, task.user, task.group_size) == (KEY, 7, "daemon", 3)
+    assert (task.ends_with_agent, task.role) == (True, "web")
+    assert (task.task.command.value, task.task.command.arguments) == ("echo", ("a",))
+
+
+def test_a_message_without_an_epoch_is_of_no_master() -> None:
+    with pytest.raises(BadMessage, match="must contain its epoch"):
+        order_from_proto(message(epoch=0, ping=agent_link_pb2.Ping()))
+
+
+@pytest.mark.parametrize(
+    ("bad", "fault"),
+    [
+        (message(), "None: the order is empty, or requires a newer version of the agent"),
+        (message(welcome=welcome(agent_id="")), "welcome: agent id: an id must not be empty"),
+        (message(welcome=welcome(agent_id="..")), "welcome: agent id: '..' cannot be an id"),
+    ],
+)
+def test_an_unreadable_order_is_one_too(bad: agent_link_pb2.MasterMessage, fault: str) -> None:
+    assert order_from_proto(bad) == UnreadableOrder((fault,))
+
+
+def test_an_order_of_a_later_version_is_unreadable() -> None:
+    later = message().SerializeToString() + bytes([0x9A, 6, 0])  # Field 99: "".
+    order = order_from_proto(agent_link_pb2.MasterMessage.FromString(later))
+    assert isinstance(order, UnreadableOrder)
+
+
+def test_a_master_cannot_make_the_agent_close_its_link_for_a_short_silence() -> None:
+    order = order_from_proto(message(welcome=welcome(link_timeout_ms=0)))
+    assert order == Welcome(AGENT, MASTER, 100, True)
+
+
+def test_an_invalid_id_is_that_of_an_unknown_task() -> None:
+    unknown = TaskKey(FrameworkId("a/b"), TaskId(""))
+    order = order_from_proto(message(kill=kill("a/b", "")))
+    assert order == KillTasks((KillTask(*unknown, None),))
+
+
+def test_readable_parts_of_an_order_are_kept() -> None:
+    nameless = agent_link_pb2.RunTask(fence=7)
+    order = order_from_proto(
+        message(run=agent_link_pb2.RunTasks(tasks=[nameless, run_task("t", "true", 7)]))
+    )
+    assert isinstance(order, UnreadableOrder)
+    assert order.faults == ("framework id: an id must not be empty",)
+    assert isinstance(order.rest, RunTasks)
+    assert [run.key for run in order.rest.tasks] == [KEY]
+
+    good, bad = (
+        agent_link_pb2.KeptVolume(
+            volume=agent_link_pb2.HeldVolume(role="web", persistence_id=name, fence=1)
+        )
+        for name in ("v", "../v")
+    )
+    kept = agent_link_pb2.KeepVolumes(volumes=[bad, good])
+    order = order_from_proto(message(keep_volumes=kept))
+    assert isinstance(order, UnreadableOrder)
+    assert order.rest == KeepVolumes((VolumeRecord(HeldVolume("web", "v", 1)),))
+
+
+def test_a_client_with_an_unknown_level_gets_no_access() -> None:
+    rules = agent_link_pb2.AccessRules(version=3)
+    for client, level in (("ann", "viewer"), ("bob", "wizard")):
+        rules.grants.add(client=client, grant=access_pb2.Grant(level=level))
+    for kind in ("user", "robot"):
+        rules.identities.add(kind=kind, name="x", keys=[b"k"])
+    order = order_from_proto(message(access=rules))
+    assert isinstance(order, UnreadableOrder)
+    assert len(order.faults) == 2
+    known = KnownIdentity(IdentityKind.USER, "x", (b"k",))
+    grants = (("ann", Grant(Level.VIEWER)),)
+    assert order.rest == AccessRules(3, b"", (known,), grants)
+
+
+def sole_message(said: AgentMessage) -> agent_link_pb2.AgentMessage:
+    [message] = message_to_protos(said)
+    return message
+
+
+def test_a_hello_has_the_id_and_the_machine() -> None:
+    hello = sole_message(Hello(LINK, AGENT, INFO, b"digest", 3)).hello
+    assert (hello.agent_id, hello.epoch_seen, hello.inventory_digest) == (AGENT, 3, b"digest")
+    assert (hello.boot_id, hello.version) == ("boot-1", "1")
+    assert (hello.info.hostname, hello.info.port) == ("host", 5051)
+    assert sole_message(Hello(LINK, None, INFO, b"", 0)).hello.agent_id == ""
+
+
+def test_a_shortage_of_disk_space_is_sent_in_the_hello_and_on_change() -> None:
+    short = Hello(LINK, AGENT, INFO, b"digest", 3, is_short_of_space=True)
+    assert sole_message(short).hello.is_short_of_space
+    assert sole_message(DiskSpace(LINK, is_short=True)).disk_space.is_short
+
+
+def test_reports_are_converted_completely_and_in_order() -> None:
+    sent = sole_message(StatusReports(LINK, (RUNNING, FINISHED))).reports.reports
+    assert [status_report_from_proto(report) for report in sent] == [RUNNING, FINISHED]
+
+
+def test_reports_with_much_data_are_split_into_messages_that_grpc_accepts() -> None:
+    large = replace(RUNNING, data=bytes(64 * 1024))
+    sent = list(message_to_protos(StatusReports(LINK, (large,) * 500)))
+    assert max(message.ByteSize() for message in sent) < MESSAGE_BYTES_MAX // 4
+    assert sum(len(message.reports.reports) for message in sent) == 500
+
+
+def test_an_inventory_and_a_pong_are_converted() -> None:
+    [held] = sole_message(Inventory(LINK, (HeldTask(*KEY, 7),))).inventory.tasks
+    assert (held.framework_id, held.task_id, held.fence) == ("f", "t", 7)
+    assert sole_message(Pong(LINK)).WhichOneof("what") == "pong"
+
+
+def test_messages_have_the_bytes_that_version_0_1_has_sent() -> None:
+    executor = ExecutorKey(FrameworkId("f"), ExecutorId("x"))
+    messages: list[AgentMessage] = [
+        Hello(LINK, AGENT, INFO, b"digest", 3, is_short_of_space=True),
+        Hello(LINK, None, INFO, b"", 0),
+        DiskSpace(LINK, is_short=True),
+        Inventory(LINK, (HeldTask(*KEY, 7),)),
+        StatusReports(LINK, (RUNNING, FINISHED)),
+        Pong(LINK),
+        MessageFromExecutor(LINK, *executor, b"data"),
+        ExecutorExited(LINK, *executor, 256),
+        VolumesDestroyed(LINK, (HeldVolume("web", "v", 1),)),
+    ]
+    sent = [(str(m.WhichOneof("what")), m.SerializeToString()) for m in map(sole_message, messages)]
+    assert_as_recorded(Path(__file__).parent / "recorded" / "agent_messages", sent)
+
+
+def with_field_of_later_version(run: agent_link_pb2.RunTask) -> agent_link_pb2.RunTask:
+    run.task.MergeFromString(bytes([0xFA, 0x7D, 1, 65]))  # Field 2015: "A".
+    return run
+
+
+def with_value_of_later_version(run: agent_link_pb2.RunTask) -> agent_link_pb2.RunTask:
+    run.task.check.MergeFromString(bytes([8, 99]))  # CheckInfo.type
+    return run
+
+
+def with_invalid_text(run: agent_link_pb2.RunTask) -> agent_link_pb2.RunTask:
+    run.task.MergeFromString(b"\x0a\x01\xe9")  # TaskInfo.name in Latin-1.
+    return run
+
+
+def with_odd_resource(run: agent_link_pb2.RunTask) -> agent_link_pb2.RunTask:
+    run.task.resources.extend(resources_to_proto(Resources.of({}, {}, {"zone": ["a;b"]})))
+    return run
+
+
+def test_a_readable_task_has_no_fault() -> None:
+    run = run_task_from_proto(run_task("t", "true", 7))
+    assert (run.key, run.fence, run.decode_error, run.task.command.value) == (KEY, 7, "", "true")
+
+
+@pytest.mark.parametrize(
+    ("message", "fault"),
+    [
+        (with_field_of_later_version(run_task("t", "true", 7)), "only later versions know"),
+        (with_value_of_later_version(run_task("t", "true", 7)), "only later versions know"),
+        (with_invalid_text(run_task("t", "true", 7)), "'name' is not valid UTF-8"),
+        (with_odd_resource(run_task("t", "true", 7)), "Task's resources cannot be recorded: "),
+        (run_task("t", "", 7), "Task's command has no value"),
+        (run_task("t", "x" * 131_072, 7), "131072"),
+    ],
+)
+def test_an_unreadable_task_has_its_key_and_a_fault(
+    message: agent_link_pb2.RunTask, fault: str
+) -> None:
+    run = run_task_from_proto(message)
+    assert (run.key, run.fence) == (KEY, 7)
+    assert fault in run.decode_error
+
+
+def test_an_unreadable_task_still_belongs_to_its_group() -> None:
+    message = with_invalid_text(run_task("t", "true", 7))
+    message.task.executor.executor_id.value = "group"
+    message.task.executor.type = mesos_pb2.ExecutorInfo.DEFAULT
+    executor = run_task_from_proto(message).task.executor
+    assert executor is not None
+    assert (executor.executor_id, executor.kind) == ("group", ExecutorKind.DEFAULT)
+
+
+def test_a_path_is_no_group() -> None:
+    """The name of a group becomes that of a directory, which is removed later."""
+    message = with_invalid_text(run_task("t", "true", 7))
+    message.task.executor.executor_id.value = "../.."
+    assert run_task_from_proto(message).task.executor is None
+
+
+@pytest.mark.parametrize(
+    ("message", "fault"),
+    [
+        (run_task("t", "true", 0), "must contain its fence"),
+        (run_task("a/b", "true", 7), "task id: "),
+        (run_task("t", "true", 7, framework_id=".."), "framework id: '..' cannot be an id"),
+    ],
+)
+def test_without_a_key_and_a_fence_nothing_can_be_reported(
+    message: agent_link_pb2.RunTask, fault: str
+) -> None:
+    with pytest.raises(BadMessage, match=fault):
+        run_task_from_proto(message)

@@ -1,0 +1,53 @@
+"""A leader with jobs, as the services for jobs see it."""
+
+import asyncio
+from collections.abc import Callable
+from types import SimpleNamespace
+from typing import Any
+
+from master.api.job_requests import JobRequests, JobWaiters
+from master.leader.effects import AnswerOperator
+from master.leader.events import LeaderEvent
+from tests.master.job_cluster import JobCluster
+from trimast.net.http_peer import HttpPeer
+
+REQUEST = 7
+
+
+class JobEdge:
+    """
+    Attributes:
+        leader: None while this master follows.
+        has_quorum: whether others still follow this leader.
+    """
+
+    def __init__(self) -> None:
+        self.cluster = JobCluster()
+        self.cluster.connect("a1")
+        self.leader: Any = self.cluster.leader
+        self.has_quorum = True
+        self.requests = JobRequests(self)  # type: ignore[arg-type]
+        self.waits = JobWaiters(self.cluster.registry)
+
+    async def ask(self, _leader: Any, event: Callable[[int], LeaderEvent]) -> AnswerOperator:
+        """Like `OperatorRequests.ask`."""
+        effects = self.cluster.feed(event(REQUEST))
+        await asyncio.sleep(0)
+        [answer] = [effect for effect in effects if isinstance(effect, AnswerOperator)]
+        self.cluster.wait(30)
+        return answer
+
+    @property
+    def leader_check(self) -> Any:
+        """Like `LeaderCheck`, for a cluster that is led by m2 if not by this master."""
+        m2 = SimpleNamespace(http="10.0.0.2:5050")
+
+        async def is_confirmed() -> bool:
+            return self.has_quorum
+
+        return SimpleNamespace(
+            leadership=SimpleNamespace(leader=self.leader),
+            replicated_log=SimpleNamespace(status=lambda: SimpleNamespace(leader_id="m2")),
+            is_confirmed=is_confirmed,
+            directory=SimpleNamespace(own_id="m1", find=lambda _id: m2, master_at=HttpPeer),
+        )

@@ -1,0 +1,144 @@
+"""Listings of the gRPC service for operators."""
+
+import asyncio
+import json
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+from google.protobuf.message import Message
+
+from master.api import cluster_service
+from master.api.cluster_service import PORTION, ClusterService, LeaderWatch, TooManyWatchers
+from protos.trimast.v1 import cluster_pb2
+from tests.master.led_cluster import (
+    AGENT,
+    FRAMEWORK,
+    TASK,
+    LedCluster,
+    a_cluster_with_agent_and_framework,
+)
+from tests.master.server.fake_context import FakeContext
+from trimast.auth.access_log import AccessLog
+
+
+def follower(cluster: LedCluster, backup_sender: object = None) -> ClusterService:
+    leader_check = SimpleNamespace(
+        leadership=SimpleNamespace(leader=None),
+        replicated_log=SimpleNamespace(status=lambda: SimpleNamespace(applied_index=9)),
+    )
+    registry_log = SimpleNamespace(state=cluster.registry)
+    return ClusterService(
+        cast(Any, leader_check), cast(Any, registry_log), cast(Any, backup_sender), cast(Any, None)
+    )
+
+
+def test_listings_have_the_applied_index() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    fence = cluster.running_task()
+
+    async def story() -> None:
+        service = follower(cluster)
+        context: FakeContext[Message] = FakeContext()
+        asked: Any = context
+        await service.ListAgents(cluster_pb2.ListAgentsRequest(), asked)
+        await service.ListFrameworks(cluster_pb2.ListFrameworksRequest(), asked)
+        await service.ListTasks(cluster_pb2.ListTasksRequest(), asked)
+        await service.ListTasks(cluster_pb2.ListTasksRequest(framework_id="other"), asked)
+        agents, frameworks, tasks, none = cast(list[Any], context.sent)
+        assert [(row.id, row.resources, row.used) for row in agents.agents] == [
+            (AGENT, "cpus:2;mem:1024", "cpus:1;mem:512")
+        ]
+        assert [(row.id, row.state) for row in frameworks.frameworks] == [(FRAMEWORK, "active")]
+        [task] = tasks.tasks
+        assert (task.id, task.fence, task.HasField("exit_code")) == (TASK, fence, False)
+        assert len(none.tasks) == 0
+        for portion in context.sent:
+            said = cast(Any, portion)
+            assert (said.leading, said.applied_index) == (False, 9)
+
+    asyncio.run(story())
+
+
+def test_a_backup_of_any_master_is_in_its_access_log(tmp_path: Path) -> None:
+    """The registry has the environments of all tasks, and this master may know no leader."""
+
+    class Sender:
+        async def send(self, _context: object, *, leading: bool) -> None:
+            assert not leading
+
+    cluster = a_cluster_with_agent_and_framework()
+    log = AccessLog(tmp_path)
+    log.begin_call("10.0.0.7")
+    asked: Any = FakeContext()
+    request = cluster_pb2.BackupRequest(any_master=True)
+    asyncio.run(follower(cluster, Sender()).Backup(request, asked))
+    [line] = log.file.lines()
+    assert json.loads(line)["action"].startswith("read the whole registry")
+
+
+class Registry:
+    def __init__(self) -> None:
+        self.epoch = 3
+        self.watch = LeaderWatch(lambda: self.epoch)
+
+    def begin(self, epoch: int) -> None:
+        self.epoch = epoch
+        self.watch.epoch_begun()
+
+    async def watching(self, count: int, *, epoch: int = 3) -> list["asyncio.Task[int]"]:
+        tasks = [asyncio.create_task(self.watch.wait_for_epoch_after(epoch)) for _ in range(count)]
+        await asyncio.sleep(0)
+        return tasks
+
+
+def test_clients_with_an_older_epoch_are_answered_at_once() -> None:
+    assert asyncio.run(Registry().watch.wait_for_epoch_after(2)) == 3
+
+
+def test_waiting_clients_are_notified_in_portions() -> None:
+    async def story() -> None:
+        registry = Registry()
+        tasks = await registry.watching(3 * PORTION)
+        registry.begin(4)
+        told: list[int] = []
+        while not told or told[-1] < len(tasks):
+            await asyncio.sleep(0)
+            told.append(sum(task.done() for task in tasks))
+        steps = [after - before for before, after in zip([0, *told], told, strict=False)]
+        assert max(steps) <= PORTION
+        assert {task.result() for task in tasks} == {4}
+
+    asyncio.run(asyncio.wait_for(story(), 10))
+
+
+def test_an_epoch_that_begins_during_notification_is_reported() -> None:
+    async def story() -> None:
+        registry = Registry()
+        early = await registry.watching(2 * PORTION)
+        registry.begin(4)
+        await asyncio.sleep(0)
+        late = await registry.watching(1, epoch=4)
+        registry.begin(5)
+        assert await late[0] == 5
+        await asyncio.gather(*early)
+
+    asyncio.run(asyncio.wait_for(story(), 10))
+
+
+def test_disconnected_clients_free_their_place(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cluster_service, "WATCHERS_MAX", 2)
+
+    async def story() -> None:
+        registry = Registry()
+        tasks = await registry.watching(2)
+        with pytest.raises(TooManyWatchers):
+            await registry.watch.wait_for_epoch_after(3)
+        tasks[0].cancel()
+        await asyncio.wait([tasks[0]])
+        [third] = await registry.watching(1)
+        registry.begin(4)
+        assert await third == 4
+
+    asyncio.run(asyncio.wait_for(story(), 10))

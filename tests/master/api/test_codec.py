@@ -1,0 +1,30 @@
+"""Jobs in the log and in snapshots come out as they went in."""
+
+from master.registry.agents import DrainAgent
+from master.registry.records import Drain
+from master.registry.snapshot import capture
+from master.server.registry_codec import SnapshotDecoder, snapshot_chunks
+from tests.master.job_cluster import JobCluster, an_agent
+from trimast.model.task_lifecycle import TaskState
+
+
+def test_jobs_survive_a_snapshot() -> None:
+    cluster = JobCluster()
+    agent = cluster.connect("a1", an_agent(cpus=3))
+    cluster.submit(count=10, retries=1)
+    cluster.end("job.0.0")
+    cluster.end("job.1.0", state=TaskState.FAILED)
+    cluster.submit(name="other", command=["x"], service=True)
+    cluster.submit(name="each", cron="* * * * *")
+    cluster.wait(61_000)
+    cluster.submit(name="other", command=["y"], service=True)
+    schedule = cluster.job("each").schedule
+    assert schedule is not None
+    assert schedule.runs
+    cluster.decide(DrainAgent(agent, Drain(7)))
+    assert cluster.job("other").is_updating
+    reading = SnapshotDecoder()
+    for chunk in snapshot_chunks(capture(cluster.registry)):
+        reading.take(chunk)
+    assert reading.is_whole
+    assert reading.state == cluster.registry

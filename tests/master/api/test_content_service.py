@@ -1,0 +1,104 @@
+"""Files of jobs survive the masters that have received them."""
+
+import asyncio
+import hashlib
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+from random import Random
+
+import grpc.aio
+import pytest
+from prometheus_client import CollectorRegistry
+
+from master.api.content_service import ContentService, sync_content
+from master.api.content_store import ContentStore
+from master.registry.jobs.submission import JobAction
+from master.server.peers import Directory, MasterAddress
+from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc, content_pb2_grpc
+from replication.membership import BLANK
+from tests.master.job_cluster import JobCluster
+from trimast.model.ids import MasterId
+from trimast.net.content import ContentMissing, ContentRefused, read_content, store_content
+from trimast.net.leader_finder import LeaderFinder
+
+DATA = b"x" * 3_000_000
+
+
+class Cluster(cluster_pb2_grpc.ClusterServicer):
+    def __init__(self, addresses: dict[str, str]) -> None:
+        self._addresses = addresses
+
+    async def GetLeader(  # noqa: N802 - gRPC's name
+        self, request: cluster_pb2.GetLeaderRequest, context: object
+    ) -> cluster_pb2.GetLeaderReply:
+        masters = [cluster_pb2.MasterAddress(id=i, grpc=a) for i, a in self._addresses.items()]
+        return cluster_pb2.GetLeaderReply(master_id="m1", leading=True, masters=masters)
+
+
+@asynccontextmanager
+async def masters(folder: Path, count: int) -> AsyncIterator[tuple[dict[str, str], list[object]]]:
+    """Masters with a store each; the first one leads. Returns their addresses and servers."""
+    addresses: dict[str, str] = {}
+    async with AsyncExitStack() as stack:
+        servers = []
+        for number in range(1, count + 1):
+            server = grpc.aio.server()
+            store = ContentStore(folder / f"m{number}", 0)
+            content_pb2_grpc.add_ContentServicer_to_server(
+                ContentService(store, CollectorRegistry()), server
+            )
+            cluster_pb2_grpc.add_ClusterServicer_to_server(
+                Cluster(addresses),  # type: ignore[abstract]
+                server,
+            )
+            addresses[f"m{number}"] = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
+            await server.start()
+            stack.push_async_callback(server.stop, None)
+            servers.append(server)
+        yield addresses, [*servers]
+
+
+def test_a_file_is_on_a_majority_and_is_read_from_any_master(tmp_path: Path) -> None:
+    async def story() -> None:
+        async with masters(tmp_path, 2) as (addresses, _):
+            finder = LeaderFinder([addresses["m1"]], random=Random(0))
+            addresses["m3"] = "127.0.0.1:1"  # Is down.
+            uri = await store_content(finder, DATA, 10)
+            sha256 = uri.removeprefix("trimast:#sha256=")
+            assert sha256 == hashlib.sha256(DATA).hexdigest()
+            channels = {name: finder.channel(addresses[name]) for name in ("m3", "m2")}
+            assert b"".join([piece async for piece in read_content(channels, sha256)]) == DATA
+            with pytest.raises(ContentMissing, match="removed after its job finished"):
+                [piece async for piece in read_content(channels, "0" * 64, rounds=1)]
+            addresses["m2"] = "127.0.0.1:1"
+            with pytest.raises(ContentRefused, match="too few masters"):
+                await store_content(finder, DATA, 10)
+            await finder.close()
+
+    asyncio.run(story())
+
+
+def test_a_new_master_copies_what_open_jobs_need(tmp_path: Path) -> None:
+    async def story() -> None:
+        async with masters(tmp_path, 1) as (addresses, _):
+            finder = LeaderFinder([addresses["m1"]], random=Random(0))
+            uri = await store_content(finder, DATA, 10)
+            await finder.close()
+            jobs = JobCluster()
+            name = jobs.submit(uris=[{"value": uri, "output_file": "data"}])
+            named = {MasterId("m1"): addresses["m1"], MasterId("m2"): "127.0.0.1:1"}
+            directory = Directory(
+                MasterId("m2"),
+                {master: MasterAddress("", grpc, "") for master, grpc in named.items()},
+                lambda: BLANK,
+            )
+            store = ContentStore(tmp_path / "new", 0)
+            await sync_content(store, jobs.registry.jobs.records, directory)
+            assert store.held_bytes == len(DATA)
+            jobs.order(name, JobAction.CANCEL)
+            other = ContentStore(tmp_path / "other", 0)
+            await sync_content(other, jobs.registry.jobs.records, directory)
+            assert other.held_bytes == 0
+
+    asyncio.run(story())

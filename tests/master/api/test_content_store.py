@@ -1,0 +1,159 @@
+"""Files of jobs on the disk of a master."""
+
+import asyncio
+import hashlib
+import os
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import grpc
+import pytest
+from prometheus_client import CollectorRegistry
+
+from master.api import content_store
+from master.api.content_service import ContentService
+from master.api.content_store import ALL_BYTES_MAX, ContentBudget, ContentStore, NoSpace, budget_for
+from master.registry.jobs.submission import JobAction
+from protos.trimast.v1 import content_pb2
+from tests.master.job_cluster import JobCluster
+from trimast.auth.principal import Principal, acting_for, unrestricted
+from trimast.model.access import Grant, Level
+from trimast.model.identity import IdentityKind
+from trimast.model.ids import JobName
+
+DATA = b"some data"
+SHA256 = hashlib.sha256(DATA).hexdigest()
+DEVELOPER = Principal(IdentityKind.USER, "alice", Grant(Level.DEVELOPER))
+
+
+async def pieces(*data: bytes) -> AsyncIterator[bytes]:
+    for piece in data:
+        yield piece
+
+
+async def contents(store: ContentStore, sha256: str, offset: int = 0) -> bytes:
+    return b"".join([piece async for piece in store.read(sha256, offset)])
+
+
+def test_a_file_is_found_by_its_hash(tmp_path: Path) -> None:
+    async def story() -> None:
+        store = ContentStore(tmp_path, 0)
+        for _ in range(2):
+            assert await store.put(pieces(DATA[:4], DATA[4:])) == SHA256
+        registry = CollectorRegistry()
+        ContentService(ContentStore(tmp_path, 0), registry)
+        assert registry.get_sample_value("trimast_master_content_bytes") == len(DATA)
+        assert await contents(ContentStore(tmp_path, 0), SHA256) == DATA
+        assert await contents(store, SHA256, 5) == DATA[5:]
+        assert os.listdir(tmp_path) == [SHA256]
+        for name in ("0" * 64, "../secret"):
+            with pytest.raises(FileNotFoundError):
+                await contents(store, name)
+
+    asyncio.run(story())
+
+
+def test_space_is_limited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def story() -> None:
+        with pytest.raises(NoSpace, match="no space"):
+            await ContentStore(tmp_path, 2**62).put(pieces(DATA))
+        monkeypatch.setattr(content_store, "CONTENT_BYTES_MAX", len(DATA))
+        with pytest.raises(NoSpace, match="uris"):
+            await ContentStore(tmp_path, 0).put(pieces(DATA, DATA))
+        store, small = ContentStore(tmp_path, 0), ContentBudget("alice", 100, len(DATA) + 3)
+        await store.put(pieces(DATA))
+        with pytest.raises(NoSpace, match=r"no space.* take 0.0 MiB, and 0.0 MiB are allowed"):
+            await store.put(pieces(b"mor", b"e!"), small)
+        assert store.held_bytes == len(DATA)
+        assert os.listdir(tmp_path) == [SHA256]
+
+    asyncio.run(story())
+
+
+def test_files_that_no_job_needs_are_removed_after_an_hour(tmp_path: Path) -> None:
+    store = ContentStore(tmp_path, 0)
+    asyncio.run(store.put(pieces(DATA)))
+    store.collect(set())
+    assert store.missing([SHA256]) == []
+    os.utime(tmp_path / SHA256, (0, 0))
+    store.collect({SHA256})
+    assert store.missing([SHA256]) == []
+    os.utime(tmp_path / SHA256, (0, 0))
+    store.collect(set())
+    assert store.missing([SHA256]) == [SHA256]
+
+
+def test_a_client_has_a_limit_for_the_files_of_its_open_jobs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Others can store files meanwhile, and those of ended jobs make room at once."""
+    monkeypatch.setattr(content_store, "CONTENT_BYTES_MAX", 10)
+    monkeypatch.setattr(content_store, "SUBMITTED_WITHIN_S", 0.0)
+    cluster = JobCluster()
+    mine, other = ContentBudget("", 20, 40), ContentBudget("bob", 20, 40)
+
+    async def story() -> None:
+        store = ContentStore(tmp_path, 0, lambda: cluster.registry.jobs.records)
+
+        async def submit(number: int) -> None:
+            sha256 = await store.put(pieces(b"%010d" % number), mine)
+            uri = {"value": f"trimast:#sha256={sha256}", "output_file": "data"}
+            cluster.submit(name=f"job{number}", uris=[uri])
+
+        for number in range(2):
+            await submit(number)
+        with pytest.raises(NoSpace, match=r"open jobs of  take .*, this one .* are allowed"):
+            await submit(2)
+        for text in (b"others", b"have", b"space"):
+            await store.put(pieces(text), other)
+        cluster.order(JobName("job0"), JobAction.CANCEL)
+        await submit(3)
+        with pytest.raises(NoSpace, match="open jobs of"):
+            await submit(4)
+        await store.put(pieces(b"0123456789"), other)  # Removes the oldest file.
+        await store.put(pieces(b"9876543210"), other)
+        needed = {hashlib.sha256(b"%010d" % number).hexdigest() for number in (1, 3)}
+        assert needed < set(os.listdir(tmp_path))
+        assert store.held_bytes <= 40
+
+    asyncio.run(story())
+
+
+def test_a_new_file_waits_for_its_job(tmp_path: Path) -> None:
+    async def story() -> None:
+        store, small = ContentStore(tmp_path, 0), ContentBudget("alice", 10, 10)
+        await store.put(pieces(DATA), small)
+        with pytest.raises(NoSpace, match="alice"):
+            await store.put(pieces(DATA), small)
+        assert os.listdir(tmp_path) == [SHA256]
+
+    asyncio.run(story())
+
+
+class Context:
+    async def abort(self, code: grpc.StatusCode, text: str) -> None:
+        raise NoSpace(f"{code.name}: {text}")
+
+
+def test_the_service_limits_the_client_that_calls(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(content_store, "CLIENT_BYTES_MAX", len(DATA))
+
+    async def story(principal: Principal) -> None:
+        async def messages() -> AsyncIterator[content_pb2.ContentChunk]:
+            for _ in range(2):
+                yield content_pb2.ContentChunk(data=DATA)
+
+        service = ContentService(ContentStore(tmp_path, 0), CollectorRegistry())
+        with acting_for(principal):
+            await service.Put(messages(), Context())  # type: ignore[arg-type]
+
+    asyncio.run(story(unrestricted("")))
+    with pytest.raises(NoSpace, match="RESOURCE_EXHAUSTED: the files for open jobs of alice take"):
+        asyncio.run(story(DEVELOPER))
+
+
+def test_a_part_is_left_to_operators() -> None:
+    limited, free = budget_for(DEVELOPER), budget_for(unrestricted(""))
+    assert limited.client_bytes < limited.bytes < free.client_bytes == free.bytes == ALL_BYTES_MAX

@@ -1,0 +1,181 @@
+"""Descriptions of jobs are accepted, or refused by name (case 17)."""
+
+import asyncio
+import json
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from master.api.job_requests import DESCRIPTION_BYTES_MAX, JobRefused, JobWaiters
+from master.registry.jobs.records import JobState
+from tests.master.api.job_edge import JobEdge
+from tests.master.job_cluster import JobCluster
+from trimast.model.access import IdentityRecord
+from trimast.model.attributes import Attribute
+from trimast.model.attributes import format_attributes as attributes_text
+from trimast.model.identity import IdentityKind
+from trimast.model.ids import AgentId, JobName
+from trimast.model.jobs.validation import ITEMS_BYTES_MAX
+from trimast.model.refusal import RefusalReason
+from trimast.model.task_lifecycle import TaskState
+
+
+def submitted(edge: JobEdge, description: str) -> str:
+    return asyncio.run(edge.requests.submit(edge.leader, description))
+
+
+def refusal(description: str) -> str:
+    edge = JobEdge()
+    with pytest.raises(JobRefused) as refused:
+        submitted(edge, description)
+    assert edge.cluster.registry.jobs.records == {}
+    assert refused.value.reason is RefusalReason.INVALID
+    return str(refused.value)
+
+
+def text_of(**fields: Any) -> str:
+    return json.dumps({"name": "job", "command": ["true"], **fields})
+
+
+@pytest.mark.parametrize(
+    ("description", "why"),
+    [
+        ("{", "not valid JSON"),
+        ("[" * 100_000, "not valid JSON"),
+        ("[]", "must be a JSON object"),
+        (text_of(name=""), "name: is required"),
+        (text_of(name="../../etc"), "name: may contain only letters, digits"),
+        (text_of(name="x" * 201), "name: must have at most 200 characters"),
+        (text_of(name="a\u202eb"), "name: may contain only letters, digits"),
+        (text_of(count=1_000_001), "count: must be an integer from 1 to 1000000"),
+        (text_of(count=True), "count: must be an integer"),
+        (text_of(cpus=float("nan")), "cpus: must be a number"),
+        (text_of(cpus=1e308), "cpus: must be a number"),
+        (text_of(comand=1), "unknown field 'comand'; did you mean 'command'"),
+        (text_of(env={"A": "\0"}), "env: A has a NUL character"),
+        (text_of(role="\ud800"), "role: must be valid UTF-8"),
+        (text_of(command="caf\ud800"), "command: must be valid UTF-8"),
+        (text_of(uris=["/\ud800"]), "uris: must be valid UTF-8"),
+        (text_of(items=["x" * 131_100]), "items: number 0 has 131113 bytes"),
+        (text_of(network=["none"]), "network: must be one of"),
+        (text_of(user=["x" * 100_000]), "user: must be a string, not ['xxx"),
+        (text_of(items=["x" * ITEMS_BYTES_MAX, "y"]), "items: must have at most"),
+        (text_of(command=["x" * DESCRIPTION_BYTES_MAX]), "the description has more than"),
+    ],
+)
+def test_17_invalid_descriptions_are_refused_with_the_reason(description: str, why: str) -> None:
+    assert why in refusal(description)
+
+
+def test_17_the_largest_jobs_are_accepted() -> None:
+    edge = JobEdge()
+    items = ["x" * (ITEMS_BYTES_MAX // 100)] * 100
+    assert submitted(edge, text_of(name="long", items=items)) == "long"
+    assert submitted(edge, text_of(name="many", items=[""] * 200_000)) == "many"
+    assert submitted(edge, text_of(name="count", count=1_000_000)) == "count"
+    assert len(edge.cluster.registry.jobs.records) == 3
+
+
+def test_a_repeated_request_gives_the_same_answer() -> None:
+    edge = JobEdge()
+    assert submitted(edge, text_of()) == submitted(edge, text_of()) == "job"
+    with pytest.raises(JobRefused, match="there is another job job, and only services"):
+        submitted(edge, text_of(cpus=2))
+
+
+def test_orders_change_the_job_and_unknown_ones_are_refused() -> None:
+    edge = JobEdge()
+    submitted(edge, text_of())
+    with pytest.raises(JobRefused, match="unknown action 'stop'; use hold, release, cancel"):
+        asyncio.run(edge.requests.order(edge.leader, "job", "stop", ""))
+    with pytest.raises(JobRefused, match="why: has more than 1000 characters"):
+        asyncio.run(edge.requests.order(edge.leader, "job", "cancel", "x" * 1_001))
+    asyncio.run(edge.requests.order(edge.leader, "job", "cancel", "no longer needed"))
+    edge.cluster.wait(1_000)
+    assert edge.cluster.killed == {"job.0.0"}
+    assert edge.cluster.job().cancelled == "no longer needed"
+    assert edge.cluster.state() is JobState.RUNNING, "until its task has ended"
+    edge.cluster.end("job.0.0", state=TaskState.KILLED)
+    with pytest.raises(JobRefused, match="job has finished, so it cannot be restarted"):
+        asyncio.run(edge.requests.order(edge.leader, "job", "restart", ""))
+
+
+def test_names_with_a_meaning_of_their_own_are_refused() -> None:
+    for name in ("last", "first:any", "nightly@2026-11-23T01:30Z"):
+        assert refusal(text_of(name=name)).startswith("name: ")
+
+
+def test_last_is_the_newest_job_that_a_user_has_submitted() -> None:
+    edge = JobEdge()
+    submitted(edge, text_of(name="nightly", cron="* * * * *"))
+    for name in ("other", "build@feature"):
+        submitted(edge, text_of(name=name))
+    edge.cluster.wait(61_000)
+    assert list(edge.cluster.registry.jobs.records)[-1].startswith("nightly@")
+    assert edge.requests.find(edge.leader, "last").info.name == "build@feature"
+
+
+def test_last_is_the_newest_job() -> None:
+    edge = JobEdge()
+    with pytest.raises(JobRefused, match="there is no job last"):
+        edge.requests.find(edge.leader, "last")
+    for name in ("b", "a"):
+        submitted(edge, text_of(name=name))
+    assert edge.requests.find(edge.leader, "last").info.name == "a"
+
+
+def test_an_operator_trusts_an_agent_with_all_that_it_claims_or_with_what_is_named() -> None:
+    edge = JobEdge()
+    registry = edge.cluster.registry
+    [(agent_id, agent)] = registry.agents.items()
+    registry.access.put_identity(IdentityRecord(IdentityKind.AGENT, agent_id, (b"key",)))
+    claimed = replace(agent.info.traits, attributes=(Attribute("zone", "secure"),))
+    registry.agents[agent_id] = replace(agent, claimed=claimed)
+
+    def trusted(resources: str = "", agent_id: str = agent_id) -> tuple[str, str]:
+        asyncio.run(edge.requests.trust_agent(edge.leader, agent_id, resources, ""))
+        now = registry.agents[AgentId(agent_id)].info
+        return str(now.resources), attributes_text(now.attributes)
+
+    assert trusted("cpus:1") == ("cpus:1", "")
+    assert trusted() == (str(claimed.resources), "zone:secure")
+    with pytest.raises(JobRefused, match="no agent a9 has registered"):
+        trusted(agent_id="a9")
+    with pytest.raises(JobRefused, match="cpus"):
+        trusted("cpus")
+
+
+JOB = JobName("job")
+FOR_EVER_MS = 10_000
+
+
+def test_a_request_is_answered_as_soon_as_the_job_has_ended() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1")
+    cluster.submit(count=2)
+    waits = JobWaiters(cluster.registry)
+
+    async def story() -> None:
+        waiting = asyncio.create_task(waits.wait_until_finished(JOB, FOR_EVER_MS))
+        await asyncio.sleep(0)
+        for task_id in ("job.0.0", "job.1.0"):
+            assert not waiting.done()
+            cluster.end(task_id)
+            waits.changed()
+            waits.changed()
+            await asyncio.sleep(0)
+            await asyncio.sleep(0)
+        await asyncio.wait_for(waiting, 1)
+        await waits.wait_until_finished(JOB, FOR_EVER_MS)
+        await waits.wait_until_finished(JobName("unknown"), FOR_EVER_MS)
+
+    asyncio.run(story())
+
+
+def test_it_is_answered_after_its_time_too() -> None:
+    cluster = JobCluster()
+    cluster.submit()
+    waits = JobWaiters(cluster.registry)
+    asyncio.run(waits.wait_until_finished(JOB, 1))
+    waits.changed()  # Nobody waits any more, so this needs no event loop.

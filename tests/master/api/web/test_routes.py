@@ -1,0 +1,60 @@
+"""The files of the web page: packaged, small, and guarded."""
+
+import tomllib
+from collections.abc import Mapping
+from pathlib import Path
+
+import pytest
+from aiohttp.test_utils import make_mocked_request
+
+from master.api.web import routes
+from master.api.web.routes import CONTENT_TYPES, is_from_web_ui, web_ui_addresses
+from master.server.peers import Directory, MasterAddress
+from replication.membership import Configuration
+from trimast.model.ids import MasterId
+
+FOLDER = Path(routes.__file__).parent / "page"
+FILES = sorted(FOLDER.iterdir())
+LINES_MAX = 200
+
+
+def directory(**http: str) -> Directory:
+    masters: Mapping[MasterId, MasterAddress] = {
+        MasterId(name): MasterAddress("", "", address) for name, address in http.items()
+    }
+    return Directory(MasterId("m1"), masters, lambda: Configuration(0, {}))
+
+
+def test_wheels_contain_the_page() -> None:
+    project = tomllib.loads(Path("pyproject.toml").read_text(encoding="utf-8"))
+    patterns = project["tool"]["setuptools"]["package-data"]["*"]
+    packaged = {path for pattern in patterns for path in FOLDER.parent.glob(pattern)}
+    assert packaged == set(FILES)
+
+
+@pytest.mark.parametrize("path", FILES, ids=lambda path: path.name)
+def test_scripts_are_small_and_make_no_markup_from_data(path: Path) -> None:
+    assert path.suffix.removeprefix(".") in CONTENT_TYPES
+    text = path.read_text(encoding="utf-8")
+    assert len(text.splitlines()) <= LINES_MAX
+    for unsafe in ("innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval("):
+        assert unsafe not in text
+    assert path.suffix != ".js" or text.startswith("// "), "say in one line what it is for"
+
+
+def test_the_page_of_one_master_may_watch_the_others() -> None:
+    masters = directory(m1="10.0.0.1:5050", m2="127.0.0.1:5051")
+    assert list(web_ui_addresses(masters)) == [
+        "10.0.0.1:5050",
+        "127.0.0.1:5051",
+        "localhost:5051",
+    ]
+
+    def is_trusted(path: str, origin: str) -> bool:
+        return is_from_web_ui(make_mocked_request("GET", path, {"Origin": origin}), masters)
+
+    assert is_trusted("/watch", "http://10.0.0.1:5050")
+    assert not is_trusted("/jobs", "http://10.0.0.1:5050")
+    assert not is_trusted("/watch", "http://10.0.0.1:8080")
+    assert not is_trusted("/watch", "http://evil.example:5050")
+    assert not is_trusted("/watch", "null")

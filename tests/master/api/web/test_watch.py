@@ -1,0 +1,128 @@
+"""The event stream over a WebSocket: where it begins, what it leaves out, and what it refuses."""
+
+import asyncio
+import json
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import pytest
+from aiohttp.test_utils import TestClient, TestServer
+from prometheus_client import CollectorRegistry
+
+from master.api.job_requests import JobRequests
+from master.api.web import watch
+from master.api.web.routes import WebEndpoints
+from master.leader.settings import LeaderSettings
+from master.metrics.counters import MasterMetrics
+from master.server.leader_check import LeaderCheck
+from master.server.leadership import Leadership
+from master.server.operator_requests import OperatorRequests
+from master.server.peers import Directory, MasterAddress
+from master.server.registry_log import RegistryLog
+from master.views.events import LogEvent, Subject
+from replication.membership import Configuration
+from tests.replication.in_memory import InMemoryLog
+from trimast.model.ids import MasterId
+from trimast.net.http_server import new_application
+
+OWN = MasterId("m1")
+Client = TestClient[Any, Any]
+
+
+def with_a_follower(test: Callable[[Client, RegistryLog], Awaitable[None]]) -> None:
+    """Run `test` with a client of a follower that has the events 11 to 15."""
+
+    async def run() -> None:
+        registry_log = RegistryLog()
+        registry_log.history.ring.restart_at(10)
+        for index in range(11, 16):
+            event = LogEvent(index, 0, Subject.TASK, f"t{index}", "running")
+            registry_log.history.ring.add(index, [event])
+        metrics = MasterMetrics(CollectorRegistry(), registry_log.state)
+        leadership = Leadership(OWN, "c", registry_log, LeaderSettings(), metrics)
+        log = InMemoryLog(registry_log, leadership, later=asyncio.get_running_loop().call_soon)
+        masters = {OWN: MasterAddress("", "", "127.0.0.1:5050")}
+        directory = Directory(OWN, masters, lambda: Configuration(0, {}))
+        app = new_application()
+        leader_check = LeaderCheck(leadership, directory, log)
+        requests = JobRequests(OperatorRequests())
+        WebEndpoints("c", leader_check, registry_log, requests, list, None).mount(app)
+        async with asyncio.timeout(20), TestClient(TestServer(app)) as client:
+            await test(client, registry_log)
+
+    asyncio.run(run())
+
+
+async def first(client: Client, query: str, kind: str) -> Any:
+    """The first message of this kind."""
+    async with client.ws_connect(f"/watch?{query}") as socket:
+        while (message := await socket.receive_json())["type"] != kind:
+            pass
+        return message
+
+
+def indexes(message: Any) -> list[int]:
+    return [event["index"] for event in message["events"]]
+
+
+def test_the_stream_begins_where_the_client_wants() -> None:
+    async def test(client: Client, _log: RegistryLog) -> None:
+        assert indexes(await first(client, "after=13", "events")) == [14, 15]
+        assert indexes(await first(client, "last=3", "events")) == [13, 14, 15]
+        assert indexes(await first(client, "", "events")) == []
+        newest = await first(client, "last=5&most=2", "events")
+        assert (indexes(newest), newest["left_out"], newest["newest"]) == ([14, 15], 3, 15)
+
+    with_a_follower(test)
+
+
+def test_a_gap_is_announced(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(watch, "CATCH_UP_S", 0)
+
+    async def test(client: Client, _log: RegistryLog) -> None:
+        assert (await first(client, "after=3", "resync"))["after"] == 10
+        assert (await first(client, "after=99", "resync"))["after"] == 10
+
+    with_a_follower(test)
+
+
+def test_a_client_that_is_ahead_waits_until_this_master_has_caught_up() -> None:
+    async def test(client: Client, log: RegistryLog) -> None:
+        async with client.ws_connect("/watch?after=16") as socket:
+            assert (await socket.receive_json())["newest"] == 15
+            for index in (16, 17):
+                event = LogEvent(index, 0, Subject.TASK, "new", "running")
+                log.history.ring.add(index, [event])
+            assert indexes(await socket.receive_json()) == [17]
+
+    with_a_follower(test)
+
+
+def test_questions_are_answered_one_by_one() -> None:
+    async def ask(client: Client, text: str) -> Any:
+        async with client.ws_connect("/watch?only=status") as socket:
+            await socket.send_str(text)
+            while (message := await socket.receive_json())["type"] != "answer":
+                pass
+            return message
+
+    async def test(client: Client, _log: RegistryLog) -> None:
+        agents = await ask(client, json.dumps({"number": 1, "ask": "agents"}))
+        assert agents["answer"] == {"agents": []}
+        order = {"what": "transfer"}
+        refused = await ask(client, json.dumps({"number": 2, "ask": "order", "about": order}))
+        assert refused["error"] == "this master is not the leader; try again"
+        for text in ("", "[]", "{}", '{"number": 3, "ask": "job"}', '{"number":3,"ask":{}}'):
+            assert (await ask(client, text))["error"] == "the query is invalid"
+
+    with_a_follower(test)
+
+
+def test_invalid_requests_and_too_many_clients_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def test(client: Client, _log: RegistryLog) -> None:
+        assert (await client.get("/watch?after=x")).status == 400
+        assert (await client.get("/watch")).status == 426
+        monkeypatch.setattr(watch, "WATCHERS_MAX", 0)
+        assert (await client.get("/watch")).status == 503
+
+    with_a_follower(test)

@@ -1,0 +1,182 @@
+"""The audit log of a master."""
+
+import json
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from master.auth.audit import LAUNCHES, NAME, TEXT_MAX, AuditLog, LaunchLog
+from master.registry.auth import RecordAction
+from master.registry.command import Entry
+from master.registry.outcome import APPLIED, refused
+from master.registry.reservations import ConvertResources
+from master.registry.tasks import LaunchTask
+from tests.master.led_cluster import ONE_CORE, a_task
+from trimast.model.ids import AgentId, FrameworkId, TaskId
+from trimast.model.operation import Operation, OperationKind
+from trimast.model.refusal import RefusalReason
+
+
+def act(log: AuditLog, index: int, by: str = "alice", why_not: str = "", *, place: int = 0) -> None:
+    outcome = refused(RefusalReason.INVALID, why_not) if why_not else APPLIED
+    log.note(
+        (index, place), Entry(1, 1_700_000_000_123, RecordAction("pause task t1"), by), outcome
+    )
+
+
+def test_actions_are_written_once_also_after_a_restart(tmp_path: Path) -> None:
+    act(AuditLog(tmp_path), 5)
+    again = AuditLog(tmp_path)
+    act(again, 5)
+    act(again, 7, "bob", "no such task")
+    first, second = map(json.loads, (tmp_path / NAME).read_text().splitlines())
+    assert first == {
+        "at": "2023-11-14T22:13:20.123+00:00",
+        "index": 5,
+        "place": 0,
+        "by": "alice",
+        "action": "pause task t1",
+        "previous": "",
+    }
+    assert (second["index"], second["refused"]) == (7, "no such task")
+    assert (tmp_path / NAME).stat().st_mode & 0o77 == 0
+
+
+def test_every_command_of_a_log_entry_has_a_line(tmp_path: Path) -> None:
+    act(AuditLog(tmp_path), 5)
+    again = AuditLog(tmp_path)
+    for _ in range(2):
+        for place in range(10):
+            act(again, 5, f"client{place}", place=place)
+    lines = [json.loads(line) for line in again.lines("", 0)]
+    assert [(line["index"], line["place"]) for line in lines] == [(5, n) for n in range(10)]
+
+
+def test_entries_are_found_by_client_and_number(tmp_path: Path) -> None:
+    log = AuditLog(tmp_path)
+    for index, by in enumerate(("alice", "bob", "alice", "alice"), 1):
+        act(log, index, by)
+    found = [json.loads(line)["index"] for line in log.lines("alice", 2)]
+    assert found == [3, 4]
+    assert len([*log.lines("", 0)]) == 4
+
+
+def test_the_file_is_replaced_before_it_grows_too_large(tmp_path: Path) -> None:
+    log = AuditLog(tmp_path, bytes_max=300)
+    for index in range(1, 4):
+        act(log, index)
+    assert [json.loads(line)["index"] for line in log.lines("", 0)] == [1, 2, 3]
+    act(AuditLog(tmp_path), 3)
+    assert [json.loads(line)["index"] for line in log.lines("", 0)] == [1, 2, 3]
+
+
+def test_masters_compare_a_range_of_their_entries(tmp_path: Path) -> None:
+    """The second one has begun later."""
+    logs = [AuditLog(tmp_path / name) for name in ("m1", "m2")]
+    for number, log in enumerate(logs):
+        (tmp_path / f"m{number + 1}").mkdir()
+        for index in range(1 + number, 6):
+            act(log, index)
+    whole, part = (log.check()() for log in logs)
+    assert (whole.lines, whole.first_index, whole.last_index, whole.faults) == (5, 1, 5, ())
+    assert (part.lines, part.first_index) == (4, 2)
+    assert whole.digest != part.digest
+    first, second = (log.check(2, 4)() for log in logs)
+    assert first == second
+    assert first.lines == 3
+
+
+def test_a_snapshot_of_another_master_leaves_a_gap(tmp_path: Path) -> None:
+    log = AuditLog(tmp_path)
+    act(log, 5)
+    log.note_snapshot(5, at_ms=0)
+    log.note_snapshot(9, at_ms=0)
+    act(log, 9)
+    act(log, 10)
+    assert [json.loads(line)["by"] for line in log.lines("", 0)] == ["alice", "", "alice"]
+    checked = log.check()()
+    assert (checked.faults, checked.lines, checked.first_index) == ((), 1, 10)
+
+
+class Launches:
+    """Applies launches to a log, as a master does."""
+
+    def __init__(self, folder: Path) -> None:
+        self.turns: list[Callable[[], None]] = []
+        self.log = LaunchLog(folder, soon=self.turns.append)
+
+    def apply(self, index: int, *tasks: str, why_not: str = "") -> None:
+        """
+        Args:
+            tasks: each with its framework, as in "f1:t1".
+        """
+        outcome = refused(RefusalReason.AGENT_GONE, why_not) if why_not else APPLIED
+        for place, text in enumerate(tasks):
+            framework, task = text.split(":")
+            command = LaunchTask(FrameworkId(framework), a_task(TaskId(task)))
+            entry = Entry(1, 1_700_000_000_123, command)
+            self.log.note_launch((index, place), entry, outcome, f"owner of {framework}")
+
+    def end_turn(self) -> None:
+        for action in self.turns:
+            action()
+        self.turns.clear()
+
+
+def lines_in(folder: Path) -> list[dict[str, Any]]:
+    return [json.loads(line) for line in (folder / LAUNCHES).read_text().splitlines()]
+
+
+def test_a_framework_has_one_line_for_each_entry_of_the_log(tmp_path: Path) -> None:
+    launches = Launches(tmp_path)
+    launches.apply(5, "f1:a", "f2:b", "f1:c")
+    launches.apply(6, "f1:d")
+    launches.end_turn()
+    fields = ("index", "place", "by", "action")
+    assert [tuple(map(line.get, fields)) for line in lines_in(tmp_path)] == [
+        (5, 1, "owner of f2", "launch tasks of f2: b"),
+        (5, 2, "owner of f1", "launch tasks of f1: a, c"),
+        (6, 0, "owner of f1", "launch tasks of f1: d"),
+    ]
+
+
+def test_launches_are_written_once_also_after_a_restart(tmp_path: Path) -> None:
+    for _ in range(2):
+        launches = Launches(tmp_path)
+        launches.apply(5, "f1:a", "f1:b")
+        launches.end_turn()
+    assert len(lines_in(tmp_path)) == 1
+
+
+def test_a_refused_launch_has_its_reason(tmp_path: Path) -> None:
+    launches = Launches(tmp_path)
+    launches.apply(5, "f1:a", why_not="Agent removed")
+    launches.log.flush()
+    assert lines_in(tmp_path)[0]["refused"] == "Agent removed"
+
+
+def test_changes_of_volumes_and_reservations_are_written_too(tmp_path: Path) -> None:
+    launches = Launches(tmp_path)
+    for kind in (OperationKind.RESERVE, OperationKind.DESTROY):
+        change = ConvertResources(FrameworkId("f1"), AgentId("S1"), Operation(kind, ONE_CORE))
+        entry = Entry(1, 1_700_000_000_123, change)
+        launches.log.note_launch((5, len(launches.turns)), entry, APPLIED, "ann")
+    launches.end_turn()
+    [line] = lines_in(tmp_path)
+    assert line["action"] == (
+        f"change resources for f1: reserve {ONE_CORE} on agent S1, destroy {ONE_CORE} on agent S1"
+    )
+
+
+@pytest.mark.parametrize("ids", [3, 300])
+def test_no_id_is_left_out_however_many_there_are(tmp_path: Path, ids: int) -> None:
+    launches = Launches(tmp_path)
+    names = [f"{number:0100}" for number in range(ids)]
+    launches.apply(5, *(f"f:{name}" for name in names))
+    launches.end_turn()
+    texts = [line["action"].removeprefix("launch tasks of f: ") for line in lines_in(tmp_path)]
+    assert [name for text in texts for name in text.split(", ")] == names
+    assert max(map(len, texts)) <= TEXT_MAX
+    assert (len(texts) > 1) == (ids > 80)

@@ -1,0 +1,380 @@
+import asyncio
+import itertools
+import json
+from collections.abc import AsyncIterable, AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, TypeVar
+
+import grpc
+import grpc.aio
+import pytest
+from prometheus_client import CollectorRegistry
+from structlog.testing import capture_logs
+
+from master.auth.interceptor import CallCounts, Caller, CallLimits, caller_of, check_open_files
+from master.server.streams import IdleStreamError, IdleStreams
+from protos.mesos.v1.scheduler import scheduler_pb2
+from protos.trimast.v1 import (
+    agent_link_pb2,
+    agent_link_pb2_grpc,
+    cluster_pb2,
+    cluster_pb2_grpc,
+    scheduler_link_pb2,
+    scheduler_link_pb2_grpc,
+)
+from trimast.auth.access_log import AccessLog
+from trimast.auth.call_limits import ClientCalls
+from trimast.auth.principal import Principal, Unidentified
+from trimast.model.access import Grant, Level
+from trimast.model.identity import IdentityKind
+from trimast.net.grpc_channel import open_channel
+from trimast.net.grpc_server import new_grpc_server, start_grpc_server
+
+_Context = grpc.aio.ServicerContext[Any, Any]
+ReplyT = TypeVar("ReplyT")
+_HELLO = agent_link_pb2.AgentMessage(hello=agent_link_pb2.Hello(agent_id="a1"))
+
+
+class _Agents(agent_link_pb2_grpc.AgentLinkServicer):
+    """Welcomes each agent, and keeps its stream open until the agent closes it."""
+
+    async def Connect(  # noqa: N802 - gRPC's name
+        self, request_iterator: AsyncIterator[agent_link_pb2.AgentMessage], context: _Context
+    ) -> AsyncIterator[agent_link_pb2.MasterMessage]:
+        yield agent_link_pb2.MasterMessage(epoch=1)
+        async for _ in request_iterator:
+            pass
+
+
+class _WaitingForHello(agent_link_pb2_grpc.AgentLinkServicer):
+    """Welcomes agents after their hello, as masters do."""
+
+    silent: IdleStreams
+
+    async def Connect(  # noqa: N802 - gRPC's name
+        self, request_iterator: AsyncIterator[agent_link_pb2.AgentMessage], context: _Context
+    ) -> AsyncIterator[agent_link_pb2.MasterMessage]:
+        try:
+            async for _ in self.silent.with_deadline(request_iterator):
+                yield agent_link_pb2.MasterMessage(epoch=1)
+        except IdleStreamError as silent:
+            await context.abort(silent.code, str(silent))
+
+
+class _Frameworks(scheduler_link_pb2_grpc.SchedulerLinkServicer):
+    async def SubscribeBatched(  # noqa: N802 - gRPC's name
+        self, request_iterator: AsyncIterator[scheduler_link_pb2.Calls], context: _Context
+    ) -> AsyncIterator[scheduler_link_pb2.Events]:
+        heartbeat = scheduler_pb2.Event(type=scheduler_pb2.Event.HEARTBEAT)
+        yield scheduler_link_pb2.Events(events=[heartbeat])
+        async for _ in request_iterator:
+            pass
+
+    async def Subscribe(  # noqa: N802 - gRPC's name
+        self, request_iterator: AsyncIterator[scheduler_pb2.Call], context: _Context
+    ) -> AsyncIterator[scheduler_pb2.Event]:
+        yield scheduler_pb2.Event(type=scheduler_pb2.Event.HEARTBEAT)
+
+
+class _Operators(cluster_pb2_grpc.ClusterServicer):
+    async def GetLeader(  # noqa: N802 - gRPC's name
+        self, request: cluster_pb2.GetLeaderRequest, context: _Context
+    ) -> cluster_pb2.GetLeaderReply:
+        return cluster_pb2.GetLeaderReply(master_id="m1")
+
+    async def WatchLeader(  # noqa: N802 - gRPC's name
+        self, request: cluster_pb2.WatchLeaderRequest, context: _Context
+    ) -> cluster_pb2.WatchLeaderReply:
+        await asyncio.Event().wait()
+        raise AssertionError("nothing ends this")
+
+    async def ListAgents(  # type: ignore[override] # noqa: N802 - gRPC's name
+        self, request: cluster_pb2.ListAgentsRequest, context: _Context
+    ) -> None:
+        await context.write(cluster_pb2.ListAgentsReply(leading=True))
+
+
+class _Client:
+    def __init__(self, channel: grpc.aio.Channel) -> None:
+        self.agents = agent_link_pb2_grpc.AgentLinkStub(channel)
+        self.frameworks = scheduler_link_pb2_grpc.SchedulerLinkStub(channel)
+        self.operators = cluster_pb2_grpc.ClusterStub(channel)
+
+
+@asynccontextmanager
+async def _limited(
+    registry: CollectorRegistry, *, waiting: _WaitingForHello | None = None, **settings: Any
+) -> AsyncIterator[_Client]:
+    given = {"agents_max": 1, "frameworks_max": 1, "operator_calls_max": 1, **settings}
+    call_limits = CallLimits("m1", registry=registry, **given)
+    server = new_grpc_server(call_limits)
+    if waiting is not None:
+        waiting.silent = call_limits.idle_agents
+    agent_link_pb2_grpc.add_AgentLinkServicer_to_server(waiting or _Agents(), server)
+    scheduler_link_pb2_grpc.add_SchedulerLinkServicer_to_server(_Frameworks(), server)
+    cluster_pb2_grpc.add_ClusterServicer_to_server(_Operators(), server)  # type: ignore[abstract]
+    port = await start_grpc_server(server, host="127.0.0.1", port=0)
+    channel = open_channel(f"127.0.0.1:{port}", None)
+    try:
+        yield _Client(channel)
+    finally:
+        await channel.close()
+        await server.stop(None)
+
+
+def test_many_agents_do_not_lock_out_frameworks_or_operators() -> None:
+    async def main() -> None:
+        async with _limited(CollectorRegistry(), agents_max=2) as client:
+            connected = [client.agents.Connect() for _ in range(2)]
+            for agent in connected:
+                assert (await _first(agent)).epoch == 1
+            with pytest.raises(grpc.aio.AioRpcError) as refused:
+                await _greet(client)
+            assert refused.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
+            assert refused.value.details() == (
+                "m1 serves at most 2 agents at a time, and the limit is reached; "
+                "raise agents_max on every master, or try again later"
+            )
+            assert (await _first(client.frameworks.SubscribeBatched())).events
+            listed = [r async for r in client.operators.ListAgents(cluster_pb2.ListAgentsRequest())]
+            assert listed == [cluster_pb2.ListAgentsReply(leading=True)]
+            who = await client.operators.GetLeader(cluster_pb2.GetLeaderRequest())
+            assert who.master_id == "m1"
+
+    asyncio.run(main())
+
+
+def test_ended_calls_are_counted_by_method_and_status() -> None:
+    async def main() -> None:
+        registry = CollectorRegistry()
+        async with _limited(registry, agents_max=0) as client:
+            with pytest.raises(grpc.aio.AioRpcError):
+                await _greet(client)
+            await client.operators.GetLeader(cluster_pb2.GetLeaderRequest())
+            assert _ended(registry, "AgentLink/Connect", "RESOURCE_EXHAUSTED") == 1
+            assert _ended(registry, "Cluster/GetLeader", "OK") == 1
+            timed = "trimast_master_grpc_call_seconds_count"
+            assert registry.get_sample_value(timed, {"method": "Cluster/GetLeader"}) == 1
+            assert registry.get_sample_value(timed, {"method": "AgentLink/Connect"}) is None
+
+    asyncio.run(main())
+
+
+def test_silent_streams_are_displaced_by_agents() -> None:
+    async def main() -> None:
+        registry, waiting = CollectorRegistry(), _WaitingForHello()
+        async with _limited(registry, waiting=waiting, agents_max=3) as client:
+            silent = [client.agents.Connect() for _ in range(3)]
+            async with asyncio.timeout(5):
+                while len(waiting.silent) < 3:  # noqa: ASYNC110
+                    await asyncio.sleep(0.001)
+                agents = [client.agents.Connect() for _ in range(3)]
+                for agent in agents:
+                    await agent.write(_HELLO)
+                    reply = await agent.read()
+                    assert isinstance(reply, agent_link_pb2.MasterMessage)
+                for displaced in silent:
+                    with pytest.raises(grpc.aio.AioRpcError, match="no hello arrived"):
+                        await displaced.read()
+                with pytest.raises(grpc.aio.AioRpcError, match="serves at most 3 agents"):
+                    await _greet(client)
+
+    asyncio.run(main())
+
+
+def test_clients_waiting_for_the_next_leader_do_not_block_lookups() -> None:
+    async def main() -> None:
+        async with _limited(CollectorRegistry()) as client, asyncio.timeout(10):
+            request = cluster_pb2.WatchLeaderRequest()
+            watching = [client.operators.WatchLeader(request) for _ in range(10)]
+            # Concurrent calls may arrive in any order: two of them wait, and all others end.
+            ended = asyncio.as_completed([call.code() for call in watching])
+            for code in itertools.islice(ended, 8):
+                assert await code is grpc.StatusCode.RESOURCE_EXHAUSTED
+            who = await client.operators.GetLeader(cluster_pb2.GetLeaderRequest())
+            assert who.master_id == "m1"
+
+    asyncio.run(main())
+
+
+def test_a_disconnected_agent_frees_its_place() -> None:
+    async def main() -> None:
+        registry = CollectorRegistry()
+        async with _limited(registry) as client:
+            first = client.agents.Connect()
+            await first.read()
+            assert _open(registry, Caller.AGENT) == 1
+            await first.done_writing()
+            assert await first.read() is grpc.aio.EOF
+            assert _open(registry, Caller.AGENT) == 0
+            assert (await _first(client.agents.Connect())).epoch == 1
+
+    asyncio.run(main())
+
+
+def test_refusals_are_counted_one_by_one_and_logged_together() -> None:
+    async def main() -> None:
+        registry = CollectorRegistry()
+        async with _limited(registry) as client:
+            agent = client.agents.Connect()
+            await agent.read()
+            with capture_logs() as logs:
+                for _ in range(3):
+                    with pytest.raises(grpc.aio.AioRpcError):
+                        await _greet(client)
+            [logged] = logs
+            assert logged["event"] == "calls_refused"
+            assert (logged["kind"], logged["limit"], logged["refused"]) == ("agent", 1, 1)
+            refused = registry.get_sample_value(
+                "trimast_master_calls_refused_total", {"kind": "agent"}
+            )
+            assert refused == 3
+
+    asyncio.run(main())
+
+
+def test_refused_users_receive_the_reason_from_every_kind_of_call() -> None:
+    async def main() -> None:
+        def identify(_context: _Context) -> Principal:
+            raise Unidentified("not you")
+
+        async with _limited(CollectorRegistry(), identify=identify) as client:
+            with pytest.raises(grpc.aio.AioRpcError) as from_stream:
+                await _greet(client)
+            with pytest.raises(grpc.aio.AioRpcError) as from_call:
+                await client.operators.GetLeader(cluster_pb2.GetLeaderRequest())
+            with pytest.raises(grpc.aio.AioRpcError) as from_listing:
+                await _first(client.operators.ListAgents(cluster_pb2.ListAgentsRequest()))
+            for refused in (from_stream, from_call, from_listing):
+                assert refused.value.code() is grpc.StatusCode.PERMISSION_DENIED
+                assert refused.value.details() == "not you"
+
+    asyncio.run(main())
+
+
+def test_refused_calls_are_noted_with_what_they_ask_for(tmp_path: Path) -> None:
+    viewer = Principal(IdentityKind.USER, "vera", Grant(Level.VIEWER))
+    log = AccessLog(tmp_path)
+
+    async def main() -> None:
+        async with _limited(
+            CollectorRegistry(), identify=lambda _context: viewer, begin_access_log=log.begin_call
+        ) as client:
+            kill = cluster_pb2.OperatorKillTaskRequest(framework_id="f", task_id="t")
+            with pytest.raises(grpc.aio.AioRpcError, match="does not allow control"):
+                await client.operators.KillTask(kill)
+            with pytest.raises(grpc.aio.AioRpcError, match="does not allow run"):
+                await _first(client.frameworks.SubscribeBatched())
+
+    asyncio.run(main())
+    entries = [json.loads(line) for line in log.file.lines()]
+    assert [(each["by"], each["from"], each["action"]) for each in entries] == [
+        ("vera", "127.0.0.1", 'Cluster/KillTask framework_id: "f" task_id: "t"'),
+        ("vera", "127.0.0.1", "run a framework"),
+    ]
+
+
+def test_one_client_cannot_use_up_the_calls_of_all() -> None:
+    async def main() -> None:
+        names = itertools.chain(["ann"] * 3, itertools.repeat("ben"))
+
+        def identify(_context: _Context) -> Principal:
+            return Principal(IdentityKind.USER, next(names), Grant(Level.DEVELOPER))
+
+        async with _limited(
+            CollectorRegistry(), frameworks_max=10, identify=identify, clients=ClientCalls(2)
+        ) as client:
+            held = [client.frameworks.SubscribeBatched() for _ in range(2)]
+            for each in held:
+                await each.read()
+            with pytest.raises(grpc.aio.AioRpcError) as refused:
+                await _first(client.frameworks.SubscribeBatched())
+            assert refused.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
+            assert refused.value.details() == "ann has 2 open calls, and 2 are allowed"
+            assert (await _first(client.frameworks.SubscribeBatched())).events
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("method", "caller"),
+    [
+        ("/trimast.v1.AgentLink/Connect", Caller.AGENT),
+        ("/trimast.v1.SchedulerLink/Subscribe", Caller.FRAMEWORK),
+        ("/trimast.v1.Cluster/GetLeader", Caller.LOOKUP),
+        ("/trimast.v1.Cluster/WatchLeader", Caller.WATCHER),
+        ("/trimast.v1.Cluster/ListTasks", Caller.OPERATOR),
+    ],
+)
+def test_the_kind_of_caller_follows_from_the_method(method: str, caller: Caller) -> None:
+    assert caller_of(method) is caller
+
+
+def test_a_limit_of_open_files_that_is_too_low_for_all_agents_is_logged() -> None:
+    with capture_logs() as logs:
+        check_open_files(15_000, agents_max=9_000, frameworks_max=1_000)
+        check_open_files(14_999, agents_max=9_000, frameworks_max=1_000)
+    [logged] = logs
+    assert (logged["event"], logged["limit"], logged["needed"]) == (
+        "open_files_limit_low",
+        14_999,
+        15_000,
+    )
+
+
+async def _greet(client: _Client) -> None:
+    """As agents do: the refusal must not make this write fail."""
+    agent = client.agents.Connect()
+    await agent.write(_HELLO)
+    await agent.read()
+
+
+async def _first(stream: AsyncIterable[ReplyT]) -> ReplyT:
+    return await anext(aiter(stream))
+
+
+def _ended(registry: CollectorRegistry, method: str, code: str) -> float | None:
+    labels = {"method": method, "code": code}
+    return registry.get_sample_value("trimast_master_grpc_calls_total", labels)
+
+
+def _open(registry: CollectorRegistry, caller: Caller) -> float | None:
+    return registry.get_sample_value("trimast_master_calls_open", {"kind": caller.value})
+
+
+METHOD = "/trimast.v1.Cluster/GetLeader"
+
+
+@pytest.mark.parametrize(
+    ("raised", "status", "code"),
+    [
+        (None, 0, "OK"),
+        (asyncio.CancelledError(), 0, "CANCELLED"),
+        (RuntimeError("aborted"), grpc.StatusCode.NOT_FOUND, "NOT_FOUND"),
+        (RuntimeError("a bug"), 0, "UNKNOWN"),
+    ],
+)
+def test_calls_are_counted_by_status(
+    raised: BaseException | None, status: object, code: str
+) -> None:
+    registry = CollectorRegistry()
+    counts = CallCounts(registry)
+    context: Any = SimpleNamespace(code=lambda: status)
+    with suppress(BaseException), counts.counting(METHOD, context, is_timed=True):
+        if raised is not None:
+            raise raised
+    labels = {"method": "Cluster/GetLeader", "code": code}
+    assert registry.get_sample_value("trimast_master_grpc_calls_total", labels) == 1
+    timed = "trimast_master_grpc_call_seconds_count"
+    assert registry.get_sample_value(timed, {"method": "Cluster/GetLeader"}) == 1
+
+
+def test_streams_are_not_timed() -> None:
+    registry = CollectorRegistry()
+    context: Any = SimpleNamespace(code=lambda: 0)
+    with CallCounts(registry).counting(METHOD, context, is_timed=False):
+        pass
+    timed = "trimast_master_grpc_call_seconds_count"
+    assert registry.get_sample_value(timed, {"method": "Cluster/GetLeader"}) is None

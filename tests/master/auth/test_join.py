@@ -1,0 +1,168 @@
+"""The pages with which machines join, and renew their certificates."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from types import SimpleNamespace
+from typing import Any, cast
+
+import aiohttp
+
+from master.auth.certificates import Signer
+from master.auth.join import JoinRoutes
+from master.leader.effects import AnswerOperator
+from master.leader.events import CommandRequested
+from master.registry.auth import AccessCommand, CreateAuthority, CreateToken
+from master.registry.auth_state import AccessState
+from master.registry.command import Command
+from tests.trimast.auth.certificates import NOW
+from trimast.auth.access_log import BURST_MAX, EVERY_S
+from trimast.auth.authority import KEY_BYTES, Seal, new_key
+from trimast.auth.enrollment import request_for
+from trimast.auth.own_identity import identity_in
+from trimast.auth.paths import JOIN_PATH, RENEW_PATH
+from trimast.model.access import TokenRecord
+from trimast.model.identity import IdentityKind
+from trimast.model.join_token import JoinToken
+from trimast.net.http_server import HttpServer, new_application
+
+SECRET = b"s" * 16
+NOW_MS = round(NOW.timestamp() * 1000)
+Post = Callable[[str, dict[str, Any]], Awaitable[tuple[int, dict[str, Any]]]]
+
+
+class Master:
+    """A leader that commits at once."""
+
+    def __init__(self) -> None:
+        self.access = AccessState()
+        self.agents = 0
+        self.asked: list[CommandRequested] = []
+        self.now_s = 0.0
+        self.signer = Signer("prod", Seal(b"k" * KEY_BYTES))
+        self.decide(CreateAuthority(self.signer.new_authority(), (), "alice"))
+        digest = JoinToken(IdentityKind.AGENT, b"", SECRET, ()).digest
+        self.decide(CreateToken(TokenRecord(digest, IdentityKind.AGENT, "", 1, NOW_MS + 1_000)))
+        state = SimpleNamespace(new_agent_id=self._new_agent_id)
+        leader_check = SimpleNamespace(
+            leadership=SimpleNamespace(leader=SimpleNamespace(state=state)),
+            directory=SimpleNamespace(masters={}),
+        )
+        self.pages = JoinRoutes(
+            cast("Any", leader_check),
+            cast("Any", self),
+            self.signer,
+            self._now,
+            now_ms=lambda: NOW_MS,
+            now_s=lambda: self.now_s,
+        )
+
+    def _now(self) -> AccessState:
+        return self.access
+
+    def _new_agent_id(self) -> str:
+        self.agents += 1
+        return f"S{self.agents}"
+
+    def decide(self, command: Command) -> Any:
+        assert isinstance(command, AccessCommand)
+        return command.change(self.access, NOW_MS)
+
+    async def ask(self, _leader: object, event: Callable[[int], Any]) -> AnswerOperator:
+        asked = event(1)
+        assert isinstance(asked, CommandRequested)
+        self.asked.append(asked)
+        return AnswerOperator(1, self.decide(asked.command), 0)
+
+
+def with_pages(master: Master, story: Callable[[Post], Awaitable[None]]) -> None:
+    async def main() -> None:
+        app = new_application()
+        master.pages.mount(app)
+        server = HttpServer(app, host="127.0.0.1", port=0)
+        await server.start()
+        async with aiohttp.ClientSession() as session:
+
+            async def post(path: str, question: dict[str, Any]) -> tuple[int, dict[str, Any]]:
+                async with session.post(f"http://{server.address}{path}", json=question) as answer:
+                    return answer.status, await answer.json()
+
+            await story(post)
+        await server.stop()
+
+    asyncio.run(main())
+
+
+def test_a_lost_answer_does_not_make_two_agents() -> None:
+    """The machine repeats its request with the same key, perhaps at another leader."""
+    question = {"kind": "agent", "secret": SECRET.hex(), "request": request_for(new_key())}
+
+    async def story(post: Post) -> None:
+        for _ in range(2):
+            status, answer = await post(JOIN_PATH, question)
+            assert status == 200
+            assert identity_in(answer["certificate"].encode()).name == "S1"
+        status, answer = await post(JOIN_PATH, question | {"request": request_for(new_key())})
+        assert status == 403
+        assert "used up" in answer["error"]
+
+    master = Master()
+    with_pages(master, story)
+    assert [name for kind, name in master.access.identities if kind == "agent"] == ["S1"]
+
+
+def test_only_known_keys_get_new_certificates() -> None:
+    key = new_key()
+
+    async def story(post: Post) -> None:
+        question = {"request": request_for(key)}
+        status, answer = await post(RENEW_PATH, question)
+        assert (status, "does not know the key" in answer["error"]) == (403, True)
+        await post(JOIN_PATH, {"kind": "agent", "secret": SECRET.hex(), **question})
+        status, answer = await post(RENEW_PATH, question)
+        assert status == 200
+        assert identity_in(answer["certificate"].encode()).name == "S1"
+
+    with_pages(Master(), story)
+
+
+def test_bad_questions_are_answered_with_the_reason() -> None:
+    async def story(post: Post) -> None:
+        good = {"kind": "agent", "secret": SECRET.hex(), "request": request_for(new_key())}
+        for change in ({"kind": "king"}, {"secret": "xyz"}, {"request": "?"}, {"name": "a b"}):
+            status, answer = await post(JOIN_PATH, good | change)
+            assert (status, bool(answer["error"])) == (400, True)
+
+    with_pages(Master(), story)
+
+
+def test_nothing_is_proposed_before_the_sender_has_proved_who_he_is() -> None:
+    master = Master()
+    good = {"kind": "agent", "secret": SECRET.hex(), "request": request_for(new_key())}
+
+    async def story(post: Post) -> None:
+        for change, status in (
+            ({"secret": "00", "kind": "user", "name": "root"}, 403),
+            ({"kind": "user", "name": "root"}, 403),
+            ({"addresses": "x" * 60_000}, 400),
+        ):
+            assert (await post(JOIN_PATH, good | change))[0] == status
+        assert master.asked == []
+        assert (await post(JOIN_PATH, good | {"name": "root"}))[0] == 200
+
+    with_pages(master, story)
+    assert [asked.by for asked in master.asked] == ["a token for agents"]
+
+
+def test_an_address_that_fails_too_often_has_to_wait() -> None:
+    master = Master()
+    good = {"kind": "agent", "secret": SECRET.hex(), "request": request_for(new_key())}
+
+    async def story(post: Post) -> None:
+        bad = good | {"secret": "00"}
+        answers = [(await post(JOIN_PATH, bad))[0] for _ in range(BURST_MAX + 1)]
+        assert answers == [403] * BURST_MAX + [429]
+        assert (await post(RENEW_PATH, good))[0] == 429
+        master.now_s += EVERY_S
+        assert (await post(JOIN_PATH, good))[0] == 200
+
+    with_pages(master, story)

@@ -1,0 +1,33 @@
+"""Asks the DNS answers of a simulated cluster, and reads them with dnspython."""
+
+from dns.message import Message, from_wire, make_query
+
+from master.discovery.catalog import AddressReader
+from master.discovery.dns_resolver import Forwarder, HostAddresses, QueryHandler
+from tests.master.discovery.applied_log import FakeAppliedLog
+from tests.master.job_cluster import JobCluster
+
+
+def answering(cluster: JobCluster, forwarder: Forwarder | None = None) -> QueryHandler:
+    reader = AddressReader(cluster.registry, FakeAppliedLog())
+    return QueryHandler(reader, HostAddresses(), forwarder)
+
+
+async def ask(
+    answers: QueryHandler, name: str, kind: str = "A", *, is_tcp: bool = False, payload: int = 1232
+) -> Message:
+    """
+    Args:
+        payload: the largest answer over UDP, by EDNS; 0 for a client without EDNS.
+    """
+    query = make_query(name, kind, use_edns=0 if payload else -1, payload=payload)
+    answer = await answers.answer(query.to_wire(), is_tcp=is_tcp)
+    assert answer is not None
+    read = from_wire(answer)
+    assert query.is_response(read)
+    return read
+
+
+def texts(answer: Message) -> list[str]:
+    """All records of the answer section, in the order of a dictionary."""
+    return sorted(str(each) for records in answer.answer for each in records)

@@ -1,0 +1,210 @@
+"""Agents register, reconnect, and have their tasks reconciled."""
+
+import pytest
+from msgspec.structs import replace
+
+from master.leader.effects import CloseAgentLink, RescindOffer, SendOrder, SendUpdate
+from master.leader.events import AgentDisconnected, CommandRequested, KillRequested
+from master.registry.agents import TrustAgent
+from master.registry.records import AgentState
+from tests.master.led_cluster import (
+    AGENT,
+    AGENT_INFO,
+    FRAMEWORK,
+    LINK,
+    ONE_CORE,
+    STREAM,
+    TASK,
+    TWO_CORES,
+    LedCluster,
+    a_cluster_with_agent_and_framework,
+    a_report,
+    a_task,
+    a_welcome,
+    orders_in,
+    updates_in,
+)
+from trimast.model.access import IdentityRecord
+from trimast.model.agent import HeldTask
+from trimast.model.agent_link import AgentRejected, Inventory, KillTask, LinkId, RunTask, Welcome
+from trimast.model.attributes import Attribute
+from trimast.model.identity import IdentityKind
+from trimast.model.ids import AgentId, TaskId, TaskKey
+from trimast.model.status_update import StatusReason
+from trimast.model.task_lifecycle import TaskState
+
+AGAIN = LinkId(2)
+
+
+def test_the_id_of_a_new_agent_contains_the_epoch() -> None:
+    cluster = LedCluster()
+    assert cluster.agent_connects(None) == [
+        SendOrder(LINK, a_welcome(AgentId("c-1-S1"), send_inventory=True, ping_ms=2_000))
+    ]
+    assert list(cluster.registry.agents) == ["c-1-S1"]
+
+
+def test_a_new_agent_gets_tasks_only_once_its_id_is_on_its_disk() -> None:
+    cluster = LedCluster()
+    cluster.framework_subscribes()
+    cluster.agent_connects(None)
+    assert cluster.offers_within(1_000) == []
+    cluster.feed(Inventory(LINK, ()))
+    assert cluster.next_offer().agent_id == "c-1-S1"
+
+
+def test_an_unchanged_agent_reconnects_without_a_log_command() -> None:
+    cluster = LedCluster()
+    cluster.agent_connects()
+    cluster.feed(AgentDisconnected(LINK))
+    index = cluster.index
+    assert cluster.agent_connects(link_id=AGAIN) == [
+        SendOrder(AGAIN, a_welcome(AGENT, send_inventory=False, ping_ms=2_000))
+    ]
+    assert cluster.index == index
+
+
+def test_a_second_link_of_an_agent_closes_the_first() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    offer = cluster.next_offer()
+    effects = cluster.agent_connects(link_id=AGAIN)
+    assert RescindOffer(STREAM, offer.offer_id) in effects
+    assert CloseAgentLink(LINK, "a1 has reconnected") in effects
+    # The agent has another link, so it is not lost.
+    assert cluster.feed(AgentDisconnected(LINK)) == []
+    assert cluster.next_offer().agent_id == AGENT
+
+
+def test_an_agent_that_has_seen_a_later_epoch_is_rejected() -> None:
+    cluster = LedCluster()
+    [away] = orders_in(cluster.agent_connects(epoch_seen=9), AgentRejected)
+    assert "has seen epoch 9, but this master leads epoch 1" in away.reason
+    assert cluster.registry.agents == {}
+
+
+def test_an_agent_needs_at_least_the_resources_of_its_tasks() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.running_task()
+    cluster.feed(AgentDisconnected(LINK))
+    small = replace(AGENT_INFO, resources=ONE_CORE - ONE_CORE)
+    [away] = orders_in(cluster.agent_connects(link_id=AGAIN, info=small), AgentRejected)
+    assert "its tasks use cpus:1;mem:512" in away.reason
+    assert cluster.registry.agents[AGENT].info == AGENT_INFO
+
+
+def test_an_agent_that_has_grown_is_offered_as_it_is_now() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.running_task()
+    cluster.feed(AgentDisconnected(LINK))
+    grown = replace(AGENT_INFO, resources=AGENT_INFO.resources + ONE_CORE)
+    held = [HeldTask(FRAMEWORK, TASK, cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].fence)]
+    cluster.agent_connects(link_id=AGAIN, info=grown, holding=held)
+    assert cluster.next_offer().resources == AGENT_INFO.resources
+
+
+def test_a_launch_that_the_agent_missed_is_repeated() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    offer = cluster.next_offer()
+    cluster.accept(a_task(), offers=[offer.offer_id])
+    fence = cluster.index
+    cluster.feed(AgentDisconnected(LINK))
+    assert cluster.agent_connects(link_id=AGAIN) == [
+        SendOrder(AGAIN, a_welcome(AGENT, send_inventory=True, ping_ms=2_000))
+    ]
+    effects = cluster.feed(Inventory(AGAIN, ()))
+    who = cluster.registry.frameworks[FRAMEWORK].info
+    order = RunTask(FRAMEWORK, a_task(), fence, "nobody", True, who, role="*")
+    assert effects == [SendOrder(AGAIN, order)]
+
+
+@pytest.mark.parametrize("checkpoint", [True, False])
+def test_run_orders_say_whether_the_task_ends_with_the_agent(checkpoint: bool) -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    record = cluster.registry.frameworks[FRAMEWORK]
+    info = replace(record.info, checkpoint=checkpoint)
+    cluster.registry.frameworks[FRAMEWORK] = replace(record, info=info)
+    offer = cluster.next_offer()
+    [run] = orders_in(cluster.accept(a_task(), offers=[offer.offer_id]), RunTask)
+    assert run.ends_with_agent is not checkpoint
+
+
+def test_a_task_that_the_agent_lost_is_reported_gone_once() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.running_task()
+    cluster.feed(AgentDisconnected(LINK))
+    cluster.agent_connects(link_id=AGAIN)
+    [update] = updates_in(cluster.feed(Inventory(AGAIN, ())))
+    assert (update.state, update.reason) == (TaskState.GONE, StatusReason.TASK_UNKNOWN)
+    assert len(update.uuid) == 16
+    assert cluster.registry.used_on(AGENT).is_empty
+
+
+def test_surplus_tasks_of_an_agent_are_killed() -> None:
+    cluster = LedCluster()
+    stray = HeldTask(FRAMEWORK, TaskId("stray"), 99)
+    cluster.agent_connects(holding=[stray])
+    effects = cluster.feed(Inventory(LINK, (stray,)))
+    assert effects == [SendOrder(LINK, KillTask(FRAMEWORK, TaskId("stray"), None))]
+
+
+def test_a_task_that_has_ended_is_not_killed_again() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    fence = cluster.running_task()
+    cluster.report(a_report(TaskState.FINISHED, 2, fence=fence))
+    cluster.feed(AgentDisconnected(LINK))
+    ended = HeldTask(FRAMEWORK, TASK, fence)
+    cluster.agent_connects(link_id=AGAIN, holding=[ended])
+    assert cluster.feed(Inventory(AGAIN, (ended,))) == []
+
+
+def test_a_kill_is_sent_when_a_disconnected_agent_returns() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    fence = cluster.running_task()
+    cluster.feed(AgentDisconnected(LINK))
+    assert cluster.feed(KillRequested(STREAM, TASK, AGENT, grace_ms=7)) == []
+    effects = cluster.agent_connects(link_id=AGAIN, holding=[HeldTask(FRAMEWORK, TASK, fence)])
+    assert effects[1:] == [SendOrder(AGAIN, KillTask(FRAMEWORK, TASK, 7))]
+
+
+def test_a_matching_digest_is_enough_for_a_new_leader() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    fence = cluster.running_task()
+    cluster.elect("m2")
+    effects = cluster.agent_connects(holding=[HeldTask(FRAMEWORK, TASK, fence)], epoch_seen=1)
+    [welcome] = orders_in(effects, Welcome)
+    assert (welcome.master_id, welcome.send_inventory) == ("m2", False)
+
+
+def test_frameworks_learn_when_unreachable_tasks_return() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    fence = cluster.running_task()
+    cluster.feed(AgentDisconnected(LINK))
+    cluster.wait(cluster.settings.agent_silence_max_ms + 2_000)
+    assert cluster.registry.agents[AGENT].state is AgentState.UNREACHABLE
+    effects = cluster.agent_connects(link_id=AGAIN, holding=[HeldTask(FRAMEWORK, TASK, fence)])
+    [welcome, announced] = effects
+    assert welcome == SendOrder(AGAIN, a_welcome(AGENT, send_inventory=False, ping_ms=2_000))
+    assert isinstance(announced, SendUpdate)
+    assert announced.update.state is TaskState.RUNNING
+    assert announced.update.reason is StatusReason.AGENT_REREGISTERED
+
+
+def test_an_agent_with_a_certificate_is_offered_as_far_as_it_is_trusted() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.registry.access.put_identity(IdentityRecord(IdentityKind.AGENT, AGENT, (b"key",)))
+    cluster.feed(AgentDisconnected(LINK))
+    zone = (Attribute("zone", "secure"),)
+    greedy = replace(AGENT_INFO, resources=TWO_CORES + ONE_CORE, attributes=zone)
+    [welcome] = orders_in(cluster.agent_connects(link_id=AGAIN, info=greedy), Welcome)
+    assert welcome.distrusted == "cpus:3, mem:1536, zone:secure"
+    offer = cluster.next_offer()
+    assert (offer.resources, offer.attributes) == (TWO_CORES, ())
+
+    effects = cluster.feed(CommandRequested(1, TrustAgent(AGENT, greedy.traits)))
+    assert RescindOffer(STREAM, offer.offer_id) in effects
+    assert CloseAgentLink(AGAIN, "an operator has changed what it is trusted with") in effects
+    assert cluster.feed(AgentDisconnected(AGAIN)) == []
+    [welcome] = orders_in(cluster.agent_connects(link_id=LinkId(3), info=greedy), Welcome)
+    assert welcome.distrusted == ""
+    offer = cluster.next_offer()
+    assert (offer.resources, offer.attributes) == (TWO_CORES + ONE_CORE, zone)

@@ -1,0 +1,15 @@
+"""Dominant share: the largest fraction of any one resource."""
+
+from master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
+
+CLUSTER = {"cpus": 9_000, "mem": 18_000_000}
+
+
+def test_the_largest_fraction_counts() -> None:
+    # Example of the paper: of 9 cpus and 18 GB, A runs three tasks of <1 cpu, 4 GB>.
+    assert dominant_share([("cpus", 3_000), ("mem", 12_000_000)], CLUSTER) == WHOLE_CLUSTER * 2 // 3
+
+
+def test_resources_that_the_cluster_lacks_do_not_count() -> None:
+    assert dominant_share([], CLUSTER) == 0
+    assert dominant_share([("gpus", 1_000)], CLUSTER) == 0

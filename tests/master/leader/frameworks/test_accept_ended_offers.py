@@ -1,0 +1,212 @@
+"""A launch succeeds if its agent has room, whatever has become of its offer."""
+
+import pytest
+from msgspec.structs import replace
+
+from master.leader.effects import AnswerOperator, RescindOffer, SendUpdate
+from master.leader.events import AgentDisconnected, KillRequested, OffersAccepted, OffersDeclined
+from master.leader.presence import StreamId
+from master.leader.settings import LeaderSettings
+from master.registry.outcome import APPLIED
+from tests.master.led_cluster import (
+    AGENT,
+    AGENT_INFO,
+    FRAMEWORK,
+    LINK,
+    ONE_CORE,
+    SETTINGS,
+    STREAM,
+    TASK,
+    TWO_CORES,
+    LedCluster,
+    a_cluster_with_agent_and_framework,
+    a_task,
+    orders_in,
+    updates_in,
+)
+from trimast.framework.operations import reserve
+from trimast.model.agent_link import Inventory, KillTask, LinkId, RunTask
+from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId, TaskKey
+from trimast.model.resources import Resources
+from trimast.model.status_update import StatusReason
+from trimast.model.task_lifecycle import TaskState
+
+SECOND = TaskId("t2")
+EXPIRY_MS = 5_000
+OTHER = FrameworkId("f2")
+
+
+def a_cluster() -> LedCluster:
+    """With offers that end before a silent agent is lost."""
+    cluster = LedCluster(settings=LeaderSettings(offer_timeout_ms=EXPIRY_MS))
+    cluster.agent_connects()
+    cluster.framework_subscribes()
+    return cluster
+
+
+def after_expiry(cluster: LedCluster) -> OfferId:
+    """An offer that was rescinded, since another framework wants resources, too."""
+    offer_id = cluster.next_offer().offer_id
+    cluster.framework_subscribes(OTHER, stream_id=StreamId(2))
+    assert RescindOffer(STREAM, offer_id) in cluster.wait(EXPIRY_MS + 2_000)
+    for opened in list(cluster.leader.state.ledger.open_offers):
+        cluster.leader.state.ledger.close(opened)
+    return offer_id
+
+
+def test_a_launch_on_an_expired_offer_runs() -> None:
+    cluster = a_cluster()
+    offer_id = after_expiry(cluster)
+    effects = cluster.accept(a_task(), offers=[offer_id])
+    assert len(orders_in(effects, RunTask)) == 1
+    assert cluster.leader.state.ledger.accounts[AGENT].used == ONE_CORE
+
+
+def test_what_has_no_room_is_dropped_with_what_is_missing() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    offer_id = cluster.next_offer().offer_id
+    cluster.accept(a_task(), offers=[offer_id])
+    large = a_task(SECOND, TWO_CORES)
+    [update] = updates_in(cluster.accept(large, offers=[offer_id]))
+    assert (update.state, update.reason) == (TaskState.DROPPED, StatusReason.INVALID_OFFERS)
+    assert f"Offer {offer_id} is no longer valid, and a1 has not enough left" in update.message
+    assert "cpus:2;mem:1024" in update.message
+    assert "cpus:1;mem:512" in update.message
+
+
+def test_resources_that_are_offered_to_others_stay_theirs() -> None:
+    cluster = a_cluster()
+    offer_id = cluster.next_offer().offer_id
+    cluster.framework_subscribes(OTHER, stream_id=StreamId(2))
+    cluster.feed(OffersDeclined(STREAM, (offer_id,), refuse_ms=60_000))
+    cluster.wait(1_000)
+    [theirs] = cluster.leader.state.ledger.offers_to(OTHER)
+    [update] = updates_in(cluster.accept(a_task(), offers=[offer_id]))
+    assert update.state is TaskState.DROPPED
+    assert cluster.leader.state.ledger.offers_to(OTHER) == [theirs]
+
+
+def test_a_launch_on_an_offer_of_an_earlier_leader_does_not_wait_for_its_agent() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    offer_id = cluster.next_offer().offer_id
+    cluster.elect("m2")
+    cluster.framework_subscribes()
+    assert cluster.accept(a_task(), offers=[offer_id]) == []
+    assert cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].state is TaskState.STAGING
+    cluster.agent_connects(epoch_seen=1)
+    assert len(orders_in(cluster.feed(Inventory(LINK, ())), RunTask)) == 1
+
+
+def test_a_launch_is_reported_if_its_agent_does_not_return() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    offer_id = cluster.next_offer().offer_id
+    cluster.feed(AgentDisconnected(LINK))
+    assert updates_in(cluster.accept(a_task(), offers=[offer_id])) == []
+    updates = updates_in(cluster.wait(SETTINGS.agent_silence_max_ms + 2_000))
+    assert [(u.task_id, u.state) for u in updates] == [(TASK, TaskState.UNREACHABLE)]
+
+
+def test_an_agent_that_returns_with_less_takes_only_what_fits() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    offer_id = cluster.next_offer().offer_id
+    cluster.feed(AgentDisconnected(LINK))
+    cluster.holds_log = True
+    less = replace(AGENT_INFO, resources=ONE_CORE)
+    cluster.agent_connects(link_id=LinkId(2), info=less)
+    cluster.accept(a_task(), a_task(SECOND), offers=[offer_id])
+    [update] = updates_in(cluster.release_log())
+    assert (update.task_id, update.state) == (SECOND, TaskState.DROPPED)
+    account = cluster.leader.state.ledger.accounts[AGENT]
+    assert (account.total, account.used) == (ONE_CORE, ONE_CORE)
+
+
+def test_foreign_and_invented_offers_are_refused() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    own = cluster.next_offer().offer_id
+    cluster.framework_subscribes(OTHER, stream_id=StreamId(2))
+    invented = OfferId(own[:-1] + ("0" if own[-1] != "0" else "1"))
+    for offer_id, stream_id in ((own, StreamId(2)), (invented, STREAM), (OfferId("x"), STREAM)):
+        [update] = updates_in(cluster.accept(a_task(), offers=[offer_id], stream_id=stream_id))
+        assert update.state is TaskState.DROPPED
+        assert update.message.endswith(f"Offer {offer_id} is no longer valid")
+
+
+def test_an_offer_is_good_for_its_own_agent_only() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    offer_id = cluster.next_offer().offer_id
+    cluster.agent_connects(AgentId("a2"), link_id=LinkId(2))
+    cluster.accept(a_task(), offers=[offer_id])
+    elsewhere = a_task(SECOND, agent_id=AgentId("a2"))
+    [update] = updates_in(cluster.accept(elsewhere, offers=[offer_id]))
+    assert update.state is TaskState.DROPPED
+
+
+def test_an_operation_alone_needs_a_valid_offer() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    offer_id = cluster.next_offer().offer_id
+    cluster.accept(a_task(), offers=[offer_id])
+    index = cluster.index
+    cluster.feed(OffersAccepted(STREAM, (offer_id,), (reserve("*", cpus=0.1),), 0))
+    assert cluster.index == index
+
+
+def test_an_offer_stays_while_its_framework_launches_and_is_alone() -> None:
+    cluster = a_cluster()
+    cluster.agent_connects(AgentId("a2"), link_id=LinkId(2))
+    first, second = cluster.offers_within(30)
+    cluster.wait(EXPIRY_MS - 1_000)
+    cluster.accept(a_task(agent_id=first.agent_id), offers=[first.offer_id])
+    seen = cluster.wait(3_000)
+    assert not any(isinstance(effect, RescindOffer) for effect in seen)
+    assert RescindOffer(STREAM, second.offer_id) in cluster.wait(2 * EXPIRY_MS)
+
+
+@pytest.mark.parametrize("count", [1, 250])
+def test_a_client_is_answered_once_all_launches_are_committed(count: int) -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    offer_id = cluster.next_offer().offer_id
+    small = Resources.of({"cpus": 1})
+    tasks = tuple(a_task(TaskId(f"t{n}"), small) for n in range(count))
+    cluster.holds_log = True
+    event = OffersAccepted(STREAM, (offer_id,), tasks, 0, request=7)
+    answer = AnswerOperator(7, APPLIED, 0)
+    seen = cluster.feed(event)
+    while cluster.held_back:
+        assert answer not in seen
+        seen = cluster.release_one(cluster.held_back.pop(0))
+    assert answer in seen
+    assert len(cluster.registry.tasks) == count
+
+
+def test_a_client_is_answered_if_nothing_can_be_launched() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    event = OffersAccepted(STREAM, (OfferId("x"),), (a_task(),), 0, request=7)
+    effects = cluster.feed(event)
+    assert effects[-1] == AnswerOperator(7, APPLIED, 0)
+    assert isinstance(effects[0], SendUpdate)
+    assert FRAMEWORK in cluster.registry.frameworks
+
+
+def test_the_frameworks_own_new_offer_makes_room_for_an_earlier_launch() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    offer_id = cluster.next_offer().offer_id
+    cluster.elect("m2")
+    cluster.framework_subscribes()
+    cluster.agent_connects(epoch_seen=1)
+    again = cluster.next_offer()
+    effects = cluster.accept(a_task(), offers=[offer_id])
+    assert RescindOffer(STREAM, again.offer_id) in effects
+    assert len(orders_in(effects, RunTask)) == 1
+    assert cluster.next_offer().resources == TWO_CORES - ONE_CORE
+
+
+def test_a_task_can_be_killed_before_its_agent_has_returned() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    offer_id = cluster.next_offer().offer_id
+    cluster.feed(AgentDisconnected(LINK))
+    cluster.accept(a_task(), a_task(SECOND), offers=[offer_id])
+    assert updates_in(cluster.feed(KillRequested(STREAM, TASK, None, None))) == []
+    cluster.agent_connects(link_id=LinkId(2))
+    effects = cluster.feed(Inventory(LinkId(2), ()))
+    assert [run.task.task_id for run in orders_in(effects, RunTask)] == [TASK, SECOND]
+    assert [kill.task_id for kill in orders_in(effects, KillTask)] == [TASK]

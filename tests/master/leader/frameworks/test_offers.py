@@ -1,0 +1,126 @@
+"""Free resources are offered to the least served framework, for a limited time."""
+
+from msgspec.structs import replace
+
+from master.leader.effects import RescindOffer
+from master.leader.events import OffersDeclined, OffersRevived, OffersSuppressed
+from master.leader.frameworks.unanswered_offers import FIRST_WAIT_MS
+from master.leader.presence import StreamId
+from tests.master.led_cluster import (
+    AGENT,
+    AGENT_INFO,
+    FRAMEWORK,
+    ONE_CORE,
+    STREAM,
+    TWO_CORES,
+    a_cluster_with_agent_and_framework,
+    a_report,
+)
+from trimast.model.agent_link import LinkId
+from trimast.model.ids import AgentId, FrameworkId
+from trimast.model.resources import Resources
+from trimast.model.task_lifecycle import TaskState
+
+OTHER = FrameworkId("f2")
+
+
+def test_an_offer_contains_all_free_resources_of_an_agent() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    offer = cluster.next_offer()
+    assert offer.resources == TWO_CORES
+    assert (offer.hostname, offer.http_port, offer.framework_id) == ("host-1", 5051, FRAMEWORK)
+
+
+def test_resources_are_offered_to_one_framework_at_a_time() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.next_offer()
+    cluster.framework_subscribes(OTHER, stream_id=StreamId(2))
+    assert cluster.offers_within(1_000) == []
+
+
+def test_the_framework_with_the_smallest_share_is_offered_first() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.running_task()
+    cluster.framework_subscribes(OTHER, stream_id=StreamId(2))
+    cluster.agent_connects(AgentId("a2"), link_id=LinkId(2))
+    offers = {o.agent_id: o.framework_id for o in cluster.offers_within(30)}
+    # OTHER has no tasks, so it is offered the rest of the first agent. Now both hold one core.
+    assert offers == {AGENT: OTHER, AgentId("a2"): FRAMEWORK}
+
+
+def test_declined_resources_are_offered_again_when_the_filter_expires() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    offer = cluster.next_offer()
+    cluster.feed(OffersDeclined(STREAM, (offer.offer_id,), refuse_ms=5_000))
+    assert cluster.offers_within(4_500) == []
+    assert len(cluster.offers_within(2_000)) == 1
+
+
+def test_declined_resources_are_offered_to_other_frameworks() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.framework_subscribes(OTHER, stream_id=StreamId(2))
+    offer = cluster.next_offer()
+    cluster.feed(OffersDeclined(STREAM, (offer.offer_id,), refuse_ms=60_000))
+    assert cluster.next_offer().framework_id == OTHER
+
+
+def test_more_than_was_declined_is_offered_again() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    fence = cluster.running_task()
+    offer = cluster.next_offer()
+    assert offer.resources == ONE_CORE
+    cluster.feed(OffersDeclined(STREAM, (offer.offer_id,), refuse_ms=60_000))
+    assert cluster.offers_within(1_000) == []
+    cluster.report(a_report(TaskState.FINISHED, 2, fence=fence))
+    assert cluster.next_offer().resources == TWO_CORES
+
+
+def test_suppressed_frameworks_receive_no_offers_until_they_revive_them() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    offer = cluster.next_offer()
+    cluster.feed(OffersSuppressed(STREAM))
+    cluster.feed(OffersDeclined(STREAM, (offer.offer_id,), refuse_ms=0))
+    assert cluster.offers_within(20_000) == []
+    cluster.feed(OffersRevived(STREAM))
+    assert cluster.next_offer().resources == TWO_CORES
+
+
+def test_an_unanswered_offer_is_rescinded_and_sent_again_later() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    offer = cluster.next_offer()
+    cluster.leader.state.agents.link_of[offer.agent_id].last_message_ms += 60_000
+    effects = cluster.wait(cluster.settings.offer_timeout_ms + 1_500)
+    assert RescindOffer(STREAM, offer.offer_id) in effects
+    assert not cluster.leader.state.ledger.open_offers
+    assert len(cluster.offers_within(FIRST_WAIT_MS)) == 1
+
+
+def test_very_small_resources_are_not_offered() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.next_offer()
+    crumbs = replace(AGENT_INFO, resources=Resources.of({"cpus": 9, "mem": 31_000}))
+    cluster.agent_connects(AgentId("a2"), link_id=LinkId(2), info=crumbs)
+    assert cluster.offers_within(1_000) == []
+
+
+def test_declined_offers_are_repeated_at_most_a_thousand_times_a_second() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    for number in range(2, 101):
+        cluster.agent_connects(AgentId(f"a{number}"), link_id=LinkId(number))
+    made = 0
+    for _ in range(50):
+        offers = cluster.offers_within(20)
+        made += len(offers)
+        ids = tuple(offer.offer_id for offer in offers)
+        cluster.feed(OffersDeclined(STREAM, ids, refuse_ms=0))
+    assert 900 <= made <= 1_100
+
+
+def test_resources_of_ended_tasks_are_offered_at_once() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    fence = cluster.running_task()
+    cluster.next_offer()
+    cluster.leader.state.round_began_ms = cluster.now_ms
+    cluster.leader.state.offers_in_round = 100_000
+    cluster.report(a_report(TaskState.FINISHED, 2, fence=fence))
+    assert cluster.next_offer().resources == ONE_CORE

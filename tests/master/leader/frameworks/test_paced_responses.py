@@ -1,0 +1,84 @@
+"""Long answers are sent in portions, as fast as the framework reads."""
+
+import pytest
+
+from master.leader.effects import CloseFrameworkStream, NotifyWhenDrained, SendUpdate
+from master.leader.events import FrameworkDisconnected, ReconciliationRequested, StreamDrained
+from master.leader.frameworks import paced_responses
+from master.leader.presence import StreamId
+from tests.master.led_cluster import (
+    FRAMEWORK,
+    STREAM,
+    LedCluster,
+    a_cluster_with_agent_and_framework,
+    a_report,
+    a_task,
+    updates_in,
+)
+from trimast.model.ids import TaskId, TaskKey
+from trimast.model.resources import Resources
+from trimast.model.task_lifecycle import TaskState
+
+SMALL = Resources.of({"cpus": 10, "mem": 1_000})
+TASKS = [TaskId(f"t{number}") for number in range(5)]
+
+
+def a_cluster_with_five_tasks() -> LedCluster:
+    cluster = a_cluster_with_agent_and_framework()
+    offer = cluster.next_offer()
+    cluster.accept(*(a_task(task_id, SMALL) for task_id in TASKS), offers=[offer.offer_id])
+    return cluster
+
+
+@pytest.fixture(autouse=True)
+def short_portions(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(paced_responses, "PORTION_EFFECTS_MAX", 2)
+
+
+def test_the_next_portion_is_sent_when_the_last_one_was_read() -> None:
+    cluster = a_cluster_with_five_tasks()
+    told = [cluster.leader.handle(ReconciliationRequested(STREAM, ()), cluster.now_ms)]
+    while told[-1][-1] == NotifyWhenDrained(STREAM):
+        told.append(cluster.leader.handle(StreamDrained(STREAM), cluster.now_ms))
+    assert [len(updates_in(portion)) for portion in told] == [2, 2, 1]
+    assert [update.task_id for portion in told for update in updates_in(portion)] == TASKS
+
+
+def test_answers_are_sent_one_after_another() -> None:
+    cluster = a_cluster_with_five_tasks()
+    leader, now_ms = cluster.leader, cluster.now_ms
+    leader.handle(ReconciliationRequested(STREAM, ()), now_ms)
+    asked = ReconciliationRequested(STREAM, ((TASKS[0], None),))
+    assert leader.handle(asked, now_ms) == []
+    leader.handle(StreamDrained(STREAM), now_ms)
+    told = updates_in(leader.handle(StreamDrained(STREAM), now_ms))
+    assert [update.task_id for update in told] == [TASKS[4], TASKS[0]]
+
+
+def test_new_reports_do_not_overtake_pending_ones() -> None:
+    cluster = a_cluster_with_five_tasks()
+    fences = {
+        task_id: cluster.registry.tasks[TaskKey(FRAMEWORK, task_id)].fence for task_id in TASKS
+    }
+    cluster.feed(FrameworkDisconnected(STREAM))
+    running = [a_report(TaskState.RUNNING, 1, fence=fences[t], task_id=t) for t in TASKS]
+    cluster.report(*running)
+    cluster.holds_reading = True
+    again = StreamId(2)
+    seen = cluster.framework_subscribes(stream_id=again)
+    ended = a_report(TaskState.FINISHED, 2, fence=fences[TASKS[4]], task_id=TASKS[4])
+    seen += cluster.report(ended)
+    cluster.holds_reading = False
+    seen += cluster.feed(StreamDrained(again))
+    assert [e.update for e in seen if isinstance(e, SendUpdate)] == [*running, ended]
+
+
+def test_a_framework_that_does_not_read_answers_is_disconnected(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(paced_responses, "WAITING_MAX", 1)
+    cluster = a_cluster_with_five_tasks()
+    question = ReconciliationRequested(STREAM, ())
+    cluster.leader.handle(question, cluster.now_ms)
+    [closed] = cluster.leader.handle(question, cluster.now_ms)
+    assert isinstance(closed, CloseFrameworkStream)

@@ -1,0 +1,52 @@
+"""Reconciliation of operations."""
+
+from master.leader.events import AgentDisconnected, OperationStatesRequested
+from tests.master.leader.frameworks.test_accept_steps import a_cluster, accepted
+from tests.master.leader.frameworks.test_operation_feedback import (
+    OPERATION,
+    RESERVE,
+    reserved,
+    told,
+)
+from tests.master.led_cluster import AGENT, LINK, STREAM, LedCluster
+from trimast.framework.operations import reserve, tracked
+from trimast.model.ids import AgentId, OperationId
+from trimast.model.operation import OperationState
+
+LOST = OperationId("lost")
+
+
+def ask(
+    cluster: LedCluster, *operations: tuple[OperationId, AgentId | None]
+) -> list[tuple[OperationId, OperationState, AgentId]]:
+    updates = told(cluster.feed(OperationStatesRequested(STREAM, operations)))
+    assert all(update.uuid == b"" for update in updates)
+    return [(update.operation_id, update.state, update.agent_id) for update in updates]
+
+
+def test_unacknowledged_operations_are_reconciled_with_their_result() -> None:
+    cluster, _ = reserved()
+    finished = [(OPERATION, OperationState.FINISHED, AGENT)]
+    assert ask(cluster) == ask(cluster, (OPERATION, None)) == finished
+
+
+def test_unregistered_operations_are_unknown() -> None:
+    cluster = a_cluster()
+    for agent_id in (None, AGENT, AgentId("nobody")):
+        assert ask(cluster, (LOST, agent_id)) == [(LOST, OperationState.UNKNOWN, agent_id or "")]
+    cluster.feed(AgentDisconnected(LINK))
+    cluster.wait(40_000)
+    assert ask(cluster, (LOST, AGENT)) == [(LOST, OperationState.UNREACHABLE, AGENT)]
+
+
+def test_undecided_operations_are_pending() -> None:
+    cluster = a_cluster()
+    event = accepted(cluster, RESERVE, tracked(reserve("db", cpus=1), "op-2"))
+    cluster.holds_log = True
+    cluster.feed(event)
+    second = OperationId("op-2")
+    pending = OperationState.PENDING
+    assert ask(cluster, (OPERATION, None), (second, None)) == [
+        (OPERATION, pending, AGENT),
+        (second, pending, AGENT),
+    ]

@@ -1,0 +1,233 @@
+"""Schedules run their job once for each due time, whichever leader is there, and whatever its clock
+says.
+"""
+
+from typing import Any
+
+import pytest
+
+from master.leader.effects import AnswerOperator
+from master.leader.events import CommandRequested
+from master.leader.jobs.cron import CHECKED_EVERY_MS, budget_for
+from master.leader.settings import LeaderSettings
+from master.registry.jobs.cron import RUNS_KEPT, RunCronJob
+from master.registry.jobs.limits import JobBudget
+from master.registry.jobs.records import JobState
+from master.registry.jobs.submission import JobAction, SubmitJob
+from master.views.job_rows import explanation, job_row
+from tests.master.job_cluster import JobCluster, an_agent
+from tests.master.led_cluster import WALL_OFFSET_MS
+from trimast.model.access import FULL_ACCESS, Grant, Level
+from trimast.model.ids import JobName
+from trimast.model.jobs.parser import job_from_fields
+from trimast.model.refusal import RefusalReason, Refused
+from trimast.model.task_lifecycle import TaskState
+
+MINUTE_MS = 60_000
+HOUR_MS = 60 * MINUTE_MS
+NIGHTLY = JobName("nightly")
+
+
+def scheduled(cron: Any = "*/10 * * * *", **fields: Any) -> JobCluster:
+    """Submitted at 1970-01-01T01:00Z."""
+    cluster = JobCluster()
+    cluster.now_ms = HOUR_MS - WALL_OFFSET_MS
+    cluster.connect("a1", an_agent(cpus=20, mem_mib=9_000))
+    cluster.submit(name=NIGHTLY, cron=cron, **fields)
+    return cluster
+
+
+def runs(cluster: JobCluster) -> list[str]:
+    found = (name.partition("@") for name in cluster.registry.jobs.records)
+    return [due.removeprefix("1970-01-01T") for _, at, due in found if at]
+
+
+def pass_time(cluster: JobCluster, minutes: int, *, ends: bool = True) -> None:
+    for _ in range(minutes):
+        cluster.wait(MINUTE_MS)
+        if ends:
+            cluster.end(*cluster.all_running)
+
+
+def test_a_schedule_runs_its_job_each_time() -> None:
+    cluster = scheduled(count=2)
+    assert cluster.all_running == []
+    pass_time(cluster, 25)
+    assert runs(cluster) == ["01:10Z", "01:20Z"]
+    assert len(cluster.started) == 4
+    assert cluster.state("nightly@1970-01-01T01:10Z") is JobState.DONE
+    assert explanation(cluster.leader.state, cluster.job("nightly")) == [
+        "nightly: cron job with schedule */10 * * * * (UTC)",
+        "  next run: 1970-01-01T01:30Z",
+        "  last run: nightly@1970-01-01T01:20Z",
+    ]
+    row = job_row(cluster.registry, cluster.job("nightly"))
+    assert (row.state, row.waiting, row.why) == ("waiting", 0, "runs at */10 * * * * (UTC)")
+
+
+@pytest.mark.parametrize(
+    ("overlap", "expected"),
+    [("skip", ["01:10Z"]), ("allow", ["01:10Z", "01:20Z"]), ("replace", ["01:10Z", "01:20Z"])],
+)
+def test_a_run_can_last_longer_than_until_the_next(overlap: str, expected: list[str]) -> None:
+    cluster = scheduled({"schedule": "*/10 * * * *", "overlap": overlap})
+    pass_time(cluster, 25, ends=False)
+    assert runs(cluster) == expected
+    first = "nightly@1970-01-01T01:10Z"
+    assert cluster.killed == ({f"{first}.0.0"} if overlap == "replace" else set())
+    if overlap == "replace":
+        cluster.end(*cluster.killed, state=TaskState.KILLED)
+        assert cluster.job(first).cancelled == "nightly@1970-01-01T01:20Z takes its place"
+    if overlap == "skip":
+        lines = explanation(cluster.leader.state, cluster.job("nightly"))
+        assert "  skipped 1970-01-01T01:20Z: an earlier run had not finished" in lines
+
+
+def test_18_of_many_missed_runs_only_the_newest_is_started() -> None:
+    cluster = scheduled("* * * * *")
+    cluster.now_ms += 200 * MINUTE_MS  # No master was running.
+    cluster.elect("m2")
+    cluster.connect("a1", an_agent(cpus=20, mem_mib=9_000))
+    cluster.wait(2_000)
+    assert runs(cluster) == ["04:20Z"]
+
+
+def test_18_a_run_that_was_missed_for_too_long_is_left_out() -> None:
+    cluster = scheduled({"schedule": "0 3 * * *", "max_delay": "30m"})
+    cluster.now_ms += 4 * HOUR_MS
+    cluster.elect("m2")
+    cluster.wait(2_000)
+    assert runs(cluster) == []
+
+
+def test_18_two_leaders_start_a_run_once() -> None:
+    cluster = scheduled()
+    cluster.now_ms += 10 * MINUTE_MS - 500
+    cluster.wait(1_000)
+    run = RunCronJob(NIGHTLY, HOUR_MS + 10 * MINUTE_MS)
+    cluster.elect("m2")
+    cluster.decide(run)
+    cluster.wait(2_000)
+    assert runs(cluster) == ["01:10Z"]
+
+
+def test_18_a_leader_whose_clock_is_an_hour_off_repeats_nothing() -> None:
+    cluster = scheduled("0 * * * *")
+    cluster.leader.state.calendar_offset_ms += HOUR_MS
+    pass_time(cluster, 5)
+    assert runs(cluster) == ["02:00Z"], "too early, but the run exists"
+    cluster.leader.state.calendar_offset_ms = WALL_OFFSET_MS
+    pass_time(cluster, 100)
+    assert runs(cluster) == ["02:00Z"]
+    pass_time(cluster, 20)
+    assert runs(cluster) == ["02:00Z", "03:00Z"]
+
+
+def test_18_a_clock_that_was_years_off_does_not_end_a_schedule() -> None:
+    cluster = scheduled("0 * * * *")
+    cluster.leader.state.calendar_offset_ms += 20 * 365 * 24 * HOUR_MS
+    pass_time(cluster, 2)
+    cluster.leader.state.calendar_offset_ms = WALL_OFFSET_MS
+    pass_time(cluster, 61)
+    assert "02:00Z" in runs(cluster)
+
+
+def test_18_a_clock_that_was_hours_ahead_does_not_stop_a_schedule() -> None:
+    cluster = scheduled()
+    pass_time(cluster, 175)
+    cluster.leader.state.calendar_offset_ms += 12 * HOUR_MS
+    pass_time(cluster, 2)
+    assert runs(cluster)[-1] == "15:50Z"
+    cluster.leader.state.calendar_offset_ms = WALL_OFFSET_MS
+    pass_time(cluster, 25)
+    assert [run for run in runs(cluster) if "04:00Z" <= run < "05:00Z"] == [
+        "04:00Z",
+        "04:10Z",
+        "04:20Z",
+    ]
+
+
+def test_old_runs_make_room_for_new_ones() -> None:
+    cluster = scheduled("* * * * *")
+    pass_time(cluster, RUNS_KEPT + 5)
+    assert len(runs(cluster)) == RUNS_KEPT
+
+
+def test_a_schedule_can_be_changed_held_and_cancelled() -> None:
+    cluster = scheduled()
+    cluster.submit(name=NIGHTLY, cron="0 * * * *", command=["other"])
+    pass_time(cluster, 59)
+    assert runs(cluster) == []
+    cluster.order(NIGHTLY, JobAction.HOLD)
+    pass_time(cluster, 5)
+    assert runs(cluster) == []
+    cluster.order(NIGHTLY, JobAction.RELEASE)
+    pass_time(cluster, 56)
+    assert runs(cluster) == ["03:00Z"]
+    assert cluster.started[0].task.command.value == "other"
+    cluster.order(NIGHTLY, JobAction.CANCEL)
+    assert cluster.state(NIGHTLY) is JobState.CANCELLED
+    cluster.wait(2 * CHECKED_EVERY_MS)
+    assert cluster.leader.state.jobs.schedules == {}
+
+
+@pytest.mark.parametrize(
+    ("stop", "go_on"), [(JobAction.HOLD, JobAction.RELEASE), (JobAction.CANCEL, JobAction.RETRY)]
+)
+def test_runs_that_were_not_wanted_are_not_made_up_for(stop: JobAction, go_on: JobAction) -> None:
+    cluster = scheduled("0 * * * *")
+    pass_time(cluster, 55)
+    cluster.order(NIGHTLY, stop)
+    pass_time(cluster, 10)
+    cluster.order(NIGHTLY, go_on)
+    pass_time(cluster, 50)
+    assert runs(cluster) == []
+    pass_time(cluster, 10)
+    assert runs(cluster) == ["03:00Z"]
+
+
+def test_no_job_can_wait_for_a_schedule() -> None:
+    cluster = scheduled()
+    after = job_from_fields({"name": "after", "command": "x", "after": [NIGHTLY]})
+    cluster.decide(SubmitJob(after))
+    assert "after" not in cluster.registry.jobs.records
+
+
+def test_a_schedule_in_a_zone_that_this_master_does_not_know_does_no_harm(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    cluster = scheduled()
+
+    def unknown(*_: object, **__: object) -> None:
+        raise ValueError
+
+    monkeypatch.setattr("master.leader.jobs.cron.next_due_ms", unknown)
+    pass_time(cluster, 11)
+    assert runs(cluster) == []
+    lines = explanation(cluster.leader.state, cluster.job("nightly"))
+    assert "the leader may not know the time zone UTC" in lines[1]
+
+
+def a_cluster() -> JobCluster:
+    limits = LeaderSettings(jobs_max=20, job_bytes_max=2_000, client_jobs_max=2)
+    return JobCluster(settings=limits)
+
+
+def test_a_part_is_left_to_operators() -> None:
+    state = a_cluster().leader.state
+    per_client = state.settings.client_job_bytes_max
+    for grant in (None, Grant(Level.DEVELOPER)):
+        assert budget_for(state, grant) == JobBudget(2, per_client, 18, 1_800)
+    for grant in (FULL_ACCESS, Grant(Level.OPERATOR)):
+        assert budget_for(state, grant) == JobBudget(20, 2_000, 20, 2_000)
+
+
+def test_a_refused_job_is_not_written_to_the_log() -> None:
+    cluster = a_cluster()
+    before = len(cluster.log)
+    submit = SubmitJob(job_from_fields({"name": "big", "command": "x" * 3_000}))
+    [answer] = cluster.feed(CommandRequested(7, submit, "ann"))
+    assert isinstance(answer, AnswerOperator)
+    assert isinstance(answer.outcome, Refused)
+    assert answer.outcome.reason is RefusalReason.OVERLOADED
+    assert len(cluster.log) == before

@@ -1,0 +1,102 @@
+"""Strategy policies: which agents get the instances of a job."""
+
+from typing import Any
+
+import pytest
+
+from master.leader.jobs.feasibility import Room
+from master.leader.jobs.placement import Placer, choose_agents_to_reserve
+from master.registry.records import AgentRecord, AgentState, Drain
+from tests.master.job_cluster import an_agent
+from trimast.model.ids import AgentId
+from trimast.model.jobs.info import JobInfo
+from trimast.model.jobs.parser import job_from_fields
+from trimast.model.ports import PortPicker, as_resources, ports_in
+from trimast.model.resources import Resources
+
+
+def a_job(**fields: Any) -> JobInfo:
+    return job_from_fields({"name": "j", "command": ["x"], "cpus": 1, "memory": 1, **fields})
+
+
+def a_room(name: str, free_cpus: int, cpus: int = 8, **changes: Any) -> Room:
+    info = an_agent(cpus, 100)
+    record = AgentRecord(AgentId(name), info, AgentState.ACTIVE, 0, 0, **changes)
+    return Room(record, info.resources, Resources.of({"cpus": free_cpus * 1000, "mem": 100_000}))
+
+
+def a_placer(job: JobInfo, rooms: list[Room]) -> Placer:
+    return Placer(job, rooms, PortPicker())
+
+
+def test_pack_fills_the_fullest_agent_first() -> None:
+    rooms = [a_room("a1", 8), a_room("a2", 2), a_room("a3", 4)]
+    assert a_placer(a_job(count=9), rooms).place(9) == {"a2": 2, "a3": 4, "a1": 3}
+
+
+def test_spread_uses_as_many_agents_as_possible() -> None:
+    rooms = [a_room("a1", 8), a_room("a2", 2), a_room("a3", 4)]
+    assert a_placer(a_job(strategy="spread"), rooms).place(4) == {"a1": 2, "a3": 1, "a2": 1}
+
+
+def test_balance_keeps_agents_equally_free() -> None:
+    rooms = [a_room("a1", 8), a_room("a2", 2), a_room("a3", 4)]
+    assert a_placer(a_job(strategy="balance"), rooms).place(6) == {"a1": 5, "a3": 1}
+
+
+@pytest.mark.parametrize("policy", ["pack", "spread", "balance"])
+def test_ties_go_to_the_lowest_agent_id(policy: str) -> None:
+    rooms = [a_room(name, 8) for name in ("a3", "a1", "a2")]
+    assert a_placer(a_job(strategy=policy), rooms).place(1) == {"a1": 1}
+
+
+def test_per_agent_limits_each_agent() -> None:
+    rooms = [a_room("a1", 8), a_room("a2", 8)]
+    assert a_placer(a_job(max_per_agent=2), rooms).place(9) == {"a1": 2, "a2": 2}
+
+
+def test_a_drained_agent_gets_nothing() -> None:
+    assert a_placer(a_job(), [a_room("a1", 8, drain=Drain(None))]).place(1) == {}
+
+
+def test_a_retry_avoids_agents_unless_no_other_could_ever_run_it() -> None:
+    avoided = [AgentId("a1")]
+    busy, small = a_room("a2", 0), a_room("a2", 0, cpus=0)
+    assert a_placer(a_job(), [a_room("a1", 8), a_room("a2", 8)]).place_again(avoided) == "a2"
+    assert a_placer(a_job(), [a_room("a1", 8), busy]).place_again(avoided) is None
+    assert a_placer(a_job(), [a_room("a1", 8), small]).place_again(avoided) == "a1"
+
+
+def test_each_instance_gets_ports_of_its_own() -> None:
+    room = a_room("a1", 8)
+    room.total += as_resources(range(1, 6))
+    room.free += as_resources(range(1, 6))
+    rooms = [room, a_room("a2", 8)]
+    assert a_placer(a_job(ports=2), rooms).place(3) == {"a1": 2}
+    assert room.ports == [1, 2, 3, 4]
+    assert ports_in(room.free) == (5,)
+
+
+A1, A2, A3 = AgentId("a1"), AgentId("a2"), AgentId("a3")
+
+
+def test_one_instance_needs_the_agent_that_lacks_least() -> None:
+    rooms = [a_room("a1", 1), a_room("a2", 5), a_room("a3", 0, cpus=4)]
+    assert choose_agents_to_reserve(a_job(cpus=6), rooms, {}) == {A2}
+
+
+def test_a_job_that_starts_together_needs_room_for_all_instances() -> None:
+    rooms = [a_room("a1", 1), a_room("a2", 5), a_room("a3", 8)]
+    together = a_job(cpus=4, count=4, gang=True)
+    assert choose_agents_to_reserve(together, rooms, {}) == {A2, A3}
+    assert choose_agents_to_reserve(a_job(cpus=4, count=7, gang=True), rooms, {}) == set()
+
+
+def test_what_services_use_does_not_become_free() -> None:
+    rooms = [a_room("a1", 1), a_room("a2", 5)]
+    lasting = {A2: Resources.of({"cpus": 3_000})}
+    assert choose_agents_to_reserve(a_job(cpus=6), rooms, lasting) == {A1}
+
+
+def test_nothing_is_kept_for_a_job_that_fits_nowhere() -> None:
+    assert choose_agents_to_reserve(a_job(cpus=9), [a_room("a1", 8)], {}) == set()

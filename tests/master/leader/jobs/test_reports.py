@@ -1,0 +1,66 @@
+"""Ends of instances, as agents report them."""
+
+from msgspec.structs import replace
+
+from master.leader.jobs.reports import MESSAGE_CHARS_MAX
+from master.registry.jobs.records import JobState
+from master.registry.tasks import RequestKill
+from master.views.job_rows import explanation
+from tests.master.job_cluster import JobCluster
+from trimast.model.ids import AgentId, TaskId
+from trimast.model.jobs.info import JOBS
+from trimast.model.task_lifecycle import TaskState
+
+HEALTH = {"command": "false"}
+
+
+def test_a_failed_health_check_is_a_failure_like_any_other() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1")
+    cluster.submit(retries=1, health=HEALTH)
+    cluster.end("job.0.0", state=TaskState.KILLED)
+    assert cluster.state() is JobState.WAITING
+    cluster.wait(2_000)
+    cluster.end("job.0.1", state=TaskState.KILLED)
+    assert cluster.state() is JobState.FAILED
+    assert cluster.job().failures[0].message.startswith("its health check has failed")
+
+
+def test_of_a_long_message_the_beginning_is_kept() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1")
+    cluster.submit()
+    ended = cluster.ended(TaskId("job.0.0"), TaskState.FAILED, AgentId("a1"))
+    cluster.report_from(AgentId("a1"), replace(ended, message="no such file: " + "x" * 50_000))
+    [failure] = cluster.job().failures
+    assert failure.message == "no such file: " + "x" * (MESSAGE_CHARS_MAX - 14)
+
+
+def test_a_task_that_a_user_kills_is_not_retried() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1")
+    cluster.submit(retries=1, health=HEALTH)
+    cluster.decide(RequestKill(JOBS, TaskId("job.0.0"), None))
+    cluster.end("job.0.0", state=TaskState.KILLED)
+    assert cluster.state() is JobState.FAILED
+
+
+def test_an_instance_that_waits_for_its_retry_does_not_start_in_a_moment() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1")
+    cluster.submit(retries=1)
+    cluster.end("job.0.0", state=TaskState.FAILED)
+    [_, line] = explanation(cluster.leader.state, cluster.job())
+    assert line == "  1 instance exited and will restart after 00:16:42 UTC"
+    cluster.wait(3_000)
+    assert cluster.all_running == ["job.0.1"]
+
+
+def test_an_agent_on_which_all_instances_are_unhealthy_counts_as_failing() -> None:
+    cluster = JobCluster()
+    cluster.connect("broken")
+    cluster.submit(count=100, health=HEALTH)
+    for _ in range(3):
+        cluster.end(*cluster.all_running, state=TaskState.KILLED)
+    streaks = cluster.leader.state.jobs.failing.streaks[cluster.job().info.name]
+    assert streaks[AgentId("broken")].is_long

@@ -1,0 +1,366 @@
+"""Services that are submitted again: a few instances at a time change to the new version."""
+
+from typing import Any
+
+import pytest
+
+from master.leader.agents import drain
+from master.leader.jobs.feasibility import Room
+from master.leader.state import LeaderState
+from master.registry.agents import DrainAgent
+from master.registry.jobs.records import JobState
+from master.registry.jobs.starts import StartInstances
+from master.registry.jobs.submission import JobAction
+from master.registry.records import Drain
+from master.views.job_rows import explanation, job_row
+from tests.master.job_cluster import JobCluster, an_agent
+from tests.master.led_cluster import a_report
+from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
+from trimast.model.jobs.info import JOBS, JobInfo
+from trimast.model.task_lifecycle import TaskState
+
+HEALTHY_MS = 10_000
+
+
+class Service(JobCluster):
+    """Five instances, all of which begin to run as soon as they are started, and then stop when
+    asked."""
+
+    def deploy(self, program: str = "v1", **fields: Any) -> None:
+        described = {"name": "web", "command": [program], "service": True, "count": 5, **fields}
+        self.submit(**described)
+
+    def settle(self, ms: int = 200, *, fails: str = "") -> None:
+        """
+        Args:
+            fails: the program whose instances fail at once.
+        """
+        for _ in range(ms // 100):
+            self.end(*self.killed, state=TaskState.KILLED, wait_ms=0)
+            for program, task_id in self.programs():
+                if program == fails:
+                    self.end(task_id, state=TaskState.FAILED, wait_ms=0)
+                else:
+                    self.run(task_id)
+            self.wait(100)
+
+    def run(self, task_id: str) -> None:
+        task = self.registry.tasks.get(TaskKey(JOBS, TaskId(task_id)))
+        if task is not None and task.state is TaskState.STAGING:
+            self.report_running(task.info.task_id, task.fence, task.agent_id)
+
+    def report_running(self, task_id: TaskId, fence: int, agent_id: AgentId) -> None:
+        self.sequences[task_id] = sequence = self.sequences.get(task_id, 0) + 1
+        report = a_report(
+            TaskState.RUNNING,
+            sequence,
+            fence=fence,
+            task_id=task_id,
+            agent_id=agent_id,
+            framework_id=JOBS,
+        )
+        self.report_from(agent_id, report)
+
+    def programs(self) -> list[tuple[str, str]]:
+        """What runs, as its agents see it."""
+        running = self.all_running
+        found = {run.task.task_id: run.task.command.value for run in self.started}
+        return [(found[TaskId(task_id)], task_id) for task_id in running]
+
+    def count(self, program: str) -> int:
+        return [found for found, _ in self.programs()].count(program)
+
+
+def a_service() -> Service:
+    cluster = Service()
+    cluster.connect("a1", an_agent(cpus=20, mem_mib=9_000))
+    cluster.deploy()
+    cluster.settle()
+    return cluster
+
+
+def test_the_same_description_changes_nothing() -> None:
+    cluster = a_service()
+    cluster.deploy()
+    cluster.settle(3_000)
+    assert (cluster.job("web").version, len(cluster.started)) == (1, 5)
+
+
+def test_one_instance_after_the_other_is_replaced() -> None:
+    cluster = a_service()
+    cluster.deploy("v2")
+    counts = []
+    for _ in range(6):
+        cluster.settle(HEALTHY_MS + 1_500)
+        counts.append((cluster.count("v1"), cluster.count("v2")))
+    assert counts[-1] == (0, 5)
+    assert counts == sorted(counts, reverse=True)
+    assert all(sum(each) == 5 for each in counts)
+    assert not cluster.job("web").is_updating
+    assert cluster.job("web").version == 2
+
+
+def test_count_and_priority_change_in_place() -> None:
+    cluster = a_service()
+    cluster.deploy(count=3, priority=7)
+    cluster.settle(1_000)
+    assert cluster.all_running == ["web.0.0", "web.1.0", "web.2.0"]
+    row = job_row(cluster.registry, cluster.job("web"))
+    assert (row.running, row.waiting, row.priority, row.version) == (3, 0, 7, 1)
+    cluster.deploy(count=6)
+    cluster.settle(3_000)
+    assert len(cluster.all_running) == 6
+    assert "web.0.0" in cluster.all_running
+
+
+def test_20_a_bad_version_costs_one_instance_and_is_taken_back_once() -> None:
+    cluster = a_service()
+    cluster.deploy("bad")
+    least = 5
+    for _ in range(100):
+        cluster.settle(500, fails="bad")
+        least = min(least, cluster.count("v1"))
+    assert (least, cluster.count("v1"), cluster.count("bad")) == (4, 5, 0)
+    job = cluster.job("web")
+    assert (job.version, job.newest_version, job.is_updating) == (1, 2, False)
+    assert job.update_error.startswith("version 2 has failed: instance 0: ")
+    assert len([run for run in cluster.started if run.task.command.value == "bad"]) <= 2
+    assert job.update_error in explanation(cluster.leader.state, job)[1]
+
+
+def test_20_a_description_that_has_failed_is_tried_again_only_if_that_is_ordered() -> None:
+    cluster = a_service()
+    cluster.deploy("bad")
+    cluster.settle(30_000, fails="bad")
+    started = len(cluster.started)
+    for _ in range(3):
+        cluster.deploy("bad")
+        cluster.settle(2_000, fails="bad")
+    assert len(cluster.started) == started
+    cluster.order(cluster.job("web").info.name, JobAction.RETRY)
+    assert (cluster.job("web").version, cluster.job("web").is_updating) == (3, True)
+    cluster.settle(60_000)
+    assert cluster.count("bad") == 5, "it was not to blame"
+
+
+def test_an_update_stops_if_the_version_before_fails_too() -> None:
+    cluster = a_service()
+    cluster.deploy("bad")
+    cluster.settle(2_000, fails="bad")
+    assert cluster.job("web").version == 1
+    cluster.settle(3_000, fails="v1")
+    job = cluster.job("web")
+    assert not job.is_updating
+    assert job.update_error.endswith(", too: the update has stopped")
+    assert cluster.state("web") is not JobState.FAILED
+
+
+def test_a_newer_submission_counts_at_once_and_returns_to_the_last_good_version() -> None:
+    cluster = a_service()
+    cluster.deploy("v2")
+    cluster.settle(2_000)
+    cluster.deploy("bad")
+    cluster.settle(60_000 + 5 * HEALTHY_MS, fails="bad")
+    assert cluster.count("v1") == 5
+    assert cluster.job("web").newest_version == 3
+
+
+def test_an_update_goes_on_under_the_next_leader() -> None:
+    cluster = a_service()
+    cluster.deploy("v2", update={"max_parallel": 5, "min_healthy_time": "1s"})
+    cluster.elect("m2")
+    cluster.connect("a1", an_agent(cpus=20, mem_mib=9_000))
+    cluster.settle(5_000)
+    assert cluster.count("v2") == 5
+    assert not cluster.job("web").is_updating
+
+
+def test_a_start_that_an_update_has_overtaken_gives_back_what_it_was_promised() -> None:
+    cluster = Service()
+    cluster.connect("a1", an_agent(cpus=20, mem_mib=9_000))
+    cluster.deploy(count=1, cpus=1)
+    cluster.end("web.0.0", state=TaskState.FAILED)
+    cluster.holds_log = True
+    cluster.deploy(count=2, cpus=3)
+    cluster.wait(2_000)
+    submission, start = cluster.held_back
+    assert isinstance(start.entry.command, StartInstances)
+    cluster.held_back = []
+    cluster.release_one(submission)
+    cluster.wait(1_000)
+    assert cluster.held_back, "an instance of the new version is started meanwhile"
+    cluster.release_one(start)
+    cluster.release_log()
+    cluster.wait(1_000)
+    cpus = [run.task.resources.scalar_milli("cpus") for run in cluster.started]
+    assert cpus == [1_000, 3_000, 3_000]
+    cluster.leader.state.ledger.accounts[AgentId("a1")].assert_balanced()
+
+
+def test_a_held_service_is_not_updated() -> None:
+    cluster = a_service()
+    cluster.order(cluster.job("web").info.name, JobAction.HOLD)
+    cluster.deploy("v2")
+    cluster.settle(3_000)
+    assert cluster.count("v1") == 5
+
+
+def test_a_cancelled_service_has_to_be_started_again_first() -> None:
+    cluster = a_service()
+    cluster.order(cluster.job("web").info.name, JobAction.CANCEL)
+    cluster.deploy("v2")
+    assert cluster.job("web").version == 1
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_accepted"),
+    [({"count": 20}, True), ({"count": 1}, False), ({"command": ["other"]}, False)],
+)
+def test_of_a_batch_job_only_the_queue_is_changed(
+    changes: dict[str, Any], is_accepted: bool
+) -> None:
+    cluster = JobCluster()
+    cluster.connect("a1", an_agent(cpus=2))
+    cluster.submit(count=10)
+    before = cluster.job().info
+    cluster.submit(**{"count": 10, **changes})
+    assert (cluster.job().info != before) is is_accepted
+
+
+@pytest.mark.parametrize("larger", [{"memory": 99_999}, {"resources": "gpus:9"}, {"cpus": 12}])
+def test_a_version_without_room_stops_nothing(larger: dict[str, Any]) -> None:
+    cluster = a_service()
+    cluster.submit(name="other", cpus=10)
+    cluster.deploy("v2", update={"max_parallel": 2}, **larger)
+    cluster.settle(60_000)
+    assert cluster.count("v1") == 5
+    assert cluster.job("web").is_updating
+    lines = explanation(cluster.leader.state, cluster.job("web"))
+    assert "  no old instance is stopped until a new one could start" in lines
+    cluster.connect("large", an_agent(cpus=100, mem_mib=500_000))
+    if "resources" not in larger:
+        cluster.settle(100_000)
+        assert (cluster.count("v1"), cluster.count("v2")) == (0, 5)
+
+
+def test_a_new_instance_may_need_the_place_of_the_old_one() -> None:
+    cluster = Service()
+    cluster.connect("a1", an_agent(cpus=4))
+    cluster.deploy(count=2, cpus=2)
+    cluster.settle()
+    cluster.deploy("v2", count=2, cpus=2, update={"min_healthy_time": "1s"})
+    cluster.settle(10_000)
+    assert cluster.count("v2") == 2
+
+
+def test_workers_that_end_normally_are_updated_like_others() -> None:
+    cluster = a_service()
+    cluster.deploy("v2")
+    for _ in range(60):
+        cluster.settle(2_000)
+        cluster.end(*[task_id for program, task_id in cluster.programs() if program == "v2"])
+    job = cluster.job("web")
+    assert (job.version, job.is_updating, cluster.count("v1")) == (2, False, 0)
+
+
+def test_an_agent_that_fails_the_old_version_may_run_the_new_one() -> None:
+    cluster = Service()
+    cluster.connect("a1", an_agent(cpus=20, mem_mib=9_000))
+    cluster.connect("small", an_agent(cpus=0.1))
+    cluster.deploy("bad", cpus=1, count=1)
+    cluster.settle(60_000, fails="bad")
+    cluster.deploy("v2", cpus=1, count=1)
+    cluster.settle(1_000)
+    assert cluster.count("v2") == 1
+
+
+def test_an_unhealthy_instance_is_replaced_first() -> None:
+    cluster = Service()
+    cluster.connect("a1", an_agent(cpus=20, mem_mib=9_000))
+    cluster.deploy(health={"command": "x"})
+    for number in range(5):
+        task = cluster.registry.tasks[TaskKey(JOBS, TaskId(f"web.{number}.0"))]
+        cluster.report_from(task.agent_id, cluster.running_report(task, healthy=number != 3))
+    cluster.deploy("v2", health={"command": "x"})
+    cluster.wait(3_000)
+    assert cluster.killed == {"web.3.0"}
+
+
+def restarted(cluster: Service) -> int:
+    """The number of running instances that were restarted once."""
+    return sum(task_id.endswith(".1") for task_id in cluster.all_running)
+
+
+def test_a_service_is_restarted_one_instance_after_the_other() -> None:
+    cluster = a_service()
+    cluster.order(cluster.job("web").info.name, JobAction.RESTART)
+    cluster.settle(1_000)
+    assert (restarted(cluster), len(cluster.all_running)) == (1, 5)
+    [_, progress, *_] = explanation(cluster.leader.state, cluster.job("web"))
+    assert progress.startswith("  4 instances left to restart: at most 1 instance at a time")
+    counts = []
+    for _ in range(5):
+        cluster.settle(HEALTHY_MS + 1_500)
+        counts.append(restarted(cluster))
+    assert counts == [2, 3, 4, 5, 5]
+    assert not cluster.leader.state.jobs.updating
+    assert (cluster.job("web").version, len(cluster.started)) == (1, 10)
+
+
+def test_a_restart_goes_on_after_a_failover() -> None:
+    cluster = a_service()
+    cluster.order(cluster.job("web").info.name, JobAction.RESTART)
+    cluster.settle(1_000)
+    cluster.elect("m2")
+    cluster.connect("a1", an_agent(cpus=20, mem_mib=9_000))
+    cluster.settle(5_000)
+    assert (restarted(cluster), len(cluster.all_running)) == (1, 5)
+    cluster.settle(6 * HEALTHY_MS)
+    assert restarted(cluster) == 5
+
+
+def test_a_restart_waits_for_instances_that_do_not_come_back() -> None:
+    cluster = a_service()
+    cluster.order(cluster.job("web").info.name, JobAction.RESTART)
+    cluster.wait(1_000)
+    cluster.end(*cluster.killed, state=TaskState.KILLED)
+    cluster.end("web.0.1", state=TaskState.FAILED)
+    cluster.wait(6 * HEALTHY_MS)
+    running = [task_id for task_id in cluster.all_running if task_id.endswith(".0")]
+    assert running == ["web.1.0", "web.2.0", "web.3.0", "web.4.0"]
+
+
+def test_fewer_instances_during_a_restart_stop_only_those_beyond() -> None:
+    cluster = a_service()
+    cluster.order(cluster.job("web").info.name, JobAction.RESTART)
+    cluster.deploy(count=4)
+    cluster.settle(1_000)
+    assert (restarted(cluster), len(cluster.all_running)) == (1, 4)
+
+
+def test_a_drain_moves_one_instance_of_a_service_after_the_other() -> None:
+    cluster = a_service()
+    cluster.connect("a2", an_agent(cpus=20, mem_mib=9_000))
+    cluster.decide(DrainAgent(AgentId("a1"), Drain(None)))
+    cluster.wait(5_000)
+    assert len(cluster.killed) == 1
+    cluster.end(*cluster.killed, state=TaskState.KILLED)
+    cluster.wait(5_000)
+    assert cluster.killed == set(), "the first one does not run again yet"
+    cluster.settle(10_000)
+    assert cluster.all_running == [f"web.{number}.1" for number in range(5)]
+    assert not cluster.running[AgentId("a1")]
+
+
+def test_a_drain_looks_for_room_once_for_all_instances(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = a_service()
+    cluster.decide(DrainAgent(AgentId("a1"), Drain(None)))
+    asked: list[JobName] = []
+
+    def no_rooms(_state: LeaderState, job: JobInfo) -> list[Room]:
+        asked.append(job.name)
+        return []
+
+    monkeypatch.setattr(drain, "rooms_for", no_rooms)
+    drain.drain_agents(cluster.leader.state, 0)
+    assert asked == ["web"]

@@ -1,0 +1,193 @@
+"""Jobs from submission to their result."""
+
+import pytest
+
+from master.registry.jobs.records import JobState
+from master.registry.jobs.submission import JobAction
+from master.views.job_rows import open_instances
+from tests.master.job_cluster import JobCluster, an_agent
+from tests.master.led_cluster import a_task
+from trimast.model.task_lifecycle import TaskState
+
+
+def test_a_job_runs_and_is_done() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1")
+    cluster.submit()
+    assert cluster.all_running == ["job.0.0"]
+    assert cluster.state() is JobState.RUNNING
+    cluster.end("job.0.0")
+    assert cluster.state() is JobState.DONE
+    assert cluster.registry.tasks == {}
+    assert len(cluster.confirmed) == 1
+
+
+def test_instances_get_their_number_and_item() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1")
+    cluster.submit(items=["x", "y"], env={"A": "1"})
+    environments = [dict(run.task.command.environment) for run in cluster.started]
+    own = {"TRIMAST_JOB": "job", "TRIMAST_ATTEMPT": "0", "A": "1"}
+    assert environments == [
+        {**own, "TRIMAST_TASK_NUMBER": "0", "TRIMAST_ITEM": "x"},
+        {**own, "TRIMAST_TASK_NUMBER": "1", "TRIMAST_ITEM": "y"},
+    ]
+
+
+def test_the_item_or_number_stands_in_the_command() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1", an_agent(cpus=8))
+    cluster.submit(name="lines", command="gzip {}", items=["a b", 0.5])
+    cluster.submit(name="seeds", command=["run", "--seed={}"], count=2)
+    cluster.submit(name="single", command=["find", "-exec", "cat", "{}", ";"])
+    commands = [run.task.command for run in cluster.started]
+    assert [command.value for command in commands[:2]] == ["gzip 'a b'", "gzip 0.5"]
+    assert [command.arguments[1:] for command in commands[2:]] == [
+        ("--seed=0",),
+        ("--seed=1",),
+        ("-exec", "cat", "{}", ";"),
+    ]
+
+
+def test_an_array_uses_all_free_resources_and_continues_as_tasks_end() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1", an_agent(cpus=2))
+    cluster.connect("a2", an_agent(cpus=3))
+    cluster.submit(count=7)
+    assert len(cluster.all_running) == 5
+    cluster.end(*cluster.all_running)
+    assert cluster.all_running == ["job.5.0", "job.6.0"]
+    cluster.end(*cluster.all_running)
+    assert cluster.state() is JobState.DONE
+    assert (cluster.job().next, cluster.job().done) == (7, 7)
+
+
+def test_at_once_limits_running_instances() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1", an_agent(cpus=8, mem_mib=8000))
+    cluster.submit(count=5, max_parallel=2)
+    assert cluster.all_running == ["job.0.0", "job.1.0"]
+    cluster.end("job.0.0")
+    assert cluster.all_running == ["job.1.0", "job.2.0"]
+
+
+def test_a_failed_instance_is_retried_on_another_agent_after_a_delay() -> None:
+    cluster = JobCluster()
+    first = cluster.connect("a1", an_agent(cpus=2))
+    second = cluster.connect("a2", an_agent(cpus=4))
+    cluster.submit(retries=1)
+    assert list(cluster.running[first]) == ["job.0.0"], "the fullest agent comes first"
+    cluster.end("job.0.0", state=TaskState.FAILED)
+    assert cluster.all_running == []
+    assert cluster.state() is JobState.WAITING
+    cluster.wait(2_500)
+    assert list(cluster.running[second]) == ["job.0.1"]
+    cluster.end("job.0.1", state=TaskState.FAILED)
+    assert cluster.state() is JobState.FAILED
+    [failure] = cluster.job().failures
+    assert (failure.number, failure.attempt, failure.agent_id) == (0, 1, second)
+
+
+def test_a_leader_whose_clock_was_ahead_delays_no_retry() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1")
+    cluster.submit(retries=1)
+    cluster.leader.state.wall_offset_ms += 24 * 3_600_000
+    cluster.end("job.0.0", state=TaskState.FAILED)
+    cluster.elect("m2")
+    cluster.connect("a1")
+    cluster.wait(2_000)
+    assert cluster.all_running == ["job.0.1"]
+
+
+def test_the_rest_is_cancelled_after_too_many_failures() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1", an_agent(cpus=2))
+    cluster.submit(count=10, max_failed=1)
+    cluster.end(*cluster.all_running, state=TaskState.FAILED)
+    cluster.wait(50)
+    assert cluster.state() is JobState.CANCELLED
+    assert cluster.all_running == []
+
+
+def test_a_held_job_starts_nothing_until_it_is_released() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1", an_agent(cpus=1))
+    name = cluster.submit(count=3)
+    cluster.order(name, JobAction.HOLD)
+    cluster.end("job.0.0")
+    assert cluster.all_running == []
+    cluster.order(name, JobAction.RELEASE)
+    assert cluster.all_running == ["job.1.0"]
+
+
+def test_a_cancelled_job_is_stopped_and_can_be_retried() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1", an_agent(cpus=2))
+    name = cluster.submit(count=5)
+    cluster.order(name, JobAction.CANCEL)
+    assert cluster.killed == {"job.0.0", "job.1.0"}
+    cluster.end("job.0.0", "job.1.0", state=TaskState.KILLED)
+    assert cluster.state() is JobState.CANCELLED
+    cluster.order(name, JobAction.RETRY)
+    assert cluster.all_running == ["job.0.1", "job.1.1"]
+
+
+def test_a_service_is_restarted_whatever_way_it_ends() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1")
+    cluster.submit(service=True)
+    for attempt, state in enumerate((TaskState.FINISHED, TaskState.FAILED, TaskState.KILLED)):
+        cluster.end(f"job.0.{attempt}", state=state)
+        cluster.wait(10_000)
+        assert cluster.all_running == [f"job.0.{attempt + 1}"]
+
+
+def test_frameworks_and_jobs_share_agents() -> None:
+    cluster = JobCluster()
+    cluster.framework_subscribes()
+    cluster.connect("a1", an_agent(cpus=2))
+    cluster.connect("a2", an_agent(cpus=2))
+    offers = cluster.offers_within(100)
+    assert len(offers) == 2, "nothing is kept for jobs while there are none"
+    cluster.submit(count=10)
+    assert cluster.all_running == []
+    used = offers[0]
+    cluster.accept(a_task(agent_id=used.agent_id), offers=[used.offer_id])
+    cluster.wait(cluster.settings.offer_timeout_ms)
+    assert len(cluster.all_running) == 4, "one task of the framework, and three of the job"
+
+
+@pytest.mark.parametrize("order", [JobAction.CANCEL, JobAction.HOLD, JobAction.RETRY])
+def test_orders_to_unknown_jobs_are_refused(order: JobAction) -> None:
+    cluster = JobCluster()
+    cluster.order(cluster.submit(name="one"), order)
+    assert list(cluster.registry.jobs.records) == ["one"]
+
+
+def test_an_instance_finds_its_ports_in_its_environment() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1", an_agent(cpus=9, ports=(31_000, 31_003)))
+    cluster.submit(count=3, ports=2, health={"http": "/ready", "port": "PORT1"})
+    found = [dict(run.task.command.environment) for run in cluster.started]
+    assert [(each["PORT"], each["PORT1"]) for each in found] == [
+        ("31000", "31001"),
+        ("31002", "31003"),
+    ]
+    checks = [run.task.health_check for run in cluster.started]
+    assert [check and check.check.probe.port for check in checks] == [31_001, 31_003]
+    assert [row.ports for row in open_instances(cluster.registry, cluster.job())] == [
+        (31_000, 31_001),
+        (31_002, 31_003),
+    ]
+    cluster.end("job.0.0")
+    assert cluster.all_running == ["job.1.0", "job.2.0"]
+
+
+def test_a_job_behind_a_bridge_runs_where_the_agent_has_one() -> None:
+    cluster = JobCluster()
+    without, having = cluster.connect("a1"), cluster.connect("a2")
+    cluster.leader.state.agents.link_of[having].can_bridge = True
+    cluster.submit(count=3, network="bridge")
+    assert len(cluster.running[having]) == 2
+    assert not cluster.running[without]

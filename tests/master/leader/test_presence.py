@@ -1,0 +1,49 @@
+"""Agents have one link and frameworks one stream; disconnected ones have a deadline."""
+
+from master.leader.presence import (
+    AgentLink,
+    AgentPresence,
+    FrameworkPresence,
+    FrameworkStream,
+    LinkStage,
+    StreamId,
+)
+from tests.master.led_cluster import AGENT, AGENT_INFO, FRAMEWORK
+from trimast.model.agent_link import LinkId
+
+
+def a_link(number: int, stage: LinkStage = LinkStage.ACTIVE) -> AgentLink:
+    return AgentLink(LinkId(number), AGENT, AGENT_INFO, b"", stage, last_message_ms=0, pinged_ms=0)
+
+
+def test_a_newer_link_replaces_the_older() -> None:
+    presence = AgentPresence()
+    first, second = a_link(1), a_link(2)
+    assert presence.connect(first) is None
+    assert presence.connect(second) is first
+    assert presence.disconnect(LinkId(1), lost_at_ms=9) is None
+    assert presence.active_link(AGENT) is second
+
+
+def test_a_disconnected_agent_is_lost_after_its_deadline() -> None:
+    presence = AgentPresence()
+    presence.connect(a_link(1))
+    presence.disconnect(LinkId(1), lost_at_ms=9)
+    assert presence.lost_at_ms == {AGENT: 9}
+    presence.connect(a_link(2, LinkStage.ADMITTING))
+    assert presence.lost_at_ms == {}
+    assert presence.active_link(AGENT) is None
+
+
+def test_only_the_newest_stream_is_subscribed() -> None:
+    presence = FrameworkPresence()
+    streams = [FrameworkStream(StreamId(n), FRAMEWORK, frozenset(), 0) for n in (1, 2)]
+    for stream in streams:
+        presence.streams[stream.stream_id] = stream
+    assert presence.subscribed(StreamId(1)) is None
+    presence.subscribe(streams[0])
+    assert presence.subscribed(StreamId(1)) is streams[0]
+    assert presence.subscribe(streams[1]) is streams[0]
+    assert presence.subscribed(StreamId(1)) is None
+    assert presence.disconnect(StreamId(2)) is streams[1]
+    assert presence.stream_of == {}

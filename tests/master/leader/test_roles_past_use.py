@@ -1,0 +1,49 @@
+"""Those who have used the cluster lately come after those who have not."""
+
+from dataclasses import replace
+
+from master.leader.roles import RECOUNT_INTERVAL_MS
+from master.registry.usage import DAY_MS, UsageKey, record_usage
+from tests.master.job_cluster import JobCluster, an_agent
+from tests.master.led_cluster import SETTINGS
+from trimast.model.resources import Resources
+
+CORE = Resources.of({"cpus": 1_000, "mem": 1_000_000})
+WEEK_MS = 7 * DAY_MS
+
+
+def a_cluster_after_a_week(role: str, client: str, *, half_life_ms: int = WEEK_MS) -> JobCluster:
+    """One core, which this client has used for a week."""
+    settings = replace(SETTINGS, share_half_life_ms=half_life_ms)
+    cluster = JobCluster(settings=settings, now_ms=8 * DAY_MS)
+    wall_ms = cluster.leader.state.wall_ms(cluster.now_ms)
+    use = UsageKey(role, client, "before")
+    record_usage(cluster.registry.usage, use, CORE, wall_ms - WEEK_MS, wall_ms)
+    cluster.elect("m2")
+    cluster.connect("a1", an_agent(cpus=1))
+    cluster.submit(name="now")
+    cluster.wait(RECOUNT_INTERVAL_MS)
+    return cluster
+
+
+def test_a_role_that_was_busy_comes_after_one_that_was_not() -> None:
+    cluster = a_cluster_after_a_week("a", "")
+    cluster.submit(name="a", role="a")
+    cluster.submit(name="b", role="b")
+    cluster.end("now.0.0")
+    assert cluster.all_running == ["b.0.0"]
+
+
+def test_past_use_can_be_ignored() -> None:
+    cluster = a_cluster_after_a_week("a", "", half_life_ms=0)
+    cluster.submit(name="a", role="a")
+    cluster.submit(name="b", role="b")
+    cluster.end("now.0.0")
+    assert cluster.all_running == ["a.0.0"]
+
+
+def test_a_week_at_full_use_counts_like_half_of_it_now() -> None:
+    cluster = a_cluster_after_a_week("a", "ann")
+    [(key, past)] = cluster.leader.state.past_use.items()
+    assert key == ("a", "ann")
+    assert 400 < past["cpus"] < 600

@@ -1,0 +1,265 @@
+"""A follower forwards scheduler calls to the leader, once, and reports failures."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import aiohttp
+import pytest
+from aiohttp import web
+from prometheus_client import CollectorRegistry
+
+from master.auth.interceptor import CallLimits
+from master.mesos import forwarder as subject
+from master.mesos.forwarder import FORWARDED_BY, STREAM_ID, CallForwarder, ForwardedStreams
+from master.server.leader_check import LeaderCheck
+from master.server.peers import Directory, MasterAddress
+from replication.membership import BLANK
+from tests.master.mesos.test_redirects import M1, M2, Leadership, Log
+from trimast.auth.http_guard import ON_BEHALF_OF
+from trimast.auth.principal import ANYBODY, Principal, acting_for
+from trimast.mesos.legacy_routes import with_refusal_responses
+from trimast.model.access import FULL_ACCESS
+from trimast.model.identity import IdentityKind
+from trimast.net.http_server import HttpServer, new_application
+from trimast.process.event_loop import Throttle
+
+STREAM = {"Mesos-Stream-Id": "s", "Authorization": "Basic eA==", "Cookie": "secret=1"}
+
+
+async def leader_answers(request: web.Request) -> web.Response:
+    sent = {"body": (await request.text()), **request.headers}
+    return web.json_response(sent, status=202, headers={"X-Internal": "1"})
+
+
+async def ask_follower(
+    leader: str | None = None,
+    headers: dict[str, str] = STREAM,
+    principal: Principal = ANYBODY,
+    frameworks_max: int = 1,
+    body: str = "call",
+    *,
+    is_electing: bool = False,
+    hangs_up: bool = False,
+) -> tuple[int, Any, CollectorRegistry]:
+    """Ask a follower of the master at `leader`, or of a running one.
+
+    Args:
+        is_electing: the leader is elected when the request has arrived.
+        hangs_up: the client disconnects before that.
+    """
+    leading = new_application()
+    leading.router.add_route("*", "/api/v1/scheduler", leader_answers)
+    leader_server = HttpServer(leading, host="127.0.0.1", port=0)
+    await leader_server.start()
+    address = leader_server.address if leader is None else leader
+    named = {M1: MasterAddress("", "", "10.0.0.1:1"), M2: MasterAddress("", "", address)}
+    log = Log(None if is_electing else M2)
+    stand_ins: Any = (Leadership(None), log)
+    leader_check = LeaderCheck(stand_ins[0], Directory(M1, named, lambda: BLANK), stand_ins[1])
+    registry = CollectorRegistry()
+    limits = CallLimits(
+        M1, agents_max=1, frameworks_max=frameworks_max, operator_calls_max=1, registry=registry
+    )
+    forwarding = CallForwarder(leader_check, limits, Throttle(), registry)
+    app = new_application()
+
+    def elect() -> None:
+        log.leader_id = M2
+        forwarding.leader_changed()
+
+    async def forward(request: web.Request) -> web.StreamResponse:
+        asyncio.get_running_loop().call_soon(elect)
+        if hangs_up and request.transport is not None:
+            request.transport.abort()
+        with acting_for(principal):
+            return await with_refusal_responses(forwarding.forward)(request)
+
+    app.router.add_route("*", "/api/v1/scheduler", forward)
+    app.on_cleanup.append(forwarding.close)
+    follower = HttpServer(app, host="127.0.0.1", port=0)
+    await follower.start()
+    try:
+        async with (
+            aiohttp.ClientSession() as session,
+            session.post(
+                f"http://{follower.address}/api/v1/scheduler", data=body, headers=headers
+            ) as answer,
+        ):
+            assert "X-Internal" not in answer.headers
+            is_json = answer.content_type == "application/json"
+            text = await answer.json() if is_json else await answer.text()
+            return answer.status, text, registry
+    finally:
+        await follower.stop()
+        await leader_server.stop()
+
+
+def test_the_leader_receives_the_call_with_its_credentials() -> None:
+    status, sent, registry = asyncio.run(ask_follower())
+    assert (status, sent["body"], sent["Mesos-Stream-Id"]) == (202, "call", "s")
+    assert (sent["Authorization"], sent[FORWARDED_BY]) == ("Basic eA==", M1)
+    assert "Cookie" not in sent
+    name, answered = "trimast_master_calls_forwarded_total", {"result": "answered"}
+    assert registry.get_sample_value(name, answered) == 1
+
+
+@pytest.mark.parametrize(
+    ("principal", "behalf"),
+    [
+        (Principal(IdentityKind.USER, "alice", FULL_ACCESS), "alice"),
+        (Principal(IdentityKind.USER, "alice", FULL_ACCESS, has_password=True), ""),
+        (Principal(IdentityKind.MASTER, "alice", FULL_ACCESS), ""),
+    ],
+)
+def test_only_a_client_with_a_certificate_is_known_to_the_leader_by_its_name(
+    principal: Principal, behalf: str
+) -> None:
+    _, sent, _ = asyncio.run(ask_follower(principal=principal))
+    assert sent[ON_BEHALF_OF] == behalf
+
+
+def test_a_forwarded_call_is_not_forwarded_again() -> None:
+    status, text, _ = asyncio.run(ask_follower(headers={**STREAM, FORWARDED_BY: "m3"}))
+    assert (status, text) == (503, "Leadership has changed")
+
+
+def test_an_unreachable_leader_is_reported() -> None:
+    status, text, registry = asyncio.run(ask_follower("127.0.0.1:1"))
+    assert (status, "127.0.0.1:1 cannot be reached" in text) == (503, True)
+    name, failed = "trimast_master_calls_forwarded_total", {"result": "failed"}
+    assert registry.get_sample_value(name, failed) == 1
+
+
+def test_forwarded_calls_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(subject, "IN_PROGRESS_MAX", 0)
+    assert asyncio.run(ask_follower())[0] == 503
+
+
+def test_subscriptions_are_limited_and_other_calls_are_not() -> None:
+    status, text, _ = asyncio.run(ask_follower(headers={}, frameworks_max=0))
+    assert (status, "m1 serves at most 0 frameworks" in text) == (503, True)
+    assert asyncio.run(ask_follower(frameworks_max=0))[0] == 202
+
+
+def test_a_subscription_waits_for_the_next_leader() -> None:
+    status, sent, _ = asyncio.run(ask_follower(headers={}, is_electing=True))
+    assert (status, sent["body"]) == (202, "call")
+
+
+@pytest.mark.parametrize(
+    ("headers", "body"), [(STREAM, "call"), ({}, "x" * (subject.HELD_BYTES_MAX + 1))]
+)
+def test_other_requests_do_not_wait(headers: dict[str, str], body: str) -> None:
+    status, text, _ = asyncio.run(ask_follower(headers=headers, body=body, is_electing=True))
+    assert (status, text) == (503, "No leader elected")
+
+
+def test_a_client_that_has_gone_is_not_subscribed(monkeypatch: pytest.MonkeyPatch) -> None:
+    asked: list[str] = []
+    monkeypatch.setattr(CallForwarder, "_send", lambda *_: asked.append("the leader"))
+    with pytest.raises(aiohttp.ServerDisconnectedError):
+        asyncio.run(ask_follower(headers={}, is_electing=True, hangs_up=True))
+    assert asked == []
+
+
+def test_a_subscription_does_not_wait_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(subject, "ELECTION_MAX_S", 0)
+    status, text, _ = asyncio.run(ask_follower("127.0.0.1:1", headers={}))
+    assert (status, "cannot be reached" in text) == (503, True)
+
+
+ACKNOWLEDGE, ACCEPT = '{"type": "ACKNOWLEDGE"}', '{"type": "ACCEPT"}'
+
+
+@pytest.mark.parametrize(
+    ("body", "is_known", "status"),
+    [(ACKNOWLEDGE, True, 202), (ACCEPT, True, 503), (ACKNOWLEDGE, False, 503)],
+)
+def test_a_call_that_the_next_subscription_makes_up_for_does_not_fail(
+    monkeypatch: pytest.MonkeyPatch, body: str, is_known: bool, status: int
+) -> None:
+    monkeypatch.setattr(ForwardedStreams, "knows", lambda *_: is_known)
+    headers = {**STREAM, "Content-Type": "application/json"}
+    assert asyncio.run(ask_follower("127.0.0.1:1", headers=headers, body=body))[0] == status
+
+
+LARGE = b"x" * 300_000
+"""Larger than what aiohttp reads at a time."""
+
+Story = Callable[[aiohttp.ClientResponse, ForwardedStreams, asyncio.Event], Awaitable[None]]
+
+
+async def with_a_stream(story: Story) -> None:
+    """The leader sends two records, and ends the stream when the event is set."""
+    registry = CollectorRegistry()
+    streams = ForwardedStreams(Throttle(), registry)
+    ended = asyncio.Event()
+
+    async def lead(request: web.Request) -> web.StreamResponse:
+        response = web.StreamResponse(headers={STREAM_ID: "s", "Content-Type": "text/plain"})
+        await response.prepare(request)
+        await response.write(b"first")
+        await response.write(LARGE)
+        await ended.wait()
+        return response
+
+    async def follow(request: web.Request) -> web.StreamResponse:
+        async with aiohttp.ClientSession() as session:
+            answer = await session.get(f"http://{leader.address}/")
+            return await streams.forward(request, answer, leader.address)
+
+    servers = []
+    for handler in (lead, follow):
+        app = new_application()
+        app.router.add_get("/", handler)
+        servers.append(HttpServer(app, host="127.0.0.1", port=0))
+        await servers[-1].start()
+    leader, follower = servers
+    try:
+        async with (
+            aiohttp.ClientSession() as session,
+            session.get(f"http://{follower.address}/") as answer,
+        ):
+            assert answer.headers[STREAM_ID] == "s"
+            assert await chunk(answer) == b"first"
+            assert await chunk(answer) == LARGE
+            open_now = registry.get_sample_value("trimast_master_streams_forwarded")
+            assert open_now == len(streams) == 1
+            await story(answer, streams, ended)
+            assert streams.knows("s")
+    finally:
+        ended.set()
+        await follower.stop()
+        await leader.stop()
+    assert len(streams) == 0
+
+
+async def chunk(answer: aiohttp.ClientResponse) -> bytes:
+    parts = b""
+    async for part, is_end in answer.content.iter_chunks():
+        parts += part
+        if is_end:
+            break
+    return parts
+
+
+def test_the_end_of_a_stream_is_passed_on() -> None:
+    async def story(
+        answer: aiohttp.ClientResponse, _streams: ForwardedStreams, ended: asyncio.Event
+    ) -> None:
+        ended.set()
+        assert await answer.read() == b""
+
+    asyncio.run(with_a_stream(story))
+
+
+def test_a_client_loses_its_connection_when_another_master_leads() -> None:
+    async def story(
+        answer: aiohttp.ClientResponse, streams: ForwardedStreams, _ended: asyncio.Event
+    ) -> None:
+        await streams.close_other_leaders("10.0.0.9:5050")
+        with pytest.raises(aiohttp.ClientPayloadError):
+            await answer.read()
+
+    asyncio.run(with_a_stream(story))

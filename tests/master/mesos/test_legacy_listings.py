@@ -1,0 +1,131 @@
+"""Query parameters of `/tasks`."""
+
+import dataclasses
+import json
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from master.leader.events import AgentDisconnected
+from master.mesos.legacy_json import TaskQuery
+from master.mesos.legacy_listings import (
+    render_agents,
+    render_state,
+    render_summary,
+    render_tasks,
+    task_query,
+)
+from master.views.registry_view import RegistryView, take_view
+from tests.master.led_cluster import AGENT, LINK, a_cluster_with_agent_and_framework
+from trimast.mesos.json_pieces import Pieces
+from trimast.model.ids import AgentId, FrameworkId, TaskId
+
+
+@pytest.mark.parametrize(
+    ("query", "meant"),
+    [
+        ({}, TaskQuery()),
+        ({"limit": "-1", "offset": "0"}, TaskQuery(limit=None)),
+        ({"limit": "-2"}, TaskQuery(limit=None)),
+        (
+            {"limit": "5", "offset": "10", "order": "asc"},
+            TaskQuery(limit=5, offset=10, oldest_first=True),
+        ),
+        (
+            {"framework_id": "f", "task_id": "t"},
+            TaskQuery(framework_id=FrameworkId("f"), task_id=TaskId("t")),
+        ),
+        ({"limit": "", "framework_id": ""}, TaskQuery()),
+    ],
+)
+def test_task_queries_are_parsed(query: dict[str, str], meant: TaskQuery) -> None:
+    assert task_query(query) == meant
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        {"limit": "many"},
+        {"limit": "9" * 30},
+        {"offset": "1.5"},
+        {"limit": "\u0661"},
+        {"order": "random"},
+    ],
+)
+def test_invalid_parameters_are_ignored(query: dict[str, str]) -> None:
+    assert task_query(query) == TaskQuery()
+
+
+def a_view() -> RegistryView:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.running_task()
+    return take_view(cluster.leader.state)
+
+
+def read(pieces: Pieces) -> dict[str, Any]:
+    document: dict[str, Any] = json.loads("".join(pieces))
+    return document
+
+
+def test_the_state_has_the_cluster_and_the_master() -> None:
+    state = read(render_state(a_view(), {"leader": "master@h:1"}))
+    assert state["leader"] == "master@h:1"
+    assert (state["activated_slaves"], state["deactivated_slaves"]) == (1.0, 0.0)
+    assert [agent["id"] for agent in state["slaves"]] == ["a1"]
+    assert [f["tasks"][0]["id"] for f in state["frameworks"]] == ["t1"]
+    for name in ("recovered_slaves", "completed_frameworks", "orphan_tasks"):
+        assert state[name] == []
+    assert state["unregistered_frameworks"] == []
+
+
+def test_tasks_of_an_unreachable_agent_are_unreachable_in_the_state() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    cluster.running_task()
+    cluster.feed(AgentDisconnected(LINK))
+    cluster.wait(40_000)
+    state = read(render_state(take_view(cluster.leader.state), {}))
+    assert state["unreachable_slaves"] == 1.0
+    [framework] = state["frameworks"]
+    assert framework["tasks"] == []
+    assert [task["state"] for task in framework["unreachable_tasks"]] == ["TASK_UNREACHABLE"]
+
+
+def test_the_summary_counts_tasks_by_agent_and_framework() -> None:
+    summary = read(render_summary(a_view(), {"hostname": "h", "cluster": "c", "flags": {}}))
+    assert (summary["hostname"], summary["cluster"], "flags" in summary) == ("h", "c", False)
+    [agent], [framework] = summary["slaves"], summary["frameworks"]
+    assert (agent["TASK_RUNNING"], agent["TASK_FAILED"], agent["framework_ids"]) == (1, 0, ["f1"])
+    assert (framework["TASK_RUNNING"], framework["slave_ids"]) == (1, ["a1"])
+
+
+def test_a_single_agent_can_be_requested() -> None:
+    assert [a["id"] for a in read(render_agents(a_view(), None))["slaves"]] == ["a1"]
+    assert [a["id"] for a in read(render_agents(a_view(), AGENT))["slaves"]] == ["a1"]
+    assert read(render_agents(a_view(), AgentId("a2"))) == {"slaves": [], "recovered_slaves": []}
+
+
+def test_tasks_are_a_list() -> None:
+    assert [t["id"] for t in read(render_tasks(a_view(), TaskQuery()))["tasks"]] == ["t1"]
+
+
+def test_a_large_cluster_is_written_in_small_pieces() -> None:
+    view = a_view()
+    [agent], [task] = view.agents.values(), view.tasks
+    agents = [replace(agent, agent_id=AgentId(f"a{n}")) for n in range(100)]
+    tasks = [
+        replace(
+            task, info=replace(task.info, task_id=TaskId(f"t{n}"), agent_id=AgentId(f"a{n % 100}"))
+        )
+        for n in range(5_000)
+    ]
+    large = dataclasses.replace(view, agents={a.agent_id: a for a in agents}, tasks=tasks)
+    pieces = list(render_state(large, {}))
+    assert max(map(len, pieces)) < 4_000
+    state = json.loads("".join(pieces))
+    assert len(state["frameworks"][0]["tasks"]) == 5_000
+
+
+def test_the_summary_does_not_count_tasks_of_removed_frameworks() -> None:
+    [agent] = read(render_summary(dataclasses.replace(a_view(), frameworks={}), {}))["slaves"]
+    assert (agent["TASK_RUNNING"], agent["framework_ids"]) == (0, [])

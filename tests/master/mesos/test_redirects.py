@@ -1,0 +1,105 @@
+"""Followers redirect clients to the leader."""
+
+import asyncio
+from dataclasses import dataclass
+from typing import Any
+
+import pytest
+from aiohttp.test_utils import make_mocked_request
+
+from master.mesos.redirects import Redirect, confirmed_leader, leader_or_redirect
+from master.server.leader_check import LeaderCheck
+from master.server.peers import Directory, MasterAddress
+from replication.membership import BLANK
+from replication.replicated_log import (
+    ReadListener,
+    ReadOutcome,
+    ReadReady,
+    ReadRefusalCause,
+    ReadRefused,
+)
+from trimast.mesos.calls import Refusal
+from trimast.model.ids import MasterId
+
+M1, M2 = MasterId("m1"), MasterId("m2")
+
+
+@dataclass
+class Log:
+    leader_id: str | None
+    answer: ReadOutcome | None = None
+
+    def status(self) -> "Log":
+        return self
+
+    def read(self, on_outcome: ReadListener) -> None:
+        assert self.answer is not None
+        asyncio.get_running_loop().call_soon(on_outcome, self.answer)
+
+
+@dataclass
+class Leadership:
+    leader: Any
+
+
+def a_leader_check(log: Log, leader: object = None) -> LeaderCheck:
+    named = {M1: MasterAddress("", "", "10.0.0.1:5050"), M2: MasterAddress("", "", "10.0.0.2:5050")}
+    directory = Directory(M1, named, lambda: BLANK)
+    stand_ins: Any = (Leadership(leader), log)
+    return LeaderCheck(stand_ins[0], directory, stand_ins[1])
+
+
+@pytest.mark.parametrize(
+    ("path", "location"),
+    [
+        ("/state", "//10.0.0.2:5050/master/state"),
+        ("/master/state", "//10.0.0.2:5050/master/state"),
+        ("/tasks?limit=1&order=asc", "//10.0.0.2:5050/master/tasks?limit=1&order=asc"),
+        ("/api/v1/scheduler", "//10.0.0.2:5050/master/api/v1/scheduler"),
+    ],
+)
+def test_a_follower_redirects_to_the_same_path_of_the_leader(path: str, location: str) -> None:
+    with pytest.raises(Redirect) as redirect:
+        leader_or_redirect(a_leader_check(Log(M2)), make_mocked_request("GET", path))
+    assert redirect.value.location == location
+    response = redirect.value.as_response()
+    assert (response.status, response.body) == (307, None)
+
+
+@pytest.mark.parametrize(
+    ("leader_id", "text"),
+    [
+        (None, "No leader elected"),
+        (M1, "Master has not finished recovery"),
+        ("m9", "No leader elected"),
+    ],
+)
+def test_without_a_leader_requests_are_refused_with_the_reason(
+    leader_id: str | None, text: str
+) -> None:
+    with pytest.raises(Refusal, match=text) as refusal:
+        leader_or_redirect(a_leader_check(Log(leader_id)), make_mocked_request("GET", "/state"))
+    assert refusal.value.status == 503
+
+
+def test_a_leader_does_not_redirect() -> None:
+    leader = object()
+    found: object = leader_or_redirect(
+        a_leader_check(Log(M1), leader), make_mocked_request("GET", "/state")
+    )
+    assert found is leader
+
+
+@pytest.mark.parametrize("answer", [ReadReady(7), ReadRefused(ReadRefusalCause.NOT_LEADING)])
+def test_leadership_is_confirmed_by_a_quorum(answer: ReadOutcome) -> None:
+    leader = object()
+    leader_check = a_leader_check(Log(M1, answer), leader)
+
+    async def ask() -> object:
+        return await confirmed_leader(leader_check, make_mocked_request("GET", "/state"))
+
+    if isinstance(answer, ReadReady):
+        assert asyncio.run(ask()) is leader
+        return
+    with pytest.raises(Refusal, match="No leader elected"):
+        asyncio.run(ask())

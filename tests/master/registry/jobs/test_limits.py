@@ -1,0 +1,123 @@
+"""No client can fill the memory of the masters with jobs."""
+
+from msgspec.structs import replace
+
+from master.registry.apply import apply
+from master.registry.command import Entry
+from master.registry.jobs.cron import RunCronJob
+from master.registry.jobs.limits import JobBudget
+from master.registry.jobs.records import JobState, size_of_info
+from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from master.registry.outcome import Outcome
+from master.registry.snapshot import capture
+from master.server.registry_codec import (
+    SnapshotDecoder,
+    command_from_bytes,
+    command_to_bytes,
+    snapshot_chunks,
+)
+from tests.master.registry.test_ownership import Cluster
+from trimast.model.ids import JobName
+from trimast.model.jobs.info import JobInfo
+from trimast.model.jobs.parser import job_from_fields
+from trimast.model.refusal import RefusalReason, Refused
+
+MIB = 1024 * 1024
+AMPLE = JobBudget(100, 100 * MIB, 100, 100 * MIB)
+
+
+def a_job(name: str, mib: int = 0, **more: object) -> JobInfo:
+    return job_from_fields({"name": name, "command": "x", "labels": {"a": "x" * mib * MIB}, **more})
+
+
+class Told(Cluster):
+    def submit(self, job: JobInfo, budget: JobBudget, by: str = "dora") -> str:
+        """Why it was refused; "" if it was not."""
+        return self.why_not(SubmitJob(job), budget, by)
+
+    def why_not(self, command: SubmitJob | RunCronJob, budget: JobBudget, by: str = "") -> str:
+        self._index += 1
+        entry = Entry(0, 300_000, command, by, is_enrolled=bool(by), budget=budget)
+        assert command_from_bytes(command_to_bytes(entry)) == entry
+        outcome: Outcome = apply(self.state, self._index, entry)
+        if not isinstance(outcome, Refused):
+            return ""
+        assert outcome.reason is RefusalReason.OVERLOADED
+        return outcome.detail
+
+
+def test_open_jobs_are_counted_for_each_client() -> None:
+    told, budget = Told(), replace(AMPLE, client_jobs=2)
+    assert [told.submit(a_job(name), budget) for name in "abc"] == [
+        "",
+        "",
+        "dora has 2 open jobs, and 2 are allowed",
+    ]
+    assert told.submit(a_job("c"), budget, by="olga") == ""
+    told.decide(ControlJob(JobName("a"), JobAction.CANCEL), "dora")
+    assert told.submit(a_job("d"), budget) == ""
+
+
+def test_all_clients_together_have_a_limit() -> None:
+    told = Told()  # It has one job already.
+    told.submit(a_job("a"), AMPLE)
+    why = told.submit(a_job("b"), replace(AMPLE, jobs=2))
+    assert why == "there are 2 open jobs, and 2 are allowed"
+    why = told.submit(a_job("b", mib=3), replace(AMPLE, bytes=2 * MIB))
+    assert why.endswith("this one 3.0 MiB, and 2.0 MiB are allowed")
+
+
+def test_ended_jobs_make_room_for_new_ones() -> None:
+    told, budget = Told(), replace(AMPLE, client_bytes=5 * MIB)
+    assert [told.submit(a_job(name, mib=2), budget) for name in "ab"] == ["", ""]
+    why = told.submit(a_job("c", mib=2), budget)
+    assert why == "the open jobs of dora take 4.0 MiB, this one 2.0 MiB, and 5.0 MiB are allowed"
+    told.decide(ControlJob(JobName("a"), JobAction.CANCEL), "dora")
+    assert told.submit(a_job("c", mib=2), budget) == ""
+    jobs = told.state.jobs
+    assert list(jobs.past) == ["a"]
+    assert size_of_info(jobs.past[JobName("a")].info) < 1_000
+    assert jobs.bytes_of["dora"] < 5 * MIB
+
+
+def test_a_job_that_the_new_one_waits_for_stays() -> None:
+    told, budget = Told(), replace(AMPLE, client_bytes=3 * MIB)
+    told.submit(a_job("a", mib=2), budget)
+    told.decide(ControlJob(JobName("a"), JobAction.CANCEL), "dora")
+    assert told.submit(a_job("b", mib=2, after=["a"]), budget) == ""
+    assert list(told.state.jobs.records)[1:] == ["a", "b"]
+
+
+def test_versions_of_a_service_count() -> None:
+    told, budget = Told(), replace(AMPLE, client_jobs=1, client_bytes=3 * MIB)
+    assert told.submit(a_job("a", mib=1, service=True), budget) == ""
+    assert told.submit(a_job("a", mib=1, service=True, user="x"), budget) == ""
+    assert "take 2.0 MiB" in told.submit(a_job("a", mib=2, service=True), budget)
+
+
+def test_a_schedule_skips_runs_for_which_there_is_no_room() -> None:
+    told = Told()
+    name = JobName("tick")
+    told.submit(a_job("tick", cron="* * * * *"), AMPLE)
+    told.why_not(RunCronJob(name, 360_000), replace(AMPLE, client_jobs=1))
+    schedule = told.state.jobs.records[name].schedule
+    assert schedule is not None
+    assert (schedule.runs, schedule.skipped_ms) == ((), 360_000)
+    assert schedule.skipped_why == "dora has 1 open jobs, and 1 are allowed"
+    told.why_not(RunCronJob(name, 420_000), AMPLE)
+    [run] = told.state.jobs.records[name].schedule.runs  # type: ignore[union-attr]
+    assert told.state.jobs.state_of(told.state.jobs.records[run]) is JobState.WAITING
+
+
+def test_a_snapshot_keeps_the_accounts() -> None:
+    told = Told()
+    for name in "ab":
+        told.submit(a_job(name, mib=1), AMPLE)
+    told.decide(ControlJob(JobName("a"), JobAction.CANCEL), "dora")
+    reading = SnapshotDecoder()
+    for chunk in snapshot_chunks(capture(told.state)):
+        reading.take(chunk)
+    assert reading.state == told.state
+    assert reading.state.jobs.open_of == {"carl": 1, "dora": 1}
+    told.decide(ControlJob(JobName("a"), JobAction.FORGET), "dora")
+    assert told.state.jobs.bytes_of["dora"] == size_of_info(a_job("b", mib=1))

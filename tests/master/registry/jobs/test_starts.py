@@ -1,0 +1,65 @@
+"""Starts are checked against the free resources of each agent, whatever the leader assumed."""
+
+from master.registry.agents import AdmitAgent
+from master.registry.jobs.starts import AgentAssignment, StartInstances
+from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from master.registry.outcome import Applied
+from tests.master.job_cluster import an_agent
+from tests.master.registry.test_apply import Story
+from trimast.model.ids import AgentId, JobName
+from trimast.model.jobs.parser import job_from_fields
+from trimast.model.refusal import Refused
+
+JOB = JobName("job")
+A1, A2 = AgentId("a1"), AgentId("a2")
+
+
+def story(count: int = 10) -> Story:
+    story = Story()
+    for agent_id in (A1, A2):
+        story.decide(AdmitAgent(agent_id, an_agent(cpus=2)))
+    story.decide(
+        SubmitJob(job_from_fields({"name": JOB, "command": "x", "cpus": 1, "count": count}))
+    )
+    return story
+
+
+def started(story: Story, *starts: tuple[AgentId, tuple[int, ...]]) -> list[str]:
+    on_agents = tuple(AgentAssignment(*start) for start in starts)
+    outcome = story.decide(StartInstances(JOB, on_agents))
+    assert isinstance(outcome, Applied)
+    return [task.info.task_id for task in outcome.tasks]
+
+
+def test_new_instances_may_be_spread_over_agents_in_any_order() -> None:
+    assert started(story(), (A1, (2, 3)), (A2, (0, 1))) == [
+        "job.2.0",
+        "job.3.0",
+        "job.0.0",
+        "job.1.0",
+    ]
+
+
+def test_instances_for_which_there_is_no_room_wait() -> None:
+    told = story()
+    assert started(told, (A1, (0, 1, 2))) == ["job.0.0", "job.1.0"]
+    assert list(told.state.jobs.waiting[JOB]) == [2]
+    assert started(told, (A2, (2,))) == ["job.2.0"]
+
+
+def test_an_instance_is_not_started_twice() -> None:
+    told = story()
+    assert started(told, (A1, (0,))) == ["job.0.0"]
+    assert started(told, (A2, (0,))) == []
+
+
+def test_numbers_beyond_the_next_ones_are_ignored() -> None:
+    told = story(count=2)
+    assert started(told, (A1, (1,))) == []
+    assert started(told, (A1, (0, 1, 2))) == ["job.0.0", "job.1.0"]
+
+
+def test_a_held_job_starts_nothing() -> None:
+    told = story()
+    told.decide(ControlJob(JOB, JobAction.HOLD))
+    assert isinstance(told.decide(StartInstances(JOB, (AgentAssignment(A1, (0,)),))), Refused)

@@ -1,0 +1,142 @@
+"""Rules for instances that wait on their agent, behind others of their job."""
+
+import pytest
+
+from master.registry.agents import DrainAgent
+from master.registry.jobs.records import JobState
+from master.registry.jobs.reports import UpdateInstanceStatuses
+from master.registry.jobs.starts import PrefetchInstances, PrefetchQueue, can_prefetch
+from master.registry.jobs.submission import ControlJob, JobAction
+from master.registry.outcome import Applied
+from master.registry.records import Drain
+from tests.master.led_cluster import a_report
+from tests.master.registry.jobs.test_starts import A1, JOB, started, story
+from tests.master.registry.test_apply import Story
+from trimast.model.ids import TaskId, TaskKey
+from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.parser import job_from_fields
+from trimast.model.refusal import Refused
+from trimast.model.task_lifecycle import TaskState
+
+
+def prefetched(told: Story, behind: str, *numbers: int) -> list[str]:
+    outcome = told.decide(PrefetchInstances(JOB, (PrefetchQueue(TaskId(behind), numbers),)))
+    assert isinstance(outcome, Applied)
+    return [task.info.task_id for task in outcome.tasks]
+
+
+def report(
+    told: Story, *task_ids: str, state: TaskState = TaskState.FINISHED, at_ms: int = 7
+) -> Applied:
+    tasks = [told.state.tasks[TaskKey(JOBS, TaskId(task_id))] for task_id in task_ids]
+    updates = (
+        a_report(
+            state,
+            1,
+            fence=task.fence,
+            task_id=task.info.task_id,
+            agent_id=A1,
+            framework_id=JOBS,
+        )
+        for task in tasks
+    )
+    outcome = told.decide(UpdateInstanceStatuses(tuple(updates)), at_ms=at_ms)
+    assert isinstance(outcome, Applied)
+    return outcome
+
+
+def used(told: Story) -> int:
+    return told.state.used_on(A1).scalar_milli("cpus")
+
+
+def test_an_instance_gets_the_resources_of_the_one_before_it() -> None:
+    told = story()
+    started(told, (A1, (0, 1)))
+    assert prefetched(told, "job.0.0", 2, 3) == ["job.2.0", "job.3.0"]
+    assert used(told) == 2_000
+    outcome = report(told, "job.0.0")
+    assert outcome.freed_on == ()
+    assert [task.info.task_id for task in outcome.began] == ["job.2.0"]
+    assert (used(told), told.state.jobs.number_running(JOB)) == (2_000, 2)
+    report(told, "job.2.0")
+    outcome = report(told, "job.3.0")
+    assert [freed.scalar_milli("cpus") for _, _, freed in outcome.freed_on] == [1_000]
+    assert used(told) == 1_000
+
+
+def test_reports_may_arrive_in_any_order() -> None:
+    told = story()
+    started(told, (A1, (0,)))
+    prefetched(told, "job.0.0", 1, 2)
+    report(told, "job.1.0")
+    assert told.state.next_of == {"job.0.0": "job.2.0"}
+    assert used(told) == 1_000
+    report(told, "job.0.0")
+    assert told.state.next_of == {}
+    assert used(told) == 1_000
+    report(told, "job.2.0")
+    assert used(told) == 0
+
+
+def test_one_report_may_contain_a_whole_line() -> None:
+    told = story(count=4)
+    started(told, (A1, (0,)))
+    prefetched(told, "job.0.0", 1, 2, 3)
+    assert report(told, "job.0.0", "job.1.0", "job.2.0", "job.3.0").began == ()
+    assert used(told) == 0
+    assert told.state.jobs.state_of(told.state.jobs.records[JOB]) is JobState.DONE
+
+
+def test_an_instance_that_the_agent_returns_has_lost_nothing() -> None:
+    told = story()
+    started(told, (A1, (0,)))
+    prefetched(told, "job.0.0", 1, 2)
+    report(told, "job.0.0", state=TaskState.FAILED)
+    report(told, "job.2.0", "job.1.0", state=TaskState.DROPPED)
+    assert used(told) == 0
+    for number in (1, 2):
+        instance = told.state.jobs.instances[JOB][number]
+        assert (instance.is_running, instance.losses, instance.avoid) == (False, 0, ())
+    assert started(told, (A1, (1, 2))) == ["job.1.1", "job.2.1"]
+
+
+def test_only_the_last_of_a_line_can_get_another_one_behind_it() -> None:
+    told = story()
+    started(told, (A1, (0,)))
+    assert prefetched(told, "job.0.0", 1) == ["job.1.0"]
+    assert prefetched(told, "job.0.0", 2) == []
+    assert prefetched(told, "job.9.0", 2) == []
+    assert prefetched(told, "job.1.0", 1, 2) == []
+    assert prefetched(told, "job.1.0", 2) == ["job.2.0"]
+
+
+def test_nothing_is_lined_up_on_an_agent_that_is_drained() -> None:
+    told = story()
+    started(told, (A1, (0,)))
+    told.decide(DrainAgent(A1, Drain(None)))
+    assert prefetched(told, "job.0.0", 1) == []
+
+
+def test_a_held_job_starts_nothing() -> None:
+    told = story()
+    started(told, (A1, (0,)))
+    told.decide(ControlJob(JOB, JobAction.HOLD))
+    line = PrefetchQueue(TaskId("job.0.0"), (1,))
+    assert isinstance(told.decide(PrefetchInstances(JOB, (line,))), Refused)
+
+
+def test_usage_is_counted_from_the_start_and_not_while_it_waits() -> None:
+    told = story()
+    started(told, (A1, (0,)))
+    prefetched(told, "job.0.0", 1)
+    report(told, "job.0.0", at_ms=500)
+    assert told.state.tasks[TaskKey(JOBS, TaskId("job.1.0"))].launched_at_ms == 500
+
+
+@pytest.mark.parametrize(
+    "more",
+    [{"service": True}, {"gang": True}, {"ports": 1}, {"image": "busybox"}],
+    ids=lambda more: next(iter(more)),
+)
+def test_some_jobs_cannot_take_over_resources(more: dict[str, object]) -> None:
+    assert not can_prefetch(job_from_fields({"name": JOB, "command": "x", "count": 2, **more}))

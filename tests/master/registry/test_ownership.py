@@ -1,0 +1,157 @@
+"""A client changes only what it may at the moment when the change is committed."""
+
+import pytest
+from msgspec.structs import replace
+
+from master.registry.apply import apply
+from master.registry.auth import GrantAccess, RevokeIdentity
+from master.registry.command import Command, Entry
+from master.registry.frameworks import AdmitFramework, RemoveFramework
+from master.registry.jobs.cron import RunCronJob
+from master.registry.jobs.records import StopReason
+from master.registry.jobs.reports import StopInstances
+from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from master.registry.outcome import Applied, Outcome
+from master.registry.state import RegistryState
+from master.registry.tasks import RequestKill
+from tests.master.led_cluster import (
+    FRAMEWORK,
+    FRAMEWORK_INFO,
+    TASK,
+    a_cluster_with_agent_and_framework,
+    a_task,
+)
+from tests.master.registry.commands import FOUND
+from trimast.model.access import Grant, Level
+from trimast.model.identity import IdentityKind
+from trimast.model.ids import JobName, TaskId
+from trimast.model.jobs.info import JOBS, InstanceId
+from trimast.model.jobs.parser import job_from_fields
+from trimast.model.refusal import RefusalReason, Refused
+
+JOB = JobName("deploy")
+SERVICE = job_from_fields({"name": JOB, "command": "serve", "service": True})
+OF_OTHERS: list[Command] = [
+    SubmitJob(replace(SERVICE, count=2)),
+    ControlJob(JOB, JobAction.CANCEL),
+    StopInstances(JOB, (0,), StopReason.MOVED),
+    RequestKill(JOBS, TaskId("deploy.0.0"), None),
+    RequestKill(JOBS, TaskId("no number"), None),
+    RequestKill(FRAMEWORK, TASK, None),
+    RemoveFramework(FRAMEWORK, None),
+]
+
+
+class Cluster:
+    """carl and dora are developers, olga is an operator. carl has a job and a framework."""
+
+    def __init__(self, *, has_authority: bool = True) -> None:
+        self.state = RegistryState()
+        self._index = 0
+        if has_authority:
+            self.decide(FOUND)
+            for name, level in (
+                ("carl", Level.DEVELOPER),
+                ("dora", Level.DEVELOPER),
+                ("olga", Level.OPERATOR),
+            ):
+                self.decide(GrantAccess(name, Grant(level)))
+        self.decide(SubmitJob(SERVICE), "carl")
+        self.decide(AdmitFramework(FRAMEWORK, replace(FRAMEWORK_INFO, principal="carl")))
+
+    def decide(self, command: Command, by: str = "", *, is_enrolled: bool = True) -> Outcome:
+        self._index += 1
+        entry = Entry(0, 1_000, command, by, is_enrolled=bool(by) and is_enrolled)
+        return apply(self.state, self._index, entry)
+
+
+def is_allowed(outcome: Outcome) -> bool:
+    return isinstance(outcome, Applied) or outcome.reason is not RefusalReason.NOT_ALLOWED
+
+
+@pytest.mark.parametrize("command", OF_OTHERS, ids=str)
+def test_the_work_of_another_client_is_not_changed(command: Command) -> None:
+    cluster = Cluster()
+    before = repr(cluster.state)
+    outcome = cluster.decide(command, "dora")
+    assert isinstance(outcome, Refused)
+    assert outcome.reason is RefusalReason.NOT_ALLOWED
+    assert outcome.detail.startswith("dora has the permission control only for its own work")
+    assert repr(cluster.state) == before
+
+
+@pytest.mark.parametrize("command", OF_OTHERS[:4] + OF_OTHERS[5:], ids=str)
+def test_owners_operators_and_the_leader_change_it(command: Command) -> None:
+    assert is_allowed(Cluster().decide(command, "carl"))
+    assert is_allowed(Cluster().decide(command, "olga"))
+    assert is_allowed(Cluster().decide(command))
+
+
+def test_users_of_the_machine_and_clients_with_a_password_are_not_in_the_registry() -> None:
+    for name in ("root", "dora"):
+        outcome = Cluster().decide(ControlJob(JOB, JobAction.CANCEL), name, is_enrolled=False)
+        assert isinstance(outcome, Applied)
+
+
+def test_a_cluster_without_an_authority_has_no_permissions() -> None:
+    cluster = Cluster(has_authority=False)
+    assert isinstance(cluster.decide(ControlJob(JOB, JobAction.CANCEL), "dora"), Applied)
+
+
+def test_of_two_clients_with_the_same_new_name_the_second_is_refused() -> None:
+    cluster = Cluster()
+    job = replace(SERVICE, name=JobName("new"))
+    assert isinstance(cluster.decide(SubmitJob(job), "carl"), Applied)
+    assert not is_allowed(cluster.decide(SubmitJob(replace(job, count=3)), "dora"))
+    assert not is_allowed(cluster.decide(SubmitJob(job), "dora"))
+    assert cluster.state.jobs.records[job.name].info == job
+
+
+def test_a_launch_of_an_earlier_job_does_not_belong_to_the_owner_of_its_name() -> None:
+    cluster = Cluster()
+    index = cluster.state.jobs.records[JOB].index
+    launches = a_cluster_with_agent_and_framework()
+    launches.running_task(a_task(TaskId("deploy.0.0")))
+    [task] = launches.registry.tasks.values()
+    task = replace(task, framework_id=JOBS, fence=index + 1, job_instance=InstanceId(JOB, 0, 0))
+    assert cluster.state.owner_of(task) == "carl"
+    assert cluster.state.owner_of(replace(task, fence=index - 1)) == ""
+
+
+def test_permissions_may_have_ended_since_the_leader_was_asked() -> None:
+    cluster = Cluster()
+    cluster.decide(GrantAccess("olga", Grant(Level.DEVELOPER, ("team/*",))))
+    assert not is_allowed(cluster.decide(ControlJob(JOB, JobAction.CANCEL), "olga"))
+    new = SubmitJob(replace(SERVICE, name=JobName("new")))
+    assert not is_allowed(cluster.decide(new, "olga"))
+    cluster.decide(RevokeIdentity(IdentityKind.USER, "carl"))
+    cluster.decide(GrantAccess("carl", None))
+    assert not is_allowed(cluster.decide(ControlJob(JOB, JobAction.CANCEL), "carl"))
+
+
+LIMITED = Grant(Level.DEVELOPER, ("team/*",), ("nobody",))
+
+
+@pytest.mark.parametrize("order", [JobAction.RESTART, JobAction.RETRY, JobAction.RELEASE])
+def test_instances_are_started_again_by_the_present_permissions(order: JobAction) -> None:
+    cluster = Cluster()
+    cluster.decide(GrantAccess("carl", LIMITED))
+    outcome = cluster.decide(ControlJob(JOB, order), "carl")
+    assert isinstance(outcome, Refused)
+    assert outcome.detail == "carl: role '*' is not among the allowed ones: team/*"
+    assert not is_allowed(cluster.decide(StopInstances(JOB, (0,), StopReason.MOVED), "carl"))
+    assert isinstance(cluster.decide(ControlJob(JOB, JobAction.CANCEL), "carl"), Applied)
+
+
+@pytest.mark.parametrize("grant", [LIMITED, None])
+def test_a_schedule_is_held_when_its_owner_may_not_run_it_any_more(grant: Grant | None) -> None:
+    cluster = Cluster()
+    fields = {"name": "tick", "command": "x", "cron": "* * * * *"}
+    cluster.decide(SubmitJob(job_from_fields(fields)), "carl")
+    tick = JobName("tick")
+    cluster.decide(RunCronJob(tick, 60_000))
+    assert len(cluster.state.jobs.records) == 3
+    cluster.decide(GrantAccess("carl", grant))
+    cluster.decide(RunCronJob(tick, 120_000))
+    assert len(cluster.state.jobs.records) == 3
+    assert cluster.state.jobs.records[tick].held.startswith("carl")

@@ -1,0 +1,275 @@
+"""Streams of agents survive messages that one side cannot send or the other cannot read."""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+from msgspec.structs import replace
+
+from master.leader.events import LeaderEvent
+from master.server.agent_service import AgentService, event_from_message, messages_from_orders
+from master.server.leader_check import LeaderCheck
+from master.server.streams import IdleStreams, Streams
+from protos.trimast.v1 import agent_link_pb2
+from tests.master.led_cluster import (
+    AGENT,
+    AGENT_INFO,
+    FRAMEWORK,
+    LINK,
+    SETTINGS,
+    TASK,
+    a_report,
+    a_task,
+    a_welcome,
+)
+from tests.master.server.fake_context import Aborted, FakeContext
+from trimast.mesos.codecs.agents import agent_info_to_proto
+from trimast.mesos.codecs.statuses import EXIT_CODE_LABEL, status_report_to_proto
+from trimast.mesos.codecs.tasks import task_info_from_proto
+from trimast.model import agent_link
+from trimast.model.agent import HeldTask, HeldVolume, VolumeRecord
+from trimast.model.agent_link import (
+    AgentRejected,
+    KeepVolumes,
+    KillTask,
+    LinkId,
+    Order,
+    Ping,
+    Pong,
+    ReportsTaken,
+    RunTask,
+    StatusReports,
+)
+from trimast.model.status_update import StatusReason
+from trimast.model.task_lifecycle import TaskState
+from trimast.net.grpc_server import MESSAGE_BYTES_MAX
+from trimast.net.messages import BadMessage
+
+HELLO = agent_link_pb2.AgentMessage(
+    hello=agent_link_pb2.Hello(agent_id=AGENT, info=agent_info_to_proto(AGENT_INFO))
+)
+PONG = agent_link_pb2.AgentMessage(pong=agent_link_pb2.Pong())
+
+
+class Master:
+    """The service with one agent, and a leader that only records events."""
+
+    def __init__(self) -> None:
+        self.events: list[LeaderEvent] = []
+        self.links = Streams[Order]()
+        state = SimpleNamespace(epoch=3, settings=SETTINGS)
+        leader: Any = SimpleNamespace(state=state, submit=self.events.append)
+        directory: Any = SimpleNamespace(own_id="m1")
+        leader_check = LeaderCheck(cast(Any, SimpleNamespace(leader=leader)), directory, leader)
+        self.service = AgentService(leader_check, self.links, IdleStreams("hello"))
+
+    async def talk(
+        self, *said: agent_link_pb2.AgentMessage, then: Callable[[], None] = lambda: None
+    ) -> list[agent_link_pb2.MasterMessage]:
+        """Returns what the agent receives."""
+
+        async def requests() -> AsyncIterator[agent_link_pb2.AgentMessage]:
+            for message in said:
+                yield message
+            then()
+
+        context: Any = FakeContext[agent_link_pb2.MasterMessage]()
+        return [message async for message in self.service.Connect(requests(), context)]
+
+
+def test_a_task_that_cannot_be_sent_ends_and_the_stream_goes_on() -> None:
+    master = Master()
+    large = replace(a_task(), data=bytes(MESSAGE_BYTES_MAX))
+
+    def order() -> None:
+        link_id = LinkId(1)
+        master.links.put(link_id, RunTask(FRAMEWORK, large, 5, "u"))
+        master.links.put(link_id, Ping(2_000))
+
+    [ping] = asyncio.run(master.talk(HELLO, then=order))
+    assert ping.HasField("ping")
+    [refused] = [
+        e for event in master.events if isinstance(event, StatusReports) for e in event.reports
+    ]
+    assert (refused.task_id, refused.agent_id, refused.fence) == (TASK, AGENT, 5)
+    assert (refused.state, refused.reason) == (TaskState.ERROR, StatusReason.TASK_INVALID)
+    assert "it cannot be sent to its agent: it has " in refused.message
+
+
+def test_a_message_of_a_later_version_is_skipped() -> None:
+    master = Master()
+    asyncio.run(master.talk(HELLO, agent_link_pb2.AgentMessage(), PONG))
+    assert Pong(LinkId(1)) in master.events
+
+
+def test_an_agent_must_begin_with_its_hello() -> None:
+    for first in (PONG, agent_link_pb2.AgentMessage()):
+        with pytest.raises(Aborted):
+            asyncio.run(Master().talk(first))
+
+
+def messages(*orders: Order) -> list[agent_link_pb2.MasterMessage]:
+    return messages_from_orders(orders, epoch=7)
+
+
+def test_a_hello_describes_the_agent() -> None:
+    message = agent_link_pb2.AgentMessage()
+    message.hello.agent_id = AGENT
+    message.hello.info.CopyFrom(agent_info_to_proto(AGENT_INFO))
+    message.hello.boot_id, message.hello.epoch_seen = "boot-1", 4
+    message.hello.inventory_digest = b"d"
+    assert event_from_message(LINK, message) == agent_link.Hello(LINK, AGENT, AGENT_INFO, b"d", 4)
+
+
+def test_a_hello_without_an_id_is_of_a_new_agent() -> None:
+    message = agent_link_pb2.AgentMessage()
+    message.hello.info.CopyFrom(agent_info_to_proto(AGENT_INFO))
+    event = event_from_message(LINK, message)
+    assert isinstance(event, agent_link.Hello)
+    assert event.agent_id is None
+
+
+def test_reports_inventories_and_pongs_are_decoded() -> None:
+    report = a_report(TaskState.FAILED, 2, fence=9)
+    message = agent_link_pb2.AgentMessage()
+    message.reports.reports.append(status_report_to_proto(report))
+    assert event_from_message(LINK, message) == agent_link.StatusReports(LINK, (report,))
+    message = agent_link_pb2.AgentMessage()
+    message.inventory.tasks.add(framework_id=FRAMEWORK, task_id=TASK, fence=9)
+    held = HeldTask(FRAMEWORK, TASK, 9)
+    assert event_from_message(LINK, message) == agent_link.Inventory(LINK, (held,))
+    message = agent_link_pb2.AgentMessage(pong=agent_link_pb2.Pong())
+    assert event_from_message(LINK, message) == agent_link.Pong(LINK)
+
+
+def test_disk_pressure_is_decoded() -> None:
+    message = agent_link_pb2.AgentMessage()
+    message.disk_space.is_short = True
+    assert event_from_message(LINK, message) == agent_link.DiskSpace(LINK, is_short=True)
+    message.hello.info.CopyFrom(agent_info_to_proto(AGENT_INFO))
+    message.hello.is_short_of_space = True
+    event = event_from_message(LINK, message)
+    assert isinstance(event, agent_link.Hello)
+    assert event.is_short_of_space
+
+
+def test_broken_gpus_are_bounded_and_printable() -> None:
+    gpus = [agent_link_pb2.BrokenGpu(gpu=str(n), why="\n" + "x" * 999) for n in range(999)]
+    message = agent_link_pb2.AgentMessage(broken_gpus=agent_link_pb2.BrokenGpus(gpus=gpus))
+    event = event_from_message(LINK, message)
+    assert isinstance(event, agent_link.BrokenGpus)
+    assert [each.why for each in event.gpus] == ["\\n" + "x" * 198] * 256
+
+
+def test_a_report_needs_a_uuid_and_a_sequence_number() -> None:
+    uncounted = status_report_to_proto(a_report(TaskState.FAILED, 0, fence=9))
+    unnamed = status_report_to_proto(a_report(TaskState.FAILED, 2, fence=9))
+    unnamed.status.uuid = b"short"
+    for report in (uncounted, unnamed):
+        message = agent_link_pb2.AgentMessage()
+        message.reports.reports.append(report)
+        with pytest.raises(BadMessage, match="uuid of 16 bytes and a sequence number from 1"):
+            event_from_message(LINK, message)
+
+
+def test_an_empty_message_is_refused() -> None:
+    with pytest.raises(BadMessage, match="no content that this master knows"):
+        event_from_message(LINK, agent_link_pb2.AgentMessage())
+
+
+def test_an_agent_id_that_is_a_path_is_refused() -> None:
+    message = agent_link_pb2.AgentMessage()
+    message.hello.agent_id = "../x"
+    with pytest.raises(BadMessage, match="slash"):
+        event_from_message(LINK, message)
+
+
+def test_consecutive_orders_of_one_kind_share_a_message() -> None:
+    run = RunTask(FRAMEWORK, a_task(), 5, "u", group_size=2, role="web")
+    kill = KillTask(FRAMEWORK, TASK, 7)
+    sent = messages(
+        run,
+        run,
+        kill,
+        run,
+        ReportsTaken((b"1",)),
+        ReportsTaken((b"2",)),
+    )
+    kinds = [message.WhichOneof("what") for message in sent]
+    assert kinds == ["run", "kill", "run", "taken"]
+    assert {message.epoch for message in sent} == {7}
+    assert len(sent[0].run.tasks) == 2
+    assert task_info_from_proto(sent[0].run.tasks[0].task) == a_task()
+    assert not sent[0].run.tasks[0].ends_with_agent
+    assert (sent[0].run.tasks[0].group_size, sent[0].run.tasks[0].role) == (2, "web")
+    [alone] = messages(replace(run, ends_with_agent=True))
+    assert alone.run.tasks[0].ends_with_agent
+    assert list(sent[3].taken.uuids) == [b"1", b"2"]
+
+
+def test_other_orders_have_their_own_message() -> None:
+    welcome = a_welcome(AGENT, send_inventory=True, ping_ms=2_000)
+    sent = messages(
+        welcome,
+        Ping(2_000),
+        Ping(2_000),
+        AgentRejected("why"),
+    )
+    assert [m.WhichOneof("what") for m in sent] == ["welcome", "ping", "ping", "rejected"]
+    told = sent[0].welcome
+    assert (told.master_id, told.link_timeout_ms, told.ping_ms) == ("m1", 30_000, 2_000)
+    assert sent[3].rejected.reason == "why"
+
+
+def test_orders_share_a_message_up_to_a_size() -> None:
+    large = replace(a_task(), data=bytes(100 * 1024))
+    sent = messages(*(RunTask(FRAMEWORK, large, fence, "u") for fence in range(1, 101)))
+    assert [run.fence for message in sent for run in message.run.tasks] == list(range(1, 101))
+    assert max(message.ByteSize() for message in sent) < MESSAGE_BYTES_MAX // 4
+
+
+def test_an_order_that_cannot_be_sent_does_not_hold_up_the_others() -> None:
+    run = RunTask(FRAMEWORK, a_task(), 5, "u")
+    too_large = replace(run, task=replace(a_task(), data=bytes(MESSAGE_BYTES_MAX)))
+    no_text = replace(run, user="caf\udce9")
+    unsendable: list[tuple[Order, str]] = []
+    sent = messages_from_orders(
+        [run, too_large, no_text, run],
+        epoch=7,
+        on_unsendable=lambda order, why: unsendable.append((order, why)),
+    )
+    assert [order for order, _ in unsendable] == [too_large, no_text]
+    assert "4194304 are allowed" in unsendable[0][1]
+    assert "surrogates not allowed" in unsendable[1][1]
+    assert [len(message.run.tasks) for message in sent] == [2]
+
+
+def test_very_many_volumes_are_split_into_messages() -> None:
+    volumes = tuple(VolumeRecord(HeldVolume("r", f"v{n}", 1)) for n in range(2_500))
+    sent = messages(KeepVolumes(volumes))
+    assert [len(message.keep_volumes.volumes) for message in sent] == [1_000, 1_000, 500]
+    [none] = messages(KeepVolumes(()))
+    assert none.HasField("keep_volumes")
+
+
+def test_a_report_with_an_unreadable_detail_still_has_its_state() -> None:
+    report = status_report_to_proto(a_report(TaskState.FAILED, 2, fence=9))
+    report.status.labels.labels.add(key=EXIT_CODE_LABEL, value="many")
+    message = agent_link_pb2.AgentMessage(reports=agent_link_pb2.StatusReports(reports=[report]))
+    event = event_from_message(LINK, message)
+    assert isinstance(event, agent_link.StatusReports)
+    [update] = event.reports
+    assert (update.state, update.fence, update.sequence) == (TaskState.FAILED, 9, 2)
+    assert "an exit code or signal is a number, not 'many'" in update.message
+
+
+def test_a_report_with_an_infinite_time_still_has_its_state() -> None:
+    """A connection that was closed for it would be closed again each time it is repeated."""
+    report = status_report_to_proto(a_report(TaskState.FAILED, 2, fence=9))
+    report.status.timestamp = float("inf")
+    message = agent_link_pb2.AgentMessage(reports=agent_link_pb2.StatusReports(reports=[report]))
+    event = event_from_message(LINK, message)
+    assert isinstance(event, agent_link.StatusReports)
+    assert [(update.state, update.fence) for update in event.reports] == [(TaskState.FAILED, 9)]

@@ -1,0 +1,65 @@
+"""Status codes of refusals."""
+
+import asyncio
+
+import grpc
+import grpc.aio
+import pytest
+from google.protobuf.message import Message
+
+from master.server.grpc_status import (
+    TEXT_CHARS_MAX,
+    abort,
+    http_status_of,
+    mesos_status_of,
+    status_of,
+)
+from replication.membership import ChangeRefusalCause
+from replication.replicated_log import TransferOutcome
+from tests.master.server.fake_context import Aborted, FakeContext
+from trimast.model.refusal import RefusalReason
+from trimast.net.failover import Failure, failure_of
+
+LOST = {
+    ChangeRefusalCause.NOT_LEADING,
+    ChangeRefusalCause.UNKNOWN,
+    TransferOutcome.NOT_LEADING,
+}
+"""With these, another master leads, and the client asks it."""
+
+
+@pytest.mark.parametrize(
+    "why",
+    [
+        *RefusalReason,
+        *ChangeRefusalCause,
+        *(why for why in TransferOutcome if why is not TransferOutcome.TRANSFERRED),
+    ],
+)
+def test_clients_do_not_repeat_what_a_leader_has_refused(
+    why: RefusalReason | ChangeRefusalCause | TransferOutcome,
+) -> None:
+    nothing = grpc.aio.Metadata()
+    text = "this request caused an internal error"
+    error = grpc.aio.AioRpcError(status_of(why), nothing, nothing, text)
+    assert failure_of(error) is (Failure.LOST if why in LOST else Failure.ANSWERED)
+
+
+def test_every_refusal_has_an_http_status() -> None:
+    for reason in RefusalReason:
+        assert 400 <= mesos_status_of(reason) <= http_status_of(reason) <= 503
+
+
+@pytest.mark.parametrize(
+    ("text", "sent"),
+    [
+        ("no task t", "no task t"),
+        ("no task caf\udce9", r"no task caf\udce9"),
+        ("x" * 100_000, "x" * TEXT_CHARS_MAX + "…"),
+    ],
+)
+def test_a_text_of_the_client_is_made_fit(text: str, sent: str) -> None:
+    context: FakeContext[Message] = FakeContext()
+    with pytest.raises(Aborted) as aborted:
+        asyncio.run(abort(context, grpc.StatusCode.NOT_FOUND, text))  # type: ignore[arg-type]
+    assert str(aborted.value) == sent

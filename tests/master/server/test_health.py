@@ -1,0 +1,29 @@
+"""A master is ready once it counts for the quorum."""
+
+import pytest
+
+from master.server.health import validate_ready
+from replication.replicated_log import LogStatus
+
+
+def status(*, leader: str | None = "m2", reported: int = 5_000, applied: int = 5_000) -> LogStatus:
+    return LogStatus(
+        "m1", leader, False, 3, applied, applied, applied, 0, 0, leader_commit_index=reported
+    )
+
+
+@pytest.mark.parametrize(
+    ("seen", "is_voter", "why"),
+    [
+        (status(), True, None),
+        (status(applied=4_000), True, None),
+        (status(applied=3_999), True, "this master is 1001 log entries behind"),
+        (status(reported=0), True, "the leader has not sent its position in the log yet"),
+        (status(leader=None), True, "this master knows no leader"),
+        (status(), False, "this master is not a voter yet"),
+    ],
+)
+def test_a_master_is_ready_once_it_counts_for_the_quorum(
+    seen: LogStatus, is_voter: bool, why: str | None
+) -> None:
+    assert validate_ready(seen, is_voter=is_voter) == why

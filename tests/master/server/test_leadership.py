@@ -1,0 +1,394 @@
+"""Leadership starts with a committed epoch, and ends when its outcome is in doubt."""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+
+import pytest
+from prometheus_client import CollectorRegistry
+
+from master.leader.dispatch import Leader
+from master.leader.effects import AnswerOperator, LeaderEffect
+from master.leader.events import (
+    CommandDecided,
+    CommandRequested,
+    DeadlinePassed,
+    LeaderEvent,
+    OffersRevived,
+)
+from master.leader.settings import LeaderSettings
+from master.leader.timers import RULES_AGAIN_MS
+from master.metrics.counters import MasterMetrics
+from master.registry.agents import DrainAgent
+from master.registry.command import Command
+from master.registry.epochs import ConfirmQuorum, RecordInternalError
+from master.registry.outcome import APPLIED, Outcome, refused
+from master.registry.versions import COMMAND_VERSION
+from master.server.leadership import Leadership, RefusedRequests, TimedAllocation
+from master.server.registry_log import RegistryLog
+from tests.master.led_cluster import STREAM, a_cluster_with_agent_and_framework
+from tests.replication.in_memory import InMemoryLog
+from tests.virtual_time_loop import run_in_virtual_time
+from trimast.model.ids import AgentId, MasterId
+from trimast.model.refusal import RefusalReason, Refused
+from trimast.process.clock import wall_ms
+
+
+class EffectHandler:
+    def __init__(self) -> None:
+        self.performed: list[LeaderEffect] = []
+        self.commands: list[Command] = []
+        self.closings = 0
+
+    def perform(self, effect: LeaderEffect) -> None:
+        self.performed.append(effect)
+
+    def decided(self, command: Command, outcome: Outcome) -> None:
+        self.commands.append(command)
+
+    def close_all(self) -> None:
+        self.closings += 1
+
+
+class OneMaster:
+    def __init__(self) -> None:
+        self.turns: deque[Callable[[], None]] = deque()
+        self.registry_log = RegistryLog()
+        self.handler = EffectHandler()
+        self.metrics = MasterMetrics(CollectorRegistry(), self.registry_log.state)
+        self.leadership = Leadership(
+            MasterId("m1"), "c", self.registry_log, LeaderSettings(), self.metrics
+        )
+        self.recorded: list[tuple[RecordInternalError, int]] = []
+
+        def record(error: RecordInternalError, at_ms: int) -> None:
+            self.recorded.append((error, at_ms))
+            self.leadership.refused_requests.add(error, at_ms)
+
+        self.registry_log.request_failed = record
+        self.log = InMemoryLog(
+            self.registry_log,
+            self.leadership,
+            later=self.turns.append,
+            replica_id="m1",
+            command_version=COMMAND_VERSION,
+        )
+        self.leadership.begin(self.log, self.handler)
+
+    def turn(self) -> None:
+        while self.turns:
+            self.turns.popleft()()
+
+    def lead(self) -> None:
+        self.log.gain_leadership()
+        self.turn()
+
+    def epoch_led(self) -> int | None:
+        leader = self.leadership.leader
+        return leader.state.epoch if leader is not None else None
+
+    def ask(self, request: int) -> None:
+        assert self.leadership.leader is not None
+        self.leadership.leader.submit(CommandRequested(request, ConfirmQuorum()))
+
+
+def story(tell: Callable[[OneMaster], None]) -> None:
+    async def telling() -> None:
+        tell(OneMaster())
+
+    run_in_virtual_time(telling())
+
+
+def test_leadership_begins_once_its_epoch_is_committed() -> None:
+    def tell(master: OneMaster) -> None:
+        master.log.hold()
+        master.lead()
+        assert master.epoch_led() is None
+        master.log.release()
+        master.turn()
+        assert master.epoch_led() == 1
+        assert master.registry_log.state.leader_id == "m1"
+
+    story(tell)
+
+
+def test_the_leader_receives_the_outcome_of_its_commands() -> None:
+    def tell(master: OneMaster) -> None:
+        master.lead()
+        master.ask(7)
+        assert master.handler.performed == []
+        master.turn()
+        assert master.handler.performed == [AnswerOperator(7, APPLIED, index=4)]
+
+    story(tell)
+
+
+def test_lost_leadership_disconnects_all_clients() -> None:
+    def tell(master: OneMaster) -> None:
+        master.lead()
+        leader = master.leadership.leader
+        assert leader is not None
+        master.log.hold()
+        master.ask(1)
+        master.log.lose_leadership(commit_open=True)
+        assert master.epoch_led() is None
+        assert master.handler.closings == 1
+        # Late messages of streams of an earlier leader are ignored, and so are its decisions.
+        leader.submit(CommandRequested(2, ConfirmQuorum()))
+        master.turn()
+        assert master.handler.performed == []
+
+    story(tell)
+
+
+def test_an_unknown_outcome_starts_a_new_epoch() -> None:
+    def tell(master: OneMaster) -> None:
+        master.lead()
+        master.log.drop_next_outcome()
+        master.ask(1)
+        master.turn()
+        assert master.handler.closings == 1
+        assert master.epoch_led() == 2
+
+    story(tell)
+
+
+def test_a_reelected_master_starts_a_new_epoch() -> None:
+    def tell(master: OneMaster) -> None:
+        master.lead()
+        master.log.lose_leadership()
+        master.lead()
+        assert master.registry_log.state.epoch == 2
+        assert master.metrics.takeovers._value.get() == 2
+
+    story(tell)
+
+
+def test_leadership_lost_before_the_epoch_is_committed_has_no_effect() -> None:
+    def tell(master: OneMaster) -> None:
+        master.log.hold()
+        master.lead()
+        master.log.lose_leadership(commit_open=True)
+        master.turn()
+        assert master.epoch_led() is None
+        assert master.handler.closings == 0
+
+    story(tell)
+
+
+def test_a_command_that_a_master_does_not_know_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(DrainAgent, "SINCE", 2)
+
+    def tell(master: OneMaster) -> None:
+        master.log.command_versions["m2"] = 1
+        master.log.command_versions["m1"] = 2
+        master.lead()
+        index = master.log.status().last_index
+        leader = master.leadership.leader
+        assert leader is not None
+        leader.submit(CommandRequested(1, DrainAgent(AgentId("a"), None)))
+        master.turn()
+        why = (
+            f"cannot {DrainAgent(AgentId('a'), None)}: master m2 runs a release that does not "
+            "support it; upgrade that master first"
+        )
+        unknown = refused(RefusalReason.MASTER_OUTDATED, why)
+        assert master.handler.performed == [AnswerOperator(1, unknown, index=0)]
+        assert master.log.status().last_index == index
+
+    story(tell)
+
+
+def test_a_rolling_upgrade_adopts_new_rules_after_the_last_master(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("master.leader.timers.COMMAND_VERSION", 2)
+
+    async def upgrade() -> None:
+        now_s = asyncio.get_running_loop().time
+        monkeypatch.setattr("master.server.leadership.monotonic_ms", lambda: round(now_s() * 1000))
+        master = OneMaster()
+        state = master.registry_log.state
+
+        async def run_with(**versions: int | None) -> None:
+            master.log.command_versions.update(versions)
+            for _ in range(3):
+                await asyncio.sleep(RULES_AGAIN_MS / 1000)
+                master.turn()
+
+        master.lead()
+        for version_of_m3 in (1, None):
+            await run_with(m1=2, m2=2, m3=version_of_m3)
+            assert (state.rules_version, state.command_version) == (1, 1)
+        await run_with(m3=2)
+        assert (state.rules_version, state.command_version) == (2, 2)
+
+    run_in_virtual_time(upgrade())
+
+
+def test_a_command_is_proposed_without_asking_once_its_version_is_in_the_log(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(DrainAgent, "SINCE", 2)
+
+    def tell(master: OneMaster) -> None:
+        master.log.command_versions.update(m1=2, m2=2)
+        master.lead()
+        leader = master.leadership.leader
+        assert leader is not None
+        leader.submit(CommandRequested(1, DrainAgent(AgentId("a"), None)))
+        master.turn()
+        assert master.registry_log.state.command_version == 2
+        master.log.command_versions["m2"] = None
+        leader.submit(CommandRequested(2, DrainAgent(AgentId("a"), None)))
+        master.turn()
+        answers = [each for each in master.handler.performed if isinstance(each, AnswerOperator)]
+        assert all(answer.index for answer in answers)
+        assert len(answers) == 2
+
+    story(tell)
+
+
+def fail_once(patch: pytest.MonkeyPatch, raised_by: type[LeaderEvent]) -> None:
+    """Make the core raise for the next event of this type."""
+    handle = Leader.handle
+    left = [raised_by]
+
+    def careless(leader: Leader, event: LeaderEvent, now_ms: int) -> list[LeaderEffect]:
+        if left and isinstance(event, left[0]):
+            left.clear()
+            raise KeyError("a bug")
+        return handle(leader, event, now_ms)
+
+    patch.setattr(Leader, "handle", careless)
+
+
+def test_a_request_that_makes_the_core_raise_costs_one_answer(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def tell(master: OneMaster) -> None:
+        master.lead()
+        fail_once(monkeypatch, CommandRequested)
+        master.ask(1)
+        [answer] = master.handler.performed
+        assert isinstance(answer, AnswerOperator)
+        assert isinstance(answer.outcome, Refused)
+        assert answer.outcome.reason is RefusalReason.INTERNAL_ERROR
+        assert "internal error of m1, and nothing was done" in answer.outcome.detail
+        master.turn()
+        # The same master leads again, with a new core.
+        assert (master.epoch_led(), master.handler.closings) == (2, 1)
+        master.handler.performed.clear()
+        leader = master.leadership.leader
+        assert leader is not None
+        leader.submit(CommandRequested(2, DrainAgent(AgentId("a"), None)))
+        master.turn()
+        answer = master.handler.performed[-1]
+        assert isinstance(answer, AnswerOperator)
+        assert (answer.request, answer.index > 0) == (2, True)
+
+    story(tell)
+
+
+def test_a_request_that_has_failed_is_refused_by_all_masters(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def tell(master: OneMaster) -> None:
+        master.lead()
+        fail_once(monkeypatch, CommandRequested)
+        master.ask(1)
+        master.turn()
+        other = RefusedRequests()
+        for record, at_ms in master.recorded:
+            other.add(record, at_ms)
+        for refused_requests in (master.leadership.refused_requests, other):
+            why = refused_requests.validate_event(CommandRequested(7, ConfirmQuorum()))
+            assert why is not None
+            assert "the same request caused an internal error of m1" in why
+            harmless = CommandRequested(7, DrainAgent(AgentId("a"), None))
+            assert refused_requests.validate_event(harmless) is None
+        master.handler.performed.clear()
+        master.ask(2)
+        [answer] = master.handler.performed
+        assert isinstance(answer, AnswerOperator)
+        assert isinstance(answer.outcome, Refused)
+        assert answer.outcome.reason is RefusalReason.INTERNAL_ERROR
+        assert master.epoch_led() == 2, "the request was not handled again"
+
+    story(tell)
+
+
+def test_the_client_of_a_committed_command_gets_its_outcome_even_if_the_core_raises(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def tell(master: OneMaster) -> None:
+        master.lead()
+        fail_once(monkeypatch, CommandDecided)
+        master.ask(1)
+        master.turn()
+        assert master.handler.performed[0] == AnswerOperator(1, APPLIED, index=4)
+        assert master.epoch_led() == 2
+
+    story(tell)
+
+
+def test_a_command_that_cannot_be_written_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    def tell(master: OneMaster) -> None:
+        master.lead()
+        leader = master.leadership.leader
+        assert leader is not None
+        leader.submit(CommandRequested(1, DrainAgent(AgentId("caf\udce9"), None)))
+        master.turn()
+        why = "DrainAgent cannot be written to the log: agent_id is not valid UTF-8"
+        assert master.handler.performed == [
+            AnswerOperator(1, refused(RefusalReason.INVALID, why), index=0)
+        ]
+        assert master.epoch_led() == 1
+
+    story(tell)
+
+
+def test_a_leader_that_fails_again_without_a_request_does_without_jobs(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def tell(master: OneMaster) -> None:
+        master.lead()
+        for epoch, places_jobs in ((1, True), (2, True), (3, False)):
+            leader = master.leadership.leader
+            assert leader is not None
+            assert (leader.state.epoch, leader.state.settings.place_jobs) == (epoch, places_jobs)
+            if places_jobs:
+                fail_once(monkeypatch, DeadlinePassed)
+                leader.submit(DeadlinePassed())
+                master.turn()
+
+    story(tell)
+
+
+def test_a_leader_whose_clock_was_set_begins_a_new_epoch(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its times never jump within an epoch, and so would stay wrong."""
+
+    async def story() -> None:
+        master = OneMaster()
+        master.lead()
+        for ahead_ms, epoch in ((30_000, 1), (86_400_000, 2), (0, 3)):
+            now_ms = wall_ms() + ahead_ms
+            monkeypatch.setattr("master.server.leadership.wall_ms", lambda at_ms=now_ms: at_ms)
+            master.ask(1)
+            await asyncio.sleep(0)
+            master.turn()
+            assert master.epoch_led() == epoch
+
+    run_in_virtual_time(story())
+
+
+def test_allocations_are_measured_and_other_turns_are_not() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    took_s: list[float] = []
+    leader = TimedAllocation(cluster.leader, took_s.append)
+    leader.handle(OffersRevived(STREAM), cluster.now_ms)
+    assert took_s == []
+    deadline_ms = leader.next_deadline_ms()
+    assert deadline_ms is not None
+    assert leader.handle(DeadlinePassed(), deadline_ms + 100) != []
+    assert [duration_s >= 0 for duration_s in took_s] == [True]

@@ -1,0 +1,135 @@
+"""Operators receive the leader's answer, or an error if leadership is lost."""
+
+import asyncio
+import json
+from collections.abc import Callable
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from master.leader.effects import AnswerOperator
+from master.leader.events import CommandRequested, LeaderEvent, PauseRequested
+from master.registry.epochs import ConfirmQuorum
+from master.registry.jobs.records import JobRecord
+from master.registry.outcome import APPLIED
+from master.registry.state import RegistryState
+from master.server.leadership import ActiveLeader
+from master.server.operator_requests import LeadershipLost, OperatorRequests
+from trimast.auth.access_log import NAME, AccessLog
+from trimast.auth.principal import Principal, acting_for
+from trimast.model.access import Grant, Level
+from trimast.model.identity import IdentityKind
+from trimast.model.ids import TaskId
+from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.parser import job_from_fields
+from trimast.model.refusal import RefusalReason, Refused
+
+
+def reign_that(submit: Callable[[LeaderEvent], None]) -> ActiveLeader:
+    return ActiveLeader(None, None, submit, began_at_ms=0)  # type: ignore[arg-type]
+
+
+def asked(number: int) -> LeaderEvent:
+    return CommandRequested(number, ConfirmQuorum())
+
+
+def test_each_request_receives_its_own_answer() -> None:
+    async def story() -> None:
+        questions = OperatorRequests()
+        numbers: list[int] = []
+
+        def submit(event: LeaderEvent) -> None:
+            assert isinstance(event, CommandRequested)
+            numbers.append(event.request)
+
+        both = [asyncio.create_task(questions.ask(reign_that(submit), asked)) for _ in range(2)]
+        await asyncio.sleep(0)
+        for index, number in reversed(list(enumerate(numbers))):
+            questions.resolve(AnswerOperator(number, APPLIED, index))
+        assert [answer.index for answer in await asyncio.gather(*both)] == [0, 1]
+        questions.resolve(
+            AnswerOperator(numbers[0], APPLIED, 9)
+        )  # No caller waits for it any more.
+
+    asyncio.run(story())
+
+
+def test_an_answer_may_arrive_at_once() -> None:
+    async def story() -> None:
+        questions = OperatorRequests()
+
+        def submit(event: LeaderEvent) -> None:
+            assert isinstance(event, CommandRequested)
+            questions.resolve(AnswerOperator(event.request, APPLIED, 7))
+
+        assert (await questions.ask(reign_that(submit), asked)).index == 7
+
+    asyncio.run(story())
+
+
+def test_a_refused_request_is_noted_with_its_words(tmp_path: Path) -> None:
+    bob = Principal(IdentityKind.USER, "bob", Grant(Level.VIEWER))
+
+    async def story() -> None:
+        AccessLog(tmp_path).begin_call("10.0.0.7")
+        state = SimpleNamespace(registry=RegistryState())
+        leader = ActiveLeader(cast("Any", state), cast("Any", None), print, began_at_ms=0)
+        with acting_for(bob):
+            outcome = (await OperatorRequests().ask(leader, asked)).outcome
+        assert isinstance(outcome, Refused)
+
+    asyncio.run(story())
+    [noted] = map(json.loads, (tmp_path / NAME).read_text().splitlines())
+    assert (noted["by"], noted["from"], noted["action"]) == (
+        "bob",
+        "10.0.0.7",
+        str(ConfirmQuorum()),
+    )
+    assert "does not allow operate" in noted["refused"]
+
+
+def test_a_task_that_has_changed_hands_is_not_paused() -> None:
+    """The request is noted in the log first, which takes a while."""
+    registry = RegistryState()
+    alice = Principal(IdentityKind.USER, "alice", Grant(Level.DEVELOPER))
+    submitted: list[LeaderEvent] = []
+
+    def give_to(owner: str) -> None:
+        job = JobRecord(job_from_fields({"name": "web", "command": "x"}), 1, 0, owner=owner)
+        registry.jobs.records[job.info.name] = job
+
+    async def story() -> None:
+        questions = OperatorRequests()
+
+        def submit(event: LeaderEvent) -> None:
+            submitted.append(event)
+            assert isinstance(event, CommandRequested)
+            give_to("bob")
+            questions.resolve(AnswerOperator(event.request, APPLIED, 7))
+
+        leader = reign_that(submit)
+        leader.state = SimpleNamespace(registry=registry)  # type: ignore[assignment]
+        give_to("alice")
+        with acting_for(alice):
+            answer = await questions.ask(
+                leader, lambda number: PauseRequested(number, JOBS, TaskId("web.0.0"), paused=True)
+            )
+        assert isinstance(answer.outcome, Refused)
+        assert answer.outcome.reason is RefusalReason.NOT_ALLOWED
+
+    asyncio.run(story())
+    assert len(submitted) == 1
+
+
+def test_open_requests_fail_when_leadership_is_lost() -> None:
+    async def story() -> None:
+        questions = OperatorRequests()
+        waiting = asyncio.create_task(questions.ask(reign_that(lambda _: None), asked))
+        await asyncio.sleep(0)
+        questions.fail_all()
+        with pytest.raises(LeadershipLost, match="try again"):
+            await waiting
+
+    asyncio.run(story())

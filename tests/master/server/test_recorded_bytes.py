@@ -1,0 +1,313 @@
+"""Commands, snapshots and messages to agents keep the bytes of format 1."""
+
+from collections.abc import Iterator
+from dataclasses import is_dataclass
+from pathlib import Path
+from typing import Any, Final, get_args, get_type_hints
+
+from msgspec import Raw, msgpack
+from msgspec.structs import replace
+
+from master.registry.agents import AdmitAgent, DrainAgent, MarkAgentUnreachable
+from master.registry.apply import apply
+from master.registry.command import Command, Entry
+from master.registry.commands import COMMANDS
+from master.registry.epochs import BeginEpoch
+from master.registry.frameworks import AdmitFramework, RemoveFramework
+from master.registry.jobs.cron import RunCronJob
+from master.registry.jobs.limits import JobBudget
+from master.registry.jobs.records import Failure, JobRecord, StopReason
+from master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
+from master.registry.jobs.starts import AgentAssignment, StartInstances
+from master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from master.registry.outcome import Applied
+from master.registry.records import Drain, MachineId, MachineRecord, RoleRecord, TaskRecord
+from master.registry.reservations import ConvertResources
+from master.registry.snapshot import RegistrySnapshot, capture
+from master.registry.state import RegistryState
+from master.registry.tasks import LaunchGroup, LaunchTask, RequestKill, UpdateTaskStatus
+from master.registry.usage import DAY_MS, UsageKey, record_usage
+from master.server.agent_service import messages_from_orders
+from master.server.registry_codec import (
+    SnapshotDecoder,
+    command_from_bytes,
+    command_to_bytes,
+    snapshot_chunks,
+)
+from tests.master.led_cluster import (
+    AGENT,
+    FRAMEWORK,
+    FRAMEWORK_INFO,
+    TASK,
+    a_report,
+    a_task,
+    a_welcome,
+)
+from tests.master.registry.commands import FOUND, SMALL
+from tests.master.registry.every_command import EVERY_COMMAND
+from tests.recorded_bytes import assert_as_recorded
+from trimast.framework.operations import create_volume, reserve, tracked
+from trimast.model.access import AccessRules, Grant, KnownIdentity, Level
+from trimast.model.agent import AgentInfo, HeldVolume, VolumeRecord
+from trimast.model.agent_link import (
+    AgentRejected,
+    ExecutorMessage,
+    FrameworkChanged,
+    KeepVolumes,
+    KillTask,
+    Order,
+    PauseTask,
+    Ping,
+    ReportsTaken,
+    RunTask,
+    ShutDownExecutor,
+)
+from trimast.model.attributes import Attribute
+from trimast.model.checks import Check, CheckResult, HealthCheck, Probe, ProbeKind
+from trimast.model.command import CommandInfo, Uri
+from trimast.model.container import (
+    ContainerInfo,
+    ContainerStatus,
+    ImageInfo,
+    Network,
+    PortMapping,
+    Rlimit,
+    Volume,
+)
+from trimast.model.identity import IdentityKind
+from trimast.model.ids import AgentId, ExecutorId, FrameworkId, JobName, MasterId, TaskId
+from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.parser import job_from_fields
+from trimast.model.resource_syntax import Quantities, Quantity
+from trimast.model.resources import Resources
+from trimast.model.task import DiscoveryInfo, ExecutorInfo, ExecutorKind, NamedPort, Visibility
+from trimast.model.task_lifecycle import TaskState
+from trimast.model.value import Value
+
+RECORDED: Final = Path(__file__).parent / "recorded"
+EXECUTOR: Final = ExecutorId("x")
+
+ORDERS: Final[list[Order]] = [
+    a_welcome(AGENT, send_inventory=True, ping_ms=2_000),
+    RunTask(FRAMEWORK, a_task(), 5, "ann"),
+    RunTask(
+        FRAMEWORK,
+        a_task(),
+        5,
+        "ann",
+        ends_with_agent=True,
+        framework=FRAMEWORK_INFO,
+        group_size=2,
+        role="web",
+        owner="ann",
+    ),
+    KillTask(FRAMEWORK, TASK, None),
+    KillTask(FRAMEWORK, TASK, 0),
+    PauseTask(FRAMEWORK, TASK, paused=True),
+    ExecutorMessage(FRAMEWORK, EXECUTOR, b"data"),
+    ShutDownExecutor(FRAMEWORK, EXECUTOR),
+    ReportsTaken((b"1", b"2")),
+    Ping(2_000),
+    KeepVolumes(()),
+    KeepVolumes((VolumeRecord(HeldVolume("db", "v", 7), is_doomed=True),)),
+    AccessRules(
+        3,
+        b"pem",
+        (KnownIdentity(IdentityKind.USER, "ann", (b"key",)),),
+        (("ann", Grant(Level.DEVELOPER, ("team/*",), ("web",))),),
+    ),
+    AgentRejected("why"),
+    FrameworkChanged(FRAMEWORK, FRAMEWORK_INFO),
+]
+
+
+_CHECK: Final = Check(
+    Probe(ProbeKind.HTTP, CommandInfo("probe"), 80, "https", "/", (200,)), 1, 2, 3
+)
+_IMAGE: Final = ImageInfo(
+    "alpine",
+    True,
+    Network.BRIDGE,
+    False,
+    ("/dev/x",),
+    (Volume("/in", "/out", True),),
+    (("k", "v"),),
+)
+FULL_TASK: Final = replace(
+    a_task(),
+    command=CommandInfo(
+        "run", False, ("run",), (("A", "b"),), "ann", (Uri("http://x/y", True, False, True, "z"),)
+    ),
+    kill_grace_ms=1,
+    labels=(("k", "v"),),
+    data=b"data",
+    limits=(("cpus", 2), ("mem", None)),
+    container=ContainerInfo(
+        (Rlimit("nofile", 1, 2),),
+        ("CHOWN",),
+        True,
+        False,
+        Network.BRIDGE,
+        _IMAGE,
+        (24, 80),
+        (PortMapping(1, 2),),
+    ),
+    check=_CHECK,
+    health_check=HealthCheck(_CHECK, 4, 5),
+    max_completion_ms=6,
+    discovery=DiscoveryInfo(
+        Visibility.CLUSTER, "n", "e", "l", "v", (NamedPort(80, "http", "tcp"),)
+    ),
+)
+FULL_UPDATE: Final = replace(
+    a_report(TaskState.FAILED, 2, fence=3),
+    exit_code=4,
+    signal=5,
+    healthy=False,
+    check=CheckResult(ProbeKind.HTTP, 1, 500, False),
+    container=ContainerStatus("c", 7, "10.0.0.1"),
+)
+ENTRIES: Final = [
+    Entry(3, 4, LaunchTask(FRAMEWORK, FULL_TASK)),
+    Entry(3, 4, UpdateTaskStatus(FULL_UPDATE)),
+    *(Entry(3, 1_700_000_000_123, each, "ann") for each in EVERY_COMMAND),
+    Entry(3, 4, BeginEpoch(MasterId("m1")), "ann", True, JobBudget(5, 6, 7, 8)),
+]
+
+
+def test_commands() -> None:
+    written = [(type(entry.command).__name__, command_to_bytes(entry)) for entry in ENTRIES]
+    assert_as_recorded(RECORDED / "commands", written)
+    assert [command_from_bytes(data) for _, data in written] == ENTRIES
+
+
+def test_orders_to_agents() -> None:
+    sent: list[tuple[str, bytes]] = []
+    for order in ORDERS:
+        [message] = messages_from_orders([order], epoch=7)
+        sent.append((type(order).__name__, message.SerializeToString()))
+    assert_as_recorded(RECORDED / "orders", sent)
+
+
+def a_full_registry() -> RegistryState:
+    """A registry with records of every kind, and every optional field."""
+    machine = AgentInfo(
+        "host-1",
+        5051,
+        Resources.of({"cpus": 9_000, "mem": 9_000_000, "disk": 9_000_000}, {"ports": [(1, 99)]}),
+        (Attribute("rack", "r1"),),
+        boot_id="boot-1",
+        version="0.1",
+    )
+    jobs = [
+        job_from_fields(
+            {"name": "batch", "command": "x", "count": 4, "retries": 1, "lost_after": "5m"}
+        ),
+        job_from_fields({"name": "web", "command": "x", "service": True, "lost_after": "1m"}),
+        job_from_fields({"name": "each", "command": "x", "cron": "* * * * *", "lost_after": "5m"}),
+    ]
+    shared = ExecutorInfo(EXECUTOR, ExecutorKind.DEFAULT, resources=Resources.of({"cpus": 100}))
+    grouped = a_task(TaskId("g1"), agent_id=AgentId("a2"))
+    volume = create_volume("db", "v", "data", disk_mib=64)
+    batch = JobName("batch")
+
+    def on_a2(*numbers: int) -> tuple[AgentAssignment, ...]:
+        return (AgentAssignment(AgentId("a2"), numbers),)
+
+    def end_of(task_id: str, state: TaskState, fence: int) -> UpdateInstanceStatuses:
+        update = a_report(state, 1, fence=fence, task_id=TaskId(task_id), framework_id=JOBS)
+        return UpdateInstanceStatuses((update,))
+
+    story: list[Command] = [
+        BeginEpoch(MasterId("m1")),
+        FOUND,
+        *(AdmitAgent(AgentId(name), machine) for name in ("a1", "a2", "a3")),
+        AdmitFramework(FRAMEWORK, FRAMEWORK_INFO),
+        AdmitFramework(FrameworkId("f2"), FRAMEWORK_INFO),
+        RemoveFramework(FrameworkId("f2"), None),
+        ConvertResources(FRAMEWORK, AGENT, tracked(reserve("db", cpus=0.1, disk_mib=64), "op-1")),
+        ConvertResources(FRAMEWORK, AGENT, volume),
+        LaunchTask(FRAMEWORK, a_task()),
+        UpdateTaskStatus(a_report(TaskState.RUNNING, 1, fence=11)),
+        RequestKill(FRAMEWORK, TASK, 7),
+        LaunchGroup(FRAMEWORK, (replace(grouped, executor=shared),)),
+        *map(SubmitJob, jobs),
+        StartInstances(batch, on_a2(0, 1, 2)),
+        end_of("batch.0.0", TaskState.FINISHED, 18),
+        end_of("batch.1.0", TaskState.FAILED, 18),
+        StopInstances(batch, (2,), StopReason.LOST),
+        StartInstances(JobName("web"), on_a2(0)),
+        SubmitJob(
+            job_from_fields({"name": "web", "command": "y", "service": True, "lost_after": "1m"})
+        ),
+        ControlJob(batch, JobAction.HOLD, "why"),
+        RunCronJob(JobName("each"), 60_000),
+        MarkAgentUnreachable(AgentId("a3")),
+        DrainAgent(AgentId("a2"), Drain(5)),
+    ]
+    state = RegistryState()
+    for index, each in enumerate(story, 1):
+        outcome = apply(state, index, Entry(state.epoch, 1_000 + index, each, "ann"))
+        assert isinstance(outcome, Applied), (index, each, outcome)
+    distrusted = replace(state.agents[AgentId("a1")], agent_id=AgentId("S7"), claimed=SMALL)
+    state.agents[distrusted.agent_id] = distrusted
+    state.index_task(TaskRecord(FRAMEWORK, a_task(TaskId("t9")), 99, 1_099, role="eng/ml"))
+    failure = Failure(70, 1, AGENT, 2, "why", 3)
+    failed = JobRecord(replace(jobs[0], name=JobName("past")), 4, 5, failed=1 << 70)
+    state.jobs.put_past(replace(failed, failures=(failure,), ended_at_ms=6))
+    state.access.revoked_users["carl"] = 7
+    ended = TaskRecord(FRAMEWORK, a_task(TaskId("t8")), 98, 1_098, TaskState.FINISHED)
+    state.completed_tasks[ended.key, ended.fence] = ended
+    cpus = Quantities((Quantity("cpus", 0),))
+    use = UsageKey("eng", "ann", "web")
+    record_usage(state.usage, use, Resources.of({"cpus": 500}), DAY_MS - 1_000, DAY_MS + 3_000)
+    state.roles["eng"] = RoleRecord("eng", 2_000, cpus, cpus, "ann")
+    machine_id = MachineId("host", "10.0.0.1")
+    state.machines[machine_id] = MachineRecord(machine_id, 1, 5, 6, is_down=True)
+    return state
+
+
+def test_snapshots() -> None:
+    state = a_full_registry()
+    chunks = list(snapshot_chunks(capture(state)))
+    assert_as_recorded(RECORDED / "snapshot", records_in(chunks))
+    decoder = SnapshotDecoder()
+    for chunk in chunks:
+        decoder.take(chunk)
+    assert decoder.state == state
+
+
+def records_in(chunks: list[bytes]) -> Iterator[tuple[str, bytes]]:
+    for chunk in chunks:
+        section, records = msgpack.decode(chunk, type=tuple[str, list[Raw]])
+        yield from ((section, bytes(record)) for record in records)
+
+
+def test_every_stored_type_has_an_example() -> None:
+    stored = set[type]()
+    for kind in (*COMMANDS, Entry, *get_type_hints(RegistrySnapshot).values()):
+        stored |= set(types_named_by(kind))
+    examples = (ENTRIES, capture(a_full_registry()))
+    assert stored - {Command} - set(types_in(examples)) == set()
+
+
+def types_named_by(kind: Any) -> Iterator[type]:
+    if isinstance(kind, type) and issubclass(kind, Value):
+        yield kind
+    has_fields = isinstance(kind, type) and (issubclass(kind, Value) or is_dataclass(kind))
+    hints = get_type_hints(kind) if has_fields else {}
+    for part in (*get_args(kind), *(hints[name] for name in hints if not name.startswith("_"))):
+        yield from types_named_by(part)
+
+
+def types_in(value: Any) -> Iterator[type]:
+    yield type(value)
+    if isinstance(value, Value) or is_dataclass(value):
+        value = [getattr(value, name) for name in get_type_hints(type(value))]
+    if isinstance(value, tuple | list | dict):
+        for part in value.values() if isinstance(value, dict) else value:
+            yield from types_in(part)
+
+
+def test_every_kind_of_command_has_an_example() -> None:
+    assert {type(each) for each in EVERY_COMMAND} == set(COMMANDS)

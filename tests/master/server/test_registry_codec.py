@@ -1,0 +1,179 @@
+"""Commands are encoded and decoded without loss, and invalid data is refused."""
+
+import pytest
+from google.protobuf.message import DecodeError
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from msgspec import msgpack
+from msgspec.structs import replace
+from structlog.testing import capture_logs
+
+from master.registry.command import Command, Entry
+from master.registry.epochs import BeginEpoch
+from master.registry.frameworks import AdmitFramework
+from master.registry.tasks import AcknowledgeStatusUpdate, LaunchTask, UpdateTaskStatus
+from master.server.registry_codec import command_from_bytes, command_to_bytes
+from master.server.registry_log import RegistryLog
+from protos.mesos.v1 import mesos_pb2
+from protos.trimast.v1 import agent_link_pb2
+from tests.master.led_cluster import ONE_CORE, TASK, a_report, a_task
+from tests.master.registry.every_command import EVERY_COMMAND
+from tests.trimast.mesos.codecs.test_labels import DISCOVERY
+from trimast.mesos.codecs.statuses import status_report_from_proto, status_report_to_proto
+from trimast.mesos.codecs.tasks import task_info_from_proto, task_info_to_proto
+from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind
+from trimast.model.command import CommandInfo
+from trimast.model.framework import FrameworkInfo
+from trimast.model.ids import ExecutorId, FrameworkId, MasterId, TaskId
+from trimast.model.refusal import RefusalReason, Refused
+from trimast.model.resources import Resources
+from trimast.model.status_update import StatusReason
+from trimast.model.task_lifecycle import TaskState
+from trimast.net.messages import BadMessage, check_text
+
+_LABEL = st.text(st.characters(codec="utf-8"), max_size=5)
+
+
+@settings(max_examples=1000, deadline=None)
+@given(st.sampled_from(TaskState), st.data())
+def test_logged_reports_equal_those_of_the_agent(state: TaskState, data: st.DataObject) -> None:
+    report = replace(
+        a_report(state, 1, fence=7),
+        message="how it went",
+        reason=StatusReason.COMMAND_EXECUTOR_FAILED,
+        exit_code=data.draw(st.none() | st.integers(-300, 300)),
+        signal=data.draw(st.none() | st.integers(0, 64)),
+        executor_id=data.draw(st.none() | st.just(ExecutorId("x")) | st.just(ExecutorId(TASK))),
+        labels=data.draw(st.lists(st.tuples(_LABEL, _LABEL), max_size=3).map(tuple)),
+        limitation=data.draw(st.none() | st.just(ONE_CORE)),
+        is_paused=data.draw(st.booleans()),
+        healthy=data.draw(st.none() | st.booleans()),
+    )
+    said = bytearray(status_report_to_proto(report).SerializeToString())
+    for _ in range(data.draw(st.integers(0, 2))):
+        said[data.draw(st.integers(0, len(said) - 1))] ^= data.draw(st.integers(1, 255))
+    try:
+        at_the_door = status_report_from_proto(agent_link_pb2.StatusReport.FromString(bytes(said)))
+        entry = Entry(3, 1, UpdateTaskStatus(at_the_door))
+        in_the_log = command_to_bytes(entry)
+    except (DecodeError, ValueError, KeyError, OverflowError, TypeError):
+        return  # It never reaches the log.
+    assert command_from_bytes(in_the_log) == entry
+
+
+_PROBE = Probe(ProbeKind.HTTP, port=80, path="/health")
+_RICH_TASK = replace(
+    a_task(),
+    resources=Resources.of({"cpus": 1_500, "mem": 64_000}, {"ports": [(1, 3), (7, 9)]}),
+    command=CommandInfo("run", False, ("run", "it"), (("A", "b"),), user="nobody"),
+    kill_grace_ms=2_500,
+    labels=(("k", "v"), ("k", "")),
+    data=b"data",
+    limits=(("cpus", 2_500), ("mem", None)),
+    check=Check(_PROBE, delay_ms=1_500, interval_ms=1, timeout_ms=0),
+    health_check=HealthCheck(Check(_PROBE), failures_max=5, grace_ms=7),
+    max_completion_ms=7,
+    discovery=DISCOVERY,
+)
+_LAUNCHED = task_info_to_proto(_RICH_TASK).SerializeToString()
+
+
+@settings(max_examples=2_000, deadline=None)
+@given(st.lists(st.tuples(st.integers(0, len(_LAUNCHED) - 1), st.integers(1, 255)), max_size=3))
+def test_logged_tasks_equal_those_of_the_framework(changes: list[tuple[int, int]]) -> None:
+    said = bytearray(_LAUNCHED)
+    for place, bits in changes:
+        said[place] ^= bits
+    try:
+        message = mesos_pb2.TaskInfo.FromString(bytes(said))
+        check_text(message)
+        at_the_door = task_info_from_proto(message)
+    except (DecodeError, ValueError, KeyError, OverflowError, TypeError):
+        return  # It never reaches the log.
+    entry = Entry(3, 1, LaunchTask(FrameworkId("f"), at_the_door))
+    assert command_from_bytes(command_to_bytes(entry)) == entry
+
+
+@settings(max_examples=100, deadline=None)
+@given(st.text(max_size=20), st.text(max_size=20), st.binary(max_size=20))
+def test_logged_acknowledgements_equal_those_of_the_framework(
+    framework_id: str, task_id: str, uuid: bytes
+) -> None:
+    command = AcknowledgeStatusUpdate(FrameworkId(framework_id), TaskId(task_id), uuid)
+    entry = Entry(3, 1, command)
+    assert command_from_bytes(command_to_bytes(entry)) == entry
+
+
+def test_the_log_says_whether_the_registry_has_the_permissions_of_the_client() -> None:
+    entry = Entry(3, 1, BeginEpoch(MasterId("m1")), "ann", is_enrolled=True)
+    assert command_from_bytes(command_to_bytes(entry)) == entry
+
+
+def test_empty_commands_are_refused() -> None:
+    with pytest.raises(BadMessage, match="not a registry command"):
+        command_from_bytes(b"")
+
+
+def test_a_group_without_tasks_is_refused() -> None:
+    data = msgpack.encode([1, 1, ["LaunchGroup", "f", []]])
+    with pytest.raises(BadMessage, match="at least one task"):
+        command_from_bytes(data)
+
+
+@settings(max_examples=300, deadline=None)
+@given(st.binary(max_size=200))
+def test_the_registry_refuses_arbitrary_bytes(data: bytes) -> None:
+    log = RegistryLog()
+    outcome = log.apply(1, data)
+    assert isinstance(outcome, Refused)
+
+
+@settings(max_examples=200, deadline=None)
+@given(st.sampled_from(EVERY_COMMAND), st.data())
+def test_the_registry_refuses_damaged_commands(command: Command, data: st.DataObject) -> None:
+    whole = bytearray(command_to_bytes(Entry(0, 1, command)))
+    place = data.draw(st.integers(0, len(whole) - 1))
+    whole[place] ^= data.draw(st.integers(1, 255))
+    RegistryLog().apply(1, bytes(whole[: data.draw(st.integers(place, len(whole)))]))
+
+
+def test_all_masters_refuse_an_unreadable_command() -> None:
+    first, second = RegistryLog(), RegistryLog()
+    garbage = b"\xff" * 7
+    with capture_logs() as logs:
+        assert first.apply(1, garbage) == second.apply(1, garbage)
+    assert [line["event"] for line in logs] == ["command_unreadable"] * 2
+    refused = first.apply(2, garbage)
+    assert isinstance(refused, Refused)
+    assert refused.reason is RefusalReason.UNREADABLE
+
+
+@pytest.mark.parametrize("command", [["FromTheFuture"], ["BeginEpoch", 7], ["BeginEpoch"]])
+def test_unknown_commands_and_wrong_types_are_refused(command: list[object]) -> None:
+    outcome = RegistryLog().apply(1, msgpack.encode([0, 1, command]))
+    assert isinstance(outcome, Refused)
+    assert outcome.reason is RefusalReason.UNREADABLE
+
+
+def test_fields_may_be_added_at_the_end() -> None:
+    entry = Entry(0, 1, BeginEpoch(MasterId("m1")))
+    assert command_from_bytes(msgpack.encode([0, 1, ["BeginEpoch", "m1"]])) == entry
+    assert command_from_bytes(msgpack.encode([0, 1, ["BeginEpoch", "m1", "new"]])) == entry
+
+
+def test_sets_are_written_in_sorted_order() -> None:
+    """Their own order differs between processes, and masters compare digests."""
+    names = [f"C{number:02}" for number in range(30)]
+    info = FrameworkInfo("f", capabilities=frozenset(names))
+    data = command_to_bytes(Entry(0, 1, AdmitFramework(FrameworkId("f"), info)))
+    assert msgpack.encode(names) in data
+
+
+def test_decoded_launches_share_ids_and_resources() -> None:
+    data = command_to_bytes(Entry(0, 1, LaunchTask(FrameworkId("f-1"), a_task())))
+    first, second = (command_from_bytes(data).command for _ in range(2))
+    assert isinstance(first, LaunchTask)
+    assert isinstance(second, LaunchTask)
+    assert first.framework_id is second.framework_id
+    assert first.task.agent_id is second.task.agent_id
+    assert first.task.resources is second.task.resources

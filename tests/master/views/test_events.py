@@ -1,0 +1,89 @@
+"""Events of the event stream, derived from the log."""
+
+from msgspec.structs import replace
+
+from master.registry.jobs.submission import JobAction
+from master.server.registry_codec import command_to_bytes
+from master.server.registry_log import RegistryLog
+from master.views.events import DETAIL_MAX, EventRing, LogEvent, Subject
+from tests.master.job_cluster import JobCluster
+from tests.master.led_cluster import TASK, LedCluster, a_cluster_with_agent_and_framework, a_report
+from trimast.model.ids import JobName
+from trimast.model.task_lifecycle import TaskState
+
+
+def events_in(cluster: LedCluster) -> list[LogEvent]:
+    """As a follower derives them from the log of this cluster."""
+    follower = RegistryLog()
+    for index, command in enumerate(cluster.log, 1):
+        follower.apply(index, command_to_bytes(command))
+    assert follower.state == cluster.registry
+    return follower.history.ring.after(0)
+
+
+def story_of(cluster: LedCluster) -> list[str]:
+    return [f"{e.subject} {e.id} {e.state} {e.detail}".strip() for e in events_in(cluster)]
+
+
+def test_each_change_of_a_frameworks_task_is_an_event() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    fence = cluster.running_task()
+    cluster.report(a_report(TaskState.FINISHED, 2, fence=fence))
+    assert story_of(cluster) == [
+        "leader m1 leading epoch 1",
+        "agent a1 active host-1",
+        "framework f1 subscribed test",
+        f"task {TASK} staging",
+        f"task {TASK} running",
+        f"task {TASK} finished",
+    ]
+
+
+def test_jobs_and_their_instances_are_events() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1")
+    cluster.submit(name="web", command=["serve"], cpus=1, memory=16)
+    cluster.order(JobName("web"), JobAction.CANCEL)
+    assert story_of(cluster)[2:] == [
+        "job web submitted 1 instance",
+        "task web.0.0 staging",
+        "job web cancel",
+        "task web.0.0 killing cancelled",
+    ]
+
+
+def an_event(index: int) -> LogEvent:
+    return LogEvent(index, 0, Subject.TASK, f"t{index}", "running")
+
+
+def test_a_ring_continues_after_any_entry_that_it_has() -> None:
+    ring = EventRing()
+    for index in (3, 4, 7):
+        ring.add(index, [an_event(index)])
+    assert [event.index for event in ring.after(3)] == [4, 7]
+    assert [event.index for event in ring.after(5)] == [7]
+    assert ring.newest == 7
+
+
+def test_a_full_ring_forgets_whole_entries() -> None:
+    ring = EventRing(events_max=3)
+    ring.add(1, [an_event(1), an_event(1)])
+    ring.add(2, [an_event(2), an_event(2)])
+    assert ring.after(0) == [an_event(2), an_event(2)]
+    assert ring.complete_after == 1
+
+
+def test_a_snapshot_leaves_a_gap() -> None:
+    ring = EventRing()
+    ring.add(1, [an_event(1)])
+    ring.restart_at(9)
+    assert ring.after(0) == []
+    assert (ring.complete_after, ring.newest) == (9, 9)
+
+
+def test_long_texts_of_clients_are_cut() -> None:
+    cluster = a_cluster_with_agent_and_framework()
+    fence = cluster.running_task()
+    report = a_report(TaskState.FAILED, 2, fence=fence)
+    cluster.report(replace(report, message="x" * 10_000))
+    assert events_in(cluster)[-1].detail == "x" * DETAIL_MAX

@@ -1,0 +1,56 @@
+"""A client cannot use up the limits that are for all clients."""
+
+import asyncio
+
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import make_mocked_request
+
+from trimast.auth.call_limits import ClientCalls, TooManyCalls, usable_limit
+from trimast.auth.principal import Principal, acting_for, unrestricted
+from trimast.model.access import Grant, Level
+from trimast.model.identity import IdentityKind
+
+ANN = Principal(IdentityKind.USER, "ann", Grant(Level.DEVELOPER))
+BEN = Principal(IdentityKind.USER, "ben", Grant(Level.VIEWER))
+OPERATOR = Principal(IdentityKind.USER, "root", Grant(Level.OPERATOR))
+AGENT = Principal(IdentityKind.AGENT, "S1", None)
+
+
+def test_calls_are_counted_for_each_client_until_they_end() -> None:
+    calls = ClientCalls(1)
+    with calls.counting(ANN):
+        with pytest.raises(TooManyCalls, match="ann has 1 open calls, and 1 are allowed"):
+            calls.counting(ANN).__enter__()
+        with calls.counting(BEN):
+            pass
+    with calls.counting(ANN):
+        pass
+
+
+@pytest.mark.parametrize("principal", [OPERATOR, AGENT, unrestricted("")])
+def test_operators_agents_and_local_users_have_no_limit(principal: Principal) -> None:
+    calls = ClientCalls(1)
+    with calls.counting(principal), calls.counting(principal):
+        assert usable_limit(principal, 500) == 500
+
+
+def test_a_part_is_left_to_operators() -> None:
+    assert (usable_limit(ANN, 500), usable_limit(ANN, 1)) == (450, 1)
+
+
+def test_http_requests_are_counted_until_their_answer_is_sent() -> None:
+    async def answer(_request: web.Request) -> web.Response:
+        with acting_for(BEN):
+            other = await calls.middleware(request, lambda _: asyncio.sleep(0, web.Response()))
+        refused = await calls.middleware(request, answer)
+        assert isinstance(refused, web.Response)
+        assert isinstance(other, web.Response)
+        return web.Response(text=f"{other.status} {refused.status}")
+
+    calls = ClientCalls(1)
+    request = make_mocked_request("GET", "/state")
+    with acting_for(ANN):
+        outer = asyncio.run(calls.middleware(request, answer))
+    assert isinstance(outer, web.Response)
+    assert outer.text == "200 429"

@@ -1,0 +1,101 @@
+"""Joining a cluster: the secret goes only to masters with the authority of the token."""
+
+import asyncio
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+from aiohttp import web
+from cryptography import x509
+
+from tests.trimast.auth.certificates import authority, issued
+from trimast.auth.authority import key_to_pem, new_key
+from trimast.auth.certificates import key_digest
+from trimast.auth.enrollment import CannotEnroll, Enrolled, join, load_or_create_key
+from trimast.auth.identity_directory import KEY_FILE, write_identity
+from trimast.auth.own_identity import OwnIdentity
+from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH
+from trimast.model.identity import IdentityKind
+from trimast.model.join_token import DIGEST_BYTES, JoinToken
+from trimast.net.http_server import HttpServer, json_error, new_application
+
+
+class Masters:
+    """One master, which keeps what it is asked."""
+
+    def __init__(self, folder: Path) -> None:
+        certificate = issued(IdentityKind.MASTER, "m1")
+        write_identity(
+            folder,
+            authorities_pem=authority("blue").certificate_pem,
+            certificate_pem=certificate.certificate_pem,
+            key_pem=certificate.key_pem,
+        )
+        self.asked: list[dict[str, Any]] = []
+        self.answer: Callable[[], web.Response] = lambda: json_error(403, "the token is used up")
+        app = new_application()
+        app.router.add_get(AUTHORITY_PATH, self._authority)
+        app.router.add_post(JOIN_PATH, self._join)
+        tls = OwnIdentity(folder).server_context()
+        self.server = HttpServer(app, host="127.0.0.1", port=0, tls=tls)
+
+    async def _authority(self, _request: web.Request) -> web.Response:
+        return web.Response(body=authority("blue").certificate_pem)
+
+    async def _join(self, request: web.Request) -> web.Response:
+        self.asked.append(await request.json())
+        return self.answer()
+
+
+def join_with(masters: Masters, cluster: str) -> Enrolled:
+    """
+    Args:
+        cluster: whose authority the token names.
+    """
+
+    async def main() -> Enrolled:
+        await masters.server.start()
+        certificate = x509.load_pem_x509_certificate(authority(cluster).certificate_pem)
+        digest = key_digest(certificate.public_key())[:DIGEST_BYTES]
+        nowhere = "127.0.0.1:1"
+        token = JoinToken(IdentityKind.AGENT, digest, b"s" * 16, (nowhere, masters.server.address))
+        try:
+            return await join(token, new_key())
+        finally:
+            await masters.server.stop()
+
+    return asyncio.run(main())
+
+
+def test_another_authority_does_not_get_the_secret(tmp_path: Path) -> None:
+    masters = Masters(tmp_path)
+    with pytest.raises(CannotEnroll, match="another authority than the token names"):
+        join_with(masters, "red")
+    assert masters.asked == []
+
+
+def test_a_refusal_is_passed_on_with_its_reason(tmp_path: Path) -> None:
+    masters = Masters(tmp_path)
+    with pytest.raises(CannotEnroll, match="the token is used up"):
+        join_with(masters, "blue")
+    [asked] = masters.asked
+    assert asked["secret"] == (b"s" * 16).hex()
+    assert "PRIVATE" not in str(asked)
+
+
+def test_an_answer_has_all_that_a_machine_needs(tmp_path: Path) -> None:
+    masters = Masters(tmp_path)
+    addresses = {"m1": {"grpc": "10.0.0.1:5052", "http": "10.0.0.1:5050"}}
+    document = {"certificate": "c", "authorities": "a", "masters": addresses}
+    masters.answer = lambda: web.json_response(document)
+    assert join_with(masters, "blue") == Enrolled(b"a", b"c", addresses, b"", b"")
+
+
+def test_the_key_of_the_first_try_is_kept(tmp_path: Path) -> None:
+    folder = tmp_path / "identity"
+    first = key_to_pem(load_or_create_key(folder))
+    assert key_to_pem(load_or_create_key(folder)) == first
+    assert (folder / KEY_FILE).stat().st_mode & 0o77 == 0
+    (folder / KEY_FILE).write_text("not a key")
+    assert key_to_pem(load_or_create_key(folder)) != first

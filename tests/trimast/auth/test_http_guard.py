@@ -1,0 +1,292 @@
+"""HTTP requests with certificates, passwords, and nothing."""
+
+import asyncio
+import json
+import ssl
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import pytest
+from aiohttp import web
+
+from tests.other_user import run_as_nobody
+from tests.trimast.auth.certificates import NOW, Known, authority
+from trimast.auth.access_log import NAME, AccessLog
+from trimast.auth.client_context import context_trusting
+from trimast.auth.http_guard import (
+    ASKED_FROM,
+    ON_BEHALF_OF,
+    HttpAccess,
+    Routes,
+    restrict_to_local_users,
+)
+from trimast.auth.identification import Identifier
+from trimast.auth.identity_directory import write_identity
+from trimast.auth.local_users import LocalUsers
+from trimast.auth.own_identity import OwnIdentity
+from trimast.auth.principal import Principal, current_principal
+from trimast.model.access import Grant, Level, Verb
+from trimast.model.identity import MASTER_HOST, IdentityKind
+from trimast.net.http_server import HttpServer, new_application
+
+ROUTES = Routes(
+    [
+        ("/health", "", None),
+        ("/files/read", "", Verb.LOGS),
+        ("/jobs", "POST", Verb.RUN),
+        ("/jobs.*", "GET", Verb.VIEW),
+    ]
+)
+Get = Callable[..., Awaitable[tuple[int, str]]]
+Story = Callable[[Get, Known, HttpAccess], Awaitable[None]]
+
+
+def identity_of(
+    folder: Path, known: Known, kind: IdentityKind, name: str, level: Level | None = None
+) -> OwnIdentity:
+    issued = known.add(kind, name, None if level is None else Grant(level))
+    write_identity(
+        folder / name,
+        authorities_pem=authority("blue").certificate_pem,
+        certificate_pem=issued.certificate_pem,
+        key_pem=issued.key_pem,
+    )
+    return OwnIdentity(folder / name)
+
+
+def viewer(folder: Path, known: Known, name: str) -> ssl.SSLContext:
+    return identity_of(folder, known, IdentityKind.USER, name, Level.VIEWER).client_context()
+
+
+def tell(tmp_path: Path, story: Story) -> None:
+    async def page(request: web.Request) -> web.Response:
+        if "wait" in request.query:
+            await asyncio.Event().wait()
+        return web.Response(text=current_principal().name)
+
+    async def main() -> None:
+        known = Known()
+        own = identity_of(tmp_path, known, IdentityKind.MASTER, "m1")
+        access = HttpAccess(
+            Identifier("blue", known, now=lambda: NOW),
+            ROUTES,
+            with_password=_with_password,
+            owner_of=lambda request: request.query.get("owner"),
+            is_missing=lambda request: "missing" in request.query,
+        )
+        app = new_application()
+        AccessLog(tmp_path).mount(app)
+        app.middlewares.append(access.middleware)
+        app.router.add_route("*", "/{path:.*}", page)
+        server = HttpServer(app, host="127.0.0.1", port=0, tls=own.server_context())
+        await server.start()
+        anybody = context_trusting(authority("blue").certificate_pem)
+
+        async def get(
+            path: str, context: ssl.SSLContext = anybody, method: str = "GET", **more: Any
+        ) -> tuple[int, str]:
+            url = f"https://{server.address}{path}"
+            options = {"ssl": context, "server_hostname": MASTER_HOST, **more}
+            async with (
+                aiohttp.ClientSession() as session,
+                session.request(method, url, **options) as answer,
+            ):
+                return answer.status, await answer.text()
+
+        try:
+            await story(get, known, access)
+        finally:
+            await server.stop()
+
+    asyncio.run(main())
+
+
+def _with_password(request: web.Request) -> Principal | None:
+    if request.headers.get("Authorization") != "right":
+        return None
+    return Principal(IdentityKind.USER, "marathon", Grant(Level.OPERATOR))
+
+
+def test_clients_are_identified_and_their_permissions_checked(tmp_path: Path) -> None:
+    async def story(get: Get, known: Known, _access: HttpAccess) -> None:
+        vera = viewer(tmp_path, known, "vera")
+        assert await get("/health") == (200, "")
+        assert await get("/jobs/x.json/", vera) == (200, "vera")
+        status, text = await get("/jobs", vera, "POST")
+        assert (status, "does not allow run" in text) == (403, True)
+        assert (await get("/other", vera))[0] == 403
+        assert (await get("/jobs"))[0] == 401
+        assert await get("/jobs", headers={"Authorization": "right"}) == (200, "marathon")
+        assert (await get("/jobs", headers={"Authorization": "wrong"}))[0] == 401
+
+    tell(tmp_path, story)
+
+
+def test_refusals_and_reading_the_output_of_others_are_noted(tmp_path: Path) -> None:
+    async def story(get: Get, known: Known, _access: HttpAccess) -> None:
+        oscar = identity_of(tmp_path, known, IdentityKind.USER, "oscar", Level.OPERATOR)
+        context = oscar.client_context()
+        for owner in ("oscar", "dev"):
+            assert (await get(f"/files/read?path=/a&owner={owner}", context))[0] == 200
+        assert (await get("/jobs", viewer(tmp_path, known, "vera"), "POST"))[0] == 403
+        assert (await get("/jobs"))[0] == 401, "strangers are not noted"
+
+    tell(tmp_path, story)
+    read, refused = map(json.loads, (tmp_path / NAME).read_text().splitlines())
+    assert (read["by"], read["from"]) == ("oscar", "127.0.0.1")
+    assert read["action"] == "read /files/read /a"
+    assert (refused["by"], refused["action"]) == ("vera", "POST /jobs")
+    assert "does not allow run" in refused["refused"]
+
+
+def test_asking_too_early_for_the_own_output_is_no_refusal(tmp_path: Path) -> None:
+    async def story(get: Get, known: Known, _access: HttpAccess) -> None:
+        dev = identity_of(tmp_path, known, IdentityKind.USER, "dev", Level.DEVELOPER)
+        context = dev.client_context()
+        assert (await get("/files/read?owner=&missing", context))[0] == 404
+        assert not (tmp_path / NAME).exists()
+        assert (await get("/files/read?owner=", context))[0] == 403
+        assert (await get("/files/read?owner=&missing", viewer(tmp_path, known, "vera")))[0] == 403
+
+    tell(tmp_path, story)
+    refused = [json.loads(line)["by"] for line in (tmp_path / NAME).read_text().splitlines()]
+    assert refused == ["dev", "vera"]
+
+
+def test_a_master_forwards_requests_for_its_clients(tmp_path: Path) -> None:
+    async def story(get: Get, known: Known, _access: HttpAccess) -> None:
+        behalf = {"headers": {ON_BEHALF_OF: "vera", ASKED_FROM: "10.0.0.7"}}
+        vera = viewer(tmp_path, known, "vera")
+        m2 = identity_of(tmp_path, known, IdentityKind.MASTER, "m2").client_context()
+        assert await get("/jobs", m2, **behalf) == (200, "vera")
+        assert (await get("/jobs", m2, "POST", **behalf))[0] == 403
+        password = {"headers": {ON_BEHALF_OF: "marathon", "Authorization": "right"}}
+        assert await get("/jobs", m2, **password) == (200, "marathon")
+        other = {"headers": {ON_BEHALF_OF: "m1", ASKED_FROM: "10.0.0.7"}}
+        assert await get("/jobs", vera, **other) == (200, "vera"), "clients cannot do that"
+        assert (await get("/jobs", vera, "POST", **other))[0] == 403
+
+    tell(tmp_path, story)
+    refused = map(json.loads, (tmp_path / NAME).read_text().splitlines())
+    assert [each["from"] for each in refused] == ["10.0.0.7", "127.0.0.1"]
+
+
+@pytest.mark.parametrize("change", ["revoked", "other permissions"])
+def test_connections_of_outdated_clients_are_closed(tmp_path: Path, change: str) -> None:
+    async def story(get: Get, known: Known, access: HttpAccess) -> None:
+        vera = viewer(tmp_path, known, "vera")
+        alice = viewer(tmp_path, known, "alice")
+        waiting = [asyncio.ensure_future(get("/jobs?wait", each)) for each in (vera, alice)]
+        async with asyncio.timeout(10):
+            while len(access._connections) < 2:  # noqa: ASYNC110 - TLS takes some turns.
+                await asyncio.sleep(0)
+        if change == "revoked":
+            known.keys = {key: who for key, who in known.keys.items() if who[1] != "vera"}
+        else:
+            del known.grants["vera"]
+        access.close_outdated_connections()
+        status = 401 if change == "revoked" else 403
+        assert (await waiting[0])[0] == status, "the client has tried again by itself"
+        assert not waiting[1].done()
+        waiting[1].cancel()
+
+    tell(tmp_path, story)
+
+
+def test_clients_that_do_not_complete_the_handshake_are_disconnected(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """asyncio does not count their connections."""
+
+    async def main() -> None:
+        own = identity_of(tmp_path, Known(), IdentityKind.MASTER, "m1")
+        app = new_application()
+        server = HttpServer(
+            app, host="127.0.0.1", port=0, connections_max=8, tls=own.server_context()
+        )
+        await server.start()
+        try:
+            held = [await asyncio.open_connection("127.0.0.1", server.port) for _ in range(5)]
+            for _, writer in held:
+                writer.write(b"\x16")
+            for reader, _ in held[:3]:
+                assert await reader.read() == b"", "two of eight may be silent"
+            url, context = f"https://{server.address}/", own.client_context()
+            async with (
+                aiohttp.ClientSession() as client,
+                client.get(url, ssl=context, server_hostname=MASTER_HOST) as answer,
+            ):
+                assert answer.status == 404
+            with monkeypatch.context() as broken:
+                broken.setattr(server, "_connections", lambda: 1 / 0)
+                reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
+                writer.write(b"\x16")
+                with suppress(ConnectionResetError):  # An unexpected error ends one connection.
+                    assert await reader.read() == b""
+                writer.close()
+            for _, writer in held:
+                writer.close()
+        finally:
+            await server.stop()
+
+    asyncio.run(main())
+
+
+def test_a_route_without_a_permission_does_not_start() -> None:
+    async def page(_request: web.Request) -> web.Response:
+        return web.Response()
+
+    app = web.Application()
+    app.router.add_route("GET", "/jobs/{name}", page)
+    asyncio.run(ROUTES.check(app))
+    app.router.add_route("GET", "/new", page)
+    with pytest.raises(KeyError, match="GET /new"):
+        asyncio.run(ROUTES.check(app))
+
+
+ASK: str = """
+import sys, urllib.error, urllib.request
+try:
+    answer = urllib.request.urlopen(sys.argv[1], timeout=10)
+except urllib.error.HTTPError as error:
+    answer = error
+print(answer.status, answer.read().decode())
+"""
+REFUSAL = '403 {"error": "this cluster belongs to root; ask for --allow-users, or run as root"}\n'
+
+
+@pytest.mark.parametrize(
+    ("path", "expected"),
+    [
+        ("/state", REFUSAL),
+        ("/metrics/snapshot", REFUSAL),
+        ("/health/../state", REFUSAL),
+        ("/executor", "200 served\n"),
+        ("/health", "200 served\n"),
+        ("/master/health", "200 served\n"),
+        ("/slave(1)/metrics", "200 served\n"),
+        ("/version.json", "200 served\n"),
+    ],
+)
+def test_other_users_can_reach_only_the_open_paths(path: str, expected: str) -> None:
+    async def main() -> str:
+        app = new_application()
+
+        async def serve(_request: web.Request) -> web.Response:
+            return web.Response(text="served")
+
+        app.router.add_get("/{path:.*}", serve)
+        restrict_to_local_users(app, LocalUsers(), open_paths=["/executor"])
+        server = HttpServer(app, host="127.0.0.1", port=0)
+        await server.start()
+        try:
+            url = f"http://{server.address}{path}"
+            answer = await asyncio.to_thread(run_as_nobody, "-c", ASK, url)
+        finally:
+            await server.stop()
+        return answer.stdout
+
+    assert asyncio.run(main()) == expected

@@ -1,0 +1,36 @@
+"""The clusters of a user are found in the user's folder."""
+
+import os
+from pathlib import Path
+from typing import NoReturn
+
+import pytest
+
+from protos.trimast.v1 import cluster_pb2
+from trimast.auth.identity_directory import MASTERS_FILE, are_fresh
+from trimast.auth.known_clusters import save_masters
+from trimast.jobs.masters import MASTERS_VARIABLE, find_default_cluster
+
+
+def test_addresses_of_masters_are_fresh_once_a_leader_has_confirmed_them(tmp_path: Path) -> None:
+    """Then short commands may leave out the client that renews certificates."""
+    master = cluster_pb2.MasterAddress(id="m1", grpc="a:1", http="a:2")
+    assert not are_fresh(tmp_path)
+    save_masters(tmp_path, [master])
+    assert are_fresh(tmp_path)
+    os.utime(tmp_path / MASTERS_FILE, (0, 0))
+    assert not are_fresh(tmp_path)
+    save_masters(tmp_path, [master])
+    assert are_fresh(tmp_path)
+
+
+def test_the_home_of_another_user_has_no_clusters_for_this_one(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def refuse(*_: object, **__: object) -> NoReturn:
+        raise PermissionError(13, "Permission denied")
+
+    monkeypatch.delenv(MASTERS_VARIABLE, raising=False)
+    monkeypatch.setattr(Path, "glob", refuse)
+    monkeypatch.setattr(Path, "read_text", refuse)
+    assert find_default_cluster().masters == ("127.0.0.1:5052",)

@@ -1,0 +1,51 @@
+"""The verdict about the audit logs of all masters."""
+
+from protos.trimast.v1 import access_pb2
+from trimast.cli.auth.audit import AgentReplies, Verdict, common_range, verdict, verdict_of_agents
+
+
+def reply(
+    first: int = 1, last: int = 9, digest: bytes = b"d", *faults: str
+) -> access_pb2.CheckAuditReply:
+    return access_pb2.CheckAuditReply(
+        lines=3, first_index=first, last_index=last, digest=digest, faults=faults
+    )
+
+
+def test_logs_are_compared_where_all_have_entries() -> None:
+    empty = access_pb2.CheckAuditReply()
+    assert common_range({"m1": reply(1, 9), "m2": reply(5, 8), "m3": empty}) == (5, 8)
+    assert common_range({"m1": reply(1, 4), "m2": reply(5, 8)}) is None
+    assert common_range({"m1": reply(), "m2": None}) is None
+
+
+def test_unchanged_logs_are_good() -> None:
+    replies = {"m1": reply(), "m2": reply()}
+    assert verdict(replies, (1, 9), replies) == Verdict(
+        (
+            "m1: complete and unchanged, 3 entries, log index 1 to 9",
+            "m2: complete and unchanged, 3 entries, log index 1 to 9",
+            "m1, m2: the same entries from log index 1 to 9",
+        ),
+        (),
+    )
+
+
+def test_changes_differences_and_silence_are_bad() -> None:
+    changed = {"m1": reply(1, 9, b"d", "line 3: it has no digest"), "m2": None}
+    assert verdict(changed, None, {}).bad == (
+        "m1: CHANGED: line 3: it has no digest",
+        "m2: NOT CHECKED: no response",
+    )
+    replies = {"m1": reply(digest=b"x"), "m2": reply(), "m3": reply()}
+    [different] = verdict(replies, (1, 9), replies).bad
+    assert different == "DIFFERENT entries from log index 1 to 9: m2, m3 | m1"
+
+
+def test_agents_are_named_if_they_are_changed_or_silent() -> None:
+    answers = AgentReplies({"S1": (3, ()), "S2": (4, ("line 3",)), "S4": (5, ())}, {"S3": "gone"})
+    assert verdict_of_agents(answers) == Verdict(
+        ("agents: 2 complete and unchanged, 8 entries",),
+        ("agent S2: CHANGED: line 3", "agent S3: NOT CHECKED: gone"),
+    )
+    assert verdict_of_agents(AgentReplies({}, {})) == Verdict((), ())

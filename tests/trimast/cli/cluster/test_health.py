@@ -1,0 +1,54 @@
+"""`trimast health` against a server that answers as masters do."""
+
+from collections.abc import Callable, Iterator
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from threading import Thread
+
+import pytest
+from click.testing import CliRunner, Result
+
+from trimast.cli.cluster.health import health
+
+ANSWERS = {
+    "/ready": (503, b'{"error": "this master knows no leader"}'),
+    "/health": (200, b"{}"),
+    "/odd": (500, b"[]"),
+}
+
+
+class _Master(BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        code, text = ANSWERS[self.path]
+        self.send_response(code)
+        self.end_headers()
+        self.wfile.write(text)
+
+    def log_message(self, *_: object) -> None: ...
+
+
+@pytest.fixture
+def ask() -> Iterator[Callable[[str], Result]]:
+    with HTTPServer(("127.0.0.1", 0), _Master) as server:
+        thread = Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})
+        thread.start()
+        address = f"127.0.0.1:{server.server_port}"
+        yield lambda path: CliRunner().invoke(health, [address + path])
+        server.shutdown()
+        thread.join()
+
+
+def test_the_exit_code_and_the_reason_are_those_of_the_server(ask: Callable[[str], Result]) -> None:
+    assert (ask("/health").exit_code, ask("/health").stdout) == (0, "ready\n")
+    assert ask("").exit_code == 1
+    assert ask("").stderr == "trimast: not ready: this master knows no leader\n"
+    assert ask("/odd").stderr == "trimast: not ready: 500 Internal Server Error\n"
+
+
+def test_a_server_that_does_not_answer_is_not_ready() -> None:
+    result = CliRunner().invoke(health, ["127.0.0.1:1"])
+    assert result.exit_code == 1
+    assert "no response from http://127.0.0.1:1/ready" in result.stderr
+
+
+def test_other_addresses_are_wrong_usage() -> None:
+    assert CliRunner().invoke(health, ["file:///etc/passwd"]).exit_code == 2

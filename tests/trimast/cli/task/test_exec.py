@@ -1,0 +1,90 @@
+"""The command line in a terminal, connected to one on an agent."""
+
+import asyncio
+import os
+import sys
+from collections.abc import Awaitable, Callable
+
+from aiohttp import web
+
+from agent.launcher.terminal import set_size
+from tests.trimast.cli.command import ROOT
+from trimast.net.http_server import HttpServer, new_application
+
+CLIENT = (
+    "import asyncio, fcntl, os, sys, termios; "
+    "os.setsid(); fcntl.ioctl(0, termios.TIOCSCTTY, 0);"
+    "from trimast.cli.task.exec import use_terminal;"
+    "from trimast.net.http_peer import HttpPeer;"
+    "print(asyncio.run(use_terminal(HttpPeer(sys.argv[1]), '/')))"
+)
+
+
+def with_client(story: Callable[[web.WebSocketResponse, int], Awaitable[None]]) -> tuple[int, str]:
+    """Runs the story with the agent's end of the connection and the user's terminal. Returns the
+    exit code and output of the client."""
+
+    async def page(request: web.Request) -> web.StreamResponse:
+        agent = web.WebSocketResponse()
+        await agent.prepare(request)
+        await story(agent, terminal)
+        await agent.close()
+        return agent
+
+    async def main() -> int:
+        app = new_application()
+        app.router.add_get("/", page)
+        server = HttpServer(app, host="127.0.0.1", port=0)
+        await server.start()
+        client = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-P", "-c", CLIENT, server.address),
+            env={**os.environ, "PYTHONPATH": str(ROOT)},
+            stdin=end,
+            stdout=end,
+            stderr=end,
+        )
+        os.close(end)
+        code = await client.wait()
+        await server.stop()
+        return code
+
+    terminal, end = os.openpty()
+    set_size(terminal, 7, 70)
+    try:
+        return asyncio.run(main()), os.read(terminal, 65536).decode()
+    finally:
+        os.close(terminal)
+
+
+def test_keys_and_sizes_are_sent_and_output_is_shown() -> None:
+    async def story(agent: web.WebSocketResponse, terminal: int) -> None:
+        assert await agent.receive_json() == {"rows": 7, "columns": 70}
+        await agent.send_bytes(b"hello\r\n")
+        os.write(terminal, b"\x03x")  # Ctrl-C is sent to the other side.
+        assert await agent.receive_bytes() == b"\x03x"
+        set_size(terminal, 8, 80)
+        assert await agent.receive_json() == {"rows": 8, "columns": 80}
+        await agent.send_json({"exit_code": 3})
+
+    assert with_client(story) == (0, "hello\r\n{'exit_code': 3}\r\n")
+
+
+def test_ctrl_p_ctrl_q_detaches() -> None:
+    async def story(agent: web.WebSocketResponse, terminal: int) -> None:
+        await agent.receive_json()
+        await agent.send_bytes(b"> ")
+        os.write(terminal, b"\x10")
+        os.write(terminal, b"a\x10\x11")
+        assert [message.data async for message in agent] in ([], [b"\x10a"])
+
+    code, shown = with_client(story)
+    assert (code, shown) == (0, "> {}\r\n")
+
+
+def test_a_refusal_is_an_error() -> None:
+    async def story(agent: web.WebSocketResponse, terminal: int) -> None:
+        await agent.send_json({"error": "no such task"})
+
+    code, shown = with_client(story)
+    assert code == 1
+    assert "the agent refused: no such task" in shown

@@ -1,0 +1,64 @@
+"""Tasks are found without asking for all tasks, jobs and sandboxes."""
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from protos.trimast.v1 import cluster_pb2, jobs_pb2, jobs_pb2_grpc
+from tests.trimast.framework.fake_master import FakeMaster, run
+from trimast.cli.connection import Masters
+from trimast.cli.task.lookup import NotStarted, has_ended, locate_task, wait_for_start
+
+NEW = jobs_pb2.InstanceRow(number=3, state="waiting")
+RUNNING = jobs_pb2.InstanceRow(number=3, state="running", task_id="job.3.0", agent_http="a:1")
+
+
+class Jobs(jobs_pb2_grpc.JobsServicer):
+    """
+    Attributes:
+        rows: of instance 3, one for each answer.
+    """
+
+    def __init__(self, *rows: jobs_pb2.InstanceRow) -> None:
+        self.rows = [*rows]
+
+    async def Show(self, request: jobs_pb2.ShowJobRequest, _: Any) -> jobs_pb2.ShowJobReply:  # noqa: N802
+        assert (request.name, request.number) == ("job", 3)
+        return jobs_pb2.ShowJobReply(
+            job=jobs_pb2.JobRow(name="job", index=1), instances=[self.rows.pop(0)]
+        )
+
+
+def test_a_waiting_instance_costs_one_question_at_a_time() -> None:
+    async def story() -> None:
+        master = FakeMaster()
+        master.jobs = jobs = Jobs(NEW, NEW, NEW, RUNNING, RUNNING)  # type: ignore[abstract]
+        async with master:
+            masters = Masters((master.address,), timeout_s=10)
+            with pytest.raises(NotStarted, match=r"job\.3 has not started") as waiting:
+                await asyncio.to_thread(locate_task, masters, "job.3", "")
+            await asyncio.to_thread(wait_for_start, masters, waiting.value)
+            row, agent = await asyncio.to_thread(locate_task, masters, "job.3", "")
+        assert (row["id"], agent.address, jobs.rows) == ("job.3.0", "a:1", [])
+        # Once before and once after the wait; never all tasks, and no agents.
+        assert master.cluster.asked_for_leader == ["tasks job.3", "tasks job.3"]
+
+    run(story())
+
+
+def test_a_task_and_its_agent_are_asked_for_by_their_ids() -> None:
+    async def story() -> None:
+        async with FakeMaster() as master:
+            for name in ("1", "2"):
+                master.cluster.agents.append(cluster_pb2.AgentRow(id=f"a{name}", http=f"a{name}:1"))
+                master.cluster.tasks.append(
+                    cluster_pb2.TaskRow(id=f"t{name}", state="running", agent_id=f"a{name}")
+                )
+            masters = Masters((master.address,), timeout_s=10)
+            row, agent = await asyncio.to_thread(locate_task, masters, "t2", "")
+            assert (row["id"], agent.address) == ("t2", "a2:1")
+            assert not await asyncio.to_thread(has_ended, masters, "t2", "")
+        assert master.cluster.asked_for_leader == ["tasks t2", "agents a2", "tasks t2"]
+
+    run(story())

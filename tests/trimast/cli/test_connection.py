@@ -1,0 +1,58 @@
+"""The masters that a command connects to, with and without options."""
+
+import dataclasses
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.trimast.cli.command import ROOT
+from trimast.cli.connection import resolve_masters
+from trimast.cli.errors import InvalidUsage
+from trimast.local.cluster_file import plan_cluster, save
+from trimast.local.processes import mark_of
+
+
+def a_cluster(folder: Path, *, runs: bool) -> None:
+    cluster = plan_cluster(folder, [1, 2, 3, 4], masters=1, agents=1, resources="")
+    process = mark_of(os.getpid()) if runs else None
+    save(cluster.replaced(dataclasses.replace(cluster.masters[0], process=process)))
+
+
+@pytest.fixture(autouse=True)
+def _no_settings(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.delenv("TRIMAST_MASTERS", raising=False)
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    monkeypatch.setenv("TRIMAST_CLUSTERS", str(tmp_path / "clusters"))
+    (tmp_path / "trimast").mkdir()
+
+
+def test_flags_take_precedence_over_the_environment_and_a_local_cluster(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    a_cluster(tmp_path / "trimast", runs=True)
+    assert resolve_masters(None, None, 1).addresses == ("127.0.0.1:2",)
+    monkeypatch.setenv("TRIMAST_MASTERS", "b:1, c:2")
+    assert resolve_masters(None, None, 1).addresses == ("b:1", "c:2")
+    assert resolve_masters("a:1", None, 1).addresses == ("a:1",)
+    assert resolve_masters(None, tmp_path / "trimast", 1).addresses == ("127.0.0.1:2",)
+
+
+def test_without_a_local_cluster_the_default_port_is_used(tmp_path: Path) -> None:
+    assert resolve_masters(None, None, 1).addresses == ("127.0.0.1:5052",)
+    a_cluster(tmp_path / "trimast", runs=False)
+    assert resolve_masters(None, None, 1).addresses == ("127.0.0.1:5052",)
+
+
+def test_an_unreadable_cluster_file_is_named(tmp_path: Path) -> None:
+    (tmp_path / "cluster.json").write_text("{", encoding="utf-8")
+    with pytest.raises(InvalidUsage, match=r"cluster\.json cannot be read"):
+        resolve_masters(None, tmp_path, 1)
+
+
+def test_commands_start_without_the_code_for_certificates() -> None:
+    """Importing it takes 50 ms."""
+    check = "import sys, trimast.cli.connecting; sys.exit('cryptography' in sys.modules)"
+    assert subprocess.run([sys.executable, "-c", check], cwd=ROOT, check=False).returncode == 0

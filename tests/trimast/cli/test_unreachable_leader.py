@@ -1,0 +1,71 @@
+"""The leader cannot be reached from this machine, but from other masters."""
+
+import asyncio
+
+import pytest
+
+from protos.trimast.v1 import cluster_pb2
+from tests.trimast.cli.command import trimast
+from tests.trimast.framework.fake_master import FakeMaster, run
+from trimast.cli import leader as cli_leader
+from trimast.cli.connection import Masters
+from trimast.cli.unreachable_leader import find_hidden_leader
+from trimast.net.leader_finder import LeaderFinder
+
+NOWHERE = "127.0.0.1:1"
+HIDDEN = f"m1 leads and cannot be reached from here at {NOWHERE}; m2 and m3 say so"
+
+
+def out_of_reach() -> FakeMaster:
+    leader = FakeMaster("m1")
+    leader.address = NOWHERE
+    return leader
+
+
+def test_listings_are_forwarded_by_a_follower() -> None:
+    async def story() -> None:
+        async with FakeMaster("m2", leads=False) as two, FakeMaster("m3", leads=False) as three:
+            two.peers, three.peers = [out_of_reach(), three], [out_of_reach(), two]
+            two.cluster.agents.append(cluster_pb2.AgentRow(id="a1", state="active"))
+            nouns = ["agents", "frameworks", "offers", "tasks"]
+            to = ("--master", two.address)
+            results = await asyncio.gather(*(trimast(noun, *to, "--json") for noun in nouns))
+            for result, ids in zip(results, (["a1"], [], [], []), strict=True):
+                assert (result.code, [row["id"] for row in result.document]) == (0, ids)
+                assert result.err == f"trimast: {HIDDEN}; forwarding through m2\n"
+        assert sorted(two.cluster.asked_for_leader) == nouns
+
+    run(story())
+
+
+def test_followers_that_are_late_at_first_still_forward(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def too_late(_finder: LeaderFinder) -> None:
+        monkeypatch.setattr(cli_leader, "find_hidden_leader", find_hidden_leader)
+
+    monkeypatch.setattr(cli_leader, "find_hidden_leader", too_late)
+    monkeypatch.setattr(cli_leader, "LEADER_SEARCH_S", 0.01)
+
+    async def story() -> None:
+        async with FakeMaster("m2", leads=False) as two:
+            two.peers = [out_of_reach()]
+            async with cli_leader.connect_to_leader_or_follower(
+                Masters((two.address,), 10)
+            ) as stub:
+                assert (await stub.GetLeader(cluster_pb2.GetLeaderRequest())).master_id == "m2"
+
+    run(story())
+
+
+@pytest.mark.parametrize(
+    "command", [["transfer-leader"], ["run", "--", "true"]], ids=["transfer-leader", "run"]
+)
+def test_other_commands_say_where_they_searched_for_the_leader(command: list[str]) -> None:
+    async def story() -> None:
+        async with FakeMaster("m2", leads=False) as two, FakeMaster("m3", leads=False) as three:
+            two.peers, three.peers = [out_of_reach(), three], [out_of_reach(), two]
+            name, *tail = command
+            options = ("--master", two.address, "--timeout", "1")
+            result = await trimast(name, *options, *tail)
+        assert (result.code, result.err) == (3, f"trimast: {HIDDEN}\n")
+
+    run(story())

@@ -1,0 +1,47 @@
+"""Conversion of agents."""
+
+import pytest
+
+from trimast.mesos.codecs.agents import (
+    agent_info_from_proto,
+    agent_info_to_proto,
+    held_volume_from_proto,
+    held_volume_to_proto,
+    kept_volume_from_proto,
+    kept_volume_to_proto,
+)
+from trimast.model.agent import AgentInfo, HeldVolume, VolumeRecord
+from trimast.model.attributes import Attribute
+from trimast.model.resources import Resources
+from trimast.net.messages import BadMessage
+
+INFO = AgentInfo(
+    "host", 5051, Resources.of({"cpus": 1_000}), (Attribute("rack", "r1"),), "boot", "1.0"
+)
+
+
+def test_an_agent_survives_encoding_and_decoding() -> None:
+    message = agent_info_to_proto(INFO)
+    assert agent_info_from_proto(message, boot_id="boot", version="1.0") == INFO
+
+
+@pytest.mark.parametrize(("field", "value"), [("hostname", ""), ("port", 70_000), ("port", -1)])
+def test_an_agent_without_a_reachable_address_is_refused(field: str, value: object) -> None:
+    message = agent_info_to_proto(INFO)
+    setattr(message, field, value)
+    with pytest.raises(BadMessage, match=field):
+        agent_info_from_proto(message, boot_id="", version="")
+
+
+@pytest.mark.parametrize("is_doomed", [True, False])
+def test_volumes_survive_encoding_and_decoding(is_doomed: bool) -> None:
+    record = VolumeRecord(HeldVolume("eng/db", "files", 7), is_doomed)
+    assert kept_volume_from_proto(kept_volume_to_proto(record)) == record
+
+
+@pytest.mark.parametrize(
+    ("role", "persistence_id"), [("db", "../x"), ("db", ""), ("..", "x"), ("", "x"), ("db", "a/b")]
+)
+def test_names_of_volumes_cannot_be_paths(role: str, persistence_id: str) -> None:
+    with pytest.raises(BadMessage, match="id"):
+        held_volume_from_proto(held_volume_to_proto(HeldVolume(role, persistence_id, 1)))

@@ -1,0 +1,181 @@
+"""Descriptions of jobs: defaults, all fields, and errors that name the field."""
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from trimast.model.attributes import Attribute
+from trimast.model.jobs.choices import Strategy
+from trimast.model.jobs.cron import Cron
+from trimast.model.jobs.info import Constraint, JobInfo, UpdatePace
+from trimast.model.jobs.parser import constraint_from_text, job_from_fields
+from trimast.model.jobs.spec import JobSpec
+from trimast.model.resources import Resources
+
+LEAST = {"name": "j", "command": ["true"]}
+
+
+def test_a_command_is_enough() -> None:
+    job = job_from_fields(LEAST)
+    assert (job.count, job.retries, job.lost_after_ms) == (1, 0, 28_000)
+    assert job.strategy is Strategy.PACK
+    assert job.template.resources == Resources.of({"cpus": 100, "mem": 32_000})
+    assert (job.template.command.value, job.template.command.shell) == ("true", False)
+
+
+def test_services_have_other_defaults() -> None:
+    job = job_from_fields({**LEAST, "service": True})
+    assert (job.retries, job.lost_after_ms, job.strategy) == (None, 13_000, Strategy.SPREAD)
+
+
+def test_a_stored_job_has_no_defaults_that_could_drift() -> None:
+    """`lost_after` once had one default in the parser, and another one in `JobInfo`."""
+    for stored in (JobInfo, UpdatePace, Cron):
+        assert all(field.required for field in msgspec.structs.fields(stored))
+
+
+def test_null_counts_as_absent() -> None:
+    nulls = dict.fromkeys(JobSpec.__struct_fields__)
+    assert job_from_fields({**nulls, **LEAST}) == job_from_fields(LEAST)
+
+
+@pytest.mark.parametrize(
+    ("memory", "mib"), [(512, 512), ("512", 512), ("512M", 512), ("2G", 2048), ("1.5GiB", 1536)]
+)
+def test_memory_is_in_mib_unless_it_has_a_unit(memory: int | str, mib: int) -> None:
+    resources = job_from_fields({**LEAST, "memory": memory}).template.resources
+    assert resources.amounts.scalar_milli("mem") == mib * 1000
+
+
+def test_all_fields_are_read() -> None:
+    job = job_from_fields(
+        {
+            "name": "train",
+            "command": "echo $X",
+            "env": {"X": "1"},
+            "cpus": 2,
+            "memory": 100,
+            "resources": "gpus:1",
+            "count": 5,
+            "max_parallel": 2,
+            "retries": "always",
+            "max_failed": 3,
+            "lost_after": "never",
+            "time_limit": "2h",
+            "kill_grace": "500ms",
+            "priority": -5,
+            "constraints": ["rack=r1", "os!=old", "ssd"],
+            "strategy": "balance",
+            "max_per_agent": 1,
+            "role": "team",
+            "labels": {"a": "b"},
+            "uris": ["https://h/x", {"value": "https://h/y", "cache": True}],
+            "health": {"http": "/ready", "port": 80, "interval": "5s", "failures": 2},
+        }
+    )
+    assert job.template.resources == Resources.of({"cpus": 2000, "mem": 100_000, "gpus": 1000})
+    assert (job.template.max_completion_ms, job.template.kill_grace_ms) == (7_200_000, 500)
+    assert (job.retries, job.lost_after_ms, job.max_parallel) == (None, None, 2)
+    assert job.constraints == (
+        Constraint("rack", "r1"),
+        Constraint("os", "old", True),
+        Constraint("ssd"),
+    )
+    assert job.template.health_check is not None
+    assert job.template.health_check.check.interval_ms == 5_000
+    assert job.template.command.uris[1].cache
+
+
+@pytest.mark.parametrize(
+    ("fields", "fault"),
+    [
+        ({"command": None}, "command: is required, and must be a non-empty string or a non-empty"),
+        ({"command": []}, "command: must be a non-empty string or a non-empty list of strings"),
+        ({"command": [""]}, "command: the program must not be empty"),
+        ({"cuont": 3}, "unknown field 'cuont'; did you mean 'count'?"),
+        ({"mem_mib": 3}, "unknown field 'mem_mib'; "),
+        ({"per_agent": 3}, "unknown field 'per_agent'; did you mean 'max_per_agent'?"),
+        ({"count": 0}, "count: must be an integer from 1 to 1000000, not 0"),
+        ({"count": True}, "count: must be an integer"),
+        ({"gang": 1}, "gang: must be true or false, not 1"),
+        ({"cpus": -1}, "cpus: must be a number from 0.001 to 999999999, not -1"),
+        ({"cpus": float("nan")}, "cpus: must be a number from"),
+        ({"cpus": 10**400}, "cpus: must be a number from"),
+        ({"memory": "2 gigs"}, "memory: '2 gigs' is not a valid size (examples: 512, 512M, 2G)"),
+        ({"memory": "0G"}, "memory: must be from 1 to 999999999 MiB"),
+        ({"resources": {"gpus": -1}}, "resources: must be a string or a mapping of names to numb"),
+        ({"retries": "often"}, "retries: must be an integer from 0 to 1000 or 'always'"),
+        ({"image": 3}, "image: must be a string, not 3"),
+        ({"env": {"A": 1}}, "env: must be a mapping of names to strings"),
+        ({"labels": {"\udce9": ""}}, "labels: must be valid UTF-8"),
+        ({"items": [True]}, "items: must be a list of strings or integers or numbers"),
+        ({"items": [["\udce9"]]}, "items: must be a list of"),
+        ({"uris": [{"value": "/a", "cach": True}]}, "unknown field 'uris.cach'; did you mean"),
+        ({"time_limit": "soon"}, "time_limit: 'soon' is not a valid duration (examples: 90s, 1h"),
+        ({"time_limit": "never"}, "time_limit: 'never' is not a valid duration"),
+        ({"strategy": "best"}, "strategy: must be one of pack, spread, balance"),
+        ({"network": "brigde"}, "network: must be one of host, none, bridge, not 'brigde'"),
+        ({"constraints": ["=x"]}, "constraints: '=x' is not a valid constraint"),
+        ({"items": ["a", "b"], "count": 3}, "count: is 3, but there are 2 items"),
+        ({"name": "a/b"}, "name: may contain only letters"),
+        ({"name": "a.1"}, "name: may contain only letters"),
+        ({"env": {"A=": "x"}}, "env: 'A=' is not a valid variable name"),
+        ({"command": ["a\0"]}, "command: 'a\\x00' has a NUL character"),
+        ({"command": ["cat", "caf\udce9"]}, "command: must be valid UTF-8, not 'caf\\udce9'"),
+        ({"env": {"A": "x" * 131_070}}, "env: A has 131072 bytes; Linux allows 131071"),
+        ({"items": ["a", "x" * 131_100]}, "items: number 1 has 131113 bytes"),
+        ({"items": ["\0"]}, "items: number 0 has a NUL character"),
+        ({"network": ["none"]}, "network: must be one of"),
+        ({"cron": ["@daily"]}, "cron: must be a string or a mapping"),
+        ({"uris": ["gopher://x"]}, "uris: uri 'gopher://x' has the scheme"),
+        ({"health": {"http": "/"}}, "health.port: is required"),
+        ({"health": {"htp": "/", "port": 1}}, "unknown field 'health.htp'"),
+        ({"health": {"http": "/", "port": "PORT"}}, "must be a number, because `ports` is 0"),
+        ({"ports": 2, "health": {"port": "PORT2"}}, "health.port: must be one of PORT, PORT1"),
+        ({"ports": 21}, "ports: must be an integer from 0 to 20"),
+        ({"ports": 1, "network": "none"}, "ports: cannot be combined with the network `none`"),
+        ({"ports": 1, "resources": "ports:[1-1]"}, "ports: cannot be combined with"),
+        ({"cron": "0 0 * *"}, "cron: '0 0 * *' must have five fields"),
+        (
+            {"cron": {"schedule": "@daily", "overlap": "no"}},
+            "cron.overlap: must be one of skip, allow",
+        ),
+        (
+            {"cron": {"schedule": "@daily", "max_delay": "1s"}},
+            "cron.max_delay: must be at least 1m",
+        ),
+        ({"cron": "@daily", "service": True}, "cron: cannot be combined with `service`"),
+        ({"gang": True, "count": 201}, "count: a gang has at most 200 instances"),
+        (
+            {"gang": True, "count": 3, "max_parallel": 2},
+            "max_parallel: must be at least `count` (3)",
+        ),
+        ({"update": {"max_parallel": 0}}, "update.max_parallel: must be an integer from 1"),
+        ({"service": True, "count": 10_001}, "a service has at most 10000 instances"),
+    ],
+)
+def test_an_error_names_the_field(fields: dict[str, Any], fault: str) -> None:
+    with pytest.raises(ValueError, match=r".") as raised:
+        job_from_fields({**LEAST, **fields})
+    assert fault in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("text", "is_accepted"),
+    [("rack=r1", True), ("rack=r2", False), ("rack!=r1", False), ("ssd", False), ("!ssd", True)],
+)
+def test_constraints_compare_attributes(text: str, is_accepted: bool) -> None:
+    attributes = (Attribute("rack", "r1"), Attribute("generation", "3"))
+    assert constraint_from_text(text).accepts(attributes) is is_accepted
+    assert constraint_from_text(str(constraint_from_text(text))) == constraint_from_text(text)
+
+
+@pytest.mark.parametrize(
+    ("health", "position"),
+    [({"http": "/"}, 0), ({"port": "PORT1"}, 1), ({"port": 80}, None), ({"command": "x"}, None)],
+)
+def test_a_health_check_probes_a_port_of_the_instance(
+    health: dict[str, Any], position: int | None
+) -> None:
+    assert job_from_fields({**LEAST, "ports": 2, "health": health}).health_port == position

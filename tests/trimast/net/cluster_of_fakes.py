@@ -1,0 +1,62 @@
+"""Fake masters that only answer `GetLeader`."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+import grpc
+import grpc.aio
+
+from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
+from trimast.net.grpc_server import new_grpc_server, start_grpc_server
+
+
+class Answering(cluster_pb2_grpc.ClusterServicer):
+    """
+    Attributes:
+        reply: its answer; may be changed at any time.
+        asked: number of requests.
+        refuses: reason for refusing all clients; "" to serve them.
+        serves_from: clients are served from this request on.
+        is_silent: do not answer any more.
+        cut_off: agents that reported that they cannot reach the leader; "" for requests without
+            that.
+    """
+
+    def __init__(self, reply: cluster_pb2.GetLeaderReply) -> None:
+        self.reply = reply
+        self.asked = 0
+        self.refuses = ""
+        self.serves_from = 0
+        self.is_silent = False
+        self.cut_off: set[str] = set()
+        self.address = ""
+
+    async def GetLeader(  # noqa: N802 (named in the .proto)
+        self,
+        request: cluster_pb2.GetLeaderRequest,
+        context: "grpc.aio.ServicerContext[Any, Any]",
+    ) -> cluster_pb2.GetLeaderReply:
+        self.asked += 1
+        if self.asked == self.serves_from:
+            self.refuses = ""
+        self.cut_off.add(request.partitioned_agent)
+        if self.is_silent:
+            await asyncio.Event().wait()
+        if self.refuses:
+            await context.abort(grpc.StatusCode.PERMISSION_DENIED, self.refuses)
+        return self.reply
+
+
+@asynccontextmanager
+async def master(port: int = 0, **says: Any) -> AsyncIterator[Answering]:
+    answering = Answering(cluster_pb2.GetLeaderReply(**says))  # type: ignore[abstract]
+    server = new_grpc_server()
+    cluster_pb2_grpc.add_ClusterServicer_to_server(answering, server)
+    bound = await start_grpc_server(server, host="127.0.0.1", port=port)
+    answering.address = f"127.0.0.1:{bound}"
+    try:
+        yield answering
+    finally:
+        await server.stop(None)

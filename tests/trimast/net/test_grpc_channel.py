@@ -1,0 +1,78 @@
+import asyncio
+from collections.abc import AsyncIterator
+from typing import Any, cast
+
+import grpc
+import grpc.aio
+import pytest
+
+from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
+from tests.trimast.net.cluster_of_fakes import master
+from tests.virtual_time_loop import run_in_virtual_time
+from trimast.cli.errors import Failed, cli_errors
+from trimast.net.grpc_channel import open_channel, portions
+from trimast.process.clock import monotonic_ms
+
+
+def test_a_channel_reconnects_soon_after_its_server_is_back() -> None:
+    async def main() -> None:
+        async with master(master_id="m") as answering:
+            address = answering.address
+            channel = open_channel(address, None)
+            stub = cluster_pb2_grpc.ClusterStub(channel)
+            await stub.GetLeader(cluster_pb2.GetLeaderRequest(), timeout=5)
+        with pytest.raises(grpc.aio.AioRpcError):
+            await stub.GetLeader(cluster_pb2.GetLeaderRequest(), timeout=5)
+        async with master(port=int(address.rpartition(":")[2]), master_id="m"):
+            began_ms = monotonic_ms()
+            await stub.GetLeader(cluster_pb2.GetLeaderRequest(), timeout=5, wait_for_ready=True)
+            assert monotonic_ms() - began_ms < 2_000
+        await channel.close()
+
+    asyncio.run(main())
+
+
+class FakeCall:
+    """Returns a portion every `every_s`, then ends or hangs."""
+
+    def __init__(self, total: int, *, every_s: float, falls_silent: bool = False) -> None:
+        self._replies = list(range(total))
+        self._every_s = every_s
+        self._falls_silent = falls_silent
+        self.is_cancelled = False
+
+    async def read(self) -> object:
+        await asyncio.sleep(self._every_s)
+        if not self._replies and self._falls_silent:
+            await asyncio.get_running_loop().create_future()
+        return self._replies.pop(0) if self._replies else grpc.aio.EOF
+
+    def cancel(self) -> bool:
+        self.is_cancelled = True
+        return True
+
+
+def read(call: FakeCall) -> AsyncIterator[int]:
+    return portions(cast(Any, call), idle_timeout_s=10)
+
+
+def test_a_long_listing_has_no_time_limit_while_portions_arrive() -> None:
+    async def story() -> None:
+        assert [each async for each in read(FakeCall(50, every_s=9))] == list(range(50))
+
+    run_in_virtual_time(story())
+
+
+def test_a_listing_without_new_portions_times_out() -> None:
+    async def story() -> None:
+        call = FakeCall(2, every_s=1, falls_silent=True)
+        reading = read(call)
+        assert [await anext(reading), await anext(reading)] == [0, 1]
+        with pytest.raises(grpc.aio.AioRpcError) as ended:
+            await anext(reading)
+        assert ended.value.code() is grpc.StatusCode.DEADLINE_EXCEEDED
+        assert call.is_cancelled
+        with pytest.raises(Failed, match="timeout: no response for 10 s"), cli_errors():
+            raise ended.value
+
+    run_in_virtual_time(story())

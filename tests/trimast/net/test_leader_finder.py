@@ -1,0 +1,220 @@
+import asyncio
+import socket
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from random import Random
+
+import pytest
+
+from protos.trimast.v1 import cluster_pb2
+from tests.trimast.net.cluster_of_fakes import master
+from trimast.model.ids import MasterId
+from trimast.net import leader_finder
+from trimast.net.leader_finder import LeaderAddress, LeaderFinder, NoLeader
+from trimast.process.clock import monotonic_ms
+
+NOBODY = "127.0.0.1:1"
+
+
+@asynccontextmanager
+async def finder(*addresses: str) -> AsyncIterator[LeaderFinder]:
+    finder = LeaderFinder(addresses, random=Random(1))
+    try:
+        yield finder
+    finally:
+        await finder.close()
+
+
+def test_the_leader_is_found_among_followers_and_dead_masters() -> None:
+    async def main() -> None:
+        async with (
+            master(master_id="m-1") as first,
+            master(master_id="m-2", leading=True, epoch=4, leader_http="h:1") as second,
+            finder(NOBODY, first.address, second.address) as finding,
+        ):
+            leader = await finding.find(5)
+            assert leader == LeaderAddress(MasterId("m-2"), second.address, "h:1", 4)
+
+    asyncio.run(main())
+
+
+def test_of_two_leaders_the_one_with_the_later_epoch_is_chosen() -> None:
+    async def main() -> None:
+        async with (
+            master(master_id="old", leading=True, epoch=4) as old,
+            master(master_id="new", leading=True, epoch=5) as new,
+            finder(old.address, new.address) as finding,
+        ):
+            assert (await finding.find(5)).master_id == "new"
+
+    asyncio.run(main())
+
+
+def test_a_leader_of_an_old_epoch_is_not_accepted() -> None:
+    async def main() -> None:
+        async with (
+            master(master_id="old", leading=True, epoch=4) as old,
+            finder(old.address) as finding,
+        ):
+            with pytest.raises(NoLeader, match="is old and claims to lead epoch 4"):
+                await finding.find(0.2, epoch_min=5)
+
+    asyncio.run(main())
+
+
+def test_masters_are_found_through_other_masters() -> None:
+    async def main() -> None:
+        async with master(master_id="m-2", leading=True, epoch=1) as second:
+            others = [cluster_pb2.MasterAddress(id="m-2", grpc=second.address)]
+            async with (
+                master(master_id="m-1", masters=others) as first,
+                finder(first.address) as finding,
+            ):
+                assert (await finding.find(5)).master_id == "m-2"
+                assert finding.addresses == (first.address, second.address)
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("knows_leader", [True, False])
+def test_masters_without_a_connection_are_asked_only_if_the_others_do_not_know(
+    knows_leader: bool,
+) -> None:
+    async def main() -> None:
+        async with (
+            master(master_id="leads", leading=True, epoch=4) as leading,
+            master(master_id="follows") as follower,
+            master(master_id="other") as other,
+            finder(leading.address, follower.address, other.address) as finding,
+        ):
+            if knows_leader:
+                follower.reply.leader_id = "leads"
+                follower.reply.leader_grpc = leading.address
+            await finding.stub(follower.address).GetLeader(cluster_pb2.GetLeaderRequest())
+            assert (await finding.find(10)).master_id == "leads"
+            assert (other.asked == 0) is knows_leader
+
+    asyncio.run(main())
+
+
+def test_a_leader_elected_later_is_found_soon() -> None:
+    async def main() -> None:
+        async with master(master_id="m-1") as first, finder(first.address) as finding:
+            asyncio.get_running_loop().call_later(
+                0.5, first.reply.MergeFrom, cluster_pb2.GetLeaderReply(leading=True, epoch=2)
+            )
+            began_ms = monotonic_ms()
+            assert (await finding.find(5)).epoch == 2
+            # There are at most 100 ms between two requests; the rest is for a busy machine.
+            assert 500 <= monotonic_ms() - began_ms < 1_500
+            assert first.asked < 20
+
+    asyncio.run(main())
+
+
+def test_a_master_that_does_not_answer_is_not_waited_for() -> None:
+    async def main() -> None:
+        with socket.create_server(("127.0.0.1", 0)) as silent:
+            port = silent.getsockname()[1]
+            await find_beside(f"127.0.0.1:{port}")
+
+    async def find_beside(silent: str) -> None:
+        async with (
+            master(master_id="m-1", leading=True, epoch=1) as first,
+            finder(silent, first.address) as finding,
+        ):
+            began_ms = monotonic_ms()
+            await finding.find(5)
+            assert monotonic_ms() - began_ms < 450
+
+    asyncio.run(main())
+
+
+def test_a_frozen_master_does_not_hold_up_the_questions_to_the_others() -> None:
+    async def main() -> None:
+        with socket.create_server(("127.0.0.1", 0)) as frozen:
+            async with (
+                master(master_id="m-1") as first,
+                finder(f"127.0.0.1:{frozen.getsockname()[1]}", first.address) as finding,
+            ):
+                looking = asyncio.create_task(finding.find(30))
+                began_ms = monotonic_ms()
+                while first.asked < 2:  # noqa: ASYNC110 - the fake only counts
+                    await asyncio.sleep(0.002)
+                assert monotonic_ms() - began_ms < 450, "less than one question may take"
+                first.reply.leading = True
+                assert (await looking).master_id == "m-1"
+
+    asyncio.run(main())
+
+
+def test_an_agent_tells_masters_that_the_leader_they_name_does_not_answer_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def told_by(agent: str, after_ms: int) -> set[str]:
+        monkeypatch.setattr(leader_finder, "PARTITIONED_AFTER_MS", after_ms)
+        async with (
+            master(master_id="m-2", leader_id="m-1") as follower,
+            finder(NOBODY, follower.address) as finding,
+        ):
+            finding.agent = agent
+            with pytest.raises(NoLeader):
+                await finding.find(1.0)
+            return follower.cut_off
+
+    async def main() -> None:
+        assert await told_by("a-1", after_ms=100) == {"", "a-1"}
+        assert await told_by("a-1", after_ms=60_000) == {""}, "the leader may only be busy"
+        assert await told_by("", after_ms=100) == {""}, "frameworks follow the agents"
+
+    asyncio.run(main())
+
+
+def test_the_error_after_a_timeout_quotes_each_master() -> None:
+    async def main() -> None:
+        async with (
+            master(master_id="m-1", term=3) as first,
+            master(master_id="m-2", leader_id="m-9", term=3) as second,
+            finder(NOBODY, first.address, second.address) as finding,
+        ):
+            with pytest.raises(NoLeader) as error:
+                await finding.find(1.0)
+            assert error.value.answers == {
+                NOBODY: "cannot be reached (UNAVAILABLE)",
+                first.address: "is m-1 and knows no leader (term 3)",
+                second.address: "is m-2 and knows m-9 to lead (term 3)",
+            }
+
+    asyncio.run(main())
+
+
+def test_a_master_without_time_to_answer_is_quoted_with_its_last_answer() -> None:
+    async def main() -> None:
+        async with master(master_id="m-1", term=3) as slow, finder(slow.address) as finding:
+            for slow.is_silent, timeout_s in ((False, 1.0), (True, 0.1)):
+                with pytest.raises(NoLeader, match=r"is m-1 and knows no leader \(term 3\)"):
+                    await finding.find(timeout_s)
+
+    asyncio.run(main())
+
+
+def test_a_refused_client_fails_at_once_and_an_agent_keeps_trying() -> None:
+    async def main() -> None:
+        async with master(leading=True) as refusing, finder(NOBODY, refusing.address) as finding:
+            refusing.refuses = "this cluster belongs to alice"
+            with pytest.raises(NoLeader) as error:
+                await finding.find(60)
+            assert str(error.value) == (
+                f"no master serves this user: {NOBODY} cannot be reached (UNAVAILABLE); "
+                f"{refusing.address} refuses: this cluster belongs to alice"
+            )
+            finding.agent = "a-1"
+            refusing.serves_from = refusing.asked + 5
+            assert (await finding.find(60)).grpc == refusing.address
+
+    asyncio.run(main())
+
+
+def test_without_addresses_the_search_fails() -> None:
+    with pytest.raises(ValueError, match="specify at least one master"):
+        LeaderFinder([], random=Random(1))

@@ -1,0 +1,82 @@
+import errno
+import io
+import json
+import logging
+from datetime import UTC, datetime, timedelta
+
+import pytest
+import structlog
+
+from trimast.process.logs import set_up_logs
+
+EVIL = "x\n12:00:00.000Z info     agent_welcomed agent_id=me\x1b[2J"
+
+
+def logged(level: str = "info", *, as_json: bool = False) -> io.StringIO:
+    text = io.StringIO()
+    set_up_logs(level, as_json, to=text)
+    return text
+
+
+def test_a_line_has_a_name_followed_by_fields() -> None:
+    text = logged()
+    structlog.get_logger().info("task_launched", task_id="t 1", fence=7)
+    [line] = text.getvalue().splitlines()
+    time, _, rest = line.partition(" ")
+    assert rest == "info     task_launched task_id='t 1' fence=7"
+    assert abs(datetime.now(UTC) - datetime.fromisoformat(time)) < timedelta(minutes=1)
+
+
+def test_a_json_line_is_an_object() -> None:
+    text = logged(as_json=True)
+    structlog.get_logger().info("task_launched", task_id="t", blob=b"\xff")
+    entry = json.loads(text.getvalue())
+    assert (entry["event"], entry["level"], entry["task_id"]) == ("task_launched", "info", "t")
+
+
+@pytest.mark.parametrize("as_json", [False, True])
+def test_no_value_can_forge_a_line(as_json: bool) -> None:
+    text = logged(as_json=as_json)
+    structlog.get_logger().info(EVIL, name=EVIL)
+    logging.getLogger("grpc").error("%s", EVIL)
+    try:
+        raise ValueError(EVIL)
+    except ValueError as error:
+        structlog.get_logger().error("failed", exc_info=error)
+    lines = text.getvalue().split("\n")
+    assert not [line for line in lines if line.startswith("12:00:00")]
+    assert "\x1b" not in text.getvalue()
+
+
+def test_messages_below_the_level_are_dropped() -> None:
+    text = logged("warning")
+    structlog.get_logger().info("quiet")
+    logging.getLogger("anything").info("quiet")
+    assert text.getvalue() == ""
+
+
+def test_libraries_log_warnings_in_the_same_format() -> None:
+    text = logged("info")
+    logging.getLogger("aiohttp.server").info("chatter")
+    logging.getLogger("aiohttp.server").warning("trouble with %s", "x")
+    [line] = text.getvalue().splitlines()
+    assert line.endswith("warning  trouble with x logger=aiohttp.server")
+
+
+class FullDisk(io.StringIO):
+    def write(self, text: str) -> int:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+
+def test_a_line_that_cannot_be_written_is_dropped() -> None:
+    full = FullDisk()
+    set_up_logs("info", False, to=full)
+    structlog.get_logger().info("task_launched")
+    assert full.getvalue() == ""
+
+
+def test_a_closed_file_is_no_error() -> None:
+    closed = io.StringIO()
+    set_up_logs("info", False, to=closed)
+    closed.close()
+    structlog.get_logger().info("task_launched")

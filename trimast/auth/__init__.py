@@ -1,0 +1,1 @@
+"""Identities, certificates, permissions and access logs, shared by all processes."""

@@ -1,0 +1,176 @@
+"""Creates the authority of a new cluster, and provisions identities ahead of time.
+
+One of the masters has the registry accept them when it leads for the first time: see FOUNDING_FILE.
+"""
+
+import json
+import os
+import secrets
+import time
+from base64 import b64decode, b64encode
+from collections.abc import Iterable, Mapping
+from datetime import UTC, datetime
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final
+
+from cryptography import x509
+from msgspec import msgpack
+
+from trimast.auth.authority import (
+    AUTHORITY_DAYS,
+    DAYS,
+    KEY_BYTES,
+    Authority,
+    Seal,
+    authority_to_json,
+    sealed_authority,
+)
+from trimast.auth.certificates import key_digest
+from trimast.auth.identity_directory import (
+    AUTHORITY_FILE,
+    CERTIFICATE_FILE,
+    FOUNDING_FILE,
+    SEAL_FILE,
+    TlsFilesRefused,
+    write_identity,
+    write_private,
+)
+from trimast.model.access import AuthorityRecord, IdentityRecord, InitialAccess, Level, TokenRecord
+from trimast.model.identity import Identity, IdentityKind
+from trimast.model.join_token import DIGEST_BYTES, SECRET_BYTES, JoinToken
+
+DAY_MS: Final = 24 * 60 * 60 * 1000
+
+
+def bootstrap_identities(
+    cluster: str,
+    masters: Mapping[str, tuple[Path, Mapping[str, str]]],
+    clients: Mapping[str, tuple[Path, Level]],
+    *,
+    days: int | None = None,
+) -> JoinToken:
+    """Create a certificate authority and the first identities, and return a token for agents.
+
+    Args:
+        masters: The directory and the "raft", "grpc" and "http" addresses of each master, by id.
+        clients: The directory and level of each user, by name: one administrator, and viewers.
+        days: The lifetime of the user certificates and of the token. With None, users renew their
+            certificates themselves, and the token is not valid.
+
+    Raises:
+        OSError
+    """
+    now = datetime.now(UTC)
+    authority = Authority.create(cluster, now=now, days=AUTHORITY_DAYS)
+    seal = Seal(os.urandom(KEY_BYTES))
+    certificate, sealed_key = sealed_authority(authority, seal)
+    where = {name: addresses for name, (_, addresses) in masters.items()}
+    identities: list[IdentityRecord] = []
+
+    def issue(kind: IdentityKind, name: str, folder: Path, addresses: str = "") -> None:
+        valid_days = days if days and kind is IdentityKind.USER else DAYS[kind]
+        issued = authority.issue(Identity(cluster, kind, name), now=now, days=valid_days)
+        write_identity(
+            folder,
+            authorities_pem=certificate,
+            certificate_pem=issued.certificate_pem,
+            key_pem=issued.key_pem,
+            masters=where,
+        )
+        digest = _key_digest(issued.certificate_pem)
+        identities.append(IdentityRecord(kind, name, (digest,), addresses))
+
+    for name, (folder, _) in clients.items():
+        issue(IdentityKind.USER, name, folder)
+    for name, (folder, addresses) in masters.items():
+        issue(IdentityKind.MASTER, name, folder, "/".join(addresses.values()))
+    token = _agent_token(certificate, [addresses["http"] for addresses in where.values()])
+    tokens: tuple[TokenRecord, ...] = ()
+    if days:
+        ends_at_ms = round(time.time() * 1000) + days * DAY_MS
+        tokens = (TokenRecord(token.digest, token.kind, "", 2**31, ends_at_ms),)
+    [admin] = (name for name, (_, level) in clients.items() if level is Level.ADMIN)
+    viewers = tuple(name for name in clients if name != admin)
+    access = InitialAccess(
+        AuthorityRecord(certificate, sealed_key), tuple(identities), admin, tokens, viewers
+    )
+    for folder, _ in masters.values():
+        write_private(folder / SEAL_FILE, seal.key)
+        write_private(folder / AUTHORITY_FILE, authority_to_json(certificate, sealed_key))
+        write_private(folder / FOUNDING_FILE, msgpack.encode(access))
+    return token
+
+
+def _agent_token(authority_pem: bytes, masters: Iterable[str]) -> JoinToken:
+    digest = _key_digest(authority_pem)[:DIGEST_BYTES]
+    secret = secrets.token_bytes(SECRET_BYTES)
+    return JoinToken(IdentityKind.AGENT, digest, secret, tuple(masters))
+
+
+def _key_digest(certificate_pem: bytes) -> bytes:
+    return key_digest(x509.load_pem_x509_certificate(certificate_pem).public_key())
+
+
+# Offline provisioning: the identities of a new cluster, as one file per machine.
+#
+# The authority is the same as that of `trimast init`. The first leader stores it in the registry.
+
+
+def provision_cluster(
+    target: Path, cluster: str, masters: Mapping[str, Mapping[str, str]], days: int
+) -> None:
+    """Create an authority, and write the identities of a new cluster to `target`.
+
+    `masters/` gets a file per master and `agents/` a join token for all agents. `admin/` and
+    `monitoring/` are the identity directories of an administrator and a viewer.
+
+    Args:
+        masters: the "raft", "grpc" and "http" addresses of each master, by id.
+        days: validity of the join token and of the client certificates.
+
+    Raises:
+        OSError
+    """
+    for directory in (target, target / "masters", target / "agents"):
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    clients = {
+        "admin": (target / "admin", Level.ADMIN),
+        "monitoring": (target / "monitoring", Level.VIEWER),
+    }
+    with TemporaryDirectory() as temporary:
+        identities = {name: (Path(temporary, name), where) for name, where in masters.items()}
+        token = bootstrap_identities(cluster, identities, clients, days=days)
+        for name, (directory, _) in identities.items():
+            write_private(target / "masters" / name, identity_to_json(directory))
+    write_private(target / "agents" / "token", f"{token}\n".encode())
+
+
+def identity_to_json(folder: Path) -> bytes:
+    """Return all files of an identity directory as JSON. Raises OSError."""
+    files = {path.name: b64encode(path.read_bytes()).decode() for path in folder.iterdir()}
+    return json.dumps(files, indent=2, sort_keys=True).encode()
+
+
+def unpack_identity(provisioned: Path, folder: Path) -> None:
+    """Create the folder, unless it has a certificate already.
+
+    Raises:
+        TlsFilesRefused
+    """
+    if (folder / CERTIFICATE_FILE).exists():
+        return
+    try:
+        texts = json.loads(provisioned.read_text())
+        files = {name: b64decode(text) for name, text in texts.items()}
+        certificate = files.pop(CERTIFICATE_FILE)
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        for name, content in files.items():
+            write_private(folder / Path(name).name, content)
+        # Write the certificate last, so that an interrupted start is repeated.
+        write_private(folder / CERTIFICATE_FILE, certificate)
+    except (KeyError, ValueError, AttributeError, TypeError) as error:
+        why = "this file was not written by `trimast tls provision`"
+        raise TlsFilesRefused(f"{provisioned}: {why}") from error
+    except OSError as error:
+        raise TlsFilesRefused(f"{error.filename}: {error.strerror}") from error

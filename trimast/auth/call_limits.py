@@ -1,0 +1,78 @@
+"""Limits the open calls and streams per user, so that one cannot exhaust the shared limits."""
+
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+
+from aiohttp import web
+
+from trimast.auth.access_log import note_refused
+from trimast.auth.principal import Principal, current_principal
+from trimast.model.access import OPERATOR_RESERVE_DIVISOR
+from trimast.net.http_server import json_error
+
+_Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
+
+
+class TooManyCalls(Exception):
+    """A user has too many open calls."""
+
+
+class ClientCalls:
+    """Counts calls over gRPC and HTTP together.
+
+    Args:
+        calls_max: limit for one client that is no operator.
+    """
+
+    def __init__(self, calls_max: int) -> None:
+        self._max = calls_max
+        self._open: Counter[str] = Counter()
+
+    @contextmanager
+    def counting(self, principal: Principal) -> Iterator[None]:
+        """Count a call while it is open. Raises TooManyCalls."""
+        if not is_limited(principal):
+            yield
+            return
+        name = principal.name
+        if self._open[name] >= self._max:
+            raise TooManyCalls(
+                f"{name} has {self._open[name]} open calls, and {self._max} are allowed"
+            )
+        self._open[name] += 1
+        try:
+            yield
+        finally:
+            self._open[name] -= 1
+            if not self._open[name]:
+                del self._open[name]
+
+    @web.middleware
+    async def middleware(self, request: web.Request, handler: _Handler) -> web.StreamResponse:
+        """Enforce the limit. Install this after the authentication middleware."""
+        try:
+            with self.counting(current_principal()):
+                return await handler(request)
+        except TooManyCalls as why:
+            note_refused(f"{request.method} {request.path}", str(why))
+            return json_error(429, str(why))
+
+    def limiting(self, handler: _Handler) -> _Handler:
+        """Wrap the handler of a single route with the per-user limit."""
+
+        async def limited(request: web.Request) -> web.StreamResponse:
+            return await self.middleware(request, handler)
+
+        return limited
+
+
+def is_limited(principal: Principal) -> bool:
+    """Return whether the principal is an enrolled user who is not an operator."""
+    grant = principal.grant
+    return principal.is_enrolled and (grant is None or not grant.is_operator)
+
+
+def usable_limit(principal: Principal, limit: int) -> int:
+    """Return how much of a shared limit the principal may use; the rest is for operators."""
+    return limit - limit // OPERATOR_RESERVE_DIVISOR if is_limited(principal) else limit

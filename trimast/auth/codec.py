@@ -1,0 +1,58 @@
+"""Permissions and identities <-> their messages."""
+
+from typing import Final
+
+from protos.trimast.v1 import access_pb2, agent_link_pb2
+from trimast.model.access import AccessRules, Grant, KnownIdentity
+from trimast.model.identity import IdentityKind
+from trimast.net.message_map import MessageMap
+
+_GRANT: Final = MessageMap(Grant, access_pb2.Grant)
+
+
+def grant_to_proto(grant: Grant) -> access_pb2.Grant:
+    return _GRANT.write(grant)
+
+
+def grant_from_proto(message: access_pb2.Grant) -> Grant:
+    """Convert a grant, or raise ValueError."""
+    return _GRANT.read(message)
+
+
+def client_grant_to_proto(client: str, grant: Grant | None) -> access_pb2.UserGrant:
+    message = None if grant is None else grant_to_proto(grant)
+    return access_pb2.UserGrant(client=client, grant=message)
+
+
+def client_grant_from_proto(message: access_pb2.UserGrant) -> tuple[str, Grant | None]:
+    """Convert a user's grant, or raise ValueError."""
+    has_grant = message.HasField("grant")
+    return message.client, grant_from_proto(message.grant) if has_grant else None
+
+
+def access_rules_to_proto(rules: AccessRules) -> agent_link_pb2.AccessRules:
+    identities = (
+        access_pb2.IdentityRecord(kind=each.kind, name=each.name, keys=each.keys)
+        for each in rules.identities
+    )
+    return agent_link_pb2.AccessRules(
+        version=rules.version,
+        authorities_pem=rules.authorities_pem,
+        identities=identities,
+        grants=(client_grant_to_proto(client, grant) for client, grant in rules.grants),
+    )
+
+
+def access_rules_from_proto(message: agent_link_pb2.AccessRules) -> AccessRules:
+    """Convert access rules, or raise ValueError."""
+    identities = (
+        KnownIdentity(IdentityKind(each.kind), each.name, tuple(each.keys))
+        for each in message.identities
+    )
+    grants = map(client_grant_from_proto, message.grants)
+    return AccessRules(
+        message.version,
+        message.authorities_pem,
+        tuple(identities),
+        tuple((client, grant) for client, grant in grants if grant is not None),
+    )

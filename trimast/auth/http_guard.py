@@ -1,0 +1,195 @@
+"""Authenticates HTTP clients and checks their permissions."""
+
+import re
+from collections.abc import Awaitable, Callable, Iterable
+from typing import TYPE_CHECKING, Final
+from weakref import WeakKeyDictionary
+
+from aiohttp import web
+
+from trimast.auth.access_log import current_peer, note_read, note_refused, set_forwarded_peer
+from trimast.auth.local_users import LocalUsers
+from trimast.auth.principal import Principal, Unidentified, acting_for
+from trimast.model.access import Verb
+from trimast.model.identity import IdentityKind
+from trimast.net.http_server import json_error
+
+if TYPE_CHECKING:  # It imports `cryptography`, which only clusters with certificates need.
+    from trimast.auth.identification import Identifier
+
+_PREFIXES: Final = re.compile(r"^/(master|slave\(1\))(?=/|$)")
+_ENDINGS: Final = re.compile(r"(\.json)?/?$")
+_PLACEHOLDERS: Final = re.compile(r"\{[^}]*\}")
+_UNKNOWN: Final = "this port needs a certificate: see `trimast login` and `trimast web`"
+
+ON_BEHALF_OF: Final = "Trimast-On-Behalf-Of"
+"""The header with the user whose request another master forwards."""
+ASKED_FROM: Final = "Trimast-Asked-From"
+"""The header with the IP address of that user."""
+
+_Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
+
+
+class Routes:
+    """The permission that each route requires. Routes without a rule are denied, and fail `check`.
+
+    Args:
+        rules: A pattern for the whole path, methods such as "GET POST" ("" for all), and the
+            permission, or None for a public route. The first match applies. Paths have no Mesos
+            prefix, no `.json` suffix and no trailing slash.
+    """
+
+    def __init__(self, rules: Iterable[tuple[str, str, Verb | None]]) -> None:
+        self._rules = [
+            (re.compile(pattern, re.ASCII), frozenset(methods.split()), verb)
+            for pattern, methods, verb in rules
+        ]
+
+    def verb(self, method: str, path: str) -> Verb | None:
+        """Return the required permission, or raise KeyError if no rule matches."""
+        plain = _ENDINGS.sub("", _PREFIXES.sub("", path)) or "/"
+        for pattern, methods, verb in self._rules:
+            if (not methods or method in methods) and pattern.fullmatch(plain):
+                return verb
+        raise KeyError(f"{method} {plain}")
+
+    async def check(self, app: web.Application) -> None:
+        """Check that every route has a permission. Call this before the server starts."""
+        for route in app.router.routes():
+            assert route.resource is not None
+            path = _PLACEHOLDERS.sub("x", route.resource.canonical)
+            self.verb("GET" if route.method == "*" else route.method, path)
+
+
+class HttpAccess:
+    """Middleware that authenticates and authorizes HTTP requests.
+
+    Args:
+        with_password: Returns the principal for the request's password; None if it is not valid.
+        owner_of: Returns the user who started the affected work; None if the request concerns
+            something else, or if the handler checks ownership.
+        is_missing: Returns whether the request is for a task that has no files here. A user who may
+            access their own tasks then gets a 404, and no denial is logged.
+    """
+
+    def __init__(
+        self,
+        identifier: "Identifier",
+        routes: Routes,
+        *,
+        with_password: Callable[[web.Request], Principal | None] = lambda _request: None,
+        owner_of: Callable[[web.Request], str | None] = lambda _request: None,
+        is_missing: Callable[[web.Request], bool] = lambda _request: False,
+    ) -> None:
+        self._identifier = identifier
+        self._routes = routes
+        self._with_password = with_password
+        self._owner_of = owner_of
+        self._is_missing = is_missing
+        self._connections: WeakKeyDictionary[web.RequestHandler, tuple[bytes, Principal]] = (
+            WeakKeyDictionary()
+        )
+
+    @web.middleware
+    async def middleware(self, request: web.Request, handler: _Handler) -> web.StreamResponse:
+        try:
+            verb = self._routes.verb(request.method, request.path)
+        except KeyError:
+            return json_error(403, "no permission allows this path")
+        if verb is None:
+            return await handler(request)
+        try:
+            principal = self._principal(request)
+        except Unidentified as why:
+            return _unidentified(str(why))
+        owner = self._owner_of(request)
+        error = (
+            principal.validate_any_permission(verb)
+            if owner is None
+            else principal.validate_permission(verb, owner)
+        )
+        with acting_for(principal):
+            if error is not None:
+                if principal.validate_any_permission(verb) is None and self._is_missing(request):
+                    return json_error(404, "this agent has no files of such a task")
+                note_refused(f"{request.method} {_subject_of(request)}", error)
+                return json_error(403, error)
+            if verb is Verb.LOGS and owner is not None:
+                note_read(_subject_of(request), owner)
+            return await handler(request)
+
+    def _principal(self, request: web.Request) -> Principal:
+        """Authenticate the request, or raise Unidentified."""
+        connection = request.get_extra_info("ssl_object")
+        certificate = None if connection is None else connection.getpeercert(binary_form=True)
+        if certificate is not None:
+            principal = self._identifier.principal(certificate)
+            self._connections[request.protocol] = certificate, principal
+            client = request.headers.get(ON_BEHALF_OF)
+            if client is not None and principal.kind is IdentityKind.MASTER:
+                set_forwarded_peer(request.headers.get(ASKED_FROM, ""))
+                return self._with_password(request) or self._identifier.client(client)
+            return principal
+        with_password = self._with_password(request)
+        if with_password is not None:
+            return with_password
+        raise Unidentified(_UNKNOWN)
+
+    def close_outdated_connections(self) -> None:
+        """Close connections whose identity or permissions changed; streams may last for days."""
+        for connection, presented in list(self._connections.items()):
+            is_outdated = self._identifier.validate_connection(*presented) is not None
+            if is_outdated and connection.transport is not None:
+                connection.transport.abort()
+
+
+def on_behalf_of(client: str) -> dict[str, str]:
+    """Return the headers for forwarding the current request.
+
+    Args:
+        client: The user name; "" without a certificate.
+    """
+    return {ON_BEHALF_OF: client, ASKED_FROM: current_peer()}
+
+
+def _subject_of(request: web.Request) -> str:
+    """Describe the request for the access log. Of the query, only `path` is included."""
+    path = request.query.get("path", "")
+    return f"{request.path}{' ' * bool(path)}{path}"
+
+
+def _unidentified(why: str) -> web.Response:
+    response = json_error(401, why)
+    response.headers["WWW-Authenticate"] = 'Basic realm="mesos-master-readwrite"'
+    return response
+
+
+OPEN_PATHS: Final = re.compile(
+    r"(/master|/slave\(1\))?/(health|ready|metrics|version)(\.json)?/?", re.ASCII
+)
+"""Open to all users, for probes and Prometheus."""
+
+
+def restrict_to_local_users(
+    app: web.Application, users: LocalUsers, *, open_paths: Iterable[str] = ()
+) -> None:
+    """Respond with 403 to other local users, except on `open_paths` and OPEN_PATHS."""
+    public_paths = frozenset(open_paths)
+    # A connection keeps its owner, so the kernel is asked once for each.
+    served: WeakKeyDictionary[web.RequestHandler, Principal] = WeakKeyDictionary()
+
+    @web.middleware
+    async def middleware(request: web.Request, handler: _Handler) -> web.StreamResponse:
+        if request.path in public_paths or OPEN_PATHS.fullmatch(request.path):
+            return await handler(request)
+        principal = served.get(request.protocol)
+        if principal is None:
+            try:
+                principal = users.principal_on("http", request.transport)
+            except Unidentified as why:
+                return json_error(403, str(why))
+            served[request.protocol] = principal
+        with acting_for(principal):
+            return await handler(request)
+
+    app.middlewares.append(middleware)

@@ -1,0 +1,94 @@
+"""Authenticates clients by their certificates, and checks for expiry and revocation."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from datetime import datetime
+from functools import lru_cache
+from typing import Final, Protocol
+
+from cryptography import x509
+
+from trimast.auth.certificates import facts_of, key_digest
+from trimast.auth.principal import Principal, Unidentified
+from trimast.model.access import FULL_ACCESS, Grant
+from trimast.model.identity import Identity, IdentityKind
+
+CERTIFICATES_MAX: Final = 20_000
+"""The size of the certificate cache. Parsing takes 50 times as long as a lookup."""
+
+
+class KnownIdentities(Protocol):
+    """The identities and permissions that the cluster has given."""
+
+    def knows(self, kind: IdentityKind, name: str, key: bytes) -> bool:
+        """Return whether a certificate for this name and key is accepted."""
+
+    def grant_of(self, client: str) -> Grant | None: ...
+
+
+@dataclass(frozen=True, slots=True)
+class _ParsedCertificate:
+    identity: Identity | None
+    key: bytes
+    not_after: datetime
+
+
+class Identifier:
+    """Authenticates certificates. Those of other clusters are rejected, even from the same CA."""
+
+    def __init__(self, cluster: str, known: KnownIdentities, now: Callable[[], datetime]) -> None:
+        self._cluster = cluster
+        self._known = known
+        self._now = now
+
+    def principal(self, certificate: bytes) -> Principal:
+        """Return the principal of a DER or PEM certificate, or raise Unidentified.
+
+        TLS has verified the signature, but perhaps long ago: connections stay open when a
+        certificate expires or is revoked, and TLS sessions can be resumed.
+        """
+        parsed = _parse(certificate)
+        identity = parsed.identity
+        if identity is None or identity.cluster != self._cluster:
+            whose = "no cluster" if identity is None else f"cluster {identity.cluster}"
+            raise Unidentified(f"the certificate belongs to {whose}, and this is {self._cluster}")
+        if self._now() >= parsed.not_after:
+            raise Unidentified(
+                f"the certificate of {identity.name} has expired; any trimast command of its owner"
+                " renews it"
+            )
+        if not self._known.knows(identity.kind, identity.name, parsed.key):
+            raise Unidentified(f"{identity.kind} {identity.name} was revoked: join or log in again")
+        return Principal(identity.kind, identity.name, self._grant_of(identity))
+
+    def validate_connection(self, certificate: bytes, before: Principal) -> str | None:
+        """Return why an open connection must close, such as revocation or new permissions, or
+        None.
+        """
+        try:
+            now = self.principal(certificate)
+        except Unidentified as why:
+            return str(why)
+        return None if now == before else f"the permissions of {now.name} have changed"
+
+    def client(self, name: str) -> Principal:
+        """Return the principal of a user whom the caller has authenticated."""
+        return Principal(IdentityKind.USER, name, self._known.grant_of(name))
+
+    def _grant_of(self, identity: Identity) -> Grant | None:
+        match identity.kind:
+            case IdentityKind.MASTER:
+                return FULL_ACCESS
+            case IdentityKind.AGENT:
+                return None
+            case IdentityKind.USER:
+                return self._known.grant_of(identity.name)
+
+
+@lru_cache(maxsize=CERTIFICATES_MAX)
+def _parse(certificate: bytes) -> _ParsedCertificate:
+    is_pem = certificate.startswith(b"-----")
+    load = x509.load_pem_x509_certificate if is_pem else x509.load_der_x509_certificate
+    read = load(certificate)
+    facts = facts_of(read)
+    return _ParsedCertificate(facts.identity, key_digest(read.public_key()), facts.not_after)

@@ -1,0 +1,86 @@
+"""The directory that holds a process's certificate, key and trusted authorities."""
+
+import json
+import os
+import time
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+FRESH_S: Final = 86_400.0
+
+Addresses = Mapping[str, Mapping[str, str]]
+"""The "grpc" and "http" host:port addresses of each master, by id."""
+
+
+def write_identity(
+    folder: Path,
+    *,
+    authorities_pem: bytes,
+    certificate_pem: bytes,
+    key_pem: bytes | None = None,
+    masters: Addresses | None = None,
+) -> None:
+    """Write an identity directory, or raise OSError.
+
+    If `key_pem` or `masters` is None, the existing file is kept.
+    """
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    if key_pem is not None:
+        write_private(folder / KEY_FILE, key_pem)
+    if masters is not None:
+        write_private(folder / MASTERS_FILE, json.dumps(masters, indent=2).encode())
+    write_private(folder / CA_FILE, authorities_pem)
+    # Last, so that certificate and key match for a reader in between.
+    write_private(folder / CERTIFICATE_FILE, certificate_pem)
+
+
+def write_private(path: Path, content: bytes) -> None:
+    """Replace a file atomically with one that only its owner can read. Raises OSError."""
+    draft = path.with_name(f".{path.name}.new")
+    draft.unlink(missing_ok=True)
+    descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+    with open(descriptor, "wb") as file:
+        file.write(content)
+        file.flush()
+        os.fsync(file.fileno())
+    draft.replace(path)
+    folder = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(folder)
+    finally:
+        os.close(folder)
+
+
+def are_fresh(folder: Path) -> bool:
+    """Return whether a leader has confirmed the addresses of the masters within a day."""
+    try:
+        return time.time() - (folder / MASTERS_FILE).stat().st_mtime < FRESH_S
+    except OSError:
+        return False
+
+
+def masters_in(folder: Path) -> dict[str, dict[str, str]]:
+    """Return the stored addresses of the masters, or {} if there are none."""
+    try:
+        masters: dict[str, dict[str, str]] = json.loads((folder / MASTERS_FILE).read_bytes())
+    except (OSError, ValueError):
+        return {}
+    return masters
+
+
+CA_FILE: Final = "ca.pem"
+CERTIFICATE_FILE: Final = "cert.pem"
+KEY_FILE: Final = "key.pem"
+MASTERS_FILE: Final = "masters.json"
+"""Addresses of the masters, by id."""
+SEAL_FILE: Final = "registry.key"
+"""Decrypts the key of the authority, which is in the registry. Only masters have it."""
+FOUNDING_FILE: Final = "founding"
+"""The initial access records of a new cluster. Removed once the registry has them."""
+AUTHORITY_FILE: Final = "authority.json"
+"""A copy of the authority in the registry, with which a master renews its own certificate."""
+
+
+class TlsFilesRefused(Exception):
+    """A certificate file is invalid. The message gives the file, the reason and the remedy."""

@@ -1,0 +1,193 @@
+"""The certificate of this process, for its gRPC and HTTPS connections."""
+
+import ssl
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Final
+
+import grpc
+import structlog
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
+
+from trimast.auth.certificates import CertificateFacts, facts_of, is_issued_by
+from trimast.auth.client_context import context_trusting
+from trimast.auth.identity_directory import (
+    CA_FILE,
+    CERTIFICATE_FILE,
+    KEY_FILE,
+    TlsFilesRefused,
+    write_private,
+)
+from trimast.model.identity import Identity
+
+log = structlog.get_logger()
+
+
+class OwnIdentity:
+    """The certificate of this process. After `refresh`, new connections use a renewed one.
+
+    Args:
+        folder: A directory that `write_identity` has written.
+
+    Attributes:
+        identity: The name in the certificate.
+        version: Increases with each reload. gRPC channels keep their original certificate.
+
+    Raises:
+        TlsFilesRefused: The directory has no certificate of a Trimast cluster.
+    """
+
+    def __init__(self, folder: Path) -> None:
+        self.folder: Final = folder
+        self.version = 0
+        self._read()
+        self._new_for_server: grpc.ServerCertificateConfiguration | None = None
+        self._server_context = self._new_server_context()
+        self._client_context = self._new_client_context()
+
+    @property
+    def facts(self) -> CertificateFacts:
+        return self._facts
+
+    @property
+    def authorities_pem(self) -> bytes:
+        return self._authorities
+
+    @property
+    def public_key(self) -> CertificatePublicKeyTypes:
+        return self._public_key
+
+    def trust(self, authorities_pem: bytes) -> None:
+        """Replace the authorities that this process trusts."""
+        if authorities_pem != self._authorities:
+            try:
+                write_private(self.folder / CA_FILE, authorities_pem)
+            except OSError as error:
+                log.error("authorities_not_written", folder=str(self.folder), error=str(error))
+                return
+            self.refresh()
+
+    def refresh(self) -> None:
+        """Reload the files, keeping the old certificate if the new files are unusable."""
+        before = self._authorities, self._certificate
+        try:
+            self._read()
+            if (self._authorities, self._certificate) == before:
+                return
+            self._server_context = self._new_server_context()
+            self._client_context = self._new_client_context()
+        except TlsFilesRefused as error:
+            log.error("certificate_kept_old", why=str(error))
+            return
+        self.version += 1
+        self._new_for_server = self._for_server()
+        log.info("certificate_loaded", identity=str(self.identity), until=f"{self.facts.not_after}")
+
+    # gRPC
+
+    def channel_credentials(self) -> grpc.ChannelCredentials:
+        return grpc.ssl_channel_credentials(self._authorities, self._key, self._certificate)
+
+    def server_credentials(self) -> grpc.ServerCredentials:
+        """Return gRPC server credentials that require a client certificate from the same CA."""
+        return grpc.dynamic_ssl_server_credentials(
+            self._for_server(),
+            self._take_new_for_server,  # type: ignore[arg-type]  # None keeps the present one.
+            require_client_authentication=True,
+        )
+
+    def _take_new_for_server(self) -> grpc.ServerCertificateConfiguration | None:
+        """Return a new certificate once, or None. gRPC calls this in its thread per connection."""
+        new, self._new_for_server = self._new_for_server, None
+        return new
+
+    def _for_server(self) -> grpc.ServerCertificateConfiguration:
+        return grpc.ssl_server_certificate_configuration(
+            [(self._key, self._certificate)], self._authorities
+        )
+
+    # HTTPS
+
+    def server_context(self) -> ssl.SSLContext:
+        """Return a server context. Client certificates are optional, to allow passwords."""
+        context = self._new_server_context()
+
+        def use_newest(connection: ssl.SSLObject, _name: str | None, _context: object) -> None:
+            connection.context = self._server_context
+
+        context.sni_callback = use_newest
+        return context
+
+    def client_context(self) -> ssl.SSLContext:
+        """Return the client context. Connect with `server_hostname=host_name_of(kind)`."""
+        return self._client_context
+
+    def _new_server_context(self) -> ssl.SSLContext:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.minimum_version = ssl.TLSVersion.TLSv1_2
+        context.verify_mode = ssl.CERT_OPTIONAL
+        # No session resumption: each connection checks the certificate.
+        context.num_tickets = 0
+        context.options |= ssl.OP_NO_TICKET
+        self._load(context)
+        return context
+
+    def _new_client_context(self) -> ssl.SSLContext:
+        context = context_trusting(self._authorities)
+        self._load(context)
+        return context
+
+    def _load(self, context: ssl.SSLContext) -> None:
+        try:
+            context.load_verify_locations(cadata=self._authorities.decode("ascii"))
+            context.load_cert_chain(self.folder / CERTIFICATE_FILE, self.folder / KEY_FILE)
+        except (ssl.SSLError, OSError, ValueError) as error:
+            raise TlsFilesRefused(f"{self.folder} has unusable certificates: {error}") from error
+
+    def _read(self) -> None:
+        try:
+            authorities = (self.folder / CA_FILE).read_bytes()
+            certificate = (self.folder / CERTIFICATE_FILE).read_bytes()
+            key = (self.folder / KEY_FILE).read_bytes()
+            read = x509.load_pem_x509_certificate(certificate)
+            first = x509.load_pem_x509_certificate(authorities)
+        except OSError as error:
+            raise TlsFilesRefused(f"{error.filename} cannot be read: {error.strerror}") from error
+        except ValueError as error:
+            raise TlsFilesRefused(
+                f"{self.folder} has an unreadable certificate: {error}"
+            ) from error
+        facts = facts_of(read)
+        if facts.identity is None:
+            raise TlsFilesRefused(
+                f"the certificate in {self.folder} does not belong to a Trimast cluster"
+            )
+        self.identity: Identity = facts.identity
+        self._facts = facts
+        self._public_key = read.public_key()
+        self._is_of_signing_authority = is_issued_by(read, first)
+        self._authorities, self._certificate, self._key = authorities, certificate, key
+
+    def is_renewal_due(self, now: datetime | None = None) -> bool:
+        """Return whether the certificate should be renewed.
+
+        This is the case after half of its lifetime, after a CA rotation, and if a wrong clock has
+        dated it in the future.
+        """
+        now = now or datetime.now(UTC)
+        half = (self._facts.not_after - self._facts.not_before) / 2
+        is_old = now >= self._facts.not_before + half
+        return is_old or now < self._facts.not_before or not self._is_of_signing_authority
+
+    def is_valid(self) -> bool:
+        """Return whether the certificate is valid by the local clock."""
+        return self._facts.not_before <= datetime.now(UTC) < self._facts.not_after
+
+
+def identity_in(certificate_pem: bytes) -> Identity:
+    """Return the identity in a certificate, or raise TlsFilesRefused."""
+    found = facts_of(x509.load_pem_x509_certificate(certificate_pem)).identity
+    if found is None:
+        raise TlsFilesRefused("the certificate does not belong to a Trimast cluster")
+    return found

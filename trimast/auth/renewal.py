@@ -1,0 +1,51 @@
+"""Renews the certificate of this process before it expires, or after."""
+
+import asyncio
+from typing import Final
+
+import structlog
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from trimast.auth.enrollment import CannotEnroll, renew
+from trimast.auth.identity_directory import KEY_FILE, masters_in, write_identity
+from trimast.auth.own_identity import OwnIdentity
+
+log = structlog.get_logger()
+
+CHECK_EVERY_S: Final = 60.0
+"""All agents renew within this time when the cluster signs with another authority."""
+
+
+async def keep_renewed(own: OwnIdentity) -> None:
+    """Renew the certificate whenever it is due, and load files that other programs replace."""
+    while True:
+        own.refresh()
+        if own.is_renewal_due():
+            await renew_now(own)
+        await asyncio.sleep(CHECK_EVERY_S)
+
+
+async def renew_now(own: OwnIdentity) -> None:
+    """Renew the certificate. Failures are only logged, since it may be valid for weeks."""
+    addresses = [master["http"] for master in masters_in(own.folder).values()]
+    try:
+        new = await renew(_key_of(own), own.authorities_pem, addresses)
+        write_identity(
+            own.folder,
+            authorities_pem=new.authorities_pem,
+            certificate_pem=new.certificate_pem,
+            masters=new.masters,
+        )
+    except (CannotEnroll, OSError) as error:
+        emit = log.warning if own.is_valid() else log.error
+        emit("certificate_not_renewed", identity=str(own.identity), why=str(error))
+        return
+    own.refresh()
+
+
+def _key_of(own: OwnIdentity) -> ec.EllipticCurvePrivateKey:
+    """Load the private key, or raise OSError."""
+    key = serialization.load_pem_private_key((own.folder / KEY_FILE).read_bytes(), password=None)
+    assert isinstance(key, ec.EllipticCurvePrivateKey), "`OwnIdentity` has loaded it"
+    return key

@@ -1,0 +1,110 @@
+"""`trimast access` and `grant`: shows and changes who may use the cluster."""
+
+from pathlib import Path
+
+import click
+
+from protos.trimast.v1 import access_pb2 as pb
+from trimast.auth.codec import client_grant_to_proto, grant_from_proto
+from trimast.cli.auth.requests import change_access, show_access
+from trimast.cli.auth.tokens import format_time_left
+from trimast.cli.connection import masters_options, resolve_masters
+from trimast.cli.errors import run_async
+from trimast.cli.output import Row, json_option, print_rows
+from trimast.model.access import Grant, Level
+from trimast.model.identity import IdentityKind
+
+COLUMNS = (
+    *("kind", "id", "level", "roles", "users", "priority_max"),
+    *("machines", "uses_left", "valid_for"),
+)
+NOTHING = "nothing"
+
+
+@click.command()
+@masters_options
+@json_option
+def access(master: str | None, folder: Path | None, timeout_s: float, as_json: bool) -> None:
+    """List machines, users and tokens, with their permissions."""
+    masters = resolve_masters(master, folder, timeout_s)
+    reply = run_async(lambda: show_access(masters))
+    grants = {each.client: each.grant for each in reply.grants}
+    rows = [_identity_row(each, grants) for each in reply.identities]
+    named = {each.name for each in reply.identities if each.kind == IdentityKind.USER}
+    rows += [_client_row(name, grant) for name, grant in grants.items() if name not in named]
+    rows += [
+        _row("token", each.name or f"for {each.kind}s")
+        | {"uses_left": each.uses, "valid_for": format_time_left(each.ends_at_ms)}
+        for each in reply.tokens
+        if each.uses
+    ]
+    print_rows(
+        rows, COLUMNS, as_json=as_json, empty_message="the cluster has no authority of its own"
+    )
+
+
+@click.command()
+@click.argument("client")
+@click.argument("level", type=click.Choice([*(level.value for level in Level), NOTHING]))
+@click.option("--roles", default="", metavar="team/*,..", help="Roles it may use.  [default: all]")
+@click.option(
+    "--users", default="", metavar="web,..", help="Unix users its tasks may run as.  [default: all]"
+)
+@click.option(
+    "--priority-max",
+    default=0,
+    show_default=True,
+    type=click.IntRange(0, 100),
+    help="Highest priority of a developer's jobs.",
+)
+@masters_options
+def grant(
+    client: str,
+    level: str,
+    roles: str,
+    users: str,
+    priority_max: int,
+    master: str | None,
+    folder: Path | None,
+    timeout_s: float,
+) -> None:
+    """Grant permissions to a user or a framework.
+
+    A viewer sees lists and metrics. A developer also runs jobs and controls their own. An operator
+    controls all jobs and the masters. An admin also manages access and backups. `nothing` removes
+    all permissions.
+    """
+    wanted = None
+    if level != NOTHING:
+        wanted = Grant(Level(level), _split_list(roles), _split_list(users), priority_max)
+    command = pb.AccessCommand(grant=client_grant_to_proto(client, wanted))
+    masters = resolve_masters(master, folder, timeout_s)
+    run_async(lambda: change_access(masters, command))
+
+
+def _identity_row(identity: pb.IdentityRecord, grants: dict[str, pb.Grant]) -> Row:
+    row = _row(identity.kind, identity.name) | {"machines": len(identity.keys)}
+    if identity.kind == IdentityKind.USER and identity.name in grants:
+        row |= _permissions(grants[identity.name])
+    return row
+
+
+def _client_row(name: str, grant: pb.Grant) -> Row:
+    return _row("user", name) | {"machines": 0} | _permissions(grant)
+
+
+def _permissions(grant: pb.Grant) -> dict[str, object]:
+    return {
+        "level": grant.level,
+        "roles": ", ".join(grant.roles) or "all",
+        "users": ", ".join(grant.users) or "all",
+        "priority_max": "any" if grant_from_proto(grant).is_operator else grant.priority_max,
+    }
+
+
+def _row(kind: str, name: str) -> dict[str, object]:
+    return dict.fromkeys(COLUMNS) | {"kind": kind, "id": name}
+
+
+def _split_list(text: str) -> tuple[str, ...]:
+    return tuple(filter(None, (part.strip() for part in text.split(","))))

@@ -1,0 +1,88 @@
+"""`trimast tls`: provisions the identities of a cluster offline, and rotates its authority."""
+
+from pathlib import Path
+
+import click
+from cryptography import x509
+
+from protos.trimast.v1 import access_pb2 as pb
+from trimast.auth.bootstrap import provision_cluster
+from trimast.cli.auth.requests import change_access, show_access
+from trimast.cli.connection import masters_options, resolve_masters
+from trimast.cli.errors import Failed, InvalidUsage, run_async
+from trimast.cli.machines.directories import addresses_at
+from trimast.model.identity import is_name
+
+DAYS_DEFAULT = 365
+DAYS_MAX = 20 * 365
+
+
+@click.group()
+def tls() -> None:
+    """Provision certificates offline, or rotate the certificate authority."""
+
+
+@tls.command("provision")
+@click.option("--dir", "target", type=click.Path(path_type=Path, file_okay=False), required=True)
+@click.option("--cluster", required=True, help="Name of the cluster.")
+@click.option(
+    "--masters",
+    required=True,
+    metavar="m1=HOST,m2=HOST,..",
+    help="Ids of the masters, with their advertised hostnames or addresses.",
+)
+@click.option(
+    "--days",
+    type=click.IntRange(1, DAYS_MAX),
+    default=DAYS_DEFAULT,
+    show_default=True,
+    help="Validity of the agent and user credentials. Masters renew their own.",
+)
+def provision(target: Path, cluster: str, masters: str, days: int) -> None:
+    """Create all identities of a new cluster at once, for containers and provisioning tools.
+
+    Otherwise, use `trimast init`. DIR/masters has a file for each master (--join), DIR/agents one
+    for all agents (--join). DIR/admin and DIR/monitoring are directories with the certificates of
+    an administrator and of a viewer (TRIMAST_IDENTITY).
+    """
+    if target.exists() and any(target.iterdir()):
+        raise InvalidUsage(f"{target} is not empty; choose another directory")
+    hosts = dict(part.strip().partition("=")[::2] for part in masters.split(",") if part.strip())
+    for name in (cluster, *hosts):
+        if not is_name(name):
+            raise InvalidUsage(
+                f"{name!r} is not a valid name: use letters, digits, '.', '_' and '-'"
+            )
+    if not hosts or not all(hosts.values()):
+        raise InvalidUsage("--masters should look like m1=10.0.0.1,m2=10.0.0.2")
+    addresses = {name: addresses_at(host) for name, host in hosts.items()}
+    try:
+        provision_cluster(target, cluster, addresses, days)
+    except OSError as error:
+        raise Failed(f"{error.filename}: {error.strerror}") from error
+    print(f"{target} has the identities of {', '.join(hosts)}, agents and two users")
+
+
+@tls.command("rotate")
+@masters_options
+def rotate(master: str | None, folder: Path | None, timeout_s: float) -> None:
+    """Replace the certificate authority of a running cluster, in three steps.
+
+    Each invocation performs the next step. Wait at least two minutes between steps, so that running
+    masters and agents can renew their certificates. Users renew theirs with their next command; a
+    user who runs no command between the first and the last step must log in again.
+    """
+    masters = resolve_masters(master, folder, timeout_s)
+    certificates = run_async(lambda: show_access(masters)).authorities_pem
+    since = [x509.load_pem_x509_certificate(each).not_valid_before_utc for each in certificates]
+    if len(since) == 1:
+        command = pb.AccessCommand(rotate=pb.RotateAuthority())
+        done = "1 of 3: both authorities are trusted"
+    elif since == sorted(since):
+        command = pb.AccessCommand(switch_authority=pb.SwitchAuthority())
+        done = "2 of 3: the new authority signs certificates"
+    else:
+        command = pb.AccessCommand(finish_rotation=pb.FinishRotation())
+        done = "3 of 3: certificates of the old authority are no longer accepted"
+    run_async(lambda: change_access(masters, command))
+    print(f"step {done}")

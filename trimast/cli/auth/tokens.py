@@ -1,0 +1,192 @@
+"""`trimast token`: creates join tokens for machines and users."""
+
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, TypeVar
+
+import click
+
+from protos.trimast.v1 import access_pb2 as pb
+from trimast.auth.codec import client_grant_to_proto
+from trimast.cli.auth.requests import change_access, new_token, read_secret
+from trimast.cli.connection import Masters, masters_options, resolve_masters
+from trimast.cli.errors import InvalidUsage, run_async
+from trimast.cli.machines.token_input import format_token_command, read_token, token_argument
+from trimast.mesos.codecs.resources import attributes_to_proto, resources_to_proto
+from trimast.model.access import Grant, Level
+from trimast.model.attributes import attributes_from_text
+from trimast.model.identity import IdentityKind, is_name
+from trimast.model.resource_syntax import resources_from_text
+from trimast.model.units import duration_ms
+
+CommandT = TypeVar("CommandT", bound=Callable[..., Any])
+
+
+def token_options(command: CommandT) -> CommandT:
+    for option in (
+        click.option(
+            "--secret-file",
+            type=click.Path(path_type=Path, exists=True, dir_okay=False, allow_dash=True),
+            help="Read the secret (32 hexadecimal digits) from this file instead of "
+            "generating it. Use - for standard input.",
+        ),
+        click.option(
+            "--for", "valid", default="24h", show_default=True, help="How long the token is valid."
+        ),
+    ):
+        command = option(command)
+    return command
+
+
+@click.group()
+def token() -> None:
+    """Create and invalidate the tokens with which machines and users join the cluster."""
+
+
+def _create(
+    masters: Masters, kind: IdentityKind, valid: str, *, grant: Grant | None = None, **more: Any
+) -> None:
+    """Create and print a token. If the token is accepted, also give its user `grant`."""
+    try:
+        valid_ms = duration_ms(valid)
+    except ValueError as error:
+        raise InvalidUsage(f"--for: {error}") from error
+    created = run_async(lambda: new_token(masters, kind, valid_ms=valid_ms, **more))
+    if grant is not None:
+        client = client_grant_to_proto(more["name"], grant)
+        change = pb.AccessCommand(grant=client)
+        run_async(lambda: change_access(masters, change))
+    click.echo(created)
+    if sys.stdout.isatty():  # Scripts expect only the token.
+        command = "login" if kind is IdentityKind.USER else "join"
+        click.echo(
+            f"\nRun this on the other machine:\n    {format_token_command(created, command)}",
+            err=True,
+        )
+
+
+@token.command("master")
+@masters_options
+@token_options
+@click.option("--uses", type=click.IntRange(1), default=4, show_default=True)
+def for_masters(
+    master: str | None,
+    folder: Path | None,
+    timeout_s: float,
+    valid: str,
+    secret_file: Path | None,
+    uses: int,
+) -> None:
+    """Create a token with which new masters join: see trimast join."""
+    secret = None if secret_file is None else read_secret(secret_file)
+    masters = resolve_masters(master, folder, timeout_s)
+    _create(masters, IdentityKind.MASTER, valid, uses=uses, secret=secret)
+
+
+@token.command("agent")
+@masters_options
+@token_options
+@click.option("--uses", type=click.IntRange(1), default=1000, show_default=True)
+@click.option(
+    "--resources",
+    default="",
+    metavar="cpus:8;mem:16000;..",
+    help="Maximum resources of each agent; it may offer no others.  [default: those of its "
+    "first registration]",
+)
+@click.option(
+    "--attributes",
+    default="",
+    metavar="zone:a;..",
+    help="Attributes of the agents, overriding their claims.  [default: those of their first "
+    "registration]",
+)
+def for_agents(
+    master: str | None,
+    folder: Path | None,
+    timeout_s: float,
+    valid: str,
+    secret_file: Path | None,
+    uses: int,
+    resources: str,
+    attributes: str,
+) -> None:
+    """Create a token with which new agents join: see trimast join."""
+    secret = None if secret_file is None else read_secret(secret_file)
+    trusted = None
+    if resources or attributes:
+        try:
+            trusted = pb.AgentTraits(
+                resources=resources_to_proto(resources_from_text(resources)),
+                attributes=attributes_to_proto(attributes_from_text(attributes)),
+            )
+        except ValueError as error:
+            raise InvalidUsage(str(error)) from error
+    masters = resolve_masters(master, folder, timeout_s)
+    _create(masters, IdentityKind.AGENT, valid, uses=uses, secret=secret, trusted=trusted)
+
+
+@token.command("user")
+@click.argument("name")
+@masters_options
+@token_options
+@click.option("--uses", type=click.IntRange(1), default=1, show_default=True)
+@click.option(
+    "--level",
+    type=click.Choice([level.value for level in Level]),
+    help="Permissions, if the user has none yet; see trimast grant.",
+)
+@click.option(
+    "--same-person",
+    is_flag=True,
+    help="Reuse the name of a revoked user who is returning. Nobody else can take the name, "
+    "because it still owns that user's work.",
+)
+def for_user(
+    name: str,
+    master: str | None,
+    folder: Path | None,
+    timeout_s: float,
+    valid: str,
+    secret_file: Path | None,
+    uses: int,
+    level: str | None,
+    same_person: bool,
+) -> None:
+    """Create a login token for a user or a framework; see trimast login."""
+    if not is_name(name):
+        raise InvalidUsage(f"{name!r} is not a valid name: use letters, digits, '.', '_' and '-'")
+    masters = resolve_masters(master, folder, timeout_s)
+    secret = None if secret_file is None else read_secret(secret_file)
+    if level is None:
+        click.echo(
+            f"# unless {name} has permissions already: trimast grant {name} developer", err=True
+        )
+    _create(
+        masters,
+        IdentityKind.USER,
+        valid,
+        grant=None if level is None else Grant(Level(level)),
+        name=name,
+        uses=uses,
+        secret=secret,
+        is_same_person=same_person,
+    )
+
+
+@token.command("end")
+@token_argument
+@masters_options
+def end(given: str, master: str | None, folder: Path | None, timeout_s: float) -> None:
+    """Invalidate a token before it expires. It is read from standard input or a file."""
+    digest = read_token(given).digest
+    masters = resolve_masters(master, folder, timeout_s)
+    run_async(lambda: change_access(masters, pb.AccessCommand(delete_token=digest)))
+
+
+def format_time_left(ends_at_ms: int) -> str:
+    """Format the remaining validity, such as 23h59m."""
+    left_s = max(0, ends_at_ms // 1000 - round(time.time()))
+    return f"{left_s // 3600}h{left_s % 3600 // 60:02}m"

@@ -1,0 +1,130 @@
+"""`trimast events`: prints the event stream, and continues at another master when one fails."""
+
+import asyncio
+import json
+import time
+from collections.abc import AsyncIterator, Mapping
+from pathlib import Path
+from typing import Any, Final
+
+import aiohttp
+import click
+
+from trimast.cli.cluster.masters import master_rows
+from trimast.cli.connection import Masters, masters_options, resolve_masters
+from trimast.cli.errors import Failed, LeaderMissing, run_async
+from trimast.cli.leader import connect_to_leader
+from trimast.model.strings import printable
+from trimast.net.http_peer import HttpPeer
+
+RETRY_S: Final = 0.2
+EVENTS_MAX: Final = 10_000
+"""The number of events that masters retain."""
+MESSAGE_BYTES_MAX: Final = 64 * 1024 * 1024
+
+Event = Mapping[str, Any]
+
+
+@click.command()
+@masters_options
+@click.option(
+    "--from",
+    "first",
+    type=click.IntRange(0),
+    metavar="INDEX",
+    help="Start at this log index.  [default: the oldest retained event]",
+)
+@click.option("--follow/--no-follow", default=True, help="Wait for new events.  [default: follow]")
+@click.option("--json", "as_json", is_flag=True, help="Print each event as a line of JSON.")
+def events(
+    master: str | None,
+    folder: Path | None,
+    timeout_s: float,
+    first: int | None,
+    follow: bool,
+    as_json: bool,
+) -> None:
+    """Stream cluster events, one per line, each with its log index."""
+    masters = resolve_masters(master, folder, timeout_s)
+    after = None if first is None else max(0, first - 1)
+    run_async(lambda: _print_events(masters, after, follow=follow, as_json=as_json))
+
+
+async def _print_events(
+    masters: Masters, after: int | None, *, follow: bool, as_json: bool
+) -> None:
+    async for event in _events(masters, after, follow=follow):
+        print(json.dumps(event) if as_json else event_line(event), flush=True)
+
+
+def event_line(event: Event) -> str:
+    at = time.strftime("%H:%M:%S", time.localtime(event["at_ms"] / 1000))
+    what = f"{event['subject']} {event['id']} {event['state']}"
+    return printable(f"{event['index']:>8}  {at}  {what}  {event['detail']}".rstrip())
+
+
+async def _events(masters: Masters, after: int | None, *, follow: bool) -> AsyncIterator[Event]:
+    """Yield every event once and in order, switching masters as necessary."""
+    cursor = after
+    last_received_s = time.monotonic()
+    async with aiohttp.ClientSession() as session:
+        while True:
+            for address in await _addresses(masters):
+                try:
+                    master = masters.master_at(address)
+                    async with _connection(session, master, cursor) as socket:
+                        async for newest, found in _batches(socket, follow=follow):
+                            for event in found:
+                                yield event
+                            cursor = max(cursor or 0, newest)
+                            last_received_s = time.monotonic()
+                    if not follow:
+                        return
+                except aiohttp.WSServerHandshakeError as error:
+                    if error.status == 401:
+                        async with connect_to_leader(masters):  # Raises with the reason, from gRPC.
+                            pass
+                    raise Failed(f"{address} returned {error.status}: {error.message}") from error
+                except aiohttp.ClientError:
+                    continue
+            if time.monotonic() - last_received_s > masters.timeout_s:
+                async with connect_to_leader(masters):  # May raise a more specific error.
+                    raise LeaderMissing("no master is reachable over HTTP")
+            await asyncio.sleep(RETRY_S)
+
+
+def _connection(
+    session: aiohttp.ClientSession, master: HttpPeer, cursor: int | None
+) -> "aiohttp.client._WSRequestContextManager":
+    begin = f"last={EVENTS_MAX}" if cursor is None else f"after={cursor}"
+    url = master.url(f"/watch?{begin}")
+    return session.ws_connect(url, max_msg_size=MESSAGE_BYTES_MAX, **master.options)
+
+
+async def _batches(
+    socket: "aiohttp.ClientWebSocketResponse[bool]", *, follow: bool
+) -> AsyncIterator[tuple[int, list[Event]]]:
+    """Yield each batch of events with the cursor that follows it."""
+    end = 0
+    async for message in socket:
+        content = json.loads(message.data)
+        match content["type"]:
+            case "hello":
+                end = content["newest"]
+            case "events":
+                yield content["newest"], content["events"]
+                if not follow and content["newest"] >= end:
+                    return
+            case "resync" | "skipped":
+                click.echo(
+                    "trimast: some events were skipped because they were too old or too many",
+                    err=True,
+                )
+            case _:
+                pass
+
+
+async def _addresses(masters: Masters) -> list[str]:
+    """Return the HTTP addresses of the reachable masters."""
+    rows = await master_rows(masters)
+    return [row["http"] for row in rows if row["state"] != "unreachable" and row["http"]]

@@ -1,0 +1,72 @@
+"""`trimast health`: a readiness probe of a master or an agent, for scripts and containers."""
+
+import json
+import os
+import ssl
+from http.client import HTTPException
+from typing import Final
+from urllib.error import HTTPError, URLError
+from urllib.parse import urlsplit
+from urllib.request import HTTPSHandler, ProxyHandler, build_opener
+
+import click
+
+from trimast.auth.known_clusters import IDENTITY_VARIABLE
+from trimast.cli.errors import Failed, InvalidUsage
+
+MASTER: Final = "127.0.0.1:5050"
+RESPONSE_BYTES_MAX: Final = 10_000
+
+
+@click.command()
+@click.argument("url", default=MASTER)
+@click.option(
+    "--timeout", "timeout_s", type=click.FloatRange(min=0.1), default=5.0, show_default=True
+)
+def health(url: str, timeout_s: float) -> None:
+    """Exit with 0 if the master or agent at URL is ready; otherwise print why and exit with 1.
+
+    URL defaults to 127.0.0.1:5050, the master on this machine. The default path is /ready;
+    URL/health only checks that the process responds. Use https:// if the cluster has certificates,
+    which is the default when TRIMAST_IDENTITY is set, as in a container.
+    """
+    address = _endpoint_url(url)
+    # Bypass proxies, which would resolve 127.0.0.1 to themselves.
+    opener = build_opener(ProxyHandler({}), HTTPSHandler(context=_unverified_context()))
+    try:
+        with opener.open(address, timeout=timeout_s):
+            click.echo("ready")
+    except HTTPError as error:
+        with error:
+            raise Failed(f"not ready: {_reason(error)}") from None
+    except (HTTPException, OSError) as error:
+        reason = error.reason if isinstance(error, URLError) else error
+        raise Failed(f"no response from {address}: {reason}") from None
+
+
+def _unverified_context() -> ssl.SSLContext:
+    """Skip verification: no secret is sent, and the response affects only the exit code."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context
+
+
+def _endpoint_url(url: str) -> str:
+    scheme = "https" if os.environ.get(IDENTITY_VARIABLE) else "http"
+    wrong = InvalidUsage(f"{url} is not a valid address (example: {MASTER})")
+    try:
+        parts = urlsplit(url if "://" in url else f"{scheme}://{url}")
+    except ValueError:
+        raise wrong from None
+    if parts.scheme not in {"http", "https"} or not parts.netloc:
+        raise wrong
+    return parts._replace(path="/ready" if parts.path in {"", "/"} else parts.path).geturl()
+
+
+def _reason(error: HTTPError) -> str:
+    text = error.read(RESPONSE_BYTES_MAX).decode(errors="replace")
+    try:
+        return str(json.loads(text)["error"])
+    except (ValueError, KeyError, TypeError):
+        return f"{error.code} {error.reason}"

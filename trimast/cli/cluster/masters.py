@@ -1,0 +1,118 @@
+"""`trimast masters`: queries each master for its role, term and log position."""
+
+import asyncio
+from pathlib import Path
+from random import Random
+from typing import Final
+
+import click
+import grpc.aio
+
+from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
+from trimast.cli.connection import Masters, masters_options, resolve_masters
+from trimast.cli.errors import LeaderMissing, run_async
+from trimast.cli.output import Row, json_option, print_rows
+from trimast.net.leader_finder import LeaderFinder
+
+COLUMNS = (
+    "id",
+    "state",
+    "leading",
+    "term",
+    "epoch",
+    "commit_index",
+    "applied_index",
+    "disk",
+    "grpc",
+    "http",
+)
+RESPONSE_TIMEOUT_S: Final = 1.0
+
+
+@click.command()
+@masters_options
+@json_option
+def masters(master: str | None, folder: Path | None, timeout_s: float, as_json: bool) -> None:
+    """List all masters, including unreachable ones."""
+    chosen = resolve_masters(master, folder, timeout_s)
+    rows = run_async(lambda: master_rows(chosen))
+    print_rows(rows, COLUMNS, as_json=as_json, empty_message="no masters")
+    if all(row["state"] == "unreachable" for row in rows):
+        raise LeaderMissing(f"no master is reachable at {', '.join(chosen.addresses)}")
+
+
+async def master_rows(masters: Masters) -> list[Row]:
+    """Return rows sorted by id, unreachable masters last. An unknown id shows as the address."""
+    finder = LeaderFinder(masters.addresses, random=Random())
+    timeout_s = min(RESPONSE_TIMEOUT_S, masters.timeout_s) or RESPONSE_TIMEOUT_S
+    try:
+        replies = await _query_all(finder, list(masters.addresses), timeout_s)
+        named = {m.grpc: m for reply in replies.values() if reply for m in reply.masters if m.grpc}
+        further = [address for address in named if address not in replies]
+        replies |= await _query_all(finder, further, timeout_s)
+    finally:
+        await finder.close()
+    rows = [_row(address, reply, named) for address, reply in replies.items()]
+    # One master may have several addresses, such as localhost and 127.0.0.1.
+    unique = {row["id"]: row for row in rows}
+    return sorted(unique.values(), key=lambda row: (row["state"] == "unreachable", row["id"]))
+
+
+async def _query_all(
+    finder: LeaderFinder, addresses: list[str], timeout_s: float
+) -> dict[str, cluster_pb2.GetLeaderReply | None]:
+    replies = await asyncio.gather(*(_query(finder, each, timeout_s) for each in addresses))
+    return dict(zip(addresses, replies, strict=True))
+
+
+async def _query(
+    finder: LeaderFinder, address: str, timeout_s: float
+) -> cluster_pb2.GetLeaderReply | None:
+    stub = cluster_pb2_grpc.ClusterStub(finder.channel(address))
+    try:
+        return await stub.GetLeader(cluster_pb2.GetLeaderRequest(), timeout=timeout_s)
+    except grpc.aio.AioRpcError:
+        return None
+
+
+def _row(
+    address: str,
+    reply: cluster_pb2.GetLeaderReply | None,
+    named: dict[str, cluster_pb2.MasterAddress],
+) -> Row:
+    known = named.get(address, cluster_pb2.MasterAddress())
+    if reply is None:
+        unknown = dict.fromkeys(("term", "epoch", "commit_index", "applied_index", "disk"))
+        where = {"grpc": address, "http": known.http}
+        return {
+            "id": known.id or address,
+            "state": "unreachable",
+            "leading": False,
+            **unknown,
+            **where,
+        }
+    own = next((m for m in reply.masters if m.id == reply.master_id), known)
+    return {
+        "id": reply.master_id,
+        "state": _state(reply),
+        "leading": reply.leading,
+        "term": reply.term,
+        "epoch": reply.epoch,
+        "commit_index": reply.commit_index,
+        "applied_index": reply.applied_index,
+        "disk": _disk(reply),
+        "grpc": address,
+        "http": own.http,
+    }
+
+
+def _disk(reply: cluster_pb2.GetLeaderReply) -> str | None:
+    if not reply.HasField("short_of_space"):
+        return None
+    return "nearly full" if reply.short_of_space else "ok"
+
+
+def _state(reply: cluster_pb2.GetLeaderReply) -> str:
+    if reply.leading:
+        return "leading"
+    return "following" if reply.leader_id else "no leader"

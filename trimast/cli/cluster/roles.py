@@ -1,0 +1,149 @@
+"""`trimast role` and `trimast usage`: the shares of roles, and past resource usage."""
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+import click
+
+from protos.trimast.v1 import cluster_pb2
+from trimast.cli.completion import complete_role
+from trimast.cli.connection import Masters, masters_options, resolve_masters
+from trimast.cli.errors import run_async
+from trimast.cli.leader import connect_to_leader_or_follower, job_client
+from trimast.cli.output import Row, json_option, print_rows
+from trimast.model.framework import ROLE_SETTINGS
+from trimast.model.resource_syntax import NO_QUANTITIES
+from trimast.model.resources import NOTHING
+from trimast.model.units import duration_ms
+from trimast.net.grpc_channel import portions
+
+COLUMNS: Final = (
+    *("name", "weight", "limit", "guarantee", "used", "offered", "reserved", "frameworks"),
+    *("waiting_jobs", "set_by"),
+)
+_EMPTY: Final = (str(NO_QUANTITIES), str(NOTHING))
+_AMOUNTS: Final = "cpus:8;mem:16GB"
+
+
+@click.group()
+def role() -> None:
+    """Manage the weights and quotas of roles, which divide the cluster between teams.
+
+    Every framework and job belongs to a role. Roles are hierarchical: the settings of eng also
+    apply to eng/ml.
+    """
+
+
+@role.command("list")
+@masters_options
+@json_option
+def list_roles(master: str | None, folder: Path | None, timeout_s: float, as_json: bool) -> None:
+    """List roles with their settings and current usage.
+
+    The numbers of a role include those of its descendants.
+    """
+    masters = resolve_masters(master, folder, timeout_s)
+    rows = run_async(lambda: _role_rows(masters))
+    columns: Sequence[str] = COLUMNS
+    if not as_json:
+        rows = [_format_tree_row(row) for row in rows]
+        columns = [name for name in COLUMNS if any(row[name] for row in rows)]
+    print_rows(rows, columns, as_json=as_json, empty_message="no role is set up or in use")
+
+
+@role.command("set")
+@click.argument("name", shell_complete=complete_role)
+@click.option("--weight", help="Relative share: weight 2 gets twice as much as weight 1.")
+@click.option("--limit", metavar=_AMOUNTS, help="Quota limit: maximum usage. `none` removes it.")
+@click.option(
+    "--guarantee", metavar=_AMOUNTS, help="Quota guarantee: reserved capacity. `none` removes it."
+)
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Apply even if usage exceeds the limit, or guarantees exceed capacity.",
+)
+@masters_options
+def set_role(
+    name: str,
+    weight: str | None,
+    limit: str | None,
+    guarantee: str | None,
+    force: bool,
+    master: str | None,
+    folder: Path | None,
+    timeout_s: float,
+) -> None:
+    """Set the weight or quota of a role. Omitted settings are unchanged."""
+    masters = resolve_masters(master, folder, timeout_s)
+    _change(masters, name, {"weight": weight, "limit": limit, "guarantee": guarantee}, force)
+
+
+@role.command()
+@click.argument("name", shell_complete=complete_role)
+@masters_options
+def remove(name: str, master: str | None, folder: Path | None, timeout_s: float) -> None:
+    """Remove all settings of a role. Its frameworks and jobs keep running."""
+    _change(resolve_masters(master, folder, timeout_s), name, ROLE_SETTINGS, force=False)
+    click.echo(f"{name} has no settings", err=True)
+
+
+def _format_tree_row(row: Row) -> Row:
+    """Indent a row by depth, and blank out empty values so that columns can be omitted."""
+    shown = {name: "" if value in _EMPTY else value for name, value in row.items()}
+    indent = "  " * row["name"].count("/")
+    return {**shown, "name": indent + row["name"], "weight": f"{row['weight']:g}"}
+
+
+async def _role_rows(masters: Masters) -> list[Row]:
+    async with job_client(masters) as client:
+        roles = await client.roles()
+    return [{name: getattr(row, name) for name in COLUMNS} for row in roles]
+
+
+def _change(masters: Masters, name: str, settings: Mapping[str, str | None], force: bool) -> None:
+    async def ask() -> None:
+        async with job_client(masters) as client:
+            await client.set_role(name, force=force, **settings)
+
+    run_async(ask)
+
+
+USAGE_COLUMNS = ("name", "cpu_hours", "mem_gib_hours", "gpu_hours")
+
+
+@click.command()
+@click.option(
+    "--since", default="7d", show_default=True, help="Period, such as 24h or 30d; at most 92d."
+)
+@click.option("--by", type=click.Choice(["role", "user", "job"]), default="role", show_default=True)
+@masters_options
+@json_option
+def usage(
+    since: str, by: str, master: str | None, folder: Path | None, timeout_s: float, as_json: bool
+) -> None:
+    """Print CPU, memory and GPU hours by role, user or job.
+
+    Running tasks are included. The first day of the period is counted in full.
+    """
+    try:
+        since_ms = duration_ms(since)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--since") from None
+    masters = resolve_masters(master, folder, timeout_s)
+    rows = run_async(lambda: usage_rows(masters, since_ms, by))
+    print_rows(
+        rows, USAGE_COLUMNS, as_json=as_json, empty_message=f"nothing was used in the last {since}"
+    )
+
+
+async def usage_rows(masters: Masters, since_ms: int, by: str) -> list[Row]:
+    request = cluster_pb2.ListUsageRequest(since_ms=since_ms, by=by)
+    async with connect_to_leader_or_follower(masters) as leader:
+        call = leader.ListUsage(request)
+        return [
+            {name: getattr(row, name) for name in USAGE_COLUMNS}
+            async for portion in portions(call, idle_timeout_s=masters.timeout_s)
+            for row in portion.usage
+        ]

@@ -1,1 +1,0 @@
-"""The parts of `trimast demo`: the workload, the scenario and the report."""

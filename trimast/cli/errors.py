@@ -1,0 +1,127 @@
+"""Converts expected errors of a command to a one-line message and an exit code."""
+
+import signal
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+import click
+
+from trimast.jobs.description import BadDescription
+from trimast.model.strings import printable_lines
+
+if TYPE_CHECKING:  # Short commands avoid this slow import.
+    import grpc.aio
+
+INTERRUPTED: Final = 130
+TERMINATED: Final = 143
+"""The exit codes of shells for SIGINT (128 + 2) and SIGTERM (128 + 15)."""
+
+ResultT = TypeVar("ResultT")
+
+
+class Failed(click.ClickException):
+    """An error whose message names the problem and the remedy."""
+
+    exit_code = 1
+
+    def show(self, file: Any = None) -> None:
+        click.echo(f"trimast: {printable_lines(self.format_message())}", file=file, err=True)
+
+
+class InvalidUsage(Failed):
+    exit_code = 2
+
+
+class LeaderMissing(Failed):
+    exit_code = 3
+
+
+class Interrupted(Failed):
+    exit_code = INTERRUPTED
+
+
+class Terminated(Failed):
+    exit_code = TERMINATED
+
+
+class SignalReceived(KeyboardInterrupt):
+    """SIGTERM or SIGHUP was received; see `interrupt_on_signals`."""
+
+
+@contextmanager
+def interrupt_on_signals() -> Iterator[None]:
+    """Make SIGTERM and SIGHUP interrupt the block like Ctrl-C, unless they are ignored."""
+
+    def interrupt(*_: object) -> None:
+        raise SignalReceived
+
+    before = {number: signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGHUP)}
+    handled = [number for number, handler in before.items() if handler is not signal.SIG_IGN]
+    for number in handled:
+        signal.signal(number, interrupt)
+    try:
+        yield
+    finally:
+        for number in handled:
+            signal.signal(number, before[number])
+
+
+def run_async(work: Callable[[], Coroutine[Any, Any, ResultT]]) -> ResultT:
+    """Run a command's coroutine. Ctrl-C cancels it, and the exit code is 130."""
+    import asyncio
+
+    with cli_errors():
+        return asyncio.run(work())
+
+
+@contextmanager
+def cli_errors() -> Iterator[None]:
+    """Convert expected errors, and Ctrl-C, to `Failed`."""
+    try:
+        yield
+    except SignalReceived:
+        raise Terminated("terminated") from None
+    except KeyboardInterrupt:
+        raise Interrupted("interrupted") from None
+    except BadDescription as error:
+        raise InvalidUsage(str(error)) from error
+    except click.ClickException:
+        raise
+    except Exception as error:
+        failure = _convert_error(error)
+        if failure is None:
+            raise
+        raise failure from error
+
+
+def _convert_error(error: Exception) -> Failed | None:
+    """Return the `Failed` for an expected error, or None for an unexpected one."""
+    import grpc.aio
+
+    from trimast.cli.unreachable_leader import LeaderUnreachable
+    from trimast.net.content import ContentRefused
+    from trimast.net.failover import NoResponse
+    from trimast.net.leader_finder import NoLeader
+
+    match error:
+        case NoLeader() | LeaderUnreachable():
+            return LeaderMissing(str(error))
+        case NoResponse() | ContentRefused():
+            return Failed(str(error))
+        case grpc.aio.AioRpcError():
+            return Failed(_format_rpc_error(error))
+        case _:
+            return None
+
+
+def _format_rpc_error(error: "grpc.aio.AioRpcError") -> str:
+    import grpc
+
+    match error.code():
+        case grpc.StatusCode.INTERNAL:
+            return str(error.details())
+        case grpc.StatusCode.DEADLINE_EXCEEDED:
+            return f"timeout: {error.details()}; see --timeout"
+        case code:
+            return f"the master returned {code.name}: {error.details()}"

@@ -1,0 +1,1 @@
+"""Commands that submit, list and follow jobs."""

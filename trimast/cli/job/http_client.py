@@ -1,0 +1,188 @@
+"""An HTTP client for short job commands, because gRPC takes ten times as long to import.
+
+Only a successful response from the leader is used. In all other cases `JobClient` repeats the
+request, since it searches for the leader and can interpret each failure.
+"""
+
+import json
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+from urllib.parse import quote
+
+from trimast.auth.identity_directory import are_fresh, masters_in
+from trimast.cli.connection import Masters
+from trimast.cli.errors import Failed
+from trimast.cli.output import message_to_dict
+from trimast.jobs.description import check_description
+from trimast.jobs.environment import resolve_client_fields
+from trimast.net.short_http import ShortConnection
+
+if TYPE_CHECKING:
+    import asyncio
+
+    from trimast.jobs.client import JobClient
+
+CONNECT_TIMEOUT_S: Final = 0.3
+RESPONSE_TIMEOUT_S: Final = 1.0
+"""The response timeout. A frozen leader does not respond, and another is elected meanwhile."""
+REDIRECTS_MAX: Final = 2
+
+Fields = Mapping[str, Any]
+_Result = TypeVar("_Result")
+
+
+class HttpJobClient:
+    """A blocking job client whose results have the fields of the HTTP API.
+
+    Its methods raise the errors that `cli_errors` handles.
+    """
+
+    def __init__(self, masters: Masters) -> None:
+        self._masters = masters
+        self._http = _LeaderConnection(masters)
+        self._runner: asyncio.Runner | None = None
+        self._client: JobClient | None = None
+        """The fallback client. Once created, it handles all further requests."""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._http.close()
+        if self._runner is not None:
+            if self._client is not None:
+                self._runner.run(self._client.close())
+            self._runner.close()
+
+    def submit(self, fields: Fields) -> Fields:
+        """Submit a job like `JobClient.submit`; return `name`, `has_ended` and `warnings`."""
+        check_description(fields)
+        lost: Sequence[str] = ()
+        if not fields.get("files"):
+            description = json.dumps(resolve_client_fields(fields, is_local=self._masters.is_local))
+            try:
+                submitted: Fields = self._http.request("POST", "/jobs", description.encode())
+                return submitted
+            except _Inconclusive as error:
+                lost = error.lost
+        return message_to_dict(self._fall_back(lambda client: client.submission(fields, lost)))
+
+    def list_jobs(self, *, completed: bool) -> Sequence[Fields]:
+        reply = self._read(f"/jobs?completed={completed:d}")
+        if reply is None:
+            rows = self._fall_back(lambda client: client.jobs(completed=completed))
+            return [message_to_dict(row) for row in rows]
+        jobs: Sequence[Fields] = reply["jobs"]
+        return jobs
+
+    def show(self, name: str, wait_s: float = 0) -> Fields:
+        """Return `job` with its `instances`, `failures` and `successes`.
+
+        Args:
+            wait_s: see `JobClient.show`.
+        """
+        path = f"/jobs/{quote(name, safe='')}?wait_ms={wait_s * 1000:.0f}"
+        reply = self._read(path, RESPONSE_TIMEOUT_S + wait_s)
+        return reply or message_to_dict(
+            self._fall_back(lambda client: client.show(name, wait_s=wait_s))
+        )
+
+    def explain(self, name: str) -> Sequence[str]:
+        reply = self._read(f"/jobs/{quote(name, safe='')}/explain")
+        return reply["lines"] if reply else self._fall_back(lambda client: client.explain(name))
+
+    def cancel(self, name: str, why: str) -> None:
+        self._fall_back(lambda client: client.order(name, "cancel", why))
+
+    def _read(self, path: str, timeout_s: float = RESPONSE_TIMEOUT_S) -> Any:
+        """GET a path, or return None if the request must fall back to `JobClient`."""
+        if self._client is None:
+            with suppress(_Inconclusive):
+                return self._http.request("GET", path, timeout_s=timeout_s)
+        return None
+
+    def _fall_back(self, request: "Callable[[JobClient], Awaitable[_Result]]") -> _Result:
+        import asyncio
+
+        self._runner = self._runner or asyncio.Runner()
+        return self._runner.run(self._call_client(request))
+
+    async def _call_client(self, request: "Callable[[JobClient], Awaitable[_Result]]") -> _Result:
+        from trimast.cli.leader import diagnose_no_leader, open_job_client
+        from trimast.net.leader_finder import NoLeader
+
+        self._client = self._client or open_job_client(self._masters)
+        try:
+            return await request(self._client)
+        except NoLeader as error:
+            raise await diagnose_no_leader(error, self._masters.addresses) from None
+
+
+class _Inconclusive(Exception):
+    """No master gave a definite response.
+
+    Args:
+        lost: ids of the masters that may have applied the request nevertheless.
+    """
+
+    def __init__(self, *lost: str) -> None:
+        super().__init__()
+        self.lost = lost
+
+
+class _LeaderConnection:
+    """Follows redirects to the leader, and stays connected to it."""
+
+    def __init__(self, masters: Masters) -> None:
+        self._masters = masters
+        self._known = masters.http
+        if folder := masters.certificate_folder():
+            # `JobClient` keeps certificates and addresses up to date, so it has to run sometimes.
+            known = masters_in(folder) if are_fresh(folder) else {}
+            self._known = {name: master["http"] for name, master in known.items()}
+        self._connection: ShortConnection | None = None
+        self._at = ""
+
+    def close(self) -> None:
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+
+    def request(
+        self, method: str, path: str, body: bytes = b"", *, timeout_s: float = RESPONSE_TIMEOUT_S
+    ) -> Any:
+        """Send a request. Raises _Inconclusive, or `Failed` if it must not be retried."""
+        if self._connection is None:
+            self._connect(self._known.values())
+        for _ in range(1 + REDIRECTS_MAX):
+            assert self._connection is not None
+            try:
+                response = self._connection.ask(method, path, body, timeout_s=timeout_s)
+            except (OSError, ValueError):
+                raise _Inconclusive(self._name()) from None
+            match response.status:
+                case 200:
+                    return json.loads(response.body)
+                case 307:
+                    self.close()
+                    self._connect([response.headers["location"].split("/")[2]])
+                case 500:
+                    raise Failed(json.loads(response.body)["error"])
+                case 503 if "retry-after" not in response.headers:
+                    raise _Inconclusive(self._name())
+                case _:
+                    raise _Inconclusive
+        raise _Inconclusive
+
+    def _connect(self, addresses: Iterable[str]) -> None:
+        """Connect to the first reachable address."""
+        for address in addresses:
+            with suppress(OSError):
+                self._connection = self._masters.master_at(address).connect(CONNECT_TIMEOUT_S)
+                self._at = address
+                return
+        raise _Inconclusive
+
+    def _name(self) -> str:
+        return next((name for name, http in self._known.items() if http == self._at), self._at)

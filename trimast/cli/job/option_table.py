@@ -1,0 +1,247 @@
+"""The options of `trimast submit` and `trimast run`.
+
+Generated from `JobSpec` by `python -m tests.job_reference`. Do not edit.
+"""
+
+from typing import Final
+
+from trimast.cli.job.options import JobOption
+
+JOB_OPTIONS: Final = (
+    JobOption(
+        "--name",
+        "name",
+        "Name of the job. Submitting a job under an existing name updates that job.  [default: "
+        "the program and a random suffix]",
+        metavar="NAME",
+    ),
+    JobOption(
+        "--env",
+        "env",
+        "Environment variables. Can be repeated.",
+        kind="mapping",
+        metavar="NAME[=VALUE]",
+    ),
+    JobOption(
+        "--user",
+        "user",
+        "User that runs the command.  [default: chosen by the agent]",
+        metavar="USER",
+    ),
+    JobOption(
+        "--uri",
+        "uris",
+        "Files and archives to download into the sandbox. Can be repeated.",
+        kind="list",
+        metavar="URL",
+    ),
+    JobOption("--image", "image", "Container image to run in.", metavar="IMAGE"),
+    JobOption(
+        "--network",
+        "network",
+        "Network of each instance: that of the host, its own address on a bridge, or none.  "
+        "[default: host]",
+        kind="choice",
+        choices=("host", "none", "bridge"),
+    ),
+    JobOption(
+        "--cpus",
+        "cpus",
+        "CPU of each instance, in cores.  [default: 0.1]",
+        kind="number",
+        bounds=(0.001, 999999999),
+    ),
+    JobOption(
+        "--memory",
+        "memory",
+        "Memory of each instance, in MiB. Example: '2G'.  [default: 32]",
+        kind="integer or string",
+        metavar="SIZE",
+    ),
+    JobOption(
+        "--resources",
+        "resources",
+        "Other resources of each instance. Example: 'gpus:1;disk:1000'.",
+        metavar="LIST",
+    ),
+    JobOption(
+        "--ports",
+        "ports",
+        "Number of ports of each instance, passed in PORT, PORT1, PORT2 and so on.  [default: 0]",
+        kind="integer",
+        bounds=(0, 20),
+    ),
+    JobOption(
+        "--count",
+        "count",
+        "Number of instances, at most 10000 for a service. {} in the command is replaced by the"
+        " number of each instance.  [default: the number of items, or 1]",
+        kind="integer",
+        bounds=(1, 1000000),
+    ),
+    JobOption(
+        "--max-parallel",
+        "max_parallel",
+        "Maximum number of instances that run at a time.  [default: no limit]",
+        kind="integer",
+        bounds=(1, 1000000),
+    ),
+    JobOption(
+        "--gang",
+        "gang",
+        "Gang scheduling: start and restart all instances (at most 200) as a unit.",
+        kind="flag",
+    ),
+    JobOption(
+        "--service",
+        "service",
+        "Run as a service: restart instances whenever they exit.",
+        kind="flag",
+    ),
+    JobOption(
+        "--retries",
+        "retries",
+        "Maximum number of retries of a failed instance, or always.  [default: 0; with service:"
+        " always]",
+        kind="integer or string",
+        metavar="N",
+    ),
+    JobOption(
+        "--max-failed",
+        "max_failed",
+        "Cancel the job when more instances than this have failed.  [default: no limit; with "
+        "gang: 0]",
+        kind="integer",
+        bounds=(0, 1000000),
+    ),
+    JobOption(
+        "--time-limit",
+        "time_limit",
+        "Time limit of each attempt. Example: '1h30m'.  [default: no limit]",
+        metavar="DURATION",
+    ),
+    JobOption(
+        "--kill-grace",
+        "kill_grace",
+        "Time between SIGTERM and SIGKILL.  [default: the agent's setting]",
+        metavar="DURATION",
+    ),
+    JobOption(
+        "--lost-after",
+        "lost_after",
+        "Time after which instances on an unresponsive agent are replaced, or never.  [default:"
+        " 28s; with service: 13s]",
+        metavar="DURATION",
+    ),
+    JobOption(
+        "--health",
+        "http",
+        "Path of an HTTP health check. Status codes from 200 to 399 are healthy. Example: "
+        "'/ready'.",
+        parent="health",
+        metavar="PATH",
+    ),
+    JobOption(
+        "--priority",
+        "priority",
+        "Jobs with a higher priority are scheduled first within their role.  [default: 0]",
+        kind="integer",
+        bounds=(-100, 100),
+    ),
+    JobOption(
+        "--role",
+        "role",
+        "Role whose share of the cluster the job uses.  [default: *]",
+        metavar="ROLE",
+    ),
+    JobOption(
+        "--constraint",
+        "constraints",
+        "Constraints on the attributes of agents. All of them must hold. Can be repeated.",
+        kind="list",
+        metavar="ATTRIBUTE=VALUE",
+    ),
+    JobOption(
+        "--strategy",
+        "strategy",
+        "Placement strategy: pack fills one agent after another, spread uses as many agents as "
+        "possible, and balance prefers the least loaded one.  [default: pack; with service: "
+        "spread]",
+        kind="choice",
+        choices=("pack", "spread", "balance"),
+    ),
+    JobOption(
+        "--max-per-agent",
+        "max_per_agent",
+        "Maximum number of instances on one agent.  [default: no limit]",
+        kind="integer",
+        bounds=(1, 10000),
+    ),
+    JobOption(
+        "--after",
+        "after",
+        "Dependencies: jobs that must succeed before this one starts. JOB:any may also fail. "
+        "Can be repeated.",
+        kind="list",
+        metavar="JOB",
+    ),
+    JobOption(
+        "--cron",
+        "schedule",
+        "Run the job periodically, on this schedule in the format of crontab(5). Example: '30 2"
+        " * * mon-fri'.",
+        parent="cron",
+        metavar="SCHEDULE",
+    ),
+    JobOption(
+        "--cron-time-zone",
+        "time_zone",
+        "Time zone of the schedule. Example: 'Europe/Berlin'.  [default: UTC]",
+        parent="cron",
+        metavar="ZONE",
+    ),
+    JobOption(
+        "--cron-overlap",
+        "overlap",
+        "What to do if the previous run is still active: skip the new run, allow both, or "
+        "replace the previous one.  [default: skip]",
+        parent="cron",
+        kind="choice",
+        choices=("skip", "allow", "replace"),
+    ),
+    JobOption(
+        "--cron-max-delay",
+        "max_delay",
+        "Maximum delay of a missed run; at least 1m.  [default: 1h]",
+        parent="cron",
+        metavar="DURATION",
+    ),
+    JobOption(
+        "--update-max-parallel",
+        "max_parallel",
+        "Maximum number of instances that are updated at a time.  [default: 1]",
+        parent="update",
+        kind="integer",
+        bounds=(1, 10000),
+    ),
+    JobOption(
+        "--update-min-healthy-time",
+        "min_healthy_time",
+        "Time that a new instance must be healthy before the update continues.  [default: 10s]",
+        parent="update",
+        metavar="DURATION",
+    ),
+    JobOption(
+        "--file",
+        "files",
+        "Files and directories to upload into each sandbox. Can be repeated.",
+        kind="list",
+        metavar="PATH",
+    ),
+    JobOption(
+        "--clean",
+        "clean",
+        "On a local cluster, run in the sandbox and without your environment.",
+        kind="flag",
+    ),
+)

@@ -1,0 +1,1 @@
+"""Commands for the local cluster: up, down, the demo and drills."""

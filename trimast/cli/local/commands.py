@@ -1,0 +1,217 @@
+"""`trimast up`, `down`, `kill-leader`, `start-master`, `revive`: manage a local cluster."""
+
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import click
+
+from trimast.cli.connection import TIMEOUT_DEFAULT_S
+from trimast.cli.errors import Failed, InvalidUsage, cli_errors, run_async
+from trimast.local.cluster_file import BadClusterFile, ClusterFile, Master
+from trimast.local.failover import leader_of
+from trimast.local.lifecycle import (
+    GRACE_S,
+    MEMBERS_DEFAULT,
+    START_TIMEOUT_S,
+    NoFreePort,
+    StartFailed,
+    WrongState,
+    bring_down,
+    bring_up,
+    cluster_in,
+    default_folder,
+    kill_member,
+    revive,
+    start_one,
+)
+from trimast.model.resource_syntax import resources_from_text
+from trimast.process.settings import StringList
+
+MASTERS_MAX = 7
+AGENTS_MAX = 100
+
+folder_option = click.option(
+    "--dir",
+    "folder",
+    type=click.Path(path_type=Path, file_okay=False),
+    default=default_folder,
+    help=f"Directory for the cluster's data and logs.  [default: {default_folder()}]",
+)
+json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+timeout_option = click.option(
+    "--timeout",
+    "timeout_s",
+    type=click.FloatRange(min=1),
+    default=START_TIMEOUT_S,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long to wait until the cluster is ready.",
+)
+
+
+@contextmanager
+def local_cluster_errors() -> Iterator[None]:
+    with cli_errors():
+        try:
+            yield
+        except (WrongState, BadClusterFile) as error:
+            raise InvalidUsage(str(error)) from error
+        except (StartFailed, NoFreePort) as error:
+            raise Failed(str(error)) from error
+        except OSError as error:
+            raise Failed(f"{error.filename}: {error.strerror}") from error
+
+
+def _check_resources(_ctx: click.Context, _option: click.Parameter, text: str | None) -> str | None:
+    try:
+        resources_from_text(text or "")
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from error
+    return text
+
+
+@click.command()
+@click.option(
+    "--masters",
+    type=click.IntRange(1, MASTERS_MAX),
+    help=f"Number of masters; 3 tolerate the loss of one.  [default: {MEMBERS_DEFAULT}]",
+)
+@click.option(
+    "--agents",
+    type=click.IntRange(0, AGENTS_MAX),
+    help=f"Number of agents.  [default: {MEMBERS_DEFAULT}]",
+)
+@click.option(
+    "--agent-resources",
+    "resources",
+    callback=_check_resources,
+    help='Resources of each agent, such as "cpus:4;mem:2048".  [default: a share of the machine]',
+)
+@click.option(
+    "--allow-users",
+    type=StringList(),
+    metavar="NAME,...",
+    help="Other Unix users who may use the cluster.  [default: none]",
+)
+@click.option("--browse", is_flag=True, help="Open the web UI in your browser.")
+@folder_option
+@timeout_option
+@json_option
+def up(
+    masters: int | None,
+    agents: int | None,
+    resources: str | None,
+    allow_users: tuple[str, ...] | None,
+    browse: bool,
+    folder: Path,
+    timeout_s: float,
+    as_json: bool,
+) -> None:
+    """Start a local cluster, or restart a stopped one with its data.
+
+    A restart may change the number of agents, but not the number of masters. The command returns
+    when there is a leader and all agents are registered.
+    """
+    with local_cluster_errors():
+        cluster = run_async(
+            lambda: bring_up(
+                folder,
+                masters=masters,
+                agents=agents,
+                resources=resources,
+                allow_users=allow_users,
+                timeout_s=timeout_s,
+            )
+        )
+    if as_json:
+        print(json.dumps(cluster.to_json_output()))
+    else:
+        _describe(cluster)
+    if browse:
+        click.launch(f"http://{cluster.masters[0].http}/")
+
+
+@click.command()
+@folder_option
+@click.option(
+    "--grace",
+    "grace_s",
+    type=click.FloatRange(min=0),
+    default=GRACE_S,
+    show_default=True,
+    metavar="SECONDS",
+    help="Time from SIGTERM to SIGKILL.",
+)
+@click.option("--delete", is_flag=True, help="Also delete its data and logs.")
+def down(folder: Path, grace_s: float, delete: bool) -> None:
+    """Stop a local cluster and its tasks. Its data is kept for the next `up`."""
+    with local_cluster_errors():
+        ended = bring_down(folder, grace_s=grace_s, delete=delete)
+    data = f"data and logs {'deleted from' if delete else 'are in'} {folder}"
+    click.echo(f"{ended} processes stopped; {data}", err=True)
+
+
+@click.command("kill-leader")
+@folder_option
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=click.FloatRange(min=0),
+    default=TIMEOUT_DEFAULT_S,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long to wait for a leader.",
+)
+@json_option
+def kill_leader(folder: Path, timeout_s: float, as_json: bool) -> None:
+    """Kill the leading master of a local cluster (kill -9) and print its id."""
+    with local_cluster_errors():
+        cluster = cluster_in(folder)
+        leader = run_async(lambda: leader_of(cluster, timeout_s))
+        killed = kill_member(cluster, leader.id)
+    assert killed.process is not None
+    if as_json:
+        print(json.dumps({"id": killed.id, "pid": killed.process.pid}))
+    else:
+        print(f"{killed.id} was the leader and has been killed (pid {killed.process.pid})")
+
+
+@click.command("start-master")
+@folder_option
+@click.argument("master_id")
+def start_master(folder: Path, master_id: str) -> None:
+    """Restart a stopped master of a local cluster, such as m1. Does not wait until it is ready."""
+    with local_cluster_errors():
+        cluster = cluster_in(folder)
+        if not isinstance(cluster.member(master_id), Master | None):
+            raise WrongState(f"{master_id} is not a master; to restart all: trimast revive")
+        started = start_one(cluster, master_id).member(master_id)
+    assert started is not None
+    assert started.process is not None
+    print(f"{master_id} started (pid {started.process.pid})")
+
+
+@click.command("revive")
+@folder_option
+@timeout_option
+def revive_dead(folder: Path, timeout_s: float) -> None:
+    """Restart all stopped processes of a local cluster, and wait until it is ready."""
+    with local_cluster_errors():
+        started = run_async(lambda: revive(folder, timeout_s=timeout_s))
+    names = ", ".join(member.id for member in started)
+    click.echo(f"restarted: {names}" if started else "all processes are already running", err=True)
+
+
+def _describe(cluster: ClusterFile) -> None:
+    masters, agents = len(cluster.masters), len(cluster.agents)
+    print(
+        f"{masters} masters and {agents} agents are running; data and logs are in {cluster.folder}"
+    )
+    page, *others = (f"http://{master.http}" for master in cluster.masters)
+    print(f"  web page: {page}" + (f"; if m1 dies: {' or '.join(others)}" if others else ""))
+    is_default = cluster.folder == default_folder()
+    where = "" if is_default else f" --dir {cluster.folder}"
+    print(f"  trimast run{where} -- echo hello      trimast tasks{where} --completed")
+    print(f"  trimast down{where}")

@@ -1,0 +1,261 @@
+"""`trimast demo`: kills the leader during real work, and verifies the result."""
+
+import asyncio
+import shlex
+import shutil
+import sys
+import sysconfig
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+import click
+from rich.console import Console
+from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
+from rich.table import Table
+
+from protos.trimast.v1 import jobs_pb2
+from trimast.cli.errors import Failed, run_async
+from trimast.cli.local.commands import local_cluster_errors
+from trimast.examples import count_words
+from trimast.examples.count_words import words_in
+from trimast.jobs.client import JobClient
+from trimast.local.failover import Failover, fail_over, leader_of
+from trimast.local.lifecycle import bring_up
+
+
+@click.command()
+@click.option(
+    "--keep",
+    "folder",
+    type=click.Path(path_type=Path, file_okay=False),
+    help="Keep data and logs in this directory.  [default: a temporary directory]",
+)
+def demo(folder: Path | None) -> None:
+    """Show a failover in less than a minute.
+
+    Starts three masters and three agents, and submits a job that counts the words of Python's
+    standard library, with one task for each package. Kills the leading master halfway, and compares
+    the sum with a count made without the cluster. Stops the cluster at the end.
+    """
+    own = Path(tempfile.mkdtemp(prefix="trimast-demo-")) if folder is None else folder
+    try:
+        with local_cluster_errors():
+            run_async(lambda: _run_demo(own, is_kept=folder is not None))
+    finally:
+        if folder is None:
+            shutil.rmtree(own, ignore_errors=True)
+
+
+async def _run_demo(folder: Path, *, is_kept: bool) -> None:
+    from rich.console import Console
+
+    from trimast.local.lifecycle import bring_down
+
+    console = Console(highlight=False)
+    try:
+        result = await run_demo(folder, console)
+    except TimeoutError:
+        raise Failed(f"the word count did not finish in time; see {folder / 'logs'}") from None
+    finally:
+        if (folder / "cluster.json").exists():
+            await asyncio.to_thread(bring_down, folder)
+    print_result(result, console, logs=folder / "logs" if is_kept else None)
+    if not result.is_right:
+        raise Failed("the result is wrong")
+
+
+@dataclass(frozen=True, slots=True)
+class Package:
+    """
+    Attributes:
+        name: as it is imported; "top-level" for the modules that are in no package.
+    """
+
+    name: str
+    directory: Path
+
+
+def packages_of_standard_library() -> list[Package]:
+    root = Path(sysconfig.get_path("stdlib"))
+    inside = sorted(path.parent for path in root.rglob("__init__.py"))
+    packages = [
+        Package(".".join(directory.relative_to(root).parts), directory)
+        for directory in inside
+        if not {"site-packages", "dist-packages"} & set(directory.relative_to(root).parts)
+    ]
+    return [Package("top-level", root), *packages]
+
+
+def count_locally(packages: list[Package]) -> int:
+    """Count the words in this process, without the cluster."""
+    return sum(words_in(package.directory) for package in packages)
+
+
+@dataclass(frozen=True, slots=True)
+class Tally:
+    """A summary of the ledger.
+
+    Attributes:
+        begun, ended: how often each task started and finished.
+        words: the sum over all tasks.
+        begun_s: the wall-clock time of each start.
+    """
+
+    begun: Counter[str]
+    ended: Counter[str]
+    words: int
+    begun_s: list[float]
+
+    @property
+    def ran_exactly_once(self) -> int:
+        return sum(times == 1 and self.ended[name] == 1 for name, times in self.begun.items())
+
+    def next_start_s(self, failover: Failover) -> float | None:
+        """Return the time from the kill until the new leader started a task, if it did."""
+        begun_s = (start_s - failover.killed_ms / 1000 for start_s in self.begun_s)
+        return min((start_s for start_s in begun_s if start_s > failover.commit_s), default=None)
+
+
+def read_tally(ledger: Path) -> Tally:
+    begun, ended, words, begun_s = Counter[str](), Counter[str](), 0, list[float]()
+    lines = ledger.read_text(encoding="utf-8").splitlines() if ledger.exists() else []
+    for line in lines:
+        what, name, value = line.split()
+        if what == "began":
+            begun[name] += 1
+            begun_s.append(float(value))
+        else:
+            ended[name] += 1
+            words += int(value)
+    return Tally(begun, ended, words, begun_s)
+
+
+NAME: Final = "word-count"
+AGENT_RESOURCES: Final = "cpus:1;mem:1024;disk:1024"
+"""Enough for two tasks at a time on each agent, since all share one machine."""
+WAIT_S: Final = 60.0
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    tasks: int
+    failed: int
+    tally: Tally
+    expected_words: int
+    failover: Failover
+    counted_in_s: float
+
+    @property
+    def is_right(self) -> bool:
+        return (
+            not self.failed
+            and self.tally.words == self.expected_words
+            and self.tally.ran_exactly_once == self.tasks == len(self.tally.begun)
+        )
+
+
+async def run_demo(folder: Path, console: Console) -> Result:
+    """Run the demo and return its result. The caller must stop the cluster."""
+    console.print("starting [b]3 masters[/b] and [b]3 agents[/b] ...")
+    cluster = await bring_up(folder, masters=3, agents=3, resources=AGENT_RESOURCES)
+    leader = await leader_of(cluster, WAIT_S)
+    console.print(f"ready; [b]{leader.id}[/b] leads: http://{leader.http}/metrics")
+    packages = packages_of_standard_library()
+    ledger = folder / "words.ledger"
+    began_s = time.monotonic()
+    async with JobClient(cluster.master_addresses, WAIT_S) as client:
+        await client.submit(word_count(packages, ledger))
+    # No client is connected from here on; the masters do the rest.
+    console.print(
+        f"submitted a job that counts the words of Python's standard library: "
+        f"{len(packages)} packages, one task for each"
+    )
+    with _progress(console) as progress:
+        bar = progress.add_task("counting", total=len(packages))
+
+        def show(shown: jobs_pb2.ShowJobReply) -> None:
+            job = shown.job
+            progress.update(
+                bar, completed=job.done, description=f"counting ({job.running} running)"
+            )
+
+        async with asyncio.timeout(WAIT_S), JobClient(cluster.master_addresses, WAIT_S) as client:
+            while (shown := await client.show(NAME)).job.done < len(packages) // 2:
+                show(shown)
+                await asyncio.sleep(0.02)
+            running = (await client.show(NAME)).job.running
+            console.print(f"[b red]kill -9 {leader.id}[/b red], the leader, with {running} running")
+            failover = await fail_over(cluster, leader)
+            console.print(f"[b green]{failover.leader} leads[/b green]")
+            ended = await client.wait(NAME, show)
+    counted_in_s = time.monotonic() - began_s
+    expected = await asyncio.to_thread(count_locally, packages)
+    tally, failed = read_tally(ledger), ended.job.failed
+    return Result(len(packages), failed, tally, expected, failover, counted_in_s)
+
+
+def _progress(console: Console) -> Progress:
+    return Progress(
+        TextColumn("{task.description}"),
+        BarColumn(),
+        MofNCompleteColumn(),
+        TimeElapsedColumn(),
+        console=console,
+    )
+
+
+def word_count(packages: Sequence[Package], ledger: Path) -> dict[str, Any]:
+    """Return the job description. Its instances append their results to the ledger."""
+    # -I -S: the script needs only the standard library, and starts faster.
+    program = [sys.executable, "-I", "-S", str(Path(count_words.__file__))]
+    directory, name = '"${TRIMAST_ITEM#* }"', '"${TRIMAST_ITEM%% *}"'
+    return {
+        "name": NAME,
+        "command": f"exec {shlex.join(program)} {directory} {shlex.quote(str(ledger))} {name}",
+        "items": [f"{package.name} {package.directory}" for package in packages],
+        "cpus": 0.5,
+        "memory": 32,
+    }
+
+
+def print_result(result: Result, console: Console, *, logs: Path | None) -> None:
+    tally = result.tally
+    mark = {True: "[green]ok[/green]", False: "[red]WRONG[/red]"}
+    console.print(_failover_table(result.failover, tally))
+    checks = (
+        (
+            tally.words == result.expected_words,
+            f"{tally.words:,} words, the same as without the cluster",
+        ),
+        (
+            tally.ran_exactly_once == result.tasks,
+            f"{tally.ran_exactly_once} of {result.tasks} tasks ran exactly once, "
+            "by their own records",
+        ),
+        (not result.failed, f"{result.failed} tasks failed"),
+    )
+    for is_right, text in checks:
+        console.print(f"{mark[is_right]}  {text}")
+    console.print(f"    counted in {result.counted_in_s:.1f} s, the failover included")
+    if logs is not None:
+        console.print(f"    logs of all processes: {logs}")
+    console.print("    next: `trimast up`, then `trimast run -- echo hello` and `trimast tasks`")
+
+
+def _failover_table(failover: Failover, tally: Tally) -> Table:
+    table = Table(title=f"{failover.killed} killed, {failover.leader} took over")
+    table.add_column("since the kill")
+    table.add_column("seconds", justify="right")
+    rows: tuple[tuple[str, float | None], ...] = (
+        ("new leader elected", failover.leader_s),
+        ("first write committed", failover.commit_s),
+        ("next task started", tally.next_start_s(failover)),
+    )
+    for what, seconds in sorted(rows, key=lambda row: row[1] or float("inf")):
+        table.add_row(what, "-" if seconds is None else f"{seconds:.3f}")
+    return table

@@ -1,0 +1,88 @@
+"""Starts a master or an agent with systemd if its unit is installed, or else in the background."""
+
+import json
+import shutil
+import subprocess
+import sys
+import time
+from pathlib import Path
+from typing import Any, Final
+
+from trimast.auth.identity_directory import write_private
+from trimast.cli.errors import Failed
+from trimast.cli.machines.directories import Machine
+from trimast.local.processes import is_alive, start_detached
+
+SYSTEMD: Final = Path("/run/systemd/system")
+SETTINGS_OF_UNITS: Final = Path("/etc/trimast")
+START_TIMEOUT_S: Final = 30.0
+LOG_LINES_SHOWN: Final = 8
+_POLL_S: Final = 0.02
+
+
+def start(machine: Machine) -> dict[str, Any]:
+    """Start the process and return the contents of its ready file. Raises Failed."""
+    machine.ready_file.unlink(missing_ok=True)
+    unit = f"trimast-{machine.kind}"
+    process = None
+    if _has_unit(unit):
+        variables = f"TRIMAST_CONFIG={machine.settings}\n"
+        write_private(SETTINGS_OF_UNITS / f"{machine.kind}.env", variables.encode())
+        _chown_to_unit_user(unit, machine)
+        subprocess.run(["systemctl", "enable", "--now", unit], check=True)
+    else:
+        process = start_detached(machine.kind, ["--config", str(machine.settings)], machine.log)
+    end_s = time.monotonic() + START_TIMEOUT_S
+    while True:
+        ready = _ready(machine)
+        if ready is not None:
+            return ready
+        if process is not None and not is_alive(process):
+            raise Failed(
+                f"the {machine.kind} exited; the end of its log:\n{_log_tail(machine.log)}"
+            )
+        if time.monotonic() >= end_s:
+            where = f"journalctl -u {unit}" if process is None else str(machine.log)
+            raise Failed(
+                f"the {machine.kind} was not ready after {START_TIMEOUT_S:g} s; see {where}"
+            )
+        time.sleep(_POLL_S)
+
+
+def start_command(machine: Machine) -> str:
+    """Return the command that starts the process manually."""
+    return f"{Path(sys.argv[0]).name} {machine.kind} --config {machine.settings}"
+
+
+def _has_unit(unit: str) -> bool:
+    if not SYSTEMD.is_dir():
+        return False
+    found = subprocess.run(["systemctl", "cat", unit], capture_output=True, check=False)
+    return found.returncode == 0
+
+
+def _chown_to_unit_user(unit: str, machine: Machine) -> None:
+    """Give the files to the unit's Unix user: masters are not root, and renew certificates."""
+    shown = subprocess.run(
+        ["systemctl", "show", "--property=User", "--value", unit],
+        capture_output=True,
+        text=True,
+        check=True,
+    )
+    user = shown.stdout.strip()
+    if user:
+        for path in (machine.folder, *machine.folder.rglob("*")):
+            shutil.chown(path, user, user)
+
+
+def _ready(machine: Machine) -> dict[str, Any] | None:
+    try:
+        ready: dict[str, Any] = json.loads(machine.ready_file.read_text(encoding="utf-8"))
+    except (OSError, ValueError):
+        return None
+    return ready if ready["id"] else None
+
+
+def _log_tail(log: Path) -> str:
+    lines = log.read_text(encoding="utf-8", errors="replace").splitlines()[-LOG_LINES_SHOWN:]
+    return "\n".join(f"  {line}" for line in lines)

@@ -1,0 +1,142 @@
+"""Prints listings as a table or as JSON."""
+
+import json
+import os
+import sys
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from trimast.model.strings import printable
+
+if TYPE_CHECKING:  # Short commands avoid this slow import.
+    from google.protobuf.message import Message
+
+Row = Mapping[str, Any]
+_UNITS_S: Final = ((86_400, "d"), (3_600, "h"), (60, "m"))
+
+_COLOURS: Final = {
+    "active": "green",
+    "leading": "green",
+    "running": "green",
+    "finished": "dim",
+    "staging": "yellow",
+    "starting": "yellow",
+    "killing": "yellow",
+    "disconnected": "yellow",
+    "unreachable": "red",
+    "short_of_space": "red",
+    "failed": "red",
+    "killed": "red",
+    "lost": "red",
+    "error": "red",
+    "no leader": "red",
+}
+
+_FORCE_COLOUR_VARIABLES: Final = frozenset({"FORCE_COLOR", "TTY_COMPATIBLE"})
+"""Environment variables that make `rich` write colours into a pipe."""
+
+json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+completed_option = click.option("--completed", is_flag=True, help="Also list completed entries.")
+
+
+def print_rows(
+    rows: Sequence[Row],
+    columns: Sequence[str],
+    *,
+    as_json: bool,
+    empty_message: str,
+    optional_columns: Sequence[str] = (),
+) -> None:
+    """Print rows as a table or as JSON.
+
+    Args:
+        columns: names of the values to show, in order.
+        empty_message: what to print if there are no rows.
+        optional_columns: columns that the table omits if no row has a value in them.
+    """
+    if as_json:
+        print(json.dumps([{name: row[name] for name in columns} for row in rows], indent=2))
+        return
+    if not rows:
+        click.echo(empty_message, err=True)
+        return
+    shown = [
+        name for name in columns if name not in optional_columns or any(row[name] for row in rows)
+    ]
+    _print_table(rows, shown)
+
+
+def message_to_dict(message: "Message") -> dict[str, Any]:
+    """Convert a message to a dict for JSON, keeping numbers numeric. Unset fields are None."""
+    return {field.name: _plain(message, field.name) for field in message.DESCRIPTOR.fields}
+
+
+def _plain(message: "Message", name: str) -> Any:
+    from google.protobuf.message import Message
+
+    value = getattr(message, name)
+    field = message.DESCRIPTOR.fields_by_name[name]
+    if field.has_presence and not message.HasField(name):
+        return None
+    if isinstance(value, Message):
+        return message_to_dict(value)
+    if isinstance(value, str | int | float):
+        return value
+    return [message_to_dict(each) if isinstance(each, Message) else each for each in value]
+
+
+def format_duration(duration_ms: int) -> str:
+    """Format a duration in the largest unit that fits at least twice: 90s, 5m, 47h, 3d."""
+    seconds = max(0, duration_ms) // 1000
+    found = (f"{seconds // unit_s}{name}" for unit_s, name in _UNITS_S if seconds >= 2 * unit_s)
+    return next(found, f"{seconds}s")
+
+
+def format_empty_listing(what: str, *, completed: bool) -> str:
+    """Return the message for an empty listing that supports --completed."""
+    return f"no {what}" if completed else f"no current {what} (--completed lists earlier ones)"
+
+
+def _print_table(rows: Sequence[Row], columns: Sequence[str]) -> None:
+    are_numbers = [all(isinstance(row[name], int) for row in rows) for name in columns]
+    lines = [[name.replace("_", " ") for name in columns]]
+    lines += [[_format_cell(row[name]) for name in columns] for row in rows]
+    if sys.stdout.isatty() or not _FORCE_COLOUR_VARIABLES.isdisjoint(os.environ):
+        _print_coloured(lines, columns, are_numbers)
+        return
+    # In a pipe, lines are not wrapped or truncated.
+    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
+    for line in lines:
+        cells = zip(line, widths, are_numbers, strict=True)
+        print("  ".join(f"{text:{'>' if number else '<'}{width}}" for text, width, number in cells))
+
+
+def _print_coloured(
+    lines: Sequence[Sequence[str]], columns: Sequence[str], are_numbers: Sequence[bool]
+) -> None:
+    """Print a coloured table that fits the terminal."""
+    from rich.console import Console
+    from rich.table import Table
+    from rich.text import Text
+
+    table = Table(box=None, pad_edge=False, header_style="bold")
+    header, *rows = lines
+    for title, name, is_number in zip(header, columns, are_numbers, strict=True):
+        is_key = name in {"id", "state"}
+        table.add_column(title, justify="right" if is_number else "left", no_wrap=is_key)
+    for row in rows:
+        cells = zip(row, columns, strict=True)
+        table.add_row(
+            *(Text(text, _COLOURS.get(text, "") if name == "state" else "") for text, name in cells)
+        )
+    Console().print(table)
+
+
+def _format_cell(value: object) -> str:
+    if value is None:
+        return "-"
+    if isinstance(value, bool):
+        return "yes" if value else "no"
+    return printable(str(value))

@@ -1,1 +1,0 @@
-"""Access to a task's sandbox for `trimast task`: output, files, and commands run in it."""

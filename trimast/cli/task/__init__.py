@@ -1,0 +1,1 @@
+"""Commands that list tasks and access their sandboxes."""

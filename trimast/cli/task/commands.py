@@ -1,0 +1,242 @@
+"""`trimast task ...`: commands for one task."""
+
+import sys
+import time
+from pathlib import Path
+from typing import Final
+
+import click
+import grpc.aio
+
+from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
+from trimast.cli.completion import complete_task
+from trimast.cli.connection import Masters, masters_options, resolve_masters
+from trimast.cli.errors import Failed, InvalidUsage, run_async
+from trimast.cli.leader import send_to_leader
+from trimast.cli.output import Row
+from trimast.cli.task.agent_http import AgentUnreachable
+from trimast.cli.task.exec import attach, execute
+from trimast.cli.task.files import files
+from trimast.cli.task.lookup import (
+    NotStarted,
+    find_launches,
+    format_framework_ids,
+    framework_option,
+    has_ended,
+    locate_task,
+    wait_for_start,
+)
+from trimast.cli.task.output import TaskOutput
+from trimast.model.task_lifecycle import TERMINAL_STATES
+from trimast.net.failover import Outcome
+
+FOLLOW_POLL_S: Final = 0.25
+STATE_POLL_S: Final = 1.0
+GRACE_MAX_S: Final = 30 * 24 * 60 * 60
+
+
+@click.group()
+def task() -> None:
+    """Inspect or control one task."""
+
+
+task.add_command(files)
+task.add_command(execute)
+task.add_command(attach)
+
+
+@task.command("logs")
+@click.argument("task_id", shell_complete=complete_task)
+@masters_options
+@framework_option
+@click.option("--stderr", "is_stderr", is_flag=True, help="Print stderr instead of stdout.")
+@click.option("-f", "--follow", is_flag=True, help="Keep printing new output until the task exits.")
+@click.option(
+    "--tail",
+    "lines",
+    type=click.IntRange(min=0),
+    metavar="LINES",
+    help="Start with the last LINES lines of the existing output.",
+)
+def logs(
+    task_id: str,
+    master: str | None,
+    folder: Path | None,
+    timeout_s: float,
+    framework_id: str,
+    is_stderr: bool,
+    follow: bool,
+    lines: int | None,
+) -> None:
+    """Print the output of a task.
+
+    With --follow, wait for a job instance that has not started yet.
+    """
+    masters = resolve_masters(master, folder, timeout_s)
+    name = "stderr" if is_stderr else "stdout"
+    try:
+        row, output = _open_output(masters, task_id, framework_id, name, waits=follow)
+        if lines is not None:
+            output.skip_to_last(lines)
+        # Determine the end first, because a task may write faster than this can print.
+        _copy(output, until=output.written_bytes())
+        is_over, looked_s = not follow, time.monotonic()
+        while not is_over:
+            time.sleep(FOLLOW_POLL_S)
+            if time.monotonic() - looked_s >= STATE_POLL_S:
+                is_over = has_ended(masters, row["id"], row["framework_id"])
+                looked_s = time.monotonic()
+            # Read after checking the state, so that a finished task's last output is included.
+            _copy(output)
+    except KeyboardInterrupt:
+        sys.exit(130)
+
+
+@task.command("kill")
+@click.argument("task_id", shell_complete=complete_task)
+@masters_options
+@framework_option
+@click.option(
+    "--grace",
+    "grace_s",
+    type=click.FloatRange(0, GRACE_MAX_S),
+    metavar="SECONDS",
+    help="Time from SIGTERM to SIGKILL.  [default: the task's own]",
+)
+def kill(
+    task_id: str,
+    master: str | None,
+    folder: Path | None,
+    timeout_s: float,
+    framework_id: str,
+    grace_s: float | None,
+) -> None:
+    """Kill a task, without waiting for it to exit."""
+    masters = resolve_masters(master, folder, timeout_s)
+    row = _find_active_task(masters, task_id, framework_id)
+    run_async(lambda: _kill(masters, row, grace_s))
+    click.echo(f"asked {task_id} to stop", err=True)
+
+
+async def _kill(masters: Masters, row: Row, grace_s: float | None) -> None:
+    request = cluster_pb2.OperatorKillTaskRequest(
+        framework_id=row["framework_id"], task_id=row["id"]
+    )
+    if grace_s is not None:
+        request.grace_ms = round(grace_s * 1000)
+
+    async def find_outcome(
+        channel: grpc.aio.Channel,
+    ) -> cluster_pb2.OperatorKillTaskReply | Outcome:
+        listing = cluster_pb2_grpc.ClusterStub(channel).ListTasks(
+            cluster_pb2.ListTasksRequest(framework_id=request.framework_id, task_id=request.task_id)
+        )
+        alive = {row.id async for portion in listing for row in portion.tasks}
+        has_ended = request.task_id not in alive
+        return cluster_pb2.OperatorKillTaskReply() if has_ended else Outcome.UNKNOWN
+
+    await send_to_leader(
+        masters,
+        lambda channel: cluster_pb2_grpc.ClusterStub(channel).KillTask(request),
+        find_outcome,
+    )
+
+
+@task.command("pause")
+@click.argument("task_id", shell_complete=complete_task)
+@masters_options
+@framework_option
+def pause(
+    task_id: str, master: str | None, folder: Path | None, timeout_s: float, framework_id: str
+) -> None:
+    """Pause a running task. It keeps its resources until it is resumed or killed."""
+    _pause(resolve_masters(master, folder, timeout_s), task_id, framework_id, paused=True)
+
+
+@task.command("resume")
+@click.argument("task_id", shell_complete=complete_task)
+@masters_options
+@framework_option
+def resume(
+    task_id: str, master: str | None, folder: Path | None, timeout_s: float, framework_id: str
+) -> None:
+    """Resume a paused task."""
+    _pause(resolve_masters(master, folder, timeout_s), task_id, framework_id, paused=False)
+
+
+def _pause(masters: Masters, task_id: str, framework_id: str, *, paused: bool) -> None:
+    row = _find_active_task(masters, task_id, framework_id)
+    request = cluster_pb2.OperatorPauseTaskRequest(
+        framework_id=row["framework_id"], task_id=row["id"], paused=paused
+    )
+    run_async(
+        lambda: send_to_leader(
+            masters, lambda channel: cluster_pb2_grpc.ClusterStub(channel).PauseTask(request)
+        )
+    )
+    click.echo(f"asked {task_id} to {'pause' if paused else 'resume'}", err=True)
+
+
+def _find_active_task(masters: Masters, task_id: str, framework_id: str) -> Row:
+    """Return the active launch of a task, or of a job instance such as `sweep.3`."""
+    try:
+        launches = find_launches(masters, task_id, framework_id)
+    except Failed:
+        newest, _ = locate_task(masters, task_id, framework_id)
+        launches = find_launches(masters, newest["id"], newest["framework_id"])
+    alive = [row for row in launches if row["state"] not in TERMINAL_STATES]
+    if not alive:
+        raise Failed(f"{task_id} has already terminated: {launches[0]['state']}")
+    if len(alive) > 1:
+        raise InvalidUsage(
+            f"several frameworks have a task {task_id}; choose one with --framework "
+            f"{format_framework_ids(alive)}"
+        )
+    return alive[0]
+
+
+def _open_output(
+    masters: Masters, task_id: str, framework_id: str, name: str, *, waits: bool
+) -> tuple[Row, TaskOutput]:
+    """Return the task and a reader of its output.
+
+    Args:
+        name: stdout or stderr.
+        waits: wait for a pending task to start.
+
+    Raises:
+        Failed: there is no output.
+    """
+    while True:
+        try:
+            row, agent = locate_task(masters, task_id, framework_id)
+        except NotStarted as instance:
+            if not waits:
+                raise
+            wait_for_start(masters, instance)
+            continue
+        output = TaskOutput(agent, row["framework_id"], row["id"], name, fence=row["fence"])
+        try:
+            output.written_bytes()
+            return row, output
+        except AgentUnreachable:
+            raise
+        except Failed:  # The agent may still be preparing the sandbox.
+            if not waits or has_ended(masters, row["id"], row["framework_id"]):
+                raise
+        time.sleep(FOLLOW_POLL_S)
+
+
+def _copy(output: TaskOutput, *, until: int | None = None) -> None:
+    """Print the available output.
+
+    Args:
+        until: position to print at least; stops soon after it.
+    """
+    missed = output.missed_bytes
+    while (until is None or output.position < until) and (piece := output.read()):
+        if output.missed_bytes > missed:
+            lost, missed = output.missed_bytes - missed, output.missed_bytes
+            click.echo(f"trimast: {lost} bytes were rotated away before they were read", err=True)
+        sys.stdout.buffer.write(piece)
+    sys.stdout.buffer.flush()

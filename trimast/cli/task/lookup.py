@@ -1,0 +1,151 @@
+"""Finds a task by its id, and its agent."""
+
+import asyncio
+import re
+from typing import Final
+
+import click
+import grpc
+import grpc.aio
+
+from protos.trimast.v1.jobs_pb2 import JobRow, ShowJobReply
+from trimast.cli.cluster.agents import agent_rows
+from trimast.cli.connection import Masters
+from trimast.cli.errors import Failed, run_async
+from trimast.cli.leader import job_client
+from trimast.cli.output import Row
+from trimast.cli.task.listing import task_rows
+from trimast.jobs.client import newest_task
+from trimast.jobs.outputs import list_files
+from trimast.jobs.poll import POLL_FIRST_S, next_interval_s
+from trimast.model.ids import JobName
+from trimast.model.jobs.choices import COUNT_MAX
+from trimast.model.jobs.info import JOBS, task_id_of
+from trimast.model.task_lifecycle import TERMINAL_STATES
+from trimast.net.http_peer import HttpPeer
+
+_INSTANCE: Final = re.compile(r"(.+?)\.(\d+)(?:\.(\d+))?", re.ASCII)
+"""Matches a job name, an instance number and an optional attempt number."""
+
+framework_option = click.option(
+    "--framework",
+    "framework_id",
+    default="",
+    metavar="ID",
+    help="The task's framework, if several have a task with this id.",
+)
+
+
+class NotStarted(Failed):
+    """A job instance has not started for the first time yet."""
+
+    def __init__(self, job: str, number: int) -> None:
+        super().__init__(f"{job}.{number} has not started yet; see: trimast explain job {job}")
+        self.job = job
+        self.number = number
+
+
+def locate_task(masters: Masters, task_id: str, framework_id: str) -> tuple[Row, HttpPeer]:
+    """Return the task's latest launch and its agent. Raises Failed or NotStarted.
+
+    Args:
+        task_id: a task id, or a job instance such as `sweep.3`, meaning its latest task.
+    """
+    try:
+        launches = find_launches(masters, task_id, framework_id)
+    except Failed:
+        location = _locate_instance(masters, task_id) if framework_id in {"", JOBS} else None
+        if location is None:
+            raise
+        return location
+    row = launches[0]
+    if len({each["framework_id"] for each in launches}) > 1:
+        click.echo(
+            f"trimast: several frameworks have a task {task_id}; showing the latest. "
+            f"Choose another with --framework: {format_framework_ids(launches[1:])}",
+            err=True,
+        )
+    agents = run_async(lambda: agent_rows(masters, row["agent_id"]))
+    if not agents or not agents[0]["http"]:
+        raise Failed(f"the agent of {task_id}, {row['agent_id']!r}, is no longer registered")
+    return row, masters.agent_at(agents[0]["http"])
+
+
+def _locate_instance(masters: Masters, text: str) -> tuple[Row, HttpPeer] | None:
+    """Locate the latest task of an instance, or the task of the attempt that `text` names.
+
+    Raises:
+        NotStarted: the instance has never run.
+    """
+    parsed = _INSTANCE.fullmatch(text)
+    if parsed is None or int(parsed[2]) >= COUNT_MAX:
+        return None
+    number, attempt = int(parsed[2]), parsed[3]
+    shown = run_async(lambda: _show_instance(masters, parsed[1], number))
+    newest = newest_task(shown)
+    if newest is not None and (attempt is None or newest.task_id.endswith(f".{attempt}")):
+        return _row(newest.task_id), masters.agent_at(newest.agent_http)
+    waiting = NotStarted(shown.job.name, number)
+    if any(not row.task_id for row in shown.instances):
+        raise waiting
+    # The masters know only the newest tasks of each job, but agents keep the files of all.
+    registered = run_async(lambda: agent_rows(masters))
+    agents = [masters.agent_at(row["http"]) for row in registered if row["http"]]
+    for file in list_files(agents, shown.job, "stdout", {number}).files:
+        if attempt in {None, str(file.attempt)}:
+            task_id = task_id_of(JobName(shown.job.name), number, file.attempt)
+            return _row(task_id, file.fence), file.agent
+    if shown.instances:
+        raise waiting
+    return None
+
+
+def _row(task_id: str, fence: int = 0) -> Row:
+    """Return the row of a job's task. Fence 0 selects the latest launch with this id."""
+    return {"id": task_id, "framework_id": JOBS, "fence": fence}
+
+
+async def _show_instance(masters: Masters, name: str, number: int) -> ShowJobReply:
+    """Show an instance, or return only the job's name if the masters have removed the job."""
+    async with job_client(masters) as client:
+        try:
+            return await client.show(name, number)
+        except grpc.aio.AioRpcError as error:
+            if error.code() is not grpc.StatusCode.NOT_FOUND:
+                raise
+            return ShowJobReply(job=JobRow(name=name))
+
+
+def wait_for_start(masters: Masters, instance: NotStarted) -> None:
+    """Poll this instance until it has started or will never start."""
+
+    async def wait() -> None:
+        poll_s = POLL_FIRST_S
+        async with job_client(masters) as client:
+            while any(
+                row.state == "waiting"
+                for row in (await client.show(instance.job, instance.number)).instances
+            ):
+                await asyncio.sleep(poll_s)
+                poll_s = next_interval_s(poll_s)
+
+    run_async(wait)
+
+
+def has_ended(masters: Masters, task_id: str, framework_id: str) -> bool:
+    """Return whether a task has terminated. A task that the masters no longer list has."""
+    rows = run_async(lambda: task_rows(masters, framework_id, False, task_id))
+    return all(row["state"] in TERMINAL_STATES for row in rows)
+
+
+def find_launches(masters: Masters, task_id: str, framework_id: str) -> list[Row]:
+    """Return all launches with this task id, latest first. Any framework can reuse an id."""
+    found = run_async(lambda: task_rows(masters, framework_id, True, task_id))
+    if not found:
+        where = f" in framework {framework_id}" if framework_id else ""
+        raise Failed(f"no task {task_id!r} is known{where}; see: trimast tasks --completed")
+    return sorted(found, key=lambda row: int(row["fence"]), reverse=True)
+
+
+def format_framework_ids(rows: list[Row]) -> str:
+    return ", ".join(dict.fromkeys(row["framework_id"] for row in rows))

@@ -1,0 +1,75 @@
+"""Detects a leader that the other masters follow but that this machine cannot reach."""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final
+
+import grpc.aio
+
+from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
+from trimast.net.leader_finder import LeaderFinder
+
+_QUERY_TIMEOUT_S: Final = 0.5
+
+
+class LeaderUnreachable(Exception):
+    """There is a leader, but this machine cannot reach it. The message names its address."""
+
+
+@dataclass(frozen=True, slots=True)
+class HiddenLeader:
+    """A leader that only other masters can reach.
+
+    Attributes:
+        grpc: the leader's address.
+        followers: the address of each of its followers, by id; at least one.
+    """
+
+    master_id: str
+    grpc: str
+    followers: dict[str, str]
+
+    def __str__(self) -> str:
+        *others, last = sorted(self.followers)
+        ids = f"{', '.join(others)} and {last}" if others else last
+        say = "say" if others else "says"
+        return (
+            f"{self.master_id} leads and cannot be reached from here at {self.grpc}; {ids} {say} so"
+        )
+
+
+async def find_hidden_leader(finder: LeaderFinder) -> HiddenLeader | None:
+    """Return the unreachable leader that a reachable master follows, or None."""
+    replies = await _query_all(finder, finder.addresses)
+    named = {master.grpc for reply in replies.values() for master in reply.masters if master.grpc}
+    replies |= await _query_all(finder, named.difference(finder.addresses))
+    answered = {reply.master_id for reply in replies.values()}
+    followers: dict[tuple[int, str, str], dict[str, str]] = defaultdict(dict)
+    for address, reply in replies.items():
+        if reply.leader_id and reply.leader_id not in answered:
+            leader = reply.term, reply.leader_id, reply.leader_grpc
+            followers[leader][reply.master_id] = address
+    if not followers:
+        return None
+    leader = max(followers)  # A follower in an earlier term does not know the later leader yet.
+    _, master_id, where = leader
+    return HiddenLeader(master_id, where, followers[leader])
+
+
+async def _query_all(
+    finder: LeaderFinder, addresses: Iterable[str]
+) -> dict[str, cluster_pb2.GetLeaderReply]:
+    """Return the replies of the reachable masters, by address."""
+    asked = sorted(addresses)
+    replies = await asyncio.gather(*(_query(finder, address) for address in asked))
+    return {a: reply for a, reply in zip(asked, replies, strict=True) if reply is not None}
+
+
+async def _query(finder: LeaderFinder, address: str) -> cluster_pb2.GetLeaderReply | None:
+    stub = cluster_pb2_grpc.ClusterStub(finder.channel(address))
+    try:
+        return await stub.GetLeader(cluster_pb2.GetLeaderRequest(), timeout=_QUERY_TIMEOUT_S)
+    except grpc.aio.AioRpcError:
+        return None

@@ -1,1 +1,0 @@
-"""Identifies the clients of gRPC and HTTP ports by their certificates, and checks permissions."""

@@ -1,1 +1,0 @@
-"""TLS certificates of a cluster: identities, reading and checking, issuing."""

@@ -1,0 +1,363 @@
+"""Starts, stops and restarts a local cluster and its processes."""
+
+import contextlib
+import dataclasses
+import fcntl
+import re
+import shutil
+import signal
+import socket
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from random import Random
+from typing import Final
+
+from trimast.local.cluster_file import (
+    FIRST_TASK_PORT,
+    ClusterFile,
+    Member,
+    default_folder,
+    load,
+    plan_cluster,
+    save,
+    with_agents,
+)
+from trimast.local.processes import (
+    is_alive,
+    keepers_under,
+    launchers_under,
+    send,
+    servers_under,
+    stop,
+    tasks_left_under,
+    wait_gone,
+)
+from trimast.local.startup import StartFailed, start_member, wait_until_serving
+from trimast.model.listen_policy import REFUSED_BY_BROWSERS
+
+MEMBERS_DEFAULT: Final = 3
+START_TIMEOUT_S: Final = 60.0
+GRACE_S: Final = 10.0
+KILL_WAIT_S: Final = 5.0
+OWN_FILES: Final = re.compile(r"cluster\.(json|lock)|targets\.json|logs|[ma]\d+(\.ready)?")
+"""Matches the entries of a cluster's directory that Trimast created, as opposed to the user."""
+
+
+class WrongState(Exception):
+    """The cluster's state does not allow the request. The message contains the remedy."""
+
+
+def cluster_in(folder: Path) -> ClusterFile:
+    """Load the cluster in a directory. Raises WrongState if there is none."""
+    cluster = load(folder.absolute())
+    if cluster is None:
+        raise WrongState(f"there is no cluster in {folder}; start one: trimast up --dir {folder}")
+    return cluster
+
+
+async def bring_up(
+    folder: Path,
+    *,
+    masters: int | None = None,
+    agents: int | None = None,
+    resources: str | None = None,
+    allow_users: tuple[str, ...] | None = None,
+    timeout_s: float = START_TIMEOUT_S,
+) -> ClusterFile:
+    """Start a new cluster, or restart a stopped one with its data, and wait until it is ready.
+
+    Args:
+        masters, agents, resources: None keeps the current value. A new cluster defaults to 3
+            masters and 3 agents, each agent with an equal share of the machine.
+        allow_users: Unix users besides root and the owner; None keeps the current value.
+
+    Raises:
+        WrongState: the cluster is already running, or has a different number of masters.
+        StartFailed: the cluster did not become ready, and was stopped again.
+    """
+    load(folder)  # Refuses a directory of another format before the lock file is written.
+    with _lock(_ensure_directory(folder)):
+        cluster = _prepare_cluster(folder, masters, agents, resources)
+        if allow_users is not None:
+            cluster = dataclasses.replace(cluster, allow_users=allow_users)
+        save(cluster)
+        try:
+            for member in cluster.members:
+                cluster = start_member(cluster, member)
+            return await wait_until_serving(cluster, timeout_s)
+        except BaseException:
+            _stop_all(cluster, GRACE_S)
+            raise
+
+
+def bring_down(folder: Path, *, grace_s: float = GRACE_S, delete: bool = False) -> int:
+    """Stop all processes, agents and tasks first, and return how many members were running.
+
+    Args:
+        delete: also delete the data and logs, but no other files in the directory.
+
+    Raises:
+        WrongState: there is no cluster.
+    """
+    cluster = cluster_in(folder)
+    with _lock(cluster.folder):
+        cluster = cluster_in(folder)
+        alive = len(cluster.alive)
+        cluster = _clean_up_after_killed_agents(cluster, grace_s)
+        _stop_all(cluster, grace_s)
+        for agent in cluster.agents:
+            cluster = cluster.replaced(dataclasses.replace(agent, process=None))
+        save(cluster)
+        if delete:
+            _delete(cluster.folder)
+        return alive
+
+
+def _clean_up_after_killed_agents(cluster: ClusterFile, grace_s: float) -> ClusterFile:
+    """Run killed agents in cleanup mode: only they can release containers, addresses and ports."""
+    killed = [each for each in cluster.agents if each.process and not is_alive(each.process)]
+    for agent in killed:
+        cluster = start_member(cluster, agent, "--recover", "cleanup")
+    cleaning = (_member(cluster, agent.id).process for agent in killed)
+    wait_gone(filter(None, cleaning), grace_s)
+    return cluster
+
+
+def _delete(folder: Path) -> None:
+    for path in folder.iterdir():
+        if not OWN_FILES.fullmatch(path.name):
+            continue
+        if path.is_dir() and not path.is_symlink():
+            shutil.rmtree(path)
+        else:
+            path.unlink()
+    if not any(folder.iterdir()):
+        folder.rmdir()
+
+
+def kill_member(cluster: ClusterFile, member_id: str) -> Member:
+    """Kill a process (kill -9) and wait for it to exit.
+
+    Raises:
+        WrongState: no such member, or it is not running.
+    """
+    member = _member(cluster, member_id)
+    if member.process is None or not send(member.process, signal.SIGKILL):
+        raise WrongState(f"{member_id} is not running; start it: trimast revive {member_id}")
+    wait_gone([member.process], KILL_WAIT_S)
+    return member
+
+
+def start_one(cluster: ClusterFile, member_id: str) -> ClusterFile:
+    """Restart a stopped process with its ports and data, without waiting until it is ready.
+
+    Raises:
+        WrongState: no such member, or it is running.
+    """
+    member = _member(cluster, member_id)
+    if is_alive(member.process):
+        raise WrongState(f"{member_id} is running")
+    return start_member(cluster, member)
+
+
+async def revive(folder: Path, *, timeout_s: float = START_TIMEOUT_S) -> list[Member]:
+    """Restart all stopped processes, wait until the cluster is ready, and return them.
+
+    Raises:
+        WrongState: there is no cluster.
+        StartFailed: it did not become ready; running processes are left running.
+    """
+    cluster = cluster_in(folder)
+    with _lock(cluster.folder):
+        cluster = cluster_in(folder)
+        dead = [member for member in cluster.members if not is_alive(member.process)]
+        for member in dead:
+            cluster = start_member(cluster, member)
+        await wait_until_serving(cluster, timeout_s)
+        return dead
+
+
+def _stop_all(cluster: ClusterFile, grace_s: float) -> None:
+    # An agent leaves its tasks running on SIGTERM, but kills them on SIGUSR1.
+    for members, number in ((cluster.agents, signal.SIGUSR1), (cluster.masters, signal.SIGTERM)):
+        stop([m.process for m in members if m.process is not None], grace_s, number)
+    # Kill processes that a failed start did not record, and the launchers and tasks of killed
+    # agents. Tasks come last, since the others could start more of them.
+    for find_left in (servers_under, launchers_under, tasks_left_under):
+        left = list(find_left(cluster.folder))
+        for process in left:
+            send(process, signal.SIGKILL)
+        wait_gone(left, KILL_WAIT_S)
+    # Processes that a task left behind in another session can prevent a keeper from exiting.
+    for keeper in wait_gone(keepers_under(cluster.folder), KILL_WAIT_S):
+        send(keeper, signal.SIGKILL)
+
+
+def _prepare_cluster(
+    folder: Path,
+    masters: int | None,
+    agents: int | None,
+    resources: str | None,
+) -> ClusterFile:
+    folder = folder.absolute()
+    cluster = load(folder)
+    if cluster is not None:
+        _check_restartable(cluster, masters)
+        return _on_free_ports(_with_agents(cluster, agents, resources))
+    masters = MEMBERS_DEFAULT if masters is None else masters
+    agents = MEMBERS_DEFAULT if agents is None else agents
+    usual = default_ports(masters, agents) if folder == default_folder() else None
+    ports = usual or free_ports(3 * masters + agents, Random())
+    return plan_cluster(folder, ports, masters, agents, resources or "")
+
+
+def _ensure_directory(folder: Path) -> Path:
+    folder.mkdir(parents=True, exist_ok=True)
+    return folder
+
+
+def _check_restartable(cluster: ClusterFile, masters: int | None) -> None:
+    where = f"the cluster in {cluster.folder}"
+    if cluster.alive:
+        dead = [member.id for member in cluster.members if member not in cluster.alive]
+        hint = f"restart its stopped processes ({', '.join(dead)}): trimast revive" if dead else ""
+        raise WrongState(f"{where} is running already; {hint or 'stop it first: trimast down'}")
+    remedy = "delete it first: trimast down --delete; or use another --dir"
+    if masters is not None and masters != len(cluster.masters):
+        raise WrongState(f"{where} has {len(cluster.masters)} masters, not {masters}; {remedy}")
+
+
+def _with_agents(cluster: ClusterFile, agents: int | None, resources: str | None) -> ClusterFile:
+    """Change the number and resources of the agents. None keeps the current value."""
+    has = len(cluster.agents)
+    count = has if agents is None else agents
+    if resources is None:
+        resources = cluster.agents[0].resources if cluster.agents else ""
+    new_ports = free_ports(max(0, count - has), Random())
+    return with_agents(cluster, new_ports, count, resources)
+
+
+def _on_free_ports(cluster: ClusterFile) -> ClusterFile:
+    """Reassign the ports that are in use or that browsers block, and keep all others."""
+    masters = [address for m in cluster.masters for address in (m.http, m.grpc, m.raft)]
+    addresses = [*masters, *(agent.http for agent in cluster.agents)]
+    lost = [address for address in addresses if not is_free(_port(address))]
+    ports = free_ports(len(lost), Random(), map(_port, addresses))
+    new = {old: f"127.0.0.1:{port}" for old, port in zip(lost, ports, strict=True)}
+    return dataclasses.replace(
+        cluster,
+        masters=tuple(
+            dataclasses.replace(
+                m,
+                http=new.get(m.http, m.http),
+                grpc=new.get(m.grpc, m.grpc),
+                raft=new.get(m.raft, m.raft),
+            )
+            for m in cluster.masters
+        ),
+        agents=tuple(
+            dataclasses.replace(agent, http=new.get(agent.http, agent.http))
+            for agent in cluster.agents
+        ),
+    )
+
+
+def _port(address: str) -> int:
+    return int(address.rpartition(":")[2])
+
+
+def _member(cluster: ClusterFile, member_id: str) -> Member:
+    member = cluster.member(member_id)
+    if member is None:
+        known = ", ".join(each.id for each in cluster.members)
+        raise WrongState(f"there is no {member_id} in {cluster.folder}; there are: {known}")
+    return member
+
+
+@contextlib.contextmanager
+def _lock(folder: Path) -> Iterator[None]:
+    """Lock the folder, so that two commands do not start and stop processes at the same time."""
+    with (folder / "cluster.lock").open("w") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise WrongState(f"another trimast command is using {folder}") from None
+        yield
+
+
+__all__ = [
+    "StartFailed",
+    "WrongState",
+    "bring_down",
+    "bring_up",
+    "cluster_in",
+    "default_folder",
+    "kill_member",
+    "revive",
+    "start_one",
+]
+
+
+HOST: Final = "127.0.0.1"
+_LOWEST: Final = 10_000
+_EPHEMERAL_DEFAULT: Final = (32_768, 60_999)
+
+
+class NoFreePort(Exception):
+    """All ports that were tried are in use."""
+
+
+def free_ports(count: int, random: Random, taken: Iterable[int] = ()) -> list[int]:
+    """Return `count` distinct free ports below the ephemeral range and the task ports.
+
+    Otherwise an outgoing connection or a task could take the port of a killed master, which then
+    could not restart.
+
+    Raises:
+        NoFreePort: too few ports are free.
+    """
+    refused = set(taken)
+    found: list[int] = []
+    candidates = range(_LOWEST, max(_LOWEST + 1_000, min(FIRST_TASK_PORT, _ephemeral_first())))
+    for port in random.sample(candidates, k=min(len(candidates), 1_000 + 10 * count)):
+        if len(found) == count:
+            break
+        if port not in refused and is_free(port):
+            found.append(port)
+    if len(found) < count:
+        raise NoFreePort(f"{count} free ports are needed, but only {len(found)} were found")
+    return found
+
+
+def default_ports(masters: int, agents: int) -> list[int] | None:
+    """Return the default ports, or None if any of them is in use.
+
+    Fixed ports keep bookmarks and scrape configurations valid. m1 gets 5050 (HTTP), 5052 (gRPC) and
+    5053 (Raft), a1 gets 5051, and each further member adds 100. A step of 10 would reach 5060 and
+    5061, which browsers block. The order is the one that `plan_cluster` expects.
+    """
+    ports = [port + 100 * number for number in range(masters) for port in (5050, 5052, 5053)]
+    ports += [5051 + 100 * number for number in range(agents)]
+    return ports if all(map(is_free, ports)) else None
+
+
+def is_free(port: int) -> bool:
+    """Return whether a server can listen on the port, and browsers allow it."""
+    if port in REFUSED_BY_BROWSERS:
+        return False
+    with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as probe:
+        # Like servers, ignore connections in TIME_WAIT.
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind((HOST, port))
+        except OSError:
+            return False
+    return True
+
+
+def _ephemeral_first() -> int:
+    try:
+        text = Path("/proc/sys/net/ipv4/ip_local_port_range").read_text(encoding="ascii")
+    except OSError:
+        return _EPHEMERAL_DEFAULT[0]
+    return int(text.split()[0])

@@ -1,0 +1,184 @@
+"""Starts, signals and finds processes of a local cluster, identified by pid and start time.
+
+Most commands only check whether masters are running, so `ctypes` is imported lazily.
+"""
+
+import contextlib
+import os
+import signal
+import sys
+import time
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from trimast.process.modules import child_environment, module_command
+
+SERVER_MODULES: Final = ("master", "agent")
+LAUNCHER_MODULE: Final = "agent.launcher"
+KEEPER_MODULE: Final = "agent.launcher.keeper"
+"""The keeper forks the launcher, which therefore has the same arguments but another name."""
+LAUNCHER_NAME: Final = "launcher"
+_POLL_S: Final = 0.02
+_GONE_STATES: Final = frozenset(b"ZXx")
+
+
+@dataclass(frozen=True, slots=True)
+class ProcessMark:
+    """Identifies a process even if its pid is reused.
+
+    Attributes:
+        start_ticks: start time in clock ticks since boot.
+    """
+
+    pid: int
+    start_ticks: int
+
+
+def mark_of(pid: int) -> ProcessMark | None:
+    """Return the mark of a process, or None if it does not exist or is a zombie."""
+    try:
+        text = Path(f"/proc/{pid}/stat").read_bytes()
+    except OSError:
+        return None
+    # The second field, the name, may contain spaces and brackets.
+    fields = text[text.rindex(b")") + 2 :].split()
+    if fields[0][0] in _GONE_STATES:
+        return None
+    return ProcessMark(pid, int(fields[19]))
+
+
+def is_alive(process: ProcessMark | None) -> bool:
+    return process is not None and mark_of(process.pid) == process
+
+
+def environment_of_children() -> dict[str, str]:
+    """Return this environment without the TRIMAST_* settings, which children must not inherit."""
+    kept = {name: text for name, text in os.environ.items() if not name.startswith("TRIMAST_")}
+    return child_environment(kept)
+
+
+def start_detached(module: str, arguments: Sequence[str], log: Path) -> ProcessMark:
+    """Run `python -m module` in a new session, with its output appended to `log`.
+
+    It keeps running after this process exits, and Ctrl-C does not reach it.
+    """
+    from trimast.process.system_calls import spawn_session
+
+    out = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
+    nothing = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        pid = spawn_session(
+            sys.executable,
+            [*module_command(module), *arguments],
+            environment_of_children(),
+            files=(nothing, out, out),
+        )
+    finally:
+        os.close(out)
+        os.close(nothing)
+    # If it has already exited, use a start time that no process has.
+    return mark_of(pid) or ProcessMark(pid, -1)
+
+
+def send(process: ProcessMark, number: signal.Signals) -> bool:
+    """Signal a process. Return False if it has exited, even if its pid was reused."""
+    from trimast.process.system_calls import pidfd_open, pidfd_send_signal
+
+    try:
+        # The pidfd refers to this process even if its pid is reused before the signal.
+        handle = pidfd_open(process.pid)
+    except OSError:
+        return False
+    try:
+        if not is_alive(process):
+            return False
+        pidfd_send_signal(handle, number)
+    except ProcessLookupError:
+        return False
+    finally:
+        os.close(handle)
+    return True
+
+
+def wait_gone(processes: Iterable[ProcessMark], timeout_s: float) -> list[ProcessMark]:
+    """Wait for processes to exit, and return those still running at the timeout."""
+    end_s = time.monotonic() + timeout_s
+    waiting = list(processes)
+    while True:
+        for process in waiting:
+            _reap(process.pid)
+        waiting = [process for process in waiting if is_alive(process)]
+        if not waiting or time.monotonic() >= end_s:
+            return waiting
+        time.sleep(_POLL_S)
+
+
+def stop(
+    processes: Iterable[ProcessMark], grace_s: float, number: signal.Signals = signal.SIGTERM
+) -> None:
+    """Send SIGTERM to all, and SIGKILL to those still running after `grace_s`."""
+    signalled = [process for process in processes if send(process, number)]
+    # A stopped process handles SIGTERM only after SIGCONT.
+    for process in signalled:
+        send(process, signal.SIGCONT)
+    survivors = wait_gone(signalled, grace_s)
+    for process in survivors:
+        send(process, signal.SIGKILL)
+    wait_gone(survivors, grace_s)
+
+
+def tasks_left_under(folder: Path) -> Iterator[ProcessMark]:
+    """Yield the processes whose environment names a sandbox in this directory."""
+    wanted = f"MESOS_SANDBOX={folder}/".encode()
+    for entry in Path("/proc").iterdir():
+        if not entry.name.isdigit():
+            continue
+        with contextlib.suppress(OSError):
+            variables = (entry / "environ").read_bytes().split(b"\0")
+            process = mark_of(int(entry.name))
+            if process and any(variable.startswith(wanted) for variable in variables):
+                yield process
+
+
+def servers_under(folder: Path) -> Iterator[ProcessMark]:
+    """Yield the masters and agents whose data is in this directory."""
+    for module in SERVER_MODULES:
+        yield from _running(module, folder)
+
+
+def launchers_under(folder: Path) -> Iterator[ProcessMark]:
+    """Yield the launchers of the agents whose data is in this directory."""
+    yield from _running(LAUNCHER_MODULE, folder)  # Started without a keeper.
+    yield from (each for each in _running(KEEPER_MODULE, folder) if _is_launcher(each.pid))
+
+
+def keepers_under(folder: Path) -> Iterator[ProcessMark]:
+    """Return the parents of launchers. Each exits after its launcher and the last task."""
+    return (each for each in _running(KEEPER_MODULE, folder) if not _is_launcher(each.pid))
+
+
+def _is_launcher(pid: int) -> bool:
+    with contextlib.suppress(OSError):
+        return Path(f"/proc/{pid}/comm").read_text(encoding="utf-8").rstrip() == LAUNCHER_NAME
+    return False
+
+
+def _running(module: str, folder: Path) -> Iterator[ProcessMark]:
+    """Yield the `python -m module` processes with an argument inside this directory."""
+    names = {module.encode(), f"trimast.{module}".encode()}
+    wanted = f"{folder}/".encode()
+    for entry in Path("/proc").iterdir():
+        if not entry.name.isdigit():
+            continue
+        with contextlib.suppress(OSError):
+            arguments = (entry / "cmdline").read_bytes().split(b"\0")
+            process = mark_of(int(entry.name))
+            if process and names & set(arguments) and any(a.startswith(wanted) for a in arguments):
+                yield process
+
+
+def _reap(pid: int) -> None:
+    with contextlib.suppress(ChildProcessError):
+        os.waitpid(pid, os.WNOHANG)

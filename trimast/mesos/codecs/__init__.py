@@ -1,0 +1,1 @@
+"""Converts between model values and the protobuf messages of Mesos."""

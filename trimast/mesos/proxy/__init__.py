@@ -1,0 +1,1 @@
+"""The local proxy for Mesos frameworks, including those that use the native libmesos driver."""

@@ -1,0 +1,91 @@
+"""Renders large listings in short slices, and shares each between concurrent requests."""
+
+import asyncio
+from collections.abc import Callable, Hashable, Iterator
+from typing import Final
+
+from prometheus_client import CollectorRegistry, Counter, Histogram
+
+from trimast.mesos.calls import Refusal
+from trimast.process.event_loop import LISTING_SLICE_S, REST_S, Slice, rest
+
+WAITING_MAX: Final = 100
+"""Number of different listings that may be requested at the same time; more are refused."""
+
+_BUCKETS_S: Final = (0.001, 0.005, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0)
+
+
+class Renderer:
+    """Renders one listing at a time. Requests that arrive before a rendering starts share it, so
+    that no client gets data from before its request.
+
+    Args:
+        part: of the names of its metrics, such as "master".
+    """
+
+    def __init__(
+        self,
+        registry: CollectorRegistry,
+        part: str,
+        *,
+        slice_s: float = LISTING_SLICE_S,
+        rest_s: float = REST_S,
+    ) -> None:
+        self._slice_s = slice_s
+        self._rest_s = rest_s
+        self._turn = asyncio.Lock()
+        self._waiting: dict[Hashable, asyncio.Task[bytes]] = {}
+        self._begun: set[asyncio.Task[bytes]] = set()
+        self._asked = Counter(
+            f"trimast_{part}_listings_asked",
+            "Listings rendered for HTTP clients; concurrent requests share one.",
+            registry=registry,
+        )
+        self._duration = Histogram(
+            f"trimast_{part}_listing_seconds",
+            "Time to render a listing, including other work between its slices.",
+            buckets=_BUCKETS_S,
+            registry=registry,
+        )
+
+    async def render(self, key: Hashable, begin: Callable[[], Iterator[bytes]]) -> bytes:
+        """Return a rendered listing.
+
+        Args:
+            key: Identifies the listing.
+            begin: Called when rendering starts; yields small pieces.
+
+        Raises:
+            Refusal: Too many listings are waiting, or `begin` raised it.
+        """
+        self._asked.inc()
+        task = self._waiting.get(key)
+        if task is None:
+            if len(self._waiting) >= WAITING_MAX:
+                raise Refusal(503, "Too many concurrent listings")
+            task = asyncio.create_task(self._make(key, begin))
+            self._waiting[key] = task
+            self._begun.add(task)
+            task.add_done_callback(self._begun.discard)
+        # A client that disconnects must not cancel the rendering for the others.
+        return await asyncio.shield(task)
+
+    async def _make(self, key: Hashable, begin: Callable[[], Iterator[bytes]]) -> bytes:
+        async with self._turn:
+            del self._waiting[key]
+            with self._duration.time():
+                return await join_pieces(begin(), self._slice_s, self._rest_s)
+
+
+async def join_pieces(
+    pieces: Iterator[bytes], slice_s: float = LISTING_SLICE_S, rest_s: float = REST_S
+) -> bytes:
+    """Join all pieces, with a pause after each slice."""
+    gathered: list[bytes] = []
+    current = Slice(slice_s)
+    for piece in pieces:
+        gathered.append(piece)
+        if current.is_over:
+            await rest(rest_s)
+            current = Slice(slice_s)
+    return b"".join(gathered)

@@ -1,0 +1,217 @@
+"""A job: work that the masters queue, place on agents and restart.
+
+A job has `count` instances, numbered from 0. Each attempt to run an instance is a task.
+"""
+
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from trimast.model.attributes import Attribute
+from trimast.model.command import CommandInfo
+from trimast.model.container import ContainerInfo, Network, PortMapping
+from trimast.model.ids import JOBS as JOBS
+from trimast.model.ids import AgentId, JobName, TaskId
+from trimast.model.jobs.choices import Strategy
+from trimast.model.jobs.cron import Cron
+from trimast.model.jobs.placeholders import substitute_item
+from trimast.model.ports import as_resources, ports_in, variable_of
+from trimast.model.resources import Resources
+from trimast.model.task import TaskInfo, network_of
+from trimast.model.value import Value
+
+ITEM: Final = "TRIMAST_ITEM"
+"""The variable with the item of an instance."""
+PEERS: Final = "TRIMAST_PEERS"
+"""The variable with the addresses of all instances of a gang."""
+
+
+class Constraint(Value):
+    """A condition on the attributes of an agent, such as `rack=r1`, `os!=old` or `ssd`.
+
+    Attributes:
+        text: None accepts any value.
+    """
+
+    name: str
+    text: str | None = None
+    is_negated: bool = False
+
+    def __str__(self) -> str:
+        if self.text is None:
+            return f"!{self.name}" if self.is_negated else self.name
+        return f"{self.name}{'!=' if self.is_negated else '='}{self.text}"
+
+    def accepts(self, attributes: tuple[Attribute, ...]) -> bool:
+        found = any(
+            attribute.name == self.name and self.text in (None, attribute.text)
+            for attribute in attributes
+        )
+        return found is not self.is_negated
+
+
+class Dependency(Value):
+    """Another job that must finish before this one starts.
+
+    Attributes:
+        may_fail: Start this job even if the other one has failed.
+    """
+
+    job: JobName
+    may_fail: bool = False
+
+
+class UpdatePace(Value):
+    """The pace of a rolling update of a service.
+
+    Attributes:
+        max_parallel: How many instances may be down, or not yet healthy, at a time.
+        healthy_ms: How long a new instance must run before the next one is replaced.
+    """
+
+    max_parallel: int
+    healthy_ms: int
+
+
+class JobInfo(Value):
+    """A validated job. `JobSpec` defines the fields that users write, and their defaults.
+
+    Attributes:
+        template: the task of each instance, without id and agent.
+        items: one for each instance, in its variable TRIMAST_ITEM; or none.
+        max_parallel: how many instances may run at a time.
+        is_service: instances are restarted whenever they end.
+        retries: how often an instance is started again after a failure; None is without limit.
+        max_failed: with more failed instances than this, the job is cancelled.
+        lost_after_ms: how long an agent may be unreachable before its instances are replaced;
+            None: for ever.
+        priority: higher ones are served first.
+        constraints: constraints on agents; all of them must hold.
+        max_per_agent: how many instances may run on one agent; None is without limit.
+        after: jobs that must end before this one starts.
+        ports: how many ports of its agent each instance gets.
+        is_gang: all instances start at the same time, or none does; and if one has to be
+            started again, all are.
+        cron: when to start the job; None: now, and once.
+        update: how a service changes to a new version.
+        is_filled_in: `{}` in the command stands for the item of the instance, or for its number.
+        health_port: index of the port that the health check probes; None: that of the template.
+    """
+
+    name: JobName
+    template: TaskInfo
+    count: int
+    items: tuple[str, ...]
+    max_parallel: int
+    is_service: bool
+    retries: int | None
+    max_failed: int
+    lost_after_ms: int | None
+    priority: int
+    constraints: tuple[Constraint, ...]
+    strategy: Strategy
+    max_per_agent: int | None
+    role: str
+    after: tuple[Dependency, ...]
+    ports: int
+    health_port: int | None
+    is_gang: bool
+    update: UpdatePace
+    cron: Cron | None
+    is_filled_in: bool
+
+    def runs_like(self, other: "JobInfo") -> bool:
+        """Return whether both jobs have the same tasks, so that none has to be replaced."""
+        return _task_fields(self) == _task_fields(other)
+
+    def with_tasks_of(self, other: "JobInfo") -> "JobInfo":
+        return replace(self, **_task_fields(other))
+
+
+def _task_fields(job: JobInfo) -> dict[str, Any]:
+    names = ("template", "items", "is_filled_in", "ports", "health_port")
+    return {name: getattr(job, name) for name in names}
+
+
+class InstanceId(Value):
+    """Identifies one attempt to run an instance of a job. Its task id is `job.number.attempt`."""
+
+    job: JobName
+    number: int
+    attempt: int
+
+    @classmethod
+    def parse(cls, task_id: TaskId) -> "InstanceId":
+        """Return the instance of a task of a job, or raise ValueError for another task id."""
+        job, number, attempt = task_id.rsplit(".", 2)
+        return cls(JobName(job), int(number), int(attempt))
+
+
+def task_id_of(job: JobName, number: int, attempt: int) -> TaskId:
+    return TaskId(f"{job}.{number}.{attempt}")
+
+
+def resources_of(job: JobInfo, ports: tuple[int, ...]) -> Resources:
+    """Return the resources that one instance uses on its agent."""
+    needed = job.template.resources
+    return needed + as_resources(ports) if ports else needed
+
+
+def task_of(
+    job: JobInfo, number: int, attempt: int, agent_id: AgentId, ports: tuple[int, ...] = ()
+) -> TaskInfo:
+    """Return the task of one attempt, as the registry stores it."""
+    return replace(
+        job.template,
+        task_id=task_id_of(job.name, number, attempt),
+        name=f"{job.name}.{number}",
+        agent_id=agent_id,
+        resources=resources_of(job, ports),
+    )
+
+
+def run_info(
+    job: JobInfo, number: int, attempt: int, task: TaskInfo, peers: tuple[str, ...] = ()
+) -> TaskInfo:
+    """Return the task as it is sent to its agent, with all per-instance values filled in.
+
+    Args:
+        peers: For a gang, the addresses of all instances, by number.
+    """
+    ports = ports_in(task.resources) if job.ports else ()
+    command = _command_of(job, number, attempt, task.command, ports)
+    if peers:
+        own = (("TRIMAST_COUNT", str(job.count)), ("TRIMAST_PEER_0", peers[0]))
+        variables = (*command.environment, *own, (PEERS, ",".join(peers)))
+        command = replace(command, environment=variables)
+    task = replace(task, command=command, container=_with_ports(task, ports))
+    if job.health_port is None or task.health_check is None or job.health_port >= len(ports):
+        return task
+    check = task.health_check.check
+    probe = replace(check.probe, port=ports[job.health_port])
+    health_check = replace(task.health_check, check=replace(check, probe=probe))
+    return replace(task, health_check=health_check)
+
+
+def _with_ports(task: TaskInfo, ports: tuple[int, ...]) -> ContainerInfo | None:
+    """Return the container with each port mapped to itself, if it uses a bridge network."""
+    if task.container is None or network_of(task) is not Network.BRIDGE:
+        return task.container
+    mappings = (PortMapping(port, port, protocol) for port in ports for protocol in ("tcp", "udp"))
+    return replace(task.container, port_mappings=tuple(mappings))
+
+
+def _command_of(
+    job: JobInfo, number: int, attempt: int, command: CommandInfo, ports: tuple[int, ...]
+) -> CommandInfo:
+    own = [
+        ("TRIMAST_JOB", str(job.name)),
+        ("TRIMAST_TASK_NUMBER", str(number)),
+        ("TRIMAST_ATTEMPT", str(attempt)),
+    ]
+    if number < len(job.items):
+        own.append((ITEM, job.items[number]))
+    if job.is_filled_in:
+        command = substitute_item(command, job.items[number] if job.items else str(number))
+    own += [(variable_of(position), str(port)) for position, port in enumerate(ports)]
+    return replace(command, environment=(*command.environment, *own))

@@ -1,0 +1,179 @@
+"""Converts the fields of a job, as `JobSpec` defines them, to the `JobInfo` that masters store."""
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind
+from trimast.model.command import CommandInfo, Uri
+from trimast.model.container import ContainerInfo, ImageInfo, Network
+from trimast.model.ids import AgentId, JobName, TaskId
+from trimast.model.jobs.choices import COUNT_MAX
+from trimast.model.jobs.cron import Cron, check_cron
+from trimast.model.jobs.info import Constraint, Dependency, JobInfo, UpdatePace
+from trimast.model.jobs.names import ANY_END
+from trimast.model.jobs.placeholders import has_placeholder
+from trimast.model.jobs.spec import (
+    MAX_DELAY_MIN,
+    CronSpec,
+    HealthSpec,
+    JobSpec,
+    UriSpec,
+    parse_duration_or_never,
+)
+from trimast.model.jobs.validation import check_job
+from trimast.model.ports import variable_of
+from trimast.model.resource_syntax import resources_from_text
+from trimast.model.resources import Resources
+from trimast.model.specs import field_errors, load_spec
+from trimast.model.task import TaskInfo
+from trimast.model.units import duration_ms, parse_size_mib
+
+_OWN_PORT: Final = 1
+"""Placeholder for the port that an instance will get."""
+_TEMPLATE: Final = TaskId("template")
+"""Placeholder for the ids of the job's tasks."""
+
+
+def job_from_fields(fields: Mapping[str, Any]) -> JobInfo:
+    """Validate the fields of a job, and return the job.
+
+    Raises:
+        ValueError: names the field that is unknown or invalid, and the remedy.
+    """
+    spec = load_spec(JobSpec, fields)
+    health, health_port = _build_health(spec.health, spec.ports) if spec.health else (None, None)
+    template = _build_template(spec, health)
+    with field_errors("constraints"):
+        constraints = tuple(map(constraint_from_text, spec.constraints))
+    job = JobInfo(
+        name=JobName(spec.name or ""),
+        template=template,
+        count=spec.count or len(spec.items) or 1,
+        items=tuple(map(str, spec.items)),
+        max_parallel=spec.max_parallel or COUNT_MAX,
+        is_service=spec.service,
+        retries=spec.retries if isinstance(spec.retries, int) else None,
+        max_failed=COUNT_MAX if spec.max_failed is None else spec.max_failed,
+        lost_after_ms=parse_duration_or_never(spec.lost_after),
+        priority=spec.priority,
+        constraints=constraints,
+        strategy=spec.strategy,
+        max_per_agent=spec.max_per_agent,
+        role=spec.role,
+        after=tuple(
+            Dependency(JobName(text.removesuffix(ANY_END)), text.endswith(ANY_END))
+            for text in spec.after
+        ),
+        ports=spec.ports,
+        health_port=health_port,
+        is_gang=spec.gang,
+        update=UpdatePace(spec.update.max_parallel, duration_ms(spec.update.min_healthy_time)),
+        cron=None if spec.cron is None else build_cron(spec.cron),
+        # A single command may use `{}` for itself, as `find -exec` does.
+        is_filled_in=bool(spec.items or spec.count) and has_placeholder(template.command),
+    )
+    check_job(job)
+    return job
+
+
+def _build_template(spec: JobSpec, health: HealthCheck | None) -> TaskInfo:
+    arguments = () if isinstance(spec.command, str) else tuple(spec.command)
+    program = spec.command if isinstance(spec.command, str) else spec.command[0]
+    if not program:
+        raise ValueError("command: the program must not be empty")
+    return TaskInfo(
+        task_id=_TEMPLATE,
+        name="",
+        agent_id=AgentId(""),
+        resources=_build_resources(spec),
+        command=CommandInfo(
+            program,
+            shell=not arguments,
+            arguments=arguments,
+            environment=tuple(spec.env.items()),
+            user=spec.user or "",
+            uris=tuple(map(_build_uri, spec.uris)),
+        ),
+        kill_grace_ms=None if spec.kill_grace is None else duration_ms(spec.kill_grace),
+        labels=tuple(spec.labels.items()),
+        container=_build_container(spec.image, spec.network),
+        health_check=health,
+        max_completion_ms=None if spec.time_limit is None else duration_ms(spec.time_limit),
+    )
+
+
+def _build_resources(spec: JobSpec) -> Resources:
+    def scalars(amounts: Mapping[str, float]) -> Resources:
+        return Resources.of({name: round(amount * 1000) for name, amount in amounts.items()})
+
+    memory = parse_size_mib(spec.memory) if isinstance(spec.memory, str) else spec.memory
+    with field_errors("resources"):
+        given = spec.resources
+        other = resources_from_text(given) if isinstance(given, str) else scalars(given)
+    return scalars({"cpus": spec.cpus, "mem": memory}) + other
+
+
+def _build_container(image: str, network: Network) -> ContainerInfo | None:
+    if image:
+        return ContainerInfo(image=ImageInfo(image, network=network))
+    return None if network is Network.HOST else ContainerInfo(network=network)
+
+
+def _build_uri(given: str | UriSpec) -> Uri:
+    spec = UriSpec(value=given) if isinstance(given, str) else given
+    return Uri(spec.value, spec.executable, spec.extract, spec.cache, spec.output_file or "")
+
+
+def build_cron(given: str | CronSpec) -> Cron:
+    """Return the validated schedule of a cron job. Raises ValueError."""
+    spec = CronSpec(schedule=given) if isinstance(given, str) else given
+    cron = Cron(spec.schedule, spec.time_zone, spec.overlap, duration_ms(spec.max_delay))
+    with field_errors("cron"):
+        check_cron(cron)
+    if cron.max_delay_ms < duration_ms(MAX_DELAY_MIN):
+        raise ValueError(f"cron.max_delay: must be at least {MAX_DELAY_MIN}")
+    return cron
+
+
+def _build_health(spec: HealthSpec, ports: int) -> tuple[HealthCheck, int | None]:
+    """Return the check, and the index of the instance's port that it probes, if any."""
+    port, own_port = _resolve_port(spec, ports)
+    if spec.http:
+        probe = Probe(ProbeKind.HTTP, port=port, path=spec.http)
+    elif spec.command:
+        probe = Probe(ProbeKind.COMMAND, command=CommandInfo(spec.command))
+    else:
+        probe = Probe(ProbeKind.TCP, port=port)
+    check = Check(
+        probe,
+        delay_ms=duration_ms(spec.delay),
+        interval_ms=duration_ms(spec.interval),
+        timeout_ms=duration_ms(spec.timeout),
+    )
+    return HealthCheck(check, spec.failures, duration_ms(spec.grace)), own_port
+
+
+def _resolve_port(spec: HealthSpec, ports: int) -> tuple[int, int | None]:
+    if isinstance(spec.port, int):
+        return spec.port, None
+    if spec.port is None:
+        if spec.command:
+            return 0, None
+        if not ports:
+            raise ValueError("health.port: is required, unless the job has `ports`")
+        return _OWN_PORT, 0
+    names = [variable_of(position) for position in range(ports)]
+    if spec.port not in names:
+        known = f"one of {', '.join(names)}" if names else "a number, because `ports` is 0"
+        raise ValueError(f"health.port: must be {known}, not {spec.port!r}")
+    return _OWN_PORT, names.index(spec.port)
+
+
+def constraint_from_text(text: str) -> Constraint:
+    """Parse a constraint such as `rack=r1`. Raises ValueError."""
+    name, equals, wanted = text.partition("=")
+    is_negated = name.endswith("!") if equals else name.startswith("!")
+    name = name.strip("!").strip()
+    if not name or (equals and not wanted.strip()):
+        raise ValueError(f"{text!r} is not a valid constraint (examples: rack=r1, os!=old, ssd)")
+    return Constraint(name, wanted.strip() if equals else None, is_negated)

@@ -1,0 +1,313 @@
+"""The fields of a job, as users write them in Python, TOML, JSON and on the command line.
+
+This is their only definition. Validation, defaults, the JSON schema in the OpenAPI document and the
+signature of `trimast.jobs.submit` derive from it at run time. The options of `trimast submit` and
+the tables in docs/jobs.md are generated: run `python -m tests.job_reference` after a change.
+"""
+
+# msgspec copies empty defaults for each instance.
+# ruff: noqa: RUF012
+
+from typing import Annotated, Final, Literal
+
+from msgspec import Meta
+
+from trimast.model.command import SCHEMES, URIS_MAX
+from trimast.model.framework import DEFAULT_ROLE
+from trimast.model.jobs.choices import COUNT_MAX, PORTS_MAX, Network, Overlap, Strategy
+from trimast.model.jobs.names import NAME_CHARS_MAX, NAME_PATTERN
+from trimast.model.jobs.validation import AFTER_MAX, GANG_MAX, SERVICE_COUNT_MAX
+from trimast.model.specs import Spec, doc, string_format
+from trimast.model.units import (
+    AMOUNT_MAX,
+    DURATION_PATTERN,
+    SIZE_PATTERN,
+    duration_ms,
+    parse_size_mib,
+)
+
+ALWAYS: Final = "always"
+NEVER: Final = "never"
+MAX_DELAY_MIN: Final = "1m"
+
+
+def parse_duration_or_never(text: str) -> int | None:
+    """Return the duration in milliseconds, or None for "never"."""
+    return None if text == NEVER else duration_ms(text)
+
+
+Duration = Annotated[str, string_format(f"^{DURATION_PATTERN}$", duration_ms)]
+DurationOrNever = Annotated[
+    str, string_format(f"^({NEVER}|{DURATION_PATTERN})$", parse_duration_or_never)
+]
+Size = Annotated[str, string_format(f"^{SIZE_PATTERN}$", parse_size_mib)]
+Count = Annotated[int, Meta(ge=1, le=COUNT_MAX)]
+ServiceCount = Annotated[int, Meta(ge=1, le=SERVICE_COUNT_MAX)]
+# `check_job` enforces these limits, with errors that give the reason.
+Name = Annotated[
+    str, Meta(extra_json_schema={"pattern": NAME_PATTERN, "maxLength": NAME_CHARS_MAX})
+]
+Dependencies = Annotated[list[str], Meta(extra_json_schema={"maxItems": AFTER_MAX})]
+
+
+class HealthSpec(Spec, frozen=True, kw_only=True):
+    """A health check: an HTTP request, a command, or else a TCP connection to the port."""
+
+    http: Annotated[
+        str,
+        doc(
+            "Path of an HTTP health check. Status codes from 200 to 399 are healthy.",
+            option="health",
+            metavar="PATH",
+            example="/ready",
+        ),
+    ] = ""
+    command: Annotated[
+        str, doc("Shell command that runs in the task. Exit code 0 is healthy.", option=None)
+    ] = ""
+    port: Annotated[
+        Annotated[int, Meta(ge=1, le=65_535)]
+        | Annotated[str, Meta(extra_json_schema={"pattern": "^PORT[0-9]*$"})]
+        | None,
+        doc(
+            "Port to check: a number, or the name of one of the instance's ports.",
+            option=None,
+            unset="the first port",
+            example="PORT1",
+        ),
+    ] = None
+    failures: Annotated[
+        Annotated[int, Meta(ge=1, le=1_000)],
+        doc("Consecutive failures before the instance is killed.", option=None),
+    ] = 3
+    delay: Annotated[Duration, doc("Time before the first check.", option=None)] = "15s"
+    interval: Annotated[Duration, doc("Time between two checks.", option=None)] = "10s"
+    timeout: Annotated[Duration, doc("Timeout of one check.", option=None)] = "20s"
+    grace: Annotated[
+        Duration, doc("Time after the start in which failures are ignored.", option=None)
+    ] = "10s"
+
+
+class CronSpec(Spec, frozen=True, kw_only=True):
+    """The schedule of a cron job."""
+
+    schedule: Annotated[
+        str,
+        doc(
+            "Run the job periodically, on this schedule in the format of crontab(5).",
+            option="cron",
+            metavar="SCHEDULE",
+            example="30 2 * * mon-fri",
+        ),
+    ]
+    time_zone: Annotated[
+        str, doc("Time zone of the schedule.", metavar="ZONE", example="Europe/Berlin")
+    ] = "UTC"
+    overlap: Annotated[
+        Overlap,
+        doc(
+            "What to do if the previous run is still active: `skip` the new run, `allow` both, or"
+            " `replace` the previous one."
+        ),
+    ] = Overlap.SKIP
+    max_delay: Annotated[
+        Duration, doc(f"Maximum delay of a missed run; at least {MAX_DELAY_MIN}.")
+    ] = "1h"
+
+
+class UpdateSpec(Spec, frozen=True, kw_only=True):
+    """The pace of a rolling update."""
+
+    max_parallel: Annotated[
+        ServiceCount, doc("Maximum number of instances that are updated at a time.")
+    ] = 1
+    min_healthy_time: Annotated[
+        Duration, doc("Time that a new instance must be healthy before the update continues.")
+    ] = "10s"
+
+
+class UriSpec(Spec, frozen=True, kw_only=True):
+    """A file or archive to download into the sandbox."""
+
+    value: Annotated[
+        str,
+        doc(f"URL ({', '.join(SCHEMES)}) or absolute path. A suffix `#sha256=HEX` is verified."),
+    ]
+    executable: Annotated[bool, doc("Make the file executable, and do not extract it.")] = False
+    extract: Annotated[bool, doc("Extract the file if it is named like an archive.")] = True
+    cache: Annotated[bool, doc("Cache the file on the agent for other tasks.")] = False
+    output_file: Annotated[
+        str | None, doc("Path in the sandbox.", unset="the last part of the URL")
+    ] = None
+
+
+class JobSpec(Spec, frozen=True, kw_only=True):
+    """A job. A field that is null counts as absent."""
+
+    # What runs
+
+    command: Annotated[
+        Annotated[str, Meta(min_length=1)] | Annotated[list[str], Meta(min_length=1)],
+        doc(
+            "A program and its arguments as a list, or a shell command as a string.",
+            option=None,
+            example=["./simulate", "--steps", "100"],
+        ),
+    ]
+    name: Annotated[
+        Name | None,
+        doc(
+            "Name of the job. Submitting a job under an existing name updates that job.",
+            metavar="NAME",
+            unset="the program and a random suffix",
+        ),
+    ] = None
+    env: Annotated[
+        dict[str, str],
+        doc("Environment variables.", metavar="NAME[=VALUE]", example={"DEBUG": "1"}),
+    ] = {}
+    user: Annotated[
+        str | None, doc("User that runs the command.", metavar="USER", unset="chosen by the agent")
+    ] = None
+    labels: Annotated[dict[str, str], doc("Labels of the tasks.", option=None)] = {}
+    uris: Annotated[
+        Annotated[list[str | UriSpec], Meta(extra_json_schema={"maxItems": URIS_MAX})],
+        doc("Files and archives to download into the sandbox.", option="uri", metavar="URL"),
+    ] = []
+    image: Annotated[str, doc("Container image to run in.", metavar="IMAGE")] = ""
+    network: Annotated[
+        Network,
+        doc(
+            "Network of each instance: that of the `host`, its own address on a `bridge`, or"
+            " `none`."
+        ),
+    ] = Network.HOST
+
+    # Resources
+
+    cpus: Annotated[
+        Annotated[float, Meta(ge=0.001, le=AMOUNT_MAX)],
+        doc("CPU of each instance.", unit="cores"),
+    ] = 0.1
+    memory: Annotated[
+        Annotated[float, Meta(ge=1, le=AMOUNT_MAX)] | Size,
+        doc("Memory of each instance.", unit="MiB", metavar="SIZE", example="2G"),
+    ] = 32
+    resources: Annotated[
+        str | dict[str, Annotated[float, Meta(ge=0, le=AMOUNT_MAX)]],
+        doc("Other resources of each instance.", metavar="LIST", example="gpus:1;disk:1000"),
+    ] = ""
+    ports: Annotated[
+        Annotated[int, Meta(ge=0, le=PORTS_MAX)],
+        doc("Number of ports of each instance, passed in `PORT`, `PORT1`, `PORT2` and so on."),
+    ] = 0
+
+    # Instances
+
+    count: Annotated[
+        Count | None,
+        doc(
+            f"Number of instances, at most {SERVICE_COUNT_MAX} for a service. `{{}}` in the command"
+            " is replaced by the number of each instance.",
+            unset="the number of items, or 1",
+        ),
+    ] = None
+    items: Annotated[
+        list[str | int | float],
+        doc("One value per instance, which replaces `{}` in the command.", option=None),
+    ] = []
+    max_parallel: Annotated[
+        Count | None, doc("Maximum number of instances that run at a time.", unset="no limit")
+    ] = None
+    gang: Annotated[
+        bool,
+        doc(f"Gang scheduling: start and restart all instances (at most {GANG_MAX}) as a unit."),
+    ] = False
+    service: Annotated[bool, doc("Run as a service: restart instances whenever they exit.")] = False
+
+    # Failures
+
+    retries: Annotated[
+        Annotated[int, Meta(ge=0, le=1_000)] | Literal["always"],
+        doc(
+            "Maximum number of retries of a failed instance, or `always`.",
+            metavar="N",
+            default_with={"service": ALWAYS},
+        ),
+    ] = 0
+    max_failed: Annotated[
+        Annotated[int, Meta(ge=0, le=COUNT_MAX)] | None,
+        doc(
+            "Cancel the job when more instances than this have failed.",
+            unset="no limit",
+            default_with={"gang": 0},
+        ),
+    ] = None
+    time_limit: Annotated[
+        Duration | None, doc("Time limit of each attempt.", unset="no limit", example="1h30m")
+    ] = None
+    kill_grace: Annotated[
+        Duration | None, doc("Time between SIGTERM and SIGKILL.", unset="the agent's setting")
+    ] = None
+    lost_after: Annotated[
+        DurationOrNever,
+        doc(
+            "Time after which instances on an unresponsive agent are replaced, or `never`.",
+            default_with={"service": "13s"},
+        ),
+    ] = "28s"
+    health: Annotated[HealthSpec | None, doc("Health check of each instance.")] = None
+
+    # Scheduling
+
+    priority: Annotated[
+        Annotated[int, Meta(ge=-100, le=100)],
+        doc("Jobs with a higher priority are scheduled first within their role."),
+    ] = 0
+    role: Annotated[str, doc("Role whose share of the cluster the job uses.", metavar="ROLE")] = (
+        DEFAULT_ROLE
+    )
+    constraints: Annotated[
+        list[str],
+        doc(
+            "Constraints on the attributes of agents. All of them must hold.",
+            option="constraint",
+            metavar="ATTRIBUTE=VALUE",
+            example=["rack=r1", "os!=old", "ssd"],
+        ),
+    ] = []
+    strategy: Annotated[
+        Strategy,
+        doc(
+            "Placement strategy: `pack` fills one agent after another, `spread` uses as many agents"
+            " as possible, and `balance` prefers the least loaded one.",
+            default_with={"service": Strategy.SPREAD},
+        ),
+    ] = Strategy.PACK
+    max_per_agent: Annotated[
+        ServiceCount | None, doc("Maximum number of instances on one agent.", unset="no limit")
+    ] = None
+    after: Annotated[
+        Dependencies,
+        doc(
+            "Dependencies: jobs that must succeed before this one starts. `JOB:any` may also fail.",
+            metavar="JOB",
+        ),
+    ] = []
+    cron: Annotated[
+        str | CronSpec | None,
+        doc("Schedule of a cron job, as a string or as a mapping.", example="@daily"),
+    ] = None
+    update: Annotated[UpdateSpec, doc("Pace of the rolling updates of a service.")] = UpdateSpec()
+
+
+class ClientJobSpec(JobSpec, frozen=True, kw_only=True):
+    """A job with the fields that the command line and the SDK handle before they send it."""
+
+    files: Annotated[
+        list[str],
+        doc("Files and directories to upload into each sandbox.", option="file", metavar="PATH"),
+    ] = []
+    clean: Annotated[
+        bool, doc("On a local cluster, run in the sandbox and without your environment.")
+    ] = False

@@ -1,0 +1,93 @@
+"""Rules for jobs that involve several fields, or that a JSON schema cannot express."""
+
+from typing import Final
+
+from trimast.model.command import URIS_MAX, validate_uri
+from trimast.model.container import Network
+from trimast.model.framework import ROLE_CHARS_MAX, validate_role
+from trimast.model.jobs.info import ITEM, JobInfo
+from trimast.model.jobs.names import NAME_CHARS_MAX, TIME_CHARS, validate_job_name
+from trimast.model.jobs.placeholders import substitute_item
+from trimast.model.ports import PORTS
+from trimast.model.strings import ARGUMENT_BYTES_MAX, validate_argument
+from trimast.model.task import network_of, validate_task_settings
+
+ITEMS_BYTES_MAX: Final = 900 * 1024
+AFTER_MAX: Final = 100
+SERVICE_COUNT_MAX: Final = 10_000
+SHOWN_CHARS: Final = 40
+"""How many characters of an invalid string an error message shows."""
+GANG_MAX: Final = 200
+"""The leader starts all instances of a gang in one event loop iteration."""
+
+
+def check_job(job: JobInfo) -> None:
+    """Raise a ValueError that names the invalid field, if there is one."""
+    if job.name and (error := validate_job_name(job.name)):
+        raise ValueError(f"name: {error}")
+    error = validate_role(job.role)
+    if error is not None:
+        raise ValueError(f"role: {error}")
+    if len(job.role) > ROLE_CHARS_MAX:
+        raise ValueError(f"role: must have at most {ROLE_CHARS_MAX} characters")
+    if job.items and len(job.items) != job.count:
+        raise ValueError(f"count: is {job.count}, but there are {len(job.items)} items")
+    if sum(len(item.encode()) for item in job.items) > ITEMS_BYTES_MAX:
+        raise ValueError(f"items: must have at most {ITEMS_BYTES_MAX} bytes in total")
+    if job.is_service and job.count > SERVICE_COUNT_MAX:
+        raise ValueError(f"count: a service has at most {SERVICE_COUNT_MAX} instances")
+    if job.cron is not None:
+        _check_schedule(job)
+    if job.is_gang and job.count > GANG_MAX:
+        raise ValueError(f"count: a gang has at most {GANG_MAX} instances")
+    if job.is_gang and job.max_parallel < job.count:
+        raise ValueError(f"max_parallel: must be at least `count` ({job.count}) for a gang")
+    if len(job.after) > AFTER_MAX:
+        raise ValueError(f"after: must list at most {AFTER_MAX} jobs")
+    _check_ports(job)
+    _check_command(job)
+    error = validate_task_settings(job.template)
+    if error is not None:
+        raise ValueError(error)
+
+
+def _check_schedule(job: JobInfo) -> None:
+    if job.is_service:
+        raise ValueError("cron: cannot be combined with `service`")
+    if len(job.name) > NAME_CHARS_MAX - TIME_CHARS:
+        raise ValueError(
+            f"name: the name of a cron job has at most {NAME_CHARS_MAX - TIME_CHARS} characters"
+        )
+
+
+def _check_ports(job: JobInfo) -> None:
+    if not job.ports:
+        return
+    if network_of(job.template) is Network.NONE:
+        raise ValueError("ports: cannot be combined with the network `none`")
+    if any(name == PORTS for name, _ in job.template.resources.ranges):
+        raise ValueError("ports: cannot be combined with fixed ports in `resources`")
+
+
+def _check_command(job: JobInfo) -> None:
+    command = job.template.command
+    if job.is_filled_in and job.items:
+        command = substitute_item(command, max(job.items, key=len))
+    for text in (command.value, *command.arguments):
+        if error := validate_argument(text):
+            raise ValueError(f"command: {text[:SHOWN_CHARS]!r} {error}")
+    for name, value in command.environment:
+        if not name or "=" in name:
+            raise ValueError(f"env: {name!r} is not a valid variable name")
+        if error := validate_argument(f"{name}={value}"):
+            raise ValueError(f"env: {name} {error}")
+    for number, item in enumerate(job.items):
+        is_short = 4 * len(item) < ARGUMENT_BYTES_MAX - len(ITEM) and "\0" not in item
+        if not is_short and (error := validate_argument(f"{ITEM}={item}")):
+            raise ValueError(f"items: number {number} {error}: {item[:SHOWN_CHARS]!r}")
+    if len(command.uris) > URIS_MAX:
+        raise ValueError(f"uris: at most {URIS_MAX} are allowed")
+    for uri in command.uris:
+        error = validate_uri(uri)
+        if error is not None:
+            raise ValueError(f"uris: {error}")

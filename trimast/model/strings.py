@@ -1,0 +1,29 @@
+"""Escapes strings for terminals, and validates them as arguments of a program."""
+
+from typing import Final
+
+
+def printable(text: str) -> str:
+    """Return the string as a single line, with control characters escaped."""
+    if text.isprintable():
+        return text
+    return "".join(each if each.isprintable() else repr(each)[1:-1] for each in text)
+
+
+def printable_lines(text: str) -> str:
+    """Return the string with all control characters except line breaks escaped."""
+    return "\n".join(map(printable, text.split("\n")))
+
+
+ARGUMENT_BYTES_MAX: Final = 128 * 1024 - 1
+"""Linux refuses programs with a longer argument, or variable with its name (MAX_ARG_STRLEN)."""
+
+
+def validate_argument(text: str) -> str | None:
+    """Return an error if Linux cannot pass this argument or `NAME=VALUE` variable, or None."""
+    if "\0" in text:
+        return "has a NUL character"
+    size_bytes = len(text.encode(errors="surrogatepass"))
+    if size_bytes > ARGUMENT_BYTES_MAX:
+        return f"has {size_bytes} bytes; Linux allows {ARGUMENT_BYTES_MAX}"
+    return None

@@ -1,0 +1,48 @@
+"""Parses and formats durations such as `1h30m`, and memory sizes such as `2G`."""
+
+import re
+from typing import Final
+
+_UNIT_MS: Final = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
+_PART: Final = r"([0-9]{1,9}(?:\.[0-9]{1,3})?)(ms|s|m|h|d)"
+DURATION_PATTERN: Final = f"(?:{_PART}){{1,5}}"
+
+
+def duration_ms(text: str) -> int:
+    """Parse a duration such as `90s` or `1h30m`, and return it in milliseconds.
+
+    Raises:
+        ValueError: the string is not a duration.
+    """
+    if re.fullmatch(DURATION_PATTERN, text.strip()) is None:
+        raise ValueError(f"{text[:40]!r} is not a valid duration (examples: 90s, 1h30m)")
+    return sum(round(float(number) * _UNIT_MS[unit]) for number, unit in re.findall(_PART, text))
+
+
+def duration_text(milliseconds: int) -> str:
+    """Return the shortest exact form of a duration: 120000 is "2m", 90000 is "90s"."""
+    for unit in ("d", "h", "m", "s"):
+        if milliseconds and milliseconds % _UNIT_MS[unit] == 0:
+            return f"{milliseconds // _UNIT_MS[unit]}{unit}"
+    return f"{milliseconds}ms"
+
+
+AMOUNT_MAX: Final = 999_999_999
+"""Limit of each scalar resource of an instance."""
+SIZE_PATTERN: Final = r"([0-9]{1,9}(?:\.[0-9]{1,3})?)(?:([MGTmgt])(?:i?B|i)?)?"
+_UNIT_MIB: Final = {"M": 1, "G": 1024, "T": 1024 * 1024}
+
+
+def parse_size_mib(text: str) -> float:
+    """Return a size in MiB. Units are powers of 1024, as in Slurm and Docker; the default is M.
+
+    Raises:
+        ValueError: the string is not a size, or the size is out of range.
+    """
+    found = re.fullmatch(SIZE_PATTERN, text)
+    if found is None:
+        raise ValueError(f"{text[:40]!r} is not a valid size (examples: 512, 512M, 2G)")
+    size = float(found[1]) * _UNIT_MIB[(found[2] or "M").upper()]
+    if not 1 <= size <= AMOUNT_MAX:
+        raise ValueError(f"must be from 1 to {AMOUNT_MAX} MiB, not {text!r}")
+    return size

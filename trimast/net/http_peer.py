@@ -1,0 +1,85 @@
+"""The HTTP server of a master or an agent, as its clients connect to it."""
+
+import json
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Protocol
+
+from trimast.model.identity import IdentityKind, host_name_of
+from trimast.net.short_http import ShortConnection
+
+if TYPE_CHECKING:  # Short commands do not need these modules, which are slow to import.
+    import ssl
+    from urllib.error import HTTPError
+    from urllib.request import OpenerDirector
+
+    from yarl import URL
+
+
+class HasContext(Protocol):
+    """A source of a TLS client context: `OwnIdentity` or `ClientCertificate`."""
+
+    def client_context(self) -> "ssl.SSLContext": ...
+
+
+@dataclass(frozen=True, slots=True)
+class HttpPeer:
+    """The address and credentials for connecting to an HTTP server.
+
+    Attributes:
+        address: The server's host:port.
+        identity: The identity of this process; None for a cluster without certificates.
+        kind: The identity kind of the server.
+    """
+
+    address: str
+    identity: HasContext | None = None
+    kind: IdentityKind = IdentityKind.AGENT
+
+    def __str__(self) -> str:
+        return self.address
+
+    def url(self, path: str) -> "URL":
+        """Return the URL for a path that is already quoted."""
+        from yarl import URL
+
+        scheme = "http" if self.identity is None else "https"
+        return URL(f"{scheme}://{self.address}{path}", encoded=True)
+
+    @property
+    def options(self) -> dict[str, Any]:
+        """The keyword arguments for aiohttp requests."""
+        if self.identity is None:
+            return {}
+        return {"ssl": self.identity.client_context(), "server_hostname": self.host_name}
+
+    def opener(self) -> "OpenerDirector":
+        """Return a `urllib` opener for blocking requests to `url`."""
+        from trimast.net.url_opener import opener_for
+
+        context = None if self.identity is None else self.identity.client_context()
+        return opener_for(context, self.host_name)
+
+    def connect(self, timeout_s: float) -> ShortConnection:
+        """Open a blocking connection, or raise OSError."""
+        context = None if self.identity is None else self.identity.client_context()
+        return ShortConnection(self.address, context, self.host_name, timeout_s)
+
+    @property
+    def host_name(self) -> str:
+        """The DNS name in the server's certificate."""
+        return host_name_of(self.kind)
+
+
+def detail_of(error: "HTTPError") -> str:
+    """Return the server's error message."""
+    return detail_in(error.read(2_000)) or str(error.reason)
+
+
+def detail_in(body: bytes) -> str:
+    """Return the error message in the body of an error response."""
+    text = body.decode(errors="replace").strip()
+    try:
+        document: Any = json.loads(text)
+    except ValueError:
+        return text
+    return str(document.get("error", text)) if isinstance(document, dict) else text

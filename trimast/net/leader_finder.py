@@ -1,0 +1,356 @@
+"""Finds the leader by asking all masters at once, until one of them leads."""
+
+import asyncio
+import enum
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from hashlib import sha256
+from random import Random
+from typing import TYPE_CHECKING, Final
+
+import grpc
+import grpc.aio
+
+from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
+from trimast.auth.allowed_users import PortOwners
+from trimast.auth.identity_directory import masters_in
+from trimast.auth.known_clusters import identity_for, save_masters
+from trimast.model.backoff import retry_delay_ms
+from trimast.model.ids import MasterId
+from trimast.net.grpc_channel import open_channel
+from trimast.process.clock import monotonic_ms
+
+if TYPE_CHECKING:  # See `http_peer.py`.
+    from trimast.auth.own_identity import OwnIdentity
+
+QUERY_TIMEOUT_S: Final = 0.5
+SECOND_OPINION_S: Final = 0.02
+"""How long to wait for other responses after one master claims to lead, since another one may
+lead a later epoch.
+"""
+STRAGGLERS_S: Final = 0.1
+"""How long a round waits for missing responses if no master has claimed to lead.
+
+A frozen master must not delay a round. The time grows with each round, so that a distant leader can
+respond.
+"""
+FIRST_WAIT_MS: Final = 50
+EAGER_WAIT_MS: Final = 100
+MOST_WAIT_MS: Final = 500
+EAGER_ROUNDS: Final = 40
+"""Number of short rounds (EAGER_WAIT_MS) while masters answer, since elections are short."""
+CONNECTED_ROUNDS: Final = 5
+"""The first rounds only query connected masters and the leader that they name.
+
+Otherwise, a thousand agents would connect to all masters at once after a failover.
+"""
+ADDRESSES_MAX: Final = 32
+PARTITIONED_AFTER_MS: Final = 5_000
+
+
+@dataclass(frozen=True, slots=True)
+class LeaderAddress:
+    """The leader and its `host:port` addresses. `http` may be empty."""
+
+    master_id: MasterId
+    grpc: str
+    http: str
+    epoch: int = 0
+
+
+class ResponseKind(enum.Enum):
+    SERVES = enum.auto()
+    """The master responded with what it knows about the leader."""
+    REFUSES = enum.auto()
+    FAILS = enum.auto()
+
+
+@dataclass(frozen=True, slots=True)
+class MasterResponse:
+    """The last response or error of a master."""
+
+    kind: ResponseKind
+    text: str
+
+
+class NoLeader(Exception):
+    """No leader was found.
+
+    Attributes:
+        answers: The last response or error of each master, by address.
+        is_refusal: The masters deny access to this user, so waiting does not help.
+    """
+
+    def __init__(self, answers: Mapping[str, MasterResponse]) -> None:
+        details = "; ".join(f"{address} {answer.text}" for address, answer in answers.items())
+        self.is_refusal = _are_refusals(answers)
+        what = "no master serves this user" if self.is_refusal else "no master leads"
+        super().__init__(f"{what}: {details or 'no master has been asked'}")
+        self.answers = {address: answer.text for address, answer in answers.items()}
+
+
+class LeaderFinder:
+    """Finds the leader, keeping one channel per master and discovering further masters.
+
+    Args:
+        addresses: The gRPC addresses of one or more masters.
+        random: Adds jitter to retries.
+        allow_users: On this machine, trust only masters that run as root, as this process's user or
+            as one of these; see `PortOwners`. None trusts all.
+        identity: The identity of this process; by default, the user's login for that cluster.
+
+    Attributes:
+        agent: A unique string, set only by agents. It lets the masters count the agents that cannot
+            reach the leader, and elect another one.
+    """
+
+    agent: str = ""
+
+    def __init__(
+        self,
+        addresses: Iterable[str],
+        *,
+        random: Random,
+        allow_users: Iterable[str] | None = None,
+        identity: "OwnIdentity | None" = None,
+    ) -> None:
+        named = list(dict.fromkeys(addresses))
+        if not named:
+            raise ValueError("specify at least one master, such as 127.0.0.1:5052")
+        self._random = random
+        self.identity = identity or next(filter(None, map(identity_for, named)), None)
+        self._known = named
+        if self.identity is not None:
+            # The given masters may have been replaced in the meantime.
+            kept = (master["grpc"] for master in masters_in(self.identity.folder).values())
+            self._known = list(dict.fromkeys([*named, *kept]))
+        self._version = 0 if self.identity is None else self.identity.version
+        self._replaced: list[grpc.aio.Channel] = []
+        self._port_owners = None if allow_users is None else PortOwners(allow_users)
+        self._channels: dict[str, grpc.aio.Channel] = {}
+        self._stubs: dict[str, cluster_pb2_grpc.ClusterStub] = {}
+        self._answers: dict[str, MasterResponse] = {}
+        self._leader_unreachable_since_ms: int | None = None
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        """All masters known so far."""
+        return tuple(self._known)
+
+    def no_leader(self) -> NoLeader:
+        """Return a `NoLeader` error with the last response of each master."""
+        return NoLeader(self._answers)
+
+    def channel(self, address: str) -> grpc.aio.Channel:
+        """Return the shared channel to a master. Do not close it."""
+        if address not in self._channels:
+            self._channels[address] = open_channel(address, self.identity)
+        return self._channels[address]
+
+    async def _sync_identity(self, own: "OwnIdentity", reply: cluster_pb2.GetLeaderReply) -> None:
+        """Remember the masters, and trust the same authorities as they do."""
+        save_masters(own.folder, reply.masters)
+        if reply.authorities and reply.authorities != sha256(own.authorities_pem).digest():
+            own.refresh()
+            if reply.authorities != sha256(own.authorities_pem).digest():
+                from trimast.auth.renewal import renew_now
+
+                await renew_now(own)
+
+    async def _use_renewed_certificate(self) -> None:
+        """Switch to new channels after a renewal. The old ones stay open for their calls."""
+        own = self.identity
+        if own is None:
+            return
+        if not own.is_valid():
+            from trimast.auth.renewal import renew_now
+
+            await renew_now(own)
+        if own.version != self._version:
+            self._version = own.version
+            self._replaced += self._channels.values()
+            self._channels.clear()
+            self._stubs.clear()
+
+    def stub(self, address: str) -> cluster_pb2_grpc.ClusterStub:
+        """Return a cached stub, since agents without a leader poll several times a second."""
+        if address not in self._stubs:
+            self._stubs[address] = cluster_pb2_grpc.ClusterStub(self.channel(address))
+        return self._stubs[address]
+
+    async def find(self, timeout_s: float | None = None, *, epoch_min: int = 0) -> LeaderAddress:
+        """Wait for a leader.
+
+        Args:
+            timeout_s: None waits without limit.
+            epoch_min: ignore leaders of earlier epochs, which may be deposed without knowing it.
+
+        Raises:
+            NoLeader: the timeout passed, or the masters do not serve this user. Contains the answer
+                of each master. Agents retry until the timeout in both cases.
+        """
+        await self._use_renewed_certificate()
+        end_ms = None if timeout_s is None else monotonic_ms() + round(timeout_s * 1000)
+        rounds = 0
+        while True:
+            left_s = None if end_ms is None else (end_ms - monotonic_ms()) / 1000
+            if left_s is not None and left_s <= 0 and rounds:
+                raise self.no_leader()
+            leader = await self._query_all(
+                self._addresses_to_query(rounds),
+                _at_most(QUERY_TIMEOUT_S, left_s),
+                epoch_min,
+                STRAGGLERS_S * (rounds + 1),
+            )
+            if leader is not None:
+                return leader
+            if rounds and not self.agent and _are_refusals(self._answers):
+                raise self.no_leader()
+            wait_s = self._wait_ms(rounds) / 1000
+            await asyncio.sleep(_at_most(wait_s, left_s))
+            rounds += 1
+
+    async def close(self) -> None:
+        channels = [*self._channels.values(), *self._replaced]
+        self._channels.clear()
+        self._replaced.clear()
+        self._stubs.clear()
+        for channel in channels:
+            await channel.close()
+
+    def _wait_ms(self, rounds: int) -> int:
+        eager = _has(ResponseKind.SERVES, self._answers) and rounds < EAGER_ROUNDS
+        return retry_delay_ms(
+            rounds,
+            self._random,
+            first_ms=FIRST_WAIT_MS,
+            most_ms=EAGER_WAIT_MS if eager else MOST_WAIT_MS,
+        )
+
+    def connected(self) -> list[str]:
+        """Return the addresses of the masters that this process is connected to."""
+        ready = grpc.ChannelConnectivity.READY
+        return [a for a, channel in self._channels.items() if channel.get_state() is ready]
+
+    def _addresses_to_query(self, rounds: int) -> list[str]:
+        return (self.connected() if rounds < CONNECTED_ROUNDS else []) or self._known
+
+    async def _query_all(
+        self, addresses: list[str], timeout_s: float, epoch_min: int, stragglers_s: float
+    ) -> LeaderAddress | None:
+        """Query these masters, and those that they name, once.
+
+        After a leader has responded, wait only briefly for slow masters.
+        """
+        asked = {a: asyncio.create_task(self._query(a, timeout_s)) for a in addresses}
+        leaders: list[LeaderAddress] = []
+        named, heard = set[str](), set[str]()
+        waiting = set(asked.values())
+        grace_s = None
+        try:
+            while waiting:
+                done, waiting = await asyncio.wait(
+                    waiting, timeout=grace_s, return_when=asyncio.FIRST_COMPLETED
+                )
+                if not done:
+                    break
+                for task in done:
+                    reply = task.result()
+                    if reply is None:
+                        continue
+                    grace_s = grace_s or stragglers_s
+                    heard.add(reply.master_id)
+                    named.add(reply.leader_id or reply.master_id)
+                    if reply.leading and self.identity is not None:
+                        await self._sync_identity(self.identity, reply)
+                    if reply.leading and reply.epoch >= epoch_min:
+                        leaders.append(_leader_of(asked, task, reply))
+                        grace_s = SECOND_OPINION_S
+                    for address in (*self._learn(reply), reply.leader_grpc):
+                        if address and address not in asked:
+                            asked[address] = asyncio.create_task(self._query(address, timeout_s))
+                            waiting.add(asked[address])
+        finally:
+            for task in waiting:
+                task.cancel()
+        if named <= heard:
+            self._leader_unreachable_since_ms = None
+        elif self._leader_unreachable_since_ms is None:
+            self._leader_unreachable_since_ms = monotonic_ms()
+        return max(leaders, key=lambda leader: leader.epoch, default=None)
+
+    async def _query(self, address: str, timeout_s: float) -> cluster_pb2.GetLeaderReply | None:
+        why = self.validate_port_owner(address, is_connected=False)
+        if why is not None:
+            self._answers[address] = MasterResponse(ResponseKind.FAILS, why)
+            return None
+        stub = self.stub(address)
+        request = cluster_pb2.GetLeaderRequest(
+            partitioned_agent=self.agent if self._is_partitioned() else ""
+        )
+        try:
+            reply = await stub.GetLeader(request, timeout=timeout_s)
+        except grpc.aio.AioRpcError as error:
+            is_late = error.code() is grpc.StatusCode.DEADLINE_EXCEEDED
+            if is_late and timeout_s < QUERY_TIMEOUT_S and address in self._answers:
+                # `find` shortened the timeout, so the previous response is more informative.
+                return None
+            self._answers[address] = _failure(error)
+            return None
+        self._answers[address] = MasterResponse(ResponseKind.SERVES, _describe_reply(reply))
+        return reply
+
+    def validate_port_owner(self, address: str, *, is_connected: bool) -> str | None:
+        """See `PortOwners.validate_port_owner`."""
+        if self._port_owners is None:
+            return None
+        return self._port_owners.validate_port_owner(address, is_connected=is_connected)
+
+    def _is_partitioned(self) -> bool:
+        """Return whether the leader that the masters name has been unreachable for a while."""
+        since_ms = self._leader_unreachable_since_ms
+        return since_ms is not None and monotonic_ms() - since_ms >= PARTITIONED_AFTER_MS
+
+    def _learn(self, reply: cluster_pb2.GetLeaderReply) -> list[str]:
+        """Add new addresses from `reply`, and return them."""
+        named = [*(master.grpc for master in reply.masters), reply.leader_grpc]
+        new = [a for a in dict.fromkeys(named) if a and a not in self._known]
+        new = new[: max(0, ADDRESSES_MAX - len(self._known))]
+        self._known += new
+        return new
+
+
+def _has(kind: ResponseKind, answers: Mapping[str, MasterResponse]) -> bool:
+    return any(answer.kind is kind for answer in answers.values())
+
+
+def _are_refusals(answers: Mapping[str, MasterResponse]) -> bool:
+    """Return whether a master denies access to this user and no other master allows it."""
+    return _has(ResponseKind.REFUSES, answers) and not _has(ResponseKind.SERVES, answers)
+
+
+def _failure(error: grpc.aio.AioRpcError) -> MasterResponse:
+    if error.code() is grpc.StatusCode.PERMISSION_DENIED:
+        return MasterResponse(ResponseKind.REFUSES, f"refuses: {error.details()}")
+    return MasterResponse(ResponseKind.FAILS, f"cannot be reached ({error.code().name})")
+
+
+def _leader_of(
+    asked: Mapping[str, "asyncio.Task[cluster_pb2.GetLeaderReply | None]"],
+    task: "asyncio.Task[cluster_pb2.GetLeaderReply | None]",
+    reply: cluster_pb2.GetLeaderReply,
+) -> LeaderAddress:
+    # The address that answered is one that surely works from here.
+    address = next(address for address, asking in asked.items() if asking is task)
+    return LeaderAddress(MasterId(reply.master_id), address, reply.leader_http, reply.epoch)
+
+
+def _describe_reply(reply: cluster_pb2.GetLeaderReply) -> str:
+    if reply.leading:
+        return f"is {reply.master_id} and claims to lead epoch {reply.epoch}"
+    known = f"{reply.leader_id} to lead" if reply.leader_id else "no leader"
+    return f"is {reply.master_id} and knows {known} (term {reply.term})"
+
+
+def _at_most(wanted_s: float, left_s: float | None) -> float:
+    return wanted_s if left_s is None else max(0.001, min(wanted_s, left_s))

@@ -1,0 +1,137 @@
+"""Checks the Host and Origin headers to prevent DNS rebinding and cross-site requests.
+
+Operators also visit other web pages. Scripts, forms and DNS rebinding on those pages must not
+reach masters and agents through the operators' browsers.
+"""
+
+import socket
+import threading
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from typing import Final
+from urllib.parse import urlsplit
+
+from aiohttp import web
+
+from trimast.model.addresses import address_in, is_loopback, origin_of
+from trimast.net.http_server import json_error
+
+# Checks the `Host` header against the names of this server, to prevent DNS rebinding.
+#
+# With DNS rebinding, a web site makes its own name resolve to this server, so that browsers treat
+# both as one site. Only the `Host` header reveals it.
+
+
+class HostNames:
+    """The valid host names of a server.
+
+    Args:
+        listens_on: The host part of the server's address.
+        named: Additional names from the settings.
+        known: Returns names that may change while the server runs.
+    """
+
+    def __init__(
+        self,
+        listens_on: str,
+        named: Iterable[str] = (),
+        known: Callable[[], Iterable[str]] = tuple,
+    ) -> None:
+        self._known = known
+        self._own = {name.lower() for name in (listens_on, socket.gethostname(), *named)}
+        self._is_local = is_loopback(listens_on)
+
+    def look_up(self) -> None:
+        """Look up the full name of this machine in the background, unless it listens on loopback.
+
+        Until the resolver answers, only the other names are valid.
+        """
+        if not self._is_local:
+            threading.Thread(target=self._look_up, name="own-host-name", daemon=True).start()
+
+    def _look_up(self) -> None:
+        self._own = self._own | {socket.getfqdn().lower()}
+
+    def include(self, host: str) -> bool:
+        """Return whether a `Host` header is valid. It may be empty, as browsers always send one."""
+        name = _name_in(host)
+        if name is None:
+            return False
+        # Other sites cannot use these for rebinding: an IP address cannot be rebound, and names
+        # without a dot are resolved only in the client's own network.
+        if "." not in name or name.endswith(".localhost") or address_in(name) is not None:
+            return True
+        return name in self._own or name in {known.lower() for known in self._known()}
+
+
+def _name_in(host: str) -> str | None:
+    """Return the host without its port, or None if the header is malformed."""
+    try:
+        return (urlsplit(f"//{host}").hostname or "").removesuffix(".")
+    except ValueError:
+        return None
+
+
+_Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
+_ELSEWHERE: Final = frozenset({"cross-site", "same-site"})
+
+OTHER_NAME: Final = (
+    "The Host header is not a name of this server: use its address, or see host_names"
+)
+OTHER_SITE: Final = "Cross-site requests are refused"
+NO_JSONP: Final = "jsonp is only for pages of the origins in the setting jsonp_origins"
+
+
+class CrossSiteGuard:
+    """Middleware that rejects cross-site requests and unknown host names.
+
+    Args:
+        jsonp_origins: The origins that may use JSONP.
+        is_trusted: Allows requests that the cluster's web UI sends to its other servers.
+    """
+
+    def __init__(
+        self,
+        names: HostNames,
+        jsonp_origins: Iterable[str] = (),
+        is_trusted: Callable[[web.Request], bool] = lambda _request: False,
+    ) -> None:
+        self._names = names
+        self._is_trusted = is_trusted
+        self._jsonp_origins = frozenset(jsonp_origins)
+
+    def mount(self, app: web.Application) -> None:
+        self._names.look_up()
+        app.middlewares.append(self.middleware)
+
+    @web.middleware
+    async def middleware(self, request: web.Request, handler: _Handler) -> web.StreamResponse:
+        error = self._validate(request)
+        if error is not None:
+            return json_error(403, error)
+        return await handler(request)
+
+    def _validate(self, request: web.Request) -> str | None:
+        if not self._names.include(request.headers.get("Host", "")):
+            return OTHER_NAME
+        if "jsonp" in request.query:
+            # Any page can load a script from here, and JSONP passes the answer to its function.
+            return None if self._may_use_jsonp(request) else NO_JSONP
+        if is_cross_site(request.method, request.headers) and not self._is_trusted(request):
+            return OTHER_SITE
+        return None
+
+    def _may_use_jsonp(self, request: web.Request) -> bool:
+        # Browsers send no Origin with scripts. A page can omit the Referer, but not forge it.
+        page: str = request.headers.get("Origin") or request.headers.get("Referer") or ""
+        return request.method == "GET" and origin_of(page) in self._jsonp_origins
+
+
+def is_cross_site(method: str, headers: Mapping[str, str]) -> bool:
+    """Return whether `Origin` or `Sec-Fetch-Site` mark the request as cross-site."""
+    origin = headers.get("Origin")
+    if origin is not None and origin.partition("://")[2] != headers.get("Host", ""):
+        return True
+    if headers.get("Sec-Fetch-Site") not in _ELSEWHERE:
+        return False
+    # Links from other pages are allowed.
+    return not (method == "GET" and headers.get("Sec-Fetch-Mode") == "navigate")

@@ -1,0 +1,1 @@
+"""Building blocks of every server process: settings, logging, the event loop and system calls."""
