@@ -275,7 +275,7 @@ class AgentConfig:
     volume_host_roots: tuple[str, ...] = ()
     """Directories of this machine that containers may mount, with everything below them. Every task
     can mount them. Empty: none."""
-    client_calls_max: int = 100
+    user_calls_max: int = 100
     """Maximum number of concurrent HTTP requests per user, except for operators.
 
     Applies only with certificates.
@@ -373,7 +373,7 @@ class AgentConfig:
         for name, minimum in (
             ("agents_on_machine", 1),
             ("gpu_check_ms", 0),
-            ("client_calls_max", 1),
+            ("user_calls_max", 1),
             ("disk_reserve_bytes", 0),
             ("kill_grace_ms", 0),
             ("link_timeout_ms", 100),

@@ -92,11 +92,11 @@ class MasterConfig:
     """How long a framework may hold an offer before it is rescinded. At least 1000."""
     agent_ping_ms: int = 2_000
     """Interval between heartbeats to an agent. At least 50."""
-    agent_silence_max_ms: int = 30_000
+    agent_timeout_ms: int = 30_000
     """Time without a message after which an agent is unreachable. At least twice agent_ping_ms."""
-    agent_return_ms: int = 60_000
+    agent_reregister_timeout_ms: int = 60_000
     """How long a new leader waits for agents to reconnect before it marks them unreachable."""
-    framework_return_ms: int = 60_000
+    framework_reregister_timeout_ms: int = 60_000
     """Minimum time that a new leader waits for frameworks to reconnect, whatever their failover
     timeout.
     """
@@ -123,21 +123,21 @@ class MasterConfig:
     """Maximum memory for job descriptions on each master. The last 10% are reserved for
     operators.
     """
-    client_jobs_max: int = 10_000
+    user_jobs_max: int = 10_000
     """Maximum number of unfinished jobs per user, except for operators."""
-    client_job_bytes_max: int = 256 * 1024 * 1024
+    user_job_bytes_max: int = 256 * 1024 * 1024
     """Maximum memory for one user's job descriptions on each master, except for operators."""
-    client_frameworks_max: int = 100
+    user_frameworks_max: int = 100
     """Maximum number of frameworks per user, including disconnected ones, except for operators."""
-    client_task_bytes_max: int = 1024 * 1024 * 1024
+    user_task_bytes_max: int = 1024 * 1024 * 1024
     """Maximum memory on each master for the tasks of one user's frameworks, until their terminal
     status is acknowledged. A small task takes 1000 bytes.
     """
-    client_reserved_percent_max: int = 50
+    user_reserved_percent_max: int = 50
     """Maximum percentage of each resource in the cluster that one user's frameworks may reserve,
     except for operators. 100 means no limit.
     """
-    client_calls_max: int = 300
+    user_calls_max: int = 300
     """Maximum number of open calls and streams per user at each master, except for operators."""
     heartbeat_ms: int = 2_000
     """Interval between heartbeats to a framework. At least 50."""
@@ -191,17 +191,17 @@ class MasterConfig:
             ("disk_reserve_bytes", 0),
             ("offer_timeout_ms", 1_000),
             ("agent_ping_ms", 50),
-            ("agent_silence_max_ms", 2 * self.agent_ping_ms),
-            ("agent_return_ms", 0),
-            ("framework_return_ms", 0),
+            ("agent_timeout_ms", 2 * self.agent_ping_ms),
+            ("agent_reregister_timeout_ms", 0),
+            ("framework_reregister_timeout_ms", 0),
             ("jobs_max", 1),
             ("job_bytes_max", 1),
-            ("client_jobs_max", 1),
-            ("client_job_bytes_max", 1),
-            ("client_frameworks_max", 1),
-            ("client_task_bytes_max", 1),
-            ("client_reserved_percent_max", 0),
-            ("client_calls_max", 1),
+            ("user_jobs_max", 1),
+            ("user_job_bytes_max", 1),
+            ("user_frameworks_max", 1),
+            ("user_task_bytes_max", 1),
+            ("user_reserved_percent_max", 0),
+            ("user_calls_max", 1),
             ("heartbeat_ms", 50),
             ("agents_max", 1),
             ("frameworks_max", 1),
@@ -223,9 +223,9 @@ class MasterConfig:
         return LeaderSettings(
             offer_timeout_ms=self.offer_timeout_ms,
             agent_ping_ms=self.agent_ping_ms,
-            agent_silence_max_ms=self.agent_silence_max_ms,
-            agent_return_ms=self.agent_return_ms,
-            framework_return_ms=self.framework_return_ms,
+            agent_timeout_ms=self.agent_timeout_ms,
+            agent_reregister_timeout_ms=self.agent_reregister_timeout_ms,
+            framework_reregister_timeout_ms=self.framework_reregister_timeout_ms,
             heartbeat_ms=self.heartbeat_ms,
             job_order=QueuePolicy(self.job_order),
             place_jobs=self.place_jobs,
@@ -233,9 +233,9 @@ class MasterConfig:
             share_half_life_ms=self.share_half_life_ms,
             jobs_max=self.jobs_max,
             job_bytes_max=self.job_bytes_max,
-            client_jobs_max=self.client_jobs_max,
-            client_job_bytes_max=self.client_job_bytes_max,
-            client_frameworks_max=self.client_frameworks_max,
-            client_task_bytes_max=self.client_task_bytes_max,
-            client_reserved_percent_max=self.client_reserved_percent_max,
+            user_jobs_max=self.user_jobs_max,
+            user_job_bytes_max=self.user_job_bytes_max,
+            user_frameworks_max=self.user_frameworks_max,
+            user_task_bytes_max=self.user_task_bytes_max,
+            user_reserved_percent_max=self.user_reserved_percent_max,
         )

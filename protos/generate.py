@@ -82,7 +82,7 @@ def stale_files(wanted: dict[Path, bytes], present: dict[Path, bytes]) -> list[P
 
 
 def _protoc(sources: Sequence[str], *options: str) -> None:
-    # As a module, grpc_tools.protoc adds the folder of google/protobuf/*.proto by itself.
+    # As a module, grpc_tools.protoc adds the directory of google/protobuf/*.proto by itself.
     command = [sys.executable, "-m", "grpc_tools.protoc", "--proto_path=.", *options, *sources]
     subprocess.run(command, cwd=REPOSITORY, check=True)
 

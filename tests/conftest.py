@@ -30,15 +30,17 @@ settings.register_profile(
 settings.load_profile("trimast")
 
 _OF_PROCESSES = ("tests/conformance/", "tests/integration/")
-"""Tests that start clusters of processes. In each folder they run one at a time, to save CPU."""
+"""Tests that start clusters of processes. In each directory they run one at a time, to save CPU."""
 
 
 class _ByFile(LoadScopeScheduling):  # type: ignore[misc]
-    """Tests of a file share a worker, and so its caches. So do those of a folder with clusters."""
+    """Tests of a file share a worker, and so its caches. So do those of a directory with
+    clusters.
+    """
 
     def _split_scope(self, nodeid: str) -> str:
-        folders = (folder for folder in _OF_PROCESSES if nodeid.startswith(folder))
-        return next(folders, nodeid.split("::")[0])
+        directories = (directory for directory in _OF_PROCESSES if nodeid.startswith(directory))
+        return next(directories, nodeid.split("::")[0])
 
 
 @pytest.hookimpl(optionalhook=True)

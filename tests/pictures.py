@@ -15,7 +15,7 @@ from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import bring_down, bring_up, kill_member
 
-FOLDER: Final = Path(__file__).parent.parent / "docs" / "pictures"
+DIRECTORY: Final = Path(__file__).parent.parent / "docs" / "pictures"
 WIDTH: Final = 900
 FRAMES_MAX: Final = 150
 FRAME_S: Final = 0.1
@@ -25,9 +25,11 @@ TASKS: Final = 214
 
 
 async def take_pictures() -> None:
-    folder = Path(tempfile.mkdtemp(prefix="trimast-pictures-"))
+    directory = Path(tempfile.mkdtemp(prefix="trimast-pictures-"))
     try:
-        cluster = await bring_up(folder, masters=3, agents=3, resources="cpus:8;mem:8192;disk:1024")
+        cluster = await bring_up(
+            directory, masters=3, agents=3, resources="cpus:8;mem:8192;disk:1024"
+        )
         await _fail_over(cluster)
         async with async_playwright() as playwright:
             browser = await playwright.chromium.launch(
@@ -37,8 +39,8 @@ async def take_pictures() -> None:
                 await _take(browser, cluster, colours)
             await browser.close()
     finally:
-        await asyncio.to_thread(bring_down, folder)
-        shutil.rmtree(folder, ignore_errors=True)
+        await asyncio.to_thread(bring_down, directory)
+        shutil.rmtree(directory, ignore_errors=True)
 
 
 async def _fail_over(cluster: ClusterFile) -> None:
@@ -61,10 +63,10 @@ async def _take(browser: Browser, cluster: ClusterFile, colours: str) -> None:
     await page.goto(f"http://{await _living_master(cluster)}/")
     strip = page.locator(".failover")
     await strip.wait_for()
-    await strip.screenshot(path=FOLDER / f"failover-{colours}.png")
+    await strip.screenshot(path=DIRECTORY / f"failover-{colours}.png")
     frames = await _replay(page, strip)
     frames[0].save(
-        FOLDER / f"failover-{colours}.gif",
+        DIRECTORY / f"failover-{colours}.gif",
         save_all=True,
         append_images=frames[1:],
         duration=[int(FRAME_S * 1000)] * (len(frames) - 1) + [LAST_FRAME_MS],
@@ -98,5 +100,5 @@ async def _living_master(cluster: ClusterFile) -> str:
 
 
 if __name__ == "__main__":
-    FOLDER.mkdir(exist_ok=True)
+    DIRECTORY.mkdir(exist_ok=True)
     asyncio.run(take_pictures())

@@ -37,8 +37,8 @@ def main(versions: Sequence[str]) -> int:
 
 
 def _try(version: str) -> int:
-    with TemporaryDirectory(prefix="trimast-python-") as folder:
-        programs = Path(folder) / "env" / "bin"
+    with TemporaryDirectory(prefix="trimast-python-") as directory:
+        programs = Path(directory) / "env" / "bin"
         try:
             _install(version, programs)
         except NotThere as error:

@@ -34,8 +34,8 @@ def quoted_messages() -> list[str]:
 def test_messages_in_the_troubleshooting_table_exist() -> None:
     texts = "\n".join(
         text
-        for folder in PRODUCT
-        for path in (ROOT / folder).rglob("*.py")
+        for directory in PRODUCT
+        for path in (ROOT / directory).rglob("*.py")
         for text in texts_of(path)
     )
     quoted = quoted_messages()

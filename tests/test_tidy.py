@@ -131,8 +131,8 @@ def is_pure(path: Path) -> bool:
 
 def allowed_for(path: Path) -> set[str]:
     parts = path.relative_to(ROOT).parts
-    folders = ["/".join(parts[:length]) for length in range(len(parts) - 1, 0, -1)]
-    return next(MAY_IMPORT[folder] for folder in folders if folder in MAY_IMPORT)
+    directories = ["/".join(parts[:length]) for length in range(len(parts) - 1, 0, -1)]
+    return next(MAY_IMPORT[directory] for directory in directories if directory in MAY_IMPORT)
 
 
 def is_allowed(module: str, allowed: set[str]) -> bool:
@@ -234,12 +234,12 @@ def test_no_imports_run_in_a_circle() -> None:
     TopologicalSorter({name: list(imported(path)) for name, path in paths.items()}).prepare()
 
 
-def test_every_folder_of_code_says_what_it_holds() -> None:
-    folders = {path.parent for path in sources()}
+def test_every_directory_of_code_says_what_it_holds() -> None:
+    directories = {path.parent for path in sources()}
     silent = [
-        name_of(folder)
-        for folder in folders
-        if not (folder / "__init__.py").read_text(encoding="utf-8").startswith('"""')
+        name_of(directory)
+        for directory in directories
+        if not (directory / "__init__.py").read_text(encoding="utf-8").startswith('"""')
     ]
     assert silent == []
 

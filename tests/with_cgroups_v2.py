@@ -55,22 +55,22 @@ def main(arguments: Sequence[str]) -> int:
         f"export PATH={shlex.quote(os.environ['PATH'])}; cd {shlex.quote(str(ROOT))}; "
         f"{pytest} </dev/null; echo {_RESULT} $?; busybox poweroff -f"
     )
-    with TemporaryDirectory(prefix="trimast-machine-") as folder:
-        return _boot(_initramfs(Path(folder), script))
+    with TemporaryDirectory(prefix="trimast-machine-") as directory:
+        return _boot(_initramfs(Path(directory), script))
 
 
 def _download_kernel() -> None:
     about = _output("apt-cache", "depends", "linux-image-amd64")
     [package] = re.findall(r"Depends: (\S+)", about)
-    with TemporaryDirectory(dir=KERNEL.parent) as folder:
-        _output("apt-get", "download", package, folder=folder)
-        _output("dpkg", "--extract", *Path(folder).glob("*.deb"), "files", folder=folder)
-        Path(folder, "files").rename(KERNEL)
+    with TemporaryDirectory(dir=KERNEL.parent) as directory:
+        _output("apt-get", "download", package, directory=directory)
+        _output("dpkg", "--extract", *Path(directory).glob("*.deb"), "files", directory=directory)
+        Path(directory, "files").rename(KERNEL)
 
 
-def _initramfs(folder: Path, script: str) -> Path:
+def _initramfs(directory: Path, script: str) -> Path:
     """The first file system of the machine. It mounts ours, and runs the script there."""
-    files = folder / "files"
+    files = directory / "files"
     for name in ("bin", "modules"):
         (files / name).mkdir(parents=True)
     shutil.copy(shutil.which("busybox") or "", files / "bin")
@@ -78,8 +78,8 @@ def _initramfs(folder: Path, script: str) -> Path:
         shutil.copy(module, files / "modules" / f"{place:02}-{module.name}")
     (files / "init").write_text(_INIT.format(script=shlex.quote(script)), encoding="utf-8")
     (files / "init").chmod(0o755)
-    _output("sh", "-c", "find . | busybox cpio -o -H newc > ../initramfs", folder=files)
-    return folder / "initramfs"
+    _output("sh", "-c", "find . | busybox cpio -o -H newc > ../initramfs", directory=files)
+    return directory / "initramfs"
 
 
 def _with_dependencies(names: Sequence[str]) -> list[Path]:
@@ -114,8 +114,8 @@ def _boot(initramfs: Path) -> int:
     return exit_code
 
 
-def _output(*command: str | Path, folder: str | Path | None = None) -> str:
-    return subprocess.check_output(command, cwd=folder, text=True)
+def _output(*command: str | Path, directory: str | Path | None = None) -> str:
+    return subprocess.check_output(command, cwd=directory, text=True)
 
 
 if __name__ == "__main__":

@@ -33,7 +33,7 @@ class AgentAccess:
     """Authentication and authorization for the agent's HTTP port.
 
     Args:
-        folder: The directory for the access rules and the access log.
+        directory: The directory for the access rules and the access log.
 
     Attributes:
         identity: The agent's certificate, or None if callers are identified as local users.
@@ -42,13 +42,13 @@ class AgentAccess:
         TlsFilesRefused: The identity cannot be loaded.
     """
 
-    def __init__(self, config: AgentConfig, folder: Path) -> None:
+    def __init__(self, config: AgentConfig, directory: Path) -> None:
         self._allow_users = config.allow_users
         self.identity = None if config.identity is None else _load_identity(config.identity)
-        self._rules = RulesFile(folder)
-        self._access_log = AccessLog(folder)
+        self._rules = RulesFile(directory)
+        self._access_log = AccessLog(directory)
         self._ordered = OrderedLaunches()
-        self._client_calls = ClientCalls(config.client_calls_max)
+        self._client_calls = ClientCalls(config.user_calls_max)
         self._http: HttpAccess | None = None
 
     def guard(
@@ -98,10 +98,10 @@ class AgentAccess:
         return self._ordered.owner_of(fence)
 
 
-def _load_identity(folder: Path) -> "OwnIdentity":
+def _load_identity(directory: Path) -> "OwnIdentity":
     from trimast.auth.own_identity import OwnIdentity
 
-    return OwnIdentity(folder)
+    return OwnIdentity(directory)
 
 
 AGENT_ROUTES: Final = Routes(
@@ -164,11 +164,11 @@ class RulesFile:
     """The stored access rules.
 
     Args:
-        folder: An existing directory for the file.
+        directory: An existing directory for the file.
     """
 
-    def __init__(self, folder: Path) -> None:
-        self._path = folder / NAME
+    def __init__(self, directory: Path) -> None:
+        self._path = directory / NAME
         self._apply(self._read())
 
     @property

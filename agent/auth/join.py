@@ -27,16 +27,16 @@ async def join_if_new(config: AgentConfig, journal: Path) -> None:
 
     Raises CheckpointsUnusable, TlsFilesRefused.
     """
-    folder = config.identity
-    if folder is None or not config.join or (folder / CERTIFICATE_FILE).exists():
+    directory = config.identity
+    if directory is None or not config.join or (directory / CERTIFICATE_FILE).exists():
         return
     try:
         token = parse_token(_read_token(config.join))
     except (BadToken, OSError) as error:
         raise TlsFilesRefused(f"join: {error}") from error
-    enrolled = await _join(token, load_or_create_key(folder), _read_agent_id(journal))
+    enrolled = await _join(token, load_or_create_key(directory), _read_agent_id(journal))
     write_identity(
-        folder,
+        directory,
         authorities_pem=enrolled.authorities_pem,
         certificate_pem=enrolled.certificate_pem,
         masters=enrolled.masters,

@@ -1,4 +1,4 @@
-"""`python -m agent.launcher FOLDER IDLE_SECONDS [ROOT]`: the launcher; only agents start it.
+"""`python -m agent.launcher DIRECTORY IDLE_SECONDS [ROOT]`: the launcher; only agents start it.
 
 ROOT is the path of its cgroups below each cgroup mount; without it, tasks get no cgroups. It writes
 one byte to standard output once agents can connect.
@@ -14,7 +14,7 @@ from agent.launcher.fork import UMASK
 from agent.launcher.journal import Journal
 from agent.launcher.journal_format import JournalVersionError
 from agent.launcher.log import log
-from agent.launcher.server import AnotherLauncher, Launcher, listen, lock_folder
+from agent.launcher.server import AnotherLauncher, Launcher, listen, lock_directory
 from agent.launcher.task_cgroups import TaskCgroups
 
 FAILED = 1
@@ -22,7 +22,7 @@ ALREADY_RUNNING = 75
 _IGNORED_BY_PYTHON = {signal.SIGPIPE, signal.SIGXFSZ}
 
 
-def main(folder: str, idle_s: str, root: str = "") -> int:
+def main(directory: str, idle_s: str, root: str = "") -> int:
     # A shell ignores signals for background jobs, and children inherit that. Tasks must not.
     for number in signal.valid_signals():
         if signal.getsignal(number) is signal.SIG_IGN and number not in _IGNORED_BY_PYTHON:
@@ -34,9 +34,9 @@ def main(folder: str, idle_s: str, root: str = "") -> int:
     os.closerange(3, resource.getrlimit(resource.RLIMIT_NOFILE)[1])
     os.umask(UMASK)
     try:
-        lock_folder(folder)
-        journal = Journal(folder)
-        listener = listen(folder)
+        lock_directory(directory)
+        journal = Journal(directory)
+        listener = listen(directory)
         os.chdir("/")
         groups = find_groups(root)
         log(

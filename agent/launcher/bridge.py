@@ -33,13 +33,13 @@ class Bridge(Value):
 
     Attributes:
         container: The id that identifies the task to the plugins.
-        folder: The directory that contains the plugin executables.
+        directory: The directory that contains the plugin executables.
         plugins: The JSON configuration of each plugin, in call order.
         address_file: The file to which the task's address is written.
     """
 
     container: str
-    folder: str
+    directory: str
     plugins: tuple[str, ...]
     address_file: str
 
@@ -85,13 +85,13 @@ def call_plugin(
         "CNI_CONTAINERID": bridge.container,
         "CNI_NETNS": network,
         "CNI_IFNAME": "eth0",
-        "CNI_PATH": bridge.folder,
+        "CNI_PATH": bridge.directory,
     }
     stdin, stdout = os.memfd_create("config"), os.memfd_create("answer")
     try:
         os.write(stdin, json.dumps(config).encode())
         os.lseek(stdin, 0, os.SEEK_SET)
-        program = os.path.join(bridge.folder, name)
+        program = os.path.join(bridge.directory, name)
         pid = spawn_session(program, [program], environment, files=[stdin, stdout])
         status = _wait(pid)
         text = os.pread(stdout, _OUTPUT_BYTES_MAX, 0).decode("utf-8", "replace")

@@ -10,10 +10,10 @@ def write_all(file: int, data: "bytes | memoryview") -> None:
         left = left[os.write(file, left) :]
 
 
-def sync_folder(path: "str | os.PathLike[str]") -> None:
+def sync_directory(path: "str | os.PathLike[str]") -> None:
     """Fsync a directory, so that changes to its entries survive a power failure."""
-    folder = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    directory = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        os.fsync(folder)
+        os.fsync(directory)
     finally:
-        os.close(folder)
+        os.close(directory)

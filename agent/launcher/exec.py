@@ -68,7 +68,7 @@ def context_of_task(launch: Launch) -> ProcessContext:
     """Return a task's context. Raise OSError if it has exited or its privileges are unknown."""
     found, order = context_of(launch.pid), launch.order
     if order is None:
-        _check_unchanged(found, launch.folder)
+        _check_unchanged(found, launch.directory)
         return found
     variables = {os.fsencode(name): os.fsencode(text) for name, text in order.environment.items()}
     restrictions = replace(order.restrictions, rlimits=found.restrictions.rlimits)
@@ -359,9 +359,9 @@ class ExecProcesses:
             elif os.getppid() != own_pid:
                 os._exit(_FAILED)
             reset_signals()
-            adopt_context(order.folder, context.restrictions, _user_of(order, context))
+            adopt_context(order.directory, context.restrictions, _user_of(order, context))
             if namespaces.join_task_created():
-                os.chdir(order.folder)
+                os.chdir(order.directory)
             _die_with_parent()
             at = "program"
             os.execvpe(order.program, order.arguments, _environment_of(order, context))

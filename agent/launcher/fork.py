@@ -134,7 +134,7 @@ class Spawner:
             except FileNotFoundError as error:
                 if not own_tmp or not order.program.startswith(_TMP):
                     raise
-                why = "the task has a /tmp of its own, so keep the program in another folder"
+                why = "the task has a /tmp of its own, so keep the program in another directory"
                 raise OSError(f"{error}: {why}") from None
         except Exception as error:
             os.write(errors, str(error)[:1000].encode("utf-8", "replace"))
@@ -149,7 +149,7 @@ class Spawner:
         _move_fd(os.open(os.devnull, os.O_RDONLY), 0)
         _move_fd(os.open(order.stdout, output), 1)
         _move_fd(os.open(order.stderr, output), 2)
-        adopt_context(order.folder, order.restrictions, order.user)
+        adopt_context(order.directory, order.restrictions, order.user)
 
 
 def _find_program(order: StartTask) -> str:
@@ -158,8 +158,8 @@ def _find_program(order: StartTask) -> str:
     `os.execvpe` would find it too, but converts the whole environment for each directory it tries.
     """
     if "/" not in order.program:
-        for folder in order.environment.get("PATH", os.defpath).split(":"):
-            path = f"{folder or '.'}/{order.program}"
+        for directory in order.environment.get("PATH", os.defpath).split(":"):
+            path = f"{directory or '.'}/{order.program}"
             if os.access(path, os.X_OK) and os.path.isfile(path):
                 return path
     return order.program
@@ -171,13 +171,13 @@ def reset_signals() -> None:
         signal.signal(number, signal.SIG_DFL)
 
 
-def adopt_context(folder: str, restrictions: Restrictions, user: User | None) -> None:
+def adopt_context(directory: str, restrictions: Restrictions, user: User | None) -> None:
     """Change the working directory, limits and user of this process. Raises OSError, ValueError.
 
     Args:
         user: None to keep the current user.
     """
-    os.chdir(folder)
+    os.chdir(directory)
     os.umask(UMASK)
     limit_resources(restrictions)
     limit_capabilities(restrictions.capabilities)

@@ -9,7 +9,7 @@ name of the copy, and the intact records remain in use.
 import os
 from typing import Final
 
-from agent.launcher.durable_files import sync_folder, write_all
+from agent.launcher.durable_files import sync_directory, write_all
 from agent.launcher.journal_format import Preallocator, frame, free_bytes, read_intact_frames
 from agent.launcher.json_codec import DecodeError, Decoder, encode
 from agent.launcher.launch import Launch
@@ -28,7 +28,7 @@ class LaunchStarted(Value, tag=True):
     pid: int
     start_ticks: int
     boot_id: str
-    folder: str
+    directory: str
     cgroup: str
     launcher: str
 
@@ -62,7 +62,7 @@ RECORDS: Final = Decoder[list[Record]](list[Record])
 
 def started_record(launch: Launch) -> Record:
     process = (launch.pid, launch.start_ticks, launch.boot_id)
-    return LaunchStarted(launch.name, *process, launch.folder, launch.cgroup, launch.launcher)
+    return LaunchStarted(launch.name, *process, launch.directory, launch.cgroup, launch.launcher)
 
 
 def starting_record(name: LaunchId, boot_id: str, cgroup: str, launcher: str) -> Record:
@@ -87,17 +87,17 @@ class Journal:
     """The open journal of a launcher.
 
     Attributes:
-        folder: The launcher's directory.
+        directory: The launcher's directory.
         launches: The recorded launches, in order.
         damage: For each damaged frame, the name of the copy and the offset in it.
     """
 
-    def __init__(self, folder: str, *, bytes_max: int = BYTES_MAX) -> None:
+    def __init__(self, directory: str, *, bytes_max: int = BYTES_MAX) -> None:
         """Open and replay the journal, or raise OSError or JournalVersionError."""
-        self.folder = folder
+        self.directory = directory
         self.launches: dict[LaunchId, Launch] = {}
         self.damage: list[str] = []
-        self._path = os.path.join(folder, NAME)
+        self._path = os.path.join(directory, NAME)
         self._bytes_max = self._limit = bytes_max
         self._file = os.open(self._path, _FLAGS, 0o600)
         data = _read_all(self._file)
@@ -147,7 +147,7 @@ class Journal:
         write_all(new_file, data)
         os.fsync(new_file)
         os.rename(new_path, self._path)
-        sync_folder(os.path.dirname(self._path))
+        sync_directory(os.path.dirname(self._path))
         os.close(self._file)
         self._file = new_file
         self._bytes = len(data)
@@ -194,8 +194,8 @@ def _records_of(launch: Launch) -> list[Record]:
 
 def _replay_record(launches: dict[LaunchId, Launch], record: Record) -> None:
     match record:
-        case LaunchStarted(name, pid, start_ticks, boot_id, folder, cgroup, launcher):
-            identity = (pid, start_ticks, boot_id, folder)
+        case LaunchStarted(name, pid, start_ticks, boot_id, directory, cgroup, launcher):
+            identity = (pid, start_ticks, boot_id, directory)
             launches[name] = Launch(
                 name, LaunchPhase.RUNNING, *identity, cgroup=cgroup, launcher=launcher
             )

@@ -1,4 +1,5 @@
-"""`python -m agent.launcher.keeper FOLDER ...`: forks a launcher, and outlives it if it is killed.
+"""`python -m agent.launcher.keeper DIRECTORY ...`: forks a launcher, and outlives it if it is
+killed.
 
 Only the parent of a process learns its exit status. When a launcher dies, the kernel reparents its
 tasks to the nearest ancestor that is a subreaper, which is this process. The keeper records each
@@ -15,7 +16,7 @@ import sys
 from typing import Any, Final
 
 from agent.launcher.__main__ import main as launch
-from agent.launcher.durable_files import sync_folder, write_all
+from agent.launcher.durable_files import sync_directory, write_all
 from agent.launcher.json_codec import encode
 from agent.launcher.orphans import CHILDREN, ORPHANS, Orphan, OrphanExit
 from agent.launcher.proc_stat import (
@@ -40,7 +41,7 @@ _CLEAN_EXITS: Final = (0, 75)
 """The exit codes of a launcher that left no tasks behind; see `__main__.py`."""
 
 
-def main(folder: str, *settings: str) -> None:
+def main(directory: str, *settings: str) -> None:
     for number in _IGNORED:
         signal.signal(number, signal.SIG_IGN)
     ctypes.CDLL(None).prctl(_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
@@ -51,15 +52,15 @@ def main(folder: str, *settings: str) -> None:
         os.setsid()
         with open("/proc/self/comm", "w", encoding="ascii") as name:
             name.write(LAUNCHER_NAME)
-        sys.exit(launch(folder, *settings))
+        sys.exit(launch(directory, *settings))
     # The agent reads from this pipe until the launcher is ready or has exited.
     devnull = os.open(os.devnull, os.O_WRONLY)
     os.dup2(devnull, 1)
     os.close(devnull)
-    keep(launcher, folder)
+    keep(launcher, directory)
 
 
-def keep(launcher: int, folder: str) -> None:
+def keep(launcher: int, directory: str) -> None:
     """Reap all children, until there are none or the launcher has exited cleanly."""
     is_dead = False
     while True:
@@ -77,9 +78,9 @@ def keep(launcher: int, folder: str) -> None:
             if last.si_code == os.CLD_EXITED and last.si_status in _CLEAN_EXITS:
                 return
             is_dead = True
-            _write(folder, f"{CHILDREN}-{mark_of(launcher)}", _children_except(launcher))
+            _write(directory, f"{CHILDREN}-{mark_of(launcher)}", _children_except(launcher))
         if is_dead and end.si_pid != launcher:
-            _record_exit(folder, end)
+            _record_exit(directory, end)
         # Otherwise it is the launcher, or a daemon that a task has left.
         os.waitpid(end.si_pid, 0)
 
@@ -115,17 +116,17 @@ def _children_except(launcher: int) -> list[Orphan]:
     return children
 
 
-def _record_exit(folder: str, end: Any) -> None:
+def _record_exit(directory: str, end: Any) -> None:
     """Record the exit status of a task. Only a task's main process leads a session."""
     stat = stat_of(end.si_pid)
     if stat is not None and int(stat[SESSION]) == end.si_pid:
         code = end.si_status if end.si_code == os.CLD_EXITED else -end.si_status
-        _write(folder, mark_of(end.si_pid), OrphanExit(boot_id(), code))
+        _write(directory, mark_of(end.si_pid), OrphanExit(boot_id(), code))
 
 
-def _write(folder: str, name: str, value: OrphanExit | list[Orphan]) -> None:
+def _write(directory: str, name: str, value: OrphanExit | list[Orphan]) -> None:
     """Create a file that is complete and on disk when this returns."""
-    orphans = os.path.join(folder, ORPHANS)
+    orphans = os.path.join(directory, ORPHANS)
     path = os.path.join(orphans, name)
     try:
         os.makedirs(orphans, mode=0o700, exist_ok=True)
@@ -134,7 +135,7 @@ def _write(folder: str, name: str, value: OrphanExit | list[Orphan]) -> None:
         os.fsync(file)
         os.close(file)
         os.rename(f"{path}.new", path)
-        sync_folder(orphans)
+        sync_directory(orphans)
     except OSError as error:
         # This task's exit status is lost, but the other tasks still need their parent.
         os.write(2, f"{path}: {error}\n".encode())

@@ -20,7 +20,7 @@ class Launch:
 
     Attributes:
         pid, start_ticks, boot_id: Identify the task's main process.
-        folder: The task's sandbox. Its processes have this path in their environment.
+        directory: The task's sandbox. Its processes have this path in their environment.
         exit_code, signal: One of them is set in phase ENDED.
         why: An error message in phase FAILED, or one of the constants above in phase VANISHED.
         cgroup: The name of its cgroup, or "" for none.
@@ -40,7 +40,7 @@ class Launch:
     pid: int = 0
     start_ticks: int = 0
     boot_id: str = ""
-    folder: str = ""
+    directory: str = ""
     exit_code: int | None = None
     signal: int | None = None
     why: str = ""
@@ -70,7 +70,7 @@ def launch_of_child(order: StartTask, pid: int, boot_id: str) -> Launch:
         pid,
         facts.start_ticks,
         boot_id,
-        order.folder,
+        order.directory,
         cgroup=order.cgroup,
         is_child=True,
         handle=pidfd_open(pid),

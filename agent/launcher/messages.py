@@ -97,7 +97,7 @@ class StartTask(Value, tag=True):
     program: str
     arguments: tuple[str, ...]
     environment: dict[str, str]
-    folder: str
+    directory: str
     stdout: str
     stderr: str
     user: User | None
@@ -128,7 +128,7 @@ class WatchTask(Value, tag=True):
     pid: int
     start_ticks: int
     boot_id: str
-    folder: str
+    directory: str
     cgroup: str = ""
 
 
@@ -169,7 +169,7 @@ class StartExec(Value, tag=True):
     program: str
     arguments: tuple[str, ...]
     environment: dict[str, str] | None
-    folder: str
+    directory: str
     user: User | None
     files: tuple[int | None, int | None, int | None]
     inherited: tuple[str, ...] = ()

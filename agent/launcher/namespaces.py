@@ -243,12 +243,12 @@ def _mount_shm() -> None:
     _mount(b"shm", b"/dev/shm", b"tmpfs", _MS_NOSUID_NODEV, b"mode=1777,size=100%")
 
 
-def _mount_tmp(folder: str) -> None:
+def _mount_tmp(directory: str) -> None:
     """Mount a directory as /tmp and /var/tmp.
 
     Symlinks are not followed, since the task's user could point one at a path it may not access.
     """
-    file = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
+    file = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
     for target in (b"/tmp", b"/var/tmp"):
         if os.path.isdir(target):
             _mount(f"/proc/self/fd/{file}".encode(), target, None, _MS_BIND)

@@ -45,8 +45,8 @@ _CHILDREN: Final = Decoder[list[Orphan]](list[Orphan])
 
 
 class Orphans:
-    def __init__(self, folder: str) -> None:
-        self._folder = os.path.join(folder, ORPHANS)
+    def __init__(self, directory: str) -> None:
+        self._directory = os.path.join(directory, ORPHANS)
         self._seen_s: dict[LaunchId, float] = {}
 
     def is_reaped(self, launch: Launch) -> bool:
@@ -93,7 +93,7 @@ class Orphans:
 
     def _children_of(self, launcher: str) -> list[Orphan] | None:
         """Return the children of a dead launcher, or None if it had no keeper."""
-        path = os.path.join(self._folder, f"{CHILDREN}-{launcher}")
+        path = os.path.join(self._directory, f"{CHILDREN}-{launcher}")
         try:
             with open(path, "rb") as file:
                 return _CHILDREN.decode(file.read())
@@ -108,10 +108,10 @@ class Orphans:
     def remove_unknown(self, launches: Iterable[Launch]) -> None:
         """Remove files about processes that were not tasks, or that were forgotten."""
         kept = {self._path(launch) for launch in launches}
-        if os.path.isdir(self._folder):
-            for name in os.listdir(self._folder):
-                if (path := os.path.join(self._folder, name)) not in kept:
+        if os.path.isdir(self._directory):
+            for name in os.listdir(self._directory):
+                if (path := os.path.join(self._directory, name)) not in kept:
                     os.unlink(path)
 
     def _path(self, launch: Launch) -> str:
-        return os.path.join(self._folder, f"{launch.pid}-{launch.start_ticks}")
+        return os.path.join(self._directory, f"{launch.pid}-{launch.start_ticks}")

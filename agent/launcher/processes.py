@@ -108,7 +108,7 @@ def signal_group(leader: int, number: int) -> bool:
     return True
 
 
-def kill_remaining_members(leader: int, folder: str) -> None:
+def kill_remaining_members(leader: int, directory: str) -> None:
     """Kill the remaining members of a process group whose leader another process has reaped.
 
     The group id may have been reused, so only processes with the task's directory in their
@@ -117,11 +117,11 @@ def kill_remaining_members(leader: int, folder: str) -> None:
     if not leader:
         return  # Its pid was never recorded.
     facts = process_facts(leader)
-    if not folder or (facts is not None and not facts.is_gone):
+    if not directory or (facts is not None and not facts.is_gone):
         return  # The kernel reuses the pid only once the old group is empty.
     for name in os.listdir("/proc"):
         if name.isdigit():
-            _kill_member(int(name), leader, folder)
+            _kill_member(int(name), leader, directory)
 
 
 def has_in_environment(pid: int, value: str) -> bool:
@@ -134,7 +134,7 @@ def has_in_environment(pid: int, value: str) -> bool:
     return bool(value) and os.fsencode(value) in (pair.partition(b"=")[2] for pair in variables)
 
 
-def _kill_member(pid: int, group: int, folder: str) -> None:
+def _kill_member(pid: int, group: int, directory: str) -> None:
     facts = process_facts(pid)
     if facts is None or (facts.group, facts.session) != (group, group):
         return
@@ -143,7 +143,7 @@ def _kill_member(pid: int, group: int, folder: str) -> None:
     except OSError:
         return
     try:
-        is_ours = has_in_environment(pid, folder)
+        is_ours = has_in_environment(pid, directory)
         if is_ours and process_facts(pid) == facts:
             pidfd_send_signal(handle, signal.SIGKILL)
     except OSError:

@@ -282,7 +282,7 @@ class Launcher:
         """Report the state of a launch, adopting a process that only the agent has recorded."""
         launch = self._supervisor.launches.get(order.launch)
         if launch is None and order.pid:
-            identity = (order.pid, order.start_ticks, order.boot_id, order.folder)
+            identity = (order.pid, order.start_ticks, order.boot_id, order.directory)
             launch = Launch(order.launch, msg.LaunchPhase.VANISHED, *identity, cgroup=order.cgroup)
             self._supervisor.adopt(launch)
             if launch.is_live:
@@ -443,10 +443,10 @@ _BACKLOG: Final = 16
 
 
 class AnotherLauncher(Exception):
-    """A launcher is already running in that folder."""
+    """A launcher is already running in that directory."""
 
 
-def lock_folder(path: str) -> int:
+def lock_directory(path: str) -> int:
     """Lock the directory until this process exits, or raise AnotherLauncher or OSError."""
     os.makedirs(path, mode=0o700, exist_ok=True)
     lock = os.open(os.path.join(path, LOCK_NAME), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -463,9 +463,9 @@ def listen(path: str) -> socket.socket:
 
     The caller must hold the lock. The socket gets its final name only once it accepts connections.
     """
-    folder = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    # The path of a socket is limited to 107 bytes, that of a folder to 4095.
-    short = f"/proc/self/fd/{folder}/{SOCKET_NAME}"
+    directory = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    # The path of a socket is limited to 107 bytes, that of a directory to 4095.
+    short = f"/proc/self/fd/{directory}/{SOCKET_NAME}"
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     umask = os.umask(0o177)
     try:
@@ -480,5 +480,5 @@ def listen(path: str) -> socket.socket:
         raise
     finally:
         os.umask(umask)
-        os.close(folder)
+        os.close(directory)
     return listener

@@ -64,7 +64,7 @@ class Supervisor:
         self._boot_id = boot_id()
         self._starter = Starter(journal, cgroups)
         self._slots = self._starter.slots
-        self._orphans = Orphans(journal.folder)
+        self._orphans = Orphans(journal.directory)
         self._exiting: list[Launch] = []
         self._exited: list[Launch] = []
         self._to_resize: dict[LaunchId, Bounds] = {}
@@ -160,7 +160,9 @@ class Supervisor:
         facts = process_facts(launch.pid) if launch.pid else None
         if facts is None or facts.session != launch.pid:
             return None
-        if not self._cgroups.contains(launch) and not has_in_environment(launch.pid, launch.folder):
+        if not self._cgroups.contains(launch) and not has_in_environment(
+            launch.pid, launch.directory
+        ):
             return None
         log("task_recognised", launch=launch.name, pid=launch.pid)
         launch.start_ticks, launch.boot_id = facts.start_ticks, self._boot_id
@@ -338,7 +340,7 @@ class Supervisor:
             return  # There never was a process.
         if not launch.is_child:
             if not launch.cgroup and launch.boot_id == self._boot_id:
-                kill_remaining_members(launch.pid, launch.folder)
+                kill_remaining_members(launch.pid, launch.directory)
             set_exit_code(launch, self._orphans.exit_code_of(launch))
             return
         # Kill its process group first, while the group id cannot be reused.

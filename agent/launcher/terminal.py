@@ -50,18 +50,18 @@ def resize_frame(rows: int, columns: int) -> bytes:
 def listen_for_agents(path: str) -> socket.socket:
     """Listen on a socket in a directory that only the launcher's user can open. Raises OSError."""
     place, name = os.path.split(path)
-    folder = os.open(place, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    directory = os.open(place, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
-        # The path of a socket is limited to 107 bytes, that of a folder to 4095.
-        listener.bind(f"/proc/self/fd/{folder}/{name}")
+        # The path of a socket is limited to 107 bytes, that of a directory to 4095.
+        listener.bind(f"/proc/self/fd/{directory}/{name}")
         listener.listen(_BACKLOG)
         listener.setblocking(False)
     except OSError:
         listener.close()
         raise
     finally:
-        os.close(folder)
+        os.close(directory)
     return listener
 
 

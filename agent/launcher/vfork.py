@@ -161,7 +161,7 @@ class Vforker:
             self._on_left(*started)
 
     def _start_one(self, order: StartTask) -> Launch:
-        os.chdir(order.folder)
+        os.chdir(order.directory)
         outputs: list[int] = []
         try:
             outputs.extend(os.open(path, _OUTPUT) for path in (order.stdout, order.stderr))
@@ -241,5 +241,5 @@ def _paths_of(program: str, environment: dict[str, str]) -> Iterator[str]:
     if os.path.dirname(program):
         yield program
         return
-    for folder in os.get_exec_path(environment):
-        yield os.path.join(folder, program)
+    for directory in os.get_exec_path(environment):
+        yield os.path.join(directory, program)

@@ -37,15 +37,15 @@ class Bridges:
     """The bridge network attachments of this agent's tasks.
 
     Args:
-        folder: The launcher's directory.
+        directory: The launcher's directory.
         subnet: The subnet of the bridge.
     """
 
     def __init__(
-        self, folder: Path, subnet: str, on_event: Callable[[ContainerEvent], None]
+        self, directory: Path, subnet: str, on_event: Callable[[ContainerEvent], None]
     ) -> None:
-        self._folder = folder.absolute() / "bridges"
-        self._owner = owner_of(folder)
+        self._directory = directory.absolute() / "bridges"
+        self._owner = owner_of(directory)
         self._network = BridgeNetwork(subnet)
         self._on_event = on_event
         self._known: set[str] = set()
@@ -54,8 +54,10 @@ class Bridges:
 
     def open(self) -> None:
         """Load the records from before a restart. Raises OSError."""
-        self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        self._unknown = {name for name in os.listdir(self._folder) if not name.endswith(_ADDRESS)}
+        self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self._unknown = {
+            name for name in os.listdir(self._directory) if not name.endswith(_ADDRESS)
+        }
 
     def order(self, launch: LaunchId, ports: tuple[PortMapping, ...]) -> Bridge:
         """Record the task, and return its network configuration. Called in worker threads.
@@ -67,8 +69,8 @@ class Bridges:
         self._network.set_rules()
         name = container_name(launch, self._owner)
         plugins = self._network.plugins(ports)
-        bridge = Bridge(name, plugin_folder(), plugins, str(self._address_file(name)))
-        (self._folder / name).write_bytes(encode(bridge))
+        bridge = Bridge(name, plugin_directory(), plugins, str(self._address_file(name)))
+        (self._directory / name).write_bytes(encode(bridge))
         self._known.add(name)
         return bridge
 
@@ -143,7 +145,7 @@ class Bridges:
             end: The event to submit afterwards.
         """
         try:
-            bridge = _DECODER.decode((self._folder / name).read_bytes())
+            bridge = _DECODER.decode((self._directory / name).read_bytes())
             await asyncio.to_thread(release, bridge)
             self._drop(name)
         except ValueError:
@@ -157,10 +159,10 @@ class Bridges:
     def _drop(self, name: str) -> None:
         self._address_file(name).unlink(missing_ok=True)
         # Delete the record last, because the address file is found through it.
-        (self._folder / name).unlink(missing_ok=True)
+        (self._directory / name).unlink(missing_ok=True)
 
     def _address_file(self, name: str) -> Path:
-        return self._folder / f"{name}{_ADDRESS}"
+        return self._directory / f"{name}{_ADDRESS}"
 
     def _name(self, run: LaunchId) -> str:
         return container_name(run, self._owner)
@@ -176,7 +178,7 @@ class Bridges:
 # The CNI plugins could add one set of rules per task. But they can remove the rules only while the
 # task's network namespace exists, and it disappears with the task's last process.
 
-FOLDERS: Final = ("/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni")
+DIRECTORIES: Final = ("/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni")
 """The directories where Debian, upstream and Fedora install the CNI plugins."""
 PLUGINS: Final = ("bridge", "host-local", "portmap")
 INTERFACE: Final = "trimast0"
@@ -251,11 +253,11 @@ class BridgeNetwork:
                         raise OSError(f"network bridge: iptables failed: {why}")
 
 
-def plugin_folder(folders: Iterable[str] = FOLDERS) -> str:
+def plugin_directory(directories: Iterable[str] = DIRECTORIES) -> str:
     """Return the directory that contains all plugins, or "" if there is none."""
-    for folder in folders:
-        if all(os.access(os.path.join(folder, name), os.X_OK) for name in PLUGINS):
-            return folder
+    for directory in directories:
+        if all(os.access(os.path.join(directory, name), os.X_OK) for name in PLUGINS):
+            return directory
     return ""
 
 
@@ -263,7 +265,7 @@ def validate_bridge_support() -> str | None:
     """Return why this machine does not support bridge networking, or None if it does."""
     if os.geteuid() != 0:
         return "the network bridge needs an agent that runs as root"
-    if not plugin_folder():
+    if not plugin_directory():
         return (
             "the network bridge needs the Debian package containernetworking-plugins on this"
             " machine; restart the agent once it is installed"

@@ -45,7 +45,7 @@ class ExecOrder:
     launch: LaunchId
     program: str
     arguments: list[str]
-    folder: Path
+    directory: Path
     environment: dict[str, str] | None = None
     user: msg.User | None = None
     has_pipes: bool = False
@@ -154,7 +154,7 @@ def _start_order(process: ExecProcess, order: ExecOrder) -> msg.StartExec:
         order.program,
         tuple(order.arguments),
         order.environment,
-        str(order.folder),
+        str(order.directory),
         order.user,
         (stdin, stdout, stderr),
         order.inherited,

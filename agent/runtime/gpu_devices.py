@@ -17,7 +17,7 @@ _CUDA: Final = "CUDA_VISIBLE_DEVICES"
 _RELATIVE_INDEX_VARIABLES: Final = (_CUDA, "ROCR_VISIBLE_DEVICES")
 """The variables whose indexes count only the GPUs that the task can open."""
 _ROOT: Final = Path("/")
-_CDI_FOLDERS: Final = ("etc/cdi", "var/run/cdi")
+_CDI_DIRECTORIES: Final = ("etc/cdi", "var/run/cdi")
 _CONTROL_DEVICES: Final = ("dev/nvidiactl", "dev/nvidia-uvm", "dev/kfd")
 """The devices that all GPUs of a vendor share."""
 
@@ -84,7 +84,7 @@ def gpu_devices(gpus: Iterable[str], root: Path = _ROOT) -> list[str]:
     chosen = list(gpus)
     if not chosen:
         return []
-    if any(any((root / folder).glob("nvidia*")) for folder in _CDI_FOLDERS):
+    if any(any((root / directory).glob("nvidia*")) for directory in _CDI_DIRECTORIES):
         return [f"nvidia.com/gpu={gpu}" for gpu in chosen]
     files = gpu_files(root / "dev")
     own = [files[int(gpu)] for gpu in chosen if int(gpu) < len(files)]

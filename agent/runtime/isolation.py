@@ -56,25 +56,25 @@ class IsolationSettings:
     gpus: MachineGpus = field(default_factory=MachineGpus)
     share_gpu_devices: bool = False
 
-    def root_for(self, folder: Path) -> str:
+    def root_for(self, directory: Path) -> str:
         """Return the cgroup path of the launcher in this directory, or "" if cgroups are off."""
         if self.mode is Isolation.PROCESS:
             return ""
-        return f"{self.root}/{_digest(str(folder.resolve()))[:12]}"
+        return f"{self.root}/{_digest(str(directory.resolve()))[:12]}"
 
 
 NO_ISOLATION: Final = IsolationSettings(Isolation.PROCESS)
 
 
-def isolation_settings(config: AgentConfig, folder: Path) -> IsolationSettings:
+def isolation_settings(config: AgentConfig, directory: Path) -> IsolationSettings:
     """Build the isolation settings from the agent's configuration.
 
     Args:
-        folder: The directory of the agent's metadata.
+        directory: The directory of the agent's metadata.
     """
     rules = BoundsRules(config.pids_max, config.enforce_cpu_limit)
     mode = Isolation(config.isolation)
-    claims = UidClaims(folder)
+    claims = UidClaims(directory)
     capabilities = None if config.task_capabilities == ALL else default_capabilities()
     return IsolationSettings(
         mode,
@@ -83,9 +83,9 @@ def isolation_settings(config: AgentConfig, folder: Path) -> IsolationSettings:
         config.allow_new_privileges,
         capabilities,
         config.share_dev_shm,
-        UidAllocator(folder, config.client_uids, claims=claims) if config.client_uids else None,
+        UidAllocator(directory, config.client_uids, claims=claims) if config.client_uids else None,
         UidAllocator(
-            folder, config.client_image_uids, size=IMAGE_UIDS, name=IMAGE_NAME, claims=claims
+            directory, config.client_image_uids, size=IMAGE_UIDS, name=IMAGE_NAME, claims=claims
         )
         if config.client_image_uids
         else None,

@@ -71,7 +71,7 @@ class LauncherContainerizer:
     """The containerizer that runs tasks through the launcher.
 
     Args:
-        folder: The launcher's directory.
+        directory: The launcher's directory.
         fetcher: If None, tasks with URIs fail.
         volumes: If None, tasks with a persistent volume fail.
         podman: By default, tasks with an image fail.
@@ -84,7 +84,7 @@ class LauncherContainerizer:
 
     def __init__(
         self,
-        folder: Path,
+        directory: Path,
         sandboxes: Sandboxes,
         on_event: Callable[[ContainerEvent], None],
         *,
@@ -100,21 +100,21 @@ class LauncherContainerizer:
         podman_orders = PodmanOrders(
             podman_program,
             podman,
-            ContainerRecords(folder / RECORDS),
-            folder,
+            ContainerRecords(directory / RECORDS),
+            directory,
             kind=lambda: self.link.isolation if self._has_cgroups() else PROCESS,
-            root=isolation.root_for(folder),
+            root=isolation.root_for(directory),
             new_privileges=isolation.new_privileges,
         )
         self._containers = Containers(
             podman_program,
-            folder,
+            directory,
             on_event,
             end_launch=lambda run: self.kill(*run),
             start_timeout_s=podman.start_timeout_ms / 1000,
         )
-        self._bridges = Bridges(folder, isolation.bridge_subnet, on_event)
-        self.terminals = Terminals(folder)
+        self._bridges = Bridges(directory, isolation.bridge_subnet, on_event)
+        self.terminals = Terminals(directory)
         preparer = LaunchPreparer(
             sandboxes,
             isolation,
@@ -135,11 +135,11 @@ class LauncherContainerizer:
         self._is_closed = False
         self._usage = UsageQuery()
         self.link = LauncherLink(
-            folder,
+            directory,
             on_report=self._on_report,
             on_open=self._on_open,
             idle_s=idle_s,
-            cgroups_root=isolation.root_for(folder),
+            cgroups_root=isolation.root_for(directory),
         )
         self.exec_processes = ExecProcesses(self.link.send)
 
@@ -188,8 +188,8 @@ class LauncherContainerizer:
 
     def find(self, order: FindProcess) -> None:
         run = LaunchId(order.key, order.fence)
-        folder = self._sandboxes.path(order.agent_id, order.key, order.fence)
-        watch = watch_order(run, order.pid, order.start_ticks, order.boot_id, str(folder))
+        directory = self._sandboxes.path(order.agent_id, order.key, order.fence)
+        watch = watch_order(run, order.pid, order.start_ticks, order.boot_id, str(directory))
         self._held[run] = HeldTask(watch)
         self._containers.keep(run)
         self._bridges.keep(run)
@@ -365,7 +365,7 @@ class LauncherContainerizer:
             held.is_reported = True
             if is_running:
                 identity = (report.pid, report.start_ticks, report.boot_id)
-                held.order = watch_order(run, *identity, held.order.folder)
+                held.order = watch_order(run, *identity, held.order.directory)
             self._submit(run, started_event(run, report))
         if is_running and report.paused != held.is_paused:
             held.is_paused = report.paused

@@ -43,7 +43,7 @@ class LauncherLink:
     """The connection to the launcher.
 
     Args:
-        folder: The launcher's directory, which stays the same across agent restarts.
+        directory: The launcher's directory, which stays the same across agent restarts.
         cgroups_root: The parent of the tasks' cgroups; "" for none.
         on_open: Called for each new connection, with True for a reconnection. The launcher has then
             received no orders from this agent yet.
@@ -59,7 +59,7 @@ class LauncherLink:
 
     def __init__(
         self,
-        folder: Path,
+        directory: Path,
         *,
         on_report: Callable[[msg.Report], None],
         on_open: Callable[[bool], None],
@@ -72,7 +72,7 @@ class LauncherLink:
         self._cgroups_root = cgroups_root
         self.pid = 0
         self.starts = 0
-        self._folder = folder
+        self._directory = directory
         self._on_report = on_report
         self._on_open = on_open
         self._idle_s = idle_s
@@ -169,17 +169,17 @@ class LauncherLink:
                 self._reap_on_exit(await asyncio.to_thread(self._start))
             except OSError as error:
                 why = str(error)
-        log_path = self._folder / LOG_NAME
+        log_path = self._directory / LOG_NAME
         raise LauncherUnusable(f"no launcher can be reached: {why}; its log is {log_path}")
 
     async def _dial(self) -> tuple[asyncio.StreamReader, FrameReader[msg.Report]]:
         # A socket path is limited to 107 bytes, but a directory path to 4095.
-        folder = os.open(self._folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        directory = os.open(self._directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
-            path = f"/proc/self/fd/{folder}/{SOCKET_NAME}"
+            path = f"/proc/self/fd/{directory}/{SOCKET_NAME}"
             reader, writer = await asyncio.open_unix_connection(path)
         finally:
-            os.close(folder)
+            os.close(directory)
         try:
             writer.write(to_frame(msg.Hello()))
             async with asyncio.timeout(RESPONSE_TIMEOUT_S):
@@ -219,15 +219,15 @@ class LauncherLink:
         Block until the launcher accepts connections, or has exited because another launcher is
         running.
         """
-        self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        log_file = os.open(self._folder / LOG_NAME, _LOG_FLAGS, 0o600)
+        self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        log_file = os.open(self._directory / LOG_NAME, _LOG_FLAGS, 0o600)
         devnull = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
         ready, ready_out = os.pipe2(os.O_CLOEXEC)
         try:
             if os.fstat(log_file).st_size > LOG_BYTES_MAX:
                 os.ftruncate(log_file, 0)
             command = isolated_module_command("agent.launcher.keeper")
-            command += [str(self._folder), str(self._idle_s), self._cgroups_root]
+            command += [str(self._directory), str(self._idle_s), self._cgroups_root]
             keeper = spawn_session(command[0], command, {}, files=(devnull, ready_out, log_file))
         finally:
             for file in (log_file, devnull, ready_out):

@@ -63,8 +63,10 @@ ForContainer = Callable[[StartProcess, StartTask, Path | None, Bounds], Prepared
 ForBridge = Callable[[LaunchId, tuple[PortMapping, ...]], Bridge]
 
 
-def watch_order(run: LaunchId, pid: int, start_ticks: int, boot_id: str, folder: str) -> WatchTask:
-    return WatchTask(run, pid, start_ticks, boot_id, folder, cgroup_name(run))
+def watch_order(
+    run: LaunchId, pid: int, start_ticks: int, boot_id: str, directory: str
+) -> WatchTask:
+    return WatchTask(run, pid, start_ticks, boot_id, directory, cgroup_name(run))
 
 
 class LaunchPreparer:
@@ -245,10 +247,10 @@ def _make_tmp(sandbox: Path, user: User) -> str:
     """
     if any(sandbox.resolve().is_relative_to(place) for place in _TMP):
         return ""
-    folder = sandbox / TMP
-    folder.mkdir(PRIVATE)
-    os.chown(folder, user.uid, user.gid)
-    return str(folder)
+    directory = sandbox / TMP
+    directory.mkdir(PRIVATE)
+    os.chown(directory, user.uid, user.gid)
+    return str(directory)
 
 
 def _create_file(path: str, user: User | None) -> str:

@@ -101,9 +101,9 @@ class Prober:
         host = order.address or HOST
         match order.probe.kind:
             case ProbeKind.COMMAND:
-                folder = self._sandboxes.path(order.agent_id, order.key, order.fence)
+                directory = self._sandboxes.path(order.agent_id, order.key, order.fence)
                 try:
-                    code = await _run_command(order, folder, self._exec_processes)
+                    code = await _run_command(order, directory, self._exec_processes)
                     return CheckResult(ProbeKind.COMMAND, code)
                 except (ExecFailed, ValueError) as error:
                     raise ProbeFailed(str(error)) from error
@@ -149,7 +149,7 @@ async def _can_connect(port: int, host: str) -> bool:
     return True
 
 
-async def _run_command(order: RunProbe, folder: Path, exec_processes: ExecProcesses) -> int:
+async def _run_command(order: RunProbe, directory: Path, exec_processes: ExecProcesses) -> int:
     """Run the command in the task, with its sandbox, environment and user; discard the output.
 
     Returns the exit code, or the negative number of a signal.
@@ -162,7 +162,7 @@ async def _run_command(order: RunProbe, folder: Path, exec_processes: ExecProces
     assert command is not None
     as_task = _as_task(order, command)
     try:
-        user = user_of_sandbox(folder, as_task)
+        user = user_of_sandbox(directory, as_task)
     except (CannotStart, OSError) as error:
         raise ValueError(str(error)) from error
     program, arguments = program_and_arguments(as_task.task.command)
@@ -171,8 +171,8 @@ async def _run_command(order: RunProbe, folder: Path, exec_processes: ExecProces
             LaunchId(order.key, order.fence),
             program,
             arguments,
-            folder,
-            environment(as_task, folder, user),
+            directory,
+            environment(as_task, directory, user),
             None if user is None else (user.uid, user.gid, user.groups),
             inherited=GPU_VARIABLES,
         )

@@ -48,12 +48,12 @@ class Terminals:
     """The sockets of the tasks' terminals.
 
     Args:
-        folder: The launcher's directory. The sockets are in a subdirectory.
+        directory: The launcher's directory. The sockets are in a subdirectory.
     """
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder / "terminals"
-        self._was_used = self._folder.exists()
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory / "terminals"
+        self._was_used = self._directory.exists()
 
     def order(self, launch: LaunchId, size: tuple[int, int]) -> Terminal:
         """Return the terminal settings for a start order. Called in threads. Raises OSError.
@@ -62,27 +62,27 @@ class Terminals:
             size: Rows and columns.
         """
         self._was_used = True
-        self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        return Terminal(str(self._folder.absolute() / cgroup_name(launch)), *size)
+        self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        return Terminal(str(self._directory.absolute() / cgroup_name(launch)), *size)
 
     async def attach(self, launch: LaunchId) -> AttachedTerminal | None:
         """Connect to a task's terminal. Return None if the task has none."""
         try:
             # A socket path is limited to 107 bytes, but a directory path to 4095.
-            folder = os.open(self._folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+            directory = os.open(self._directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         except FileNotFoundError:
             return None
         try:
-            path = f"/proc/self/fd/{folder}/{cgroup_name(launch)}"
+            path = f"/proc/self/fd/{directory}/{cgroup_name(launch)}"
             return AttachedTerminal(*await asyncio.open_unix_connection(path))
         except OSError:
             return None  # There is no socket, or the task has just terminated.
         finally:
-            os.close(folder)
+            os.close(directory)
 
     def forget(self, launch: LaunchId) -> None:
         """Delete the socket of a task that has terminated."""
         if not self._was_used:
             return
         with suppress(OSError):  # Most tasks have no terminal.
-            os.unlink(f"{self._folder}/{cgroup_name(launch)}")
+            os.unlink(f"{self._directory}/{cgroup_name(launch)}")

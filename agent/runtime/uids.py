@@ -33,20 +33,20 @@ class UidClaims:
         agent: The agent's directory, which exists as long as its sandboxes do.
     """
 
-    def __init__(self, agent: Path, folder: Path = CLAIMS) -> None:
+    def __init__(self, agent: Path, directory: Path = CLAIMS) -> None:
         self._agent = str(agent.absolute())
-        self._folder = folder
+        self._directory = directory
 
     def claim(self, uid: int) -> bool:
         """Claim a uid and return whether that succeeded. Succeed if the directory is unusable."""
-        link = self._folder / str(uid)
+        link = self._directory / str(uid)
         try:
-            self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             link.symlink_to(self._agent)
         except FileExistsError:
             return self._is_own(link)
         except OSError as error:
-            log.warning("uid_claim_failed", folder=str(self._folder), error=str(error))
+            log.warning("uid_claim_failed", directory=str(self._directory), error=str(error))
         return True
 
     def _is_own(self, link: Path) -> bool:
@@ -72,7 +72,7 @@ class UidAllocator:
     """A thread-safe, persistent mapping from users to uids.
 
     Args:
-        folder: An existing directory for the file.
+        directory: An existing directory for the file.
         uids: The range to allocate from.
         size: The number of uids per user. Tasks run as the first one.
         name: The name of the file that stores the mapping.
@@ -81,14 +81,14 @@ class UidAllocator:
 
     def __init__(
         self,
-        folder: Path,
+        directory: Path,
         uids: range,
         *,
         size: int = 1,
         name: str = NAME,
         claims: UidClaims | None = None,
     ) -> None:
-        self._path = folder / name
+        self._path = directory / name
         self._uids = uids
         self._size = size
         self._claims = claims

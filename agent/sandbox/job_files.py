@@ -94,8 +94,8 @@ def add_job_files_route(
         response = web.StreamResponse()
         response.content_type = "application/octet-stream"
         await response.prepare(request)
-        while portion := await asyncio.to_thread(_portion, parts):
-            await response.write(portion)
+        while batch := await asyncio.to_thread(_batch, parts):
+            await response.write(batch)
         await response.write_eof()
         return response
 
@@ -129,14 +129,14 @@ def newest_runs(
     return dict(sorted(newest.items())), last_denial
 
 
-def _portion(parts: Iterator[bytes]) -> bytes:
+def _batch(parts: Iterator[bytes]) -> bytes:
     """Return the next batch of data, so that small files are sent together."""
-    portion = bytearray()
+    batch = bytearray()
     for part in parts:
-        portion += part
-        if len(portion) >= PORTION_BYTES:
+        batch += part
+        if len(batch) >= BATCH_BYTES:
             break
-    return bytes(portion)
+    return bytes(batch)
 
 
 def _response_parts(
@@ -198,7 +198,7 @@ def _files(sandbox: Path, pattern: str, rotation: threading.Lock) -> Iterator[_F
 def _contents(file: int, path: str, end: int) -> Iterator[bytes]:
     begin = 0
     while begin < end:
-        data = os.pread(file, min(PORTION_BYTES, end - begin), begin)
+        data = os.pread(file, min(BATCH_BYTES, end - begin), begin)
         if not data:
             raise OSError(f"{path} became shorter while it was read")
         begin += len(data)
@@ -216,16 +216,16 @@ def _paths(root: int, pattern: str) -> Iterator[str]:
     if not any(character in pattern for character in "*?["):
         yield pattern
         return
-    for folder, folders, names, _ in os.fwalk(".", dir_fd=root):
-        if folder == "." and TMP in folders and not pattern.startswith(TMP):
-            folders.remove(TMP)  # `*` does not match temporary files.
+    for directory, directories, names, _ in os.fwalk(".", dir_fd=root):
+        if directory == "." and TMP in directories and not pattern.startswith(TMP):
+            directories.remove(TMP)  # `*` does not match temporary files.
         for name in sorted(names):
-            path = os.path.normpath(os.path.join(folder, name))
+            path = os.path.normpath(os.path.join(directory, name))
             if fnmatchcase(path, pattern) and not is_rotated(path):
                 yield path
 
 
-PORTION_BYTES: Final = 1024 * 1024
+BATCH_BYTES: Final = 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -266,7 +266,7 @@ class WholeOutput:
         """Yield `kept_bytes` of output in chunks. Raises OSError if a part is deleted meanwhile."""
         for begin, end in self._ranges:
             while begin < end:
-                data = self._read(begin, min(PORTION_BYTES, end - begin))
+                data = self._read(begin, min(BATCH_BYTES, end - begin))
                 begin += len(data)
                 yield data
 

@@ -251,18 +251,18 @@ def open_to_container(sandbox: Path) -> None:
     sandbox.chmod(OPEN)
 
 
-def _make_passable(folder: str) -> bool:
+def _make_passable(directory: str) -> bool:
     """Create a directory and its parents with mode `PASSABLE`. Return False if it exists.
 
     `os.makedirs` would make the parents readable to all users.
     """
     while True:
         try:
-            os.mkdir(folder, PASSABLE)
+            os.mkdir(directory, PASSABLE)
         except FileExistsError:
             return False
         except FileNotFoundError:
-            parent = os.path.dirname(folder)
+            parent = os.path.dirname(directory)
             if not _make_passable(parent) and os.path.islink(parent):
                 raise  # The parent is a dangling symlink.
         else:

@@ -20,7 +20,7 @@ import structlog
 from agent.core.effects import LinkVolumes
 from agent.core.events import VolumesGone, VolumesLinked
 from agent.core.volumes import Step, plan
-from agent.launcher.durable_files import sync_folder
+from agent.launcher.durable_files import sync_directory
 from agent.sandbox.sandboxes import PASSABLE, PRIVATE
 from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.resource_kind import VolumeName
@@ -31,7 +31,7 @@ log = structlog.get_logger()
 Owner = tuple[int, int]
 """A uid and a gid."""
 _NEW: Final = ".new"
-_FOLDER: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+_DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 class VolumeMissing(Exception):
@@ -148,38 +148,38 @@ class Volumes:
                 self._make(volume, volume_path, marker)
 
     def _make(self, volume: HeldVolume, volume_path: Path, marker: Path) -> None:
-        self._make_folders(volume_path.parent)
+        self._make_directories(volume_path.parent)
         volume_path.mkdir(PRIVATE, exist_ok=True)
-        sync_folder(volume_path)
-        sync_folder(volume_path.parent)
-        self._make_folders(marker.parent)
+        sync_directory(volume_path)
+        sync_directory(volume_path.parent)
+        self._make_directories(marker.parent)
         new = self._root / _NEW
         with open(new, "w", encoding="ascii") as file:
             file.write(str(volume.fence))
             file.flush()
             os.fsync(file.fileno())
         os.rename(new, marker)
-        sync_folder(marker.parent)
+        sync_directory(marker.parent)
         log.info("volume_created", **_log_fields(volume), path=str(volume_path))
 
     def _move(self, volume_path: Path, where: str, volume: HeldVolume) -> Path:
         """Move a directory away atomically, if it exists. Durable when this returns."""
-        folder = self._root / where
-        self._make_folders(folder)
+        directory = self._root / where
+        self._make_directories(directory)
         count = 0
-        while os.path.lexists(target := folder / f"{volume.fence}-{count}"):
+        while os.path.lexists(target := directory / f"{volume.fence}-{count}"):
             count += 1
         with contextlib.suppress(FileNotFoundError):
             os.rename(volume_path, target)
-            sync_folder(volume_path.parent)
-            sync_folder(folder)
+            sync_directory(volume_path.parent)
+            sync_directory(directory)
         return target
 
-    def _make_folders(self, folder: Path) -> None:
-        missing = [f for f in (folder, *folder.parents) if not f.exists()]
+    def _make_directories(self, directory: Path) -> None:
+        missing = [f for f in (directory, *directory.parents) if not f.exists()]
         for each in reversed(missing):
             each.mkdir(PASSABLE, exist_ok=True)
-            sync_folder(each.parent)
+            sync_directory(each.parent)
 
     def _empty_trash(self) -> None:
         with contextlib.suppress(FileNotFoundError):
@@ -195,35 +195,35 @@ class Volumes:
 
 def _create_link(sandbox: Path, path: str, volume_path: Path, owner: Owner) -> None:
     """Create a symlink in a sandbox, without following links that an executor has made."""
-    folder = os.open(sandbox, _FOLDER)
+    directory = os.open(sandbox, _DIRECTORY)
     try:
         *parents, name = path.split("/")
         for parent in parents:
-            is_new = _make_folder(folder, parent)
-            inner = os.open(parent, _FOLDER, dir_fd=folder)
-            os.close(folder)
-            folder = inner
+            is_new = _make_directory(directory, parent)
+            inner = os.open(parent, _DIRECTORY, dir_fd=directory)
+            os.close(directory)
+            directory = inner
             if is_new:
-                os.fchown(folder, *owner)
-        if not _links_to(folder, name, volume_path):
-            os.symlink(volume_path, name, dir_fd=folder)
+                os.fchown(directory, *owner)
+        if not _links_to(directory, name, volume_path):
+            os.symlink(volume_path, name, dir_fd=directory)
     finally:
-        os.close(folder)
+        os.close(directory)
 
 
-def _make_folder(folder: int, name: str) -> bool:
+def _make_directory(directory: int, name: str) -> bool:
     """Create a directory. Return False if the name already exists."""
     try:
-        os.mkdir(name, dir_fd=folder)
+        os.mkdir(name, dir_fd=directory)
     except FileExistsError:
         return False
     return True
 
 
-def _links_to(folder: int, name: str, volume_path: Path) -> bool:
+def _links_to(directory: int, name: str, volume_path: Path) -> bool:
     """Return whether the link already exists, from an earlier task of the same executor."""
     try:
-        return os.readlink(name, dir_fd=folder) == str(volume_path)
+        return os.readlink(name, dir_fd=directory) == str(volume_path)
     except OSError:
         return False
 
@@ -247,7 +247,7 @@ def _has_files(volume_path: Path) -> bool | None:
 
 def _remove(marker: Path) -> None:
     marker.unlink(missing_ok=True)
-    sync_folder(marker.parent)
+    sync_directory(marker.parent)
 
 
 def _log_fields(volume: HeldVolume) -> dict[str, str | int]:

@@ -12,7 +12,7 @@ from typing import Final
 import structlog
 
 from agent.core.records import Record, records_from_bytes, records_to_bytes
-from agent.launcher.durable_files import sync_folder, write_all
+from agent.launcher.durable_files import sync_directory, write_all
 from agent.launcher.journal_format import (
     JournalDamagedError,
     JournalVersionError,
@@ -56,7 +56,7 @@ def read_journal(path: Path) -> list[Record]:
         if good_bytes < len(data):
             file.truncate(good_bytes)
         os.fsync(journal)
-    sync_folder(path.parent)
+    sync_directory(path.parent)
     return records
 
 
@@ -180,7 +180,7 @@ class CheckpointFiles:
                 return None
             os.fsync(new_file)
             os.rename(new_path, self._path)
-            sync_folder(self._path.parent)
+            sync_directory(self._path.parent)
         except OSError as error:
             abort_process("journal_rewrite_failed", path=str(self._path), error=str(error))
         os.close(self._file)

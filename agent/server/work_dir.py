@@ -5,7 +5,7 @@ import os
 from pathlib import Path
 from typing import Final
 
-from agent.launcher.durable_files import sync_folder
+from agent.launcher.durable_files import sync_directory
 from agent.launcher.journal import NAME as LAUNCHER_JOURNAL
 from agent.launcher.journal_format import HEADER_BYTES, JournalVersionError, check_version
 
@@ -63,7 +63,7 @@ def open_work_dir(path: Path) -> WorkDir:
         # Users of tasks can reach their sandboxes, but cannot list those of others.
         os.chmod(path / "slaves", 0o711)
         for directory in (path / "meta", path, path.parent):
-            sync_folder(directory)
+            sync_directory(directory)
         lock = os.open(path / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     except OSError as error:
         raise WorkDirUnusable(f"work_dir {path} cannot be used: {error}") from error

@@ -1,4 +1,4 @@
-# Three masters and three agents on one machine, with Prometheus and Grafana. In this folder:
+# Three masters and three agents on one machine, with Prometheus and Grafana. In this directory:
 #
 #   docker compose up -d --build                      # or podman-compose
 #   docker compose exec m1 trimast run -- echo hello
@@ -11,7 +11,7 @@ name: trimast
 x-settings: &settings
   TRIMAST_CLUSTER: compose
   TRIMAST_MASTERS: m1:5052,m2:5052,m3:5052
-  # The file or folder of `identities` that a service uses is in TRIMAST_JOIN.
+  # The file or directory of `identities` that a service uses is in TRIMAST_JOIN.
   TRIMAST_IDENTITY: /var/lib/trimast/identity
 
 x-master-settings: &master-settings

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from deploy.grafana.panels import DASHBOARDS, Panel
 
-FOLDER: Final = Path(__file__).parent / "dashboards"
+DIRECTORY: Final = Path(__file__).parent / "dashboards"
 HEIGHT: Final = {"stat": 4, "state-timeline": 6}
 _SOURCE: Final = {"type": "prometheus", "uid": "${datasource}"}
 _METRIC: Final = re.compile(r"\b(trimast_\w+|up)\b(\{)?")
@@ -140,11 +140,11 @@ def _leader_changes() -> dict[str, Any]:
 
 
 def main() -> None:
-    for old in FOLDER.glob("*.json"):
+    for old in DIRECTORY.glob("*.json"):
         old.unlink()
     for title, panels in DASHBOARDS.items():
         text = json.dumps(dashboard(title, panels), indent=2)
-        (FOLDER / file_name(title)).write_text(text + "\n", encoding="utf-8")
+        (DIRECTORY / file_name(title)).write_text(text + "\n", encoding="utf-8")
 
 
 if __name__ == "__main__":

@@ -14,7 +14,7 @@ mpiexec --version | grep -q HYDRA || {
     echo "mpirun.sh: there is no mpiexec of MPICH in PATH: $PATH" >&2
     exit 127
 }
-# By default, mpiexec gives the folder and the environment of instance 0 to all ranks. With -wdir and -genvnone, each
+# By default, mpiexec gives the directory and the environment of instance 0 to all ranks. With -wdir and -genvnone, each
 # rank has those of its proxy, so of its own instance.
 mpiexec="mpiexec -launcher manual -hosts $(seq -s , 0 $((TRIMAST_COUNT - 1))) -wdir /proc/self/cwd -genvnone"
 said=$MESOS_SANDBOX/mpiexec

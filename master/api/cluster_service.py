@@ -383,7 +383,7 @@ def _digest(authorities_pem: bytes) -> bytes:
 # heartbeats.
 
 WATCHERS_MAX: Final = 10_000
-PORTION: Final = 50
+BATCH: Final = 50
 """The number of calls that are completed in one event loop iteration."""
 
 
@@ -429,8 +429,8 @@ class LeaderWatch:
         while notified_epoch < self._epoch():  # Another epoch may begin in the meantime.
             notified_epoch = self._epoch()
             waiting = list(self._waiting)
-            for start in range(0, len(waiting), PORTION):
-                for waiter in waiting[start : start + PORTION]:
+            for start in range(0, len(waiting), BATCH):
+                for waiter in waiting[start : start + BATCH]:
                     if not waiter.done():
                         waiter.set_result(None)
                 await rest()

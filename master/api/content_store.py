@@ -122,11 +122,11 @@ class ContentStore:
 
     def __init__(
         self,
-        folder: Path,
+        directory: Path,
         free_bytes_min: int,
         jobs: Callable[[], Mapping[JobName, JobRecord]] = dict,
     ) -> None:
-        self._folder = folder
+        self._directory = directory
         self._free_bytes_min = free_bytes_min
         self._jobs = jobs
         self._uploading: Counter[str] = Counter()  # Bytes of partial uploads, by user.
@@ -134,8 +134,8 @@ class ContentStore:
         self._charged: Counter[str] = Counter()  # Bytes by user; an upper bound between counts.
         self._counts = 0
         self._counting = asyncio.Lock()  # No upload completes while this is held.
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        for partial_path in folder.glob(".*"):  # Partial uploads left by a crash.
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        for partial_path in directory.glob(".*"):  # Partial uploads left by a crash.
             partial_path.unlink()
         self.held_bytes = self._count_bytes()
 
@@ -143,7 +143,7 @@ class ContentStore:
         self, chunks: AsyncIterable[bytes], budget: ContentBudget = REPLICA_BUDGET
     ) -> str:
         """Store a file and return its SHA-256. Raise NoSpace or OSError if it cannot be stored."""
-        partial_path = self._folder / f".{uuid.uuid4().hex}"
+        partial_path = self._directory / f".{uuid.uuid4().hex}"
         digest, size, client = hashlib.sha256(), 0, budget.client
         file = os.open(partial_path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
 
@@ -164,7 +164,7 @@ class ContentStore:
                 await asyncio.to_thread(write, chunk)
             await asyncio.to_thread(os.fsync, file)
             async with self._counting:
-                partial_path.rename(self._folder / digest.hexdigest())
+                partial_path.rename(self._directory / digest.hexdigest())
                 self._record_upload(digest.hexdigest(), client)
         except BaseException:
             self.held_bytes -= size
@@ -180,7 +180,7 @@ class ContentStore:
         """Yield the file's chunks from `offset`, or raise FileNotFoundError."""
         if not _SHA256.fullmatch(sha256):
             raise FileNotFoundError(sha256)
-        file = os.open(self._folder / sha256, os.O_RDONLY | os.O_CLOEXEC)
+        file = os.open(self._directory / sha256, os.O_RDONLY | os.O_CLOEXEC)
         try:
             while chunk := await asyncio.to_thread(os.pread, file, PIECE_BYTES, offset):
                 offset += len(chunk)
@@ -193,7 +193,7 @@ class ContentStore:
         missing = []
         for sha256 in needed:
             try:
-                os.utime(self._folder / sha256)
+                os.utime(self._directory / sha256)
             except FileNotFoundError:
                 missing.append(sha256)
         return missing
@@ -203,14 +203,14 @@ class ContentStore:
         oldest_s = time.time() - UNUSED_MAX_S
         for name, file_stat in self._files():
             if name not in needed and file_stat.st_mtime < oldest_s:
-                (self._folder / name).unlink()
+                (self._directory / name).unlink()
         self.held_bytes = self._count_bytes()
 
     def _count_bytes(self) -> int:
         return sum(file_stat.st_size for _, file_stat in self._files())
 
     def _files(self) -> Iterator[tuple[str, os.stat_result]]:
-        with os.scandir(self._folder) as entries:
+        with os.scandir(self._directory) as entries:
             for entry in entries:
                 with suppress(FileNotFoundError):  # The upload has completed or failed.
                     yield entry.name, entry.stat()
@@ -258,7 +258,7 @@ class ContentStore:
 
     def _excess(self, size: int, more: int, budget: ContentBudget) -> int:
         """Return the number of bytes that must be evicted."""
-        short = self._free_bytes_min + size + more - shutil.disk_usage(self._folder).free
+        short = self._free_bytes_min + size + more - shutil.disk_usage(self._directory).free
         return max(self.held_bytes + more - budget.bytes, short)
 
     async def _evict_unused(self, size: int, more: int, budget: ContentBudget) -> None:
@@ -297,7 +297,7 @@ class ContentStore:
             if removed >= excess:
                 break
             with suppress(FileNotFoundError):
-                (self._folder / name).unlink()
+                (self._directory / name).unlink()
                 removed += size
         return removed
 

@@ -20,7 +20,7 @@ from master.registry.state import RegistryState
 from master.registry.tasks import RequestKill
 from master.server.leadership import ActiveLeader
 from master.server.operator_requests import OperatorRequests
-from master.views.roles import fault_of_guarantees, fault_of_names
+from master.views.roles import validate_guarantees, validate_names
 from trimast.auth.principal import current_principal
 from trimast.mesos.codecs.tasks import task_info_from_proto, task_info_to_proto
 from trimast.model.agent import AgentTraits
@@ -141,7 +141,7 @@ class JobRequests:
         except ValueError as error:
             raise JobRefused(RefusalReason.INVALID, str(error)) from None
         registry = leader.state.registry
-        fault = fault_of_names(registry, command) or fault_of_guarantees(registry, command)
+        fault = validate_names(registry, command) or validate_guarantees(registry, command)
         if fault is not None:
             raise JobRefused(RefusalReason.NOT_ENOUGH_RESOURCES, f"{fault}; `force` sets it anyway")
         await self._commit(leader, command)

@@ -24,7 +24,7 @@ LISTINGS_MAX: Final = 20
 """The maximum number of concurrent listings. Each holds its unsent rows, 8 MB for a million
 tasks.
 """
-PORTION_ROWS_MAX: Final = 500
+BATCH_ROWS_MAX: Final = 500
 
 RowT = TypeVar("RowT", bound=Message)
 
@@ -37,11 +37,11 @@ class RowSource(Generic[RowT]):
 
     Attributes:
         rows: Yields None for a record that was examined but filtered out.
-        portion: Creates the message for a batch of rows.
+        batch: Creates the message for a batch of rows.
     """
 
     rows: Iterator[RowT | None]
-    portion: Callable[[list[RowT]], Message]
+    batch: Callable[[list[RowT]], Message]
 
 
 class ListingSender:
@@ -63,10 +63,10 @@ class ListingSender:
             while has_more:
                 batch, has_more = await self._next_batch(listing.rows)
                 for rows in in_batches(batch):
-                    await write(context, listing.portion(rows))
+                    await write(context, listing.batch(rows))
                     has_sent = True
             if not has_sent:
-                await write(context, listing.portion([]))
+                await write(context, listing.batch([]))
 
     async def _begin(self, begin: Callable[[], RowSource[RowT]]) -> RowSource[RowT]:
         async with self._lock:
@@ -84,7 +84,7 @@ class ListingSender:
             for row in rows:
                 if row is not None:
                     batch.append(row)
-                if current.is_over or len(batch) == PORTION_ROWS_MAX:
+                if current.is_over or len(batch) == BATCH_ROWS_MAX:
                     break
             else:
                 return batch, False

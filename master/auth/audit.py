@@ -47,11 +47,11 @@ class AuditLog:
     """The audit log of this master.
 
     Args:
-        folder: The data directory. It need not exist until the first command is applied.
+        directory: The data directory. It need not exist until the first command is applied.
     """
 
-    def __init__(self, folder: Path, bytes_max: int = BYTES_MAX, *, name: str = NAME) -> None:
-        self._file = ChainedFile(folder / name, bytes_max)
+    def __init__(self, directory: Path, bytes_max: int = BYTES_MAX, *, name: str = NAME) -> None:
+        self._file = ChainedFile(directory / name, bytes_max)
         self._last = _position_of(self._file.newest() or {})
 
     def note(self, at: tuple[int, int], entry: Entry, outcome: Outcome) -> None:
@@ -180,12 +180,12 @@ class LaunchLog(AuditLog):
 
     def __init__(
         self,
-        folder: Path,
+        directory: Path,
         bytes_max: int = BYTES_MAX,
         *,
         soon: Callable[[Callable[[], None]], None] = _soon,
     ) -> None:
-        super().__init__(folder, bytes_max, name=LAUNCHES)
+        super().__init__(directory, bytes_max, name=LAUNCHES)
         self._soon = soon
         self._index = 0
         self._open: dict[tuple[str, str | None], _Line] = {}

@@ -109,7 +109,7 @@ def refresh_certificate(
             yet.
     """
     own.refresh()
-    known = _read_authority(own.folder)
+    known = _read_authority(own.directory)
     signing = authorities[0] if authorities else known
     if signing is None:
         return  # The authority is kept offline.
@@ -121,15 +121,15 @@ def refresh_certificate(
         days = DAYS[IdentityKind.MASTER]
         now = datetime.now(UTC)
         certificate = authority.certify(own.identity, own.public_key, now=now, days=days)
-        write_identity(own.folder, authorities_pem=trusted, certificate_pem=certificate)
+        write_identity(own.directory, authorities_pem=trusted, certificate_pem=certificate)
         stored = authority_to_json(signing.certificate_pem, signing.sealed_key)
-        write_private(own.folder / AUTHORITY_FILE, stored)
+        write_private(own.directory / AUTHORITY_FILE, stored)
     except (TlsFilesRefused, NoAuthority, OSError) as error:
         log.error("certificate_not_renewed", identity=str(own.identity), error=str(error))
         return
     own.refresh()
 
 
-def _read_authority(folder: Path) -> AuthorityRecord | None:
-    stored = read_authority(folder)
+def _read_authority(directory: Path) -> AuthorityRecord | None:
+    stored = read_authority(directory)
     return None if stored is None else AuthorityRecord(*stored)

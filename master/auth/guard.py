@@ -93,7 +93,7 @@ class MasterAccess:
         self.audit_log = AuditLog(config.data_dir)
         self.launch_log = LaunchLog(config.data_dir)
         self.access_log = AccessLog(config.data_dir)
-        self.client_calls = ClientCalls(config.client_calls_max)
+        self.client_calls = ClientCalls(config.user_calls_max)
         self.revoked: Callable[[], None] = lambda: None
         self._access = access
         self._seal: Seal | None = None
@@ -101,7 +101,7 @@ class MasterAccess:
         if config.identity is not None:
             self._load(config.identity)
 
-    def _load(self, folder: Path) -> None:
+    def _load(self, directory: Path) -> None:
         from master.auth.certificates import Signer
         from trimast.auth.authority import Seal
         from trimast.auth.bootstrap import unpack_identity
@@ -109,13 +109,13 @@ class MasterAccess:
         from trimast.auth.own_identity import OwnIdentity
 
         if self._config.join is not None:
-            unpack_identity(self._config.join, folder)
-        self.identity = OwnIdentity(folder)
+            unpack_identity(self._config.join, directory)
+        self.identity = OwnIdentity(directory)
         self._identifier = Identifier(
             self.cluster, _RegistryIdentities(self._access), now=lambda: datetime.now(UTC)
         )
-        if (folder / SEAL_FILE).exists():
-            self._seal = Seal.in_folder(folder)
+        if (directory / SEAL_FILE).exists():
+            self._seal = Seal.in_directory(directory)
             self.signer = Signer(self.cluster, self._seal)
         self.refresh_certificate()
 
@@ -141,7 +141,7 @@ class MasterAccess:
             return
         from trimast.auth.renewal import CHECK_EVERY_S
 
-        await bootstrap_authority(self.identity.folder, self._access, submit)
+        await bootstrap_authority(self.identity.directory, self._access, submit)
         while True:
             await asyncio.sleep(CHECK_EVERY_S)
             self.refresh_certificate()
@@ -271,7 +271,7 @@ RETRY_S = 0.1
 
 
 async def bootstrap_authority(
-    folder: Path, access: Callable[[], AccessState], submit: Callable[[LeaderEvent], None]
+    directory: Path, access: Callable[[], AccessState], submit: Callable[[LeaderEvent], None]
 ) -> None:
     """Propose the initial authority until the registry has one.
 
@@ -280,7 +280,7 @@ async def bootstrap_authority(
     Args:
         submit: Passes an event to the leader. It does nothing while this master is not the leader.
     """
-    initial = _read(folder / FOUNDING_FILE)
+    initial = _read(directory / FOUNDING_FILE)
     if initial is None:
         return
     admin = initial.admin
@@ -291,7 +291,7 @@ async def bootstrap_authority(
         submit(CommandRequested(0, command, by=admin))
         await asyncio.sleep(RETRY_S)
     with suppress(OSError):  # The directory may be read-only, as in a container.
-        (folder / FOUNDING_FILE).unlink()
+        (directory / FOUNDING_FILE).unlink()
     log.info("authority_bootstrapped", administrator=admin)
 
 

@@ -154,7 +154,7 @@ class JoinRoutes:
         enroll = EnrollIdentity(
             digest, replace(identity, name=name or self._new_name(leader, kind))
         )
-        # Do not attribute this to the requested name, which may belong to somebody else.
+        # Do not attribute this to the requested name, which may belong to someone else.
         by = token.name or f"a token for {kind}s"
         response = await self._operator_requests.ask(
             leader, lambda number: CommandRequested(number, enroll, by=by)

@@ -10,7 +10,7 @@ from master.leader.roles import limits_against
 from master.leader.state import LeaderState
 from master.registry.outcome import APPLIED, Outcome, refused
 from master.registry.records import Participant
-from master.registry.reservations import ConvertResources, fault_of_volumes
+from master.registry.reservations import ConvertResources, validate_volumes
 from trimast.model.agent_link import KeepVolumes, PauseTask
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import FrameworkId, TaskKey
@@ -80,7 +80,7 @@ def _validate_conversion(state: LeaderState, event: ConversionRequested) -> Refu
         is_volume = operation.kind is OperationKind.DESTROY
         reason = RefusalReason.INVALID if is_volume else RefusalReason.NOT_ENOUGH_RESOURCES
         return refused(reason, detail)
-    error = fault_of_volumes(operation, unused, state.registry.total_on(agent_id))
+    error = validate_volumes(operation, unused, state.registry.total_on(agent_id))
     if error is None and operation.kind is OperationKind.RESERVE:
         update_shares(state)
         for role, amounts in reserved_amounts(operation.converted):

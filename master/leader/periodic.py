@@ -3,7 +3,7 @@
 from enum import IntEnum, auto
 
 
-class Chore(IntEnum):
+class PeriodicTask(IntEnum):
     """A periodic task of the leader.
 
     Each runs in its own event loop iteration and does a bounded amount of work. Remaining work is

@@ -7,7 +7,7 @@ from typing import Final
 
 from master.leader.effects import LeaderEffect
 from master.leader.frameworks.offers import rescind, update_shares
-from master.leader.periodic import Chore
+from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.roles import SetRoles
 from master.registry.usage import DAY_MS
@@ -100,12 +100,12 @@ def count_past_usage(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
             for name, milli in seconds.scalars:
                 past[name] += milli * weight
     if state.days_to_count:
-        state.schedule_by(Chore.COUNT_PAST_USAGE, now_ms + NEXT_DAY_MS, now_ms)
+        state.schedule_by(PeriodicTask.COUNT_PAST_USAGE, now_ms + NEXT_DAY_MS, now_ms)
         return []
     roles: dict[str, Counter[str]] = {}
     for (role, _), past in state.past_use.items():
         roles.setdefault(role, Counter()).update(past)
     state.allocator.order.set_past(roles)
     state.jobs.queue.set_past(state.past_use)
-    state.schedule_by(Chore.COUNT_PAST_USAGE, now_ms + RECOUNT_INTERVAL_MS, now_ms)
+    state.schedule_by(PeriodicTask.COUNT_PAST_USAGE, now_ms + RECOUNT_INTERVAL_MS, now_ms)
     return []

@@ -13,18 +13,18 @@ class LeaderSettings:
         offer_interval_ms: The interval between two rounds of offers.
         offer_timeout_ms: How long a framework may hold an offer without responding.
         agent_ping_ms: The interval between pings to an agent.
-        agent_silence_max_ms: The time without messages after which an agent is unreachable.
-        agent_return_ms: How long a new leader waits for agents to reconnect.
-        framework_return_ms: The minimum time that a new leader waits for frameworks, even if
-            their failover timeout is shorter.
+        agent_timeout_ms: The time without messages after which an agent is unreachable.
+        agent_reregister_timeout_ms: How long a new leader waits for agents to reconnect.
+        framework_reregister_timeout_ms: The minimum time that a new leader waits for frameworks,
+            even if their failover timeout is shorter.
         heartbeat_ms: The interval between heartbeats to a framework.
         job_order: The order of jobs with the same priority.
         place_jobs: Whether instances of jobs are started.
         jobs_max, job_bytes_max: The limits on the number and memory of all open jobs.
-        client_jobs_max, client_job_bytes_max: The same limits per user, except operators.
-        client_frameworks_max: The limit on frameworks per user, except operators.
-        client_task_bytes_max: The limit on the master memory that their tasks occupy.
-        client_reserved_percent_max: The percentage of each resource that they may reserve.
+        user_jobs_max, user_job_bytes_max: The same limits per user, except operators.
+        user_frameworks_max: The limit on frameworks per user, except operators.
+        user_task_bytes_max: The limit on the master memory that their tasks occupy.
+        user_reserved_percent_max: The percentage of each resource that they may reserve.
         preempt: Whether instances are preempted for higher-priority jobs of their role, and for
             roles that are below their guarantee.
         share_half_life_ms: The half-life of past usage in shares, or 0 to ignore past usage.
@@ -35,9 +35,9 @@ class LeaderSettings:
     offer_interval_ms: int = 20
     offer_timeout_ms: int = 30_000
     agent_ping_ms: int = 2_000
-    agent_silence_max_ms: int = 30_000
-    agent_return_ms: int = 60_000
-    framework_return_ms: int = 60_000
+    agent_timeout_ms: int = 30_000
+    agent_reregister_timeout_ms: int = 60_000
+    framework_reregister_timeout_ms: int = 60_000
     heartbeat_ms: int = 2_000
     job_order: QueuePolicy = QueuePolicy.SHARE
     place_jobs: bool = True
@@ -45,20 +45,20 @@ class LeaderSettings:
     share_half_life_ms: int = 0
     jobs_max: int = 100_000
     job_bytes_max: int = 1024 * 1024 * 1024
-    client_jobs_max: int = 10_000
-    client_job_bytes_max: int = 256 * 1024 * 1024
-    client_frameworks_max: int = 100
-    client_task_bytes_max: int = 1024 * 1024 * 1024
-    client_reserved_percent_max: int = 50
+    user_jobs_max: int = 10_000
+    user_job_bytes_max: int = 256 * 1024 * 1024
+    user_frameworks_max: int = 100
+    user_task_bytes_max: int = 1024 * 1024 * 1024
+    user_reserved_percent_max: int = 50
     report_retry_first_ms: int = 10_000
     report_retry_max_ms: int = 600_000
 
     def ping_interval_ms(self, agents: int) -> int:
         """Return an interval for at most 500 pings a second, but three per agent timeout."""
-        spread_ms = min(agents * 2, self.agent_silence_max_ms // 3)
+        spread_ms = min(agents * 2, self.agent_timeout_ms // 3)
         return max(self.agent_ping_ms, spread_ms)
 
     @property
     def tick_ms(self) -> int:
         """The interval of the periodic checks, and thus the precision of these timeouts."""
-        return max(20, min(1_000, self.agent_silence_max_ms // 4, self.agent_ping_ms // 2))
+        return max(20, min(1_000, self.agent_timeout_ms // 4, self.agent_ping_ms // 2))

@@ -11,7 +11,7 @@ from master.leader.allocator.role_tree import RoleTree
 from master.leader.frameworks.deliveries import Deliveries
 from master.leader.jobs.queue import JobQueue
 from master.leader.jobs.scheduler import JobScheduler
-from master.leader.periodic import Chore
+from master.leader.periodic import PeriodicTask
 from master.leader.presence import AgentPresence, FrameworkPresence, StreamId
 from master.leader.settings import LeaderSettings
 from master.leader.steps import Step
@@ -116,7 +116,7 @@ class LeaderState:
     postponed: dict[Command, None] = field(default_factory=dict)
     retiring: dict[FrameworkId, deque[TaskId]] = field(default_factory=dict)
     removing: dict[AgentId, deque[TaskKey]] = field(default_factory=dict)
-    due_ms: dict[Chore, int] = field(default_factory=dict)
+    due_ms: dict[PeriodicTask, int] = field(default_factory=dict)
     past_use: dict[tuple[str, str], Counter[str]] = field(default_factory=dict)
     days_to_count: list[int] = field(default_factory=list)
     last_offers_ms: int = -1_000_000
@@ -141,19 +141,19 @@ class LeaderState:
         """Offer resources of these agents that have become free, or may be wanted now."""
         self.allocator.reconsider(agent_ids)
         due_ms = self.last_offers_ms + self.settings.offer_interval_ms
-        self.schedule_by(Chore.MAKE_OFFERS, due_ms, now_ms)
+        self.schedule_by(PeriodicTask.MAKE_OFFERS, due_ms, now_ms)
 
     def offer_next_round(self, agent_id: AgentId, now_ms: int) -> None:
         """Offer resources of this agent again that a framework has declined."""
         self.allocator.reconsider_next_round(agent_id)
-        self.schedule_by(Chore.MAKE_OFFERS, self.next_round_ms, now_ms)
+        self.schedule_by(PeriodicTask.MAKE_OFFERS, self.next_round_ms, now_ms)
 
-    def schedule_by(self, periodic_task: Chore, due_ms: int, now_ms: int) -> None:
+    def schedule_by(self, periodic_task: PeriodicTask, due_ms: int, now_ms: int) -> None:
         """Schedule a periodic task for `due_ms` or earlier, but not for this iteration."""
         due_ms = max(now_ms + 1, due_ms)
         self.due_ms[periodic_task] = min(due_ms, self.due_ms.get(periodic_task, due_ms))
 
-    def reschedule(self, periodic_task: Chore, now_ms: int, *, is_more: bool) -> None:
+    def reschedule(self, periodic_task: PeriodicTask, now_ms: int, *, is_more: bool) -> None:
         """Schedule a periodic task for the next tick, or almost at once if work is left."""
         wait_ms = MORE_AFTER_MS if is_more else self.settings.tick_ms
         self.schedule_by(periodic_task, now_ms + wait_ms, now_ms)

@@ -5,7 +5,7 @@ from collections import deque
 from master.leader.agents.loss import continue_removal
 from master.leader.jobs.starts import update_jobs
 from master.leader.jobs.stops import restart_instances, stop_later
-from master.leader.periodic import Chore
+from master.leader.periodic import PeriodicTask
 from master.leader.settings import LeaderSettings
 from master.leader.state import LeaderState
 from master.registry.records import AgentState, Participant
@@ -38,7 +38,7 @@ def take_over(
         id_prefix=id_prefix,
         wall_offset_ms=wall_offset_ms,
     )
-    for periodic_task in Chore:
+    for periodic_task in PeriodicTask:
         state.schedule_by(periodic_task, now_ms + settings.tick_ms, now_ms)
     _resume_shares(state)
     for agent in registry.agents.values():
@@ -46,11 +46,13 @@ def take_over(
         state.ledger.add_agent(agent.agent_id, registry.total_on(agent.agent_id), used)
         continue_removal(state, agent.agent_id, now_ms)
         if agent.state is AgentState.ACTIVE:
-            state.agents.lost_at_ms[agent.agent_id] = now_ms + settings.agent_return_ms
+            state.agents.lost_at_ms[agent.agent_id] = now_ms + settings.agent_reregister_timeout_ms
         else:
             state.agents.uncounted[agent.agent_id] = None
     for framework in registry.frameworks.values():
-        timeout_ms = max(framework.info.failover_timeout_ms, settings.framework_return_ms)
+        timeout_ms = max(
+            framework.info.failover_timeout_ms, settings.framework_reregister_timeout_ms
+        )
         state.frameworks.removed_at_ms[framework.framework_id] = now_ms + timeout_ms
     for framework_id in registry.frameworks_with_tasks():
         if framework_id not in registry.frameworks and framework_id != JOBS:

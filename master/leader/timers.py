@@ -25,7 +25,7 @@ from master.leader.jobs.prefetch import revoke_overdue_prefetches
 from master.leader.jobs.rolling_updates import advance_rolling_updates
 from master.leader.jobs.starts import place_instances, retry_instances
 from master.leader.jobs.stops import replace_lost_instances, stop_instances
-from master.leader.periodic import Chore
+from master.leader.periodic import PeriodicTask
 from master.leader.roles import count_past_usage
 from master.leader.state import LeaderState
 from master.registry.frameworks import RemoveFramework
@@ -71,7 +71,7 @@ def ping_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     due_ms = now_ms + interval_ms // 2
     if first is not None:
         due_ms = min(due_ms, first.pinged_ms + first.ping_after_ms)
-    state.schedule_by(Chore.PING_AGENTS, max(due_ms, now_ms + PINGS_APART_MS), now_ms)
+    state.schedule_by(PeriodicTask.PING_AGENTS, max(due_ms, now_ms + PINGS_APART_MS), now_ms)
     return effects
 
 
@@ -81,7 +81,7 @@ def send_heartbeats(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         if stream.heartbeat_ms <= now_ms:
             stream.heartbeat_ms = now_ms + state.settings.heartbeat_ms
             effects.append(SendHeartbeat(stream.stream_id))
-    state.reschedule(Chore.SEND_HEARTBEATS, now_ms, is_more=False)
+    state.reschedule(PeriodicTask.SEND_HEARTBEATS, now_ms, is_more=False)
     return effects
 
 
@@ -89,7 +89,7 @@ def propose_postponed(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     commands = list(islice(state.postponed, PROPOSED_AGAIN_MAX))
     for command in commands:
         del state.postponed[command]
-    state.reschedule(Chore.PROPOSE_POSTPONED, now_ms, is_more=False)
+    state.reschedule(PeriodicTask.PROPOSE_POSTPONED, now_ms, is_more=False)
     return [propose(state, command, now_ms) for command in commands]
 
 
@@ -103,7 +103,7 @@ def remove_absent_frameworks(state: LeaderState, now_ms: int) -> list[LeaderEffe
         if framework is not None:
             removal = RemoveFramework(framework_id, framework.subscription)
             effects.append(propose(state, removal, now_ms))
-    state.reschedule(Chore.REMOVE_ABSENT_FRAMEWORKS, now_ms, is_more=False)
+    state.reschedule(PeriodicTask.REMOVE_ABSENT_FRAMEWORKS, now_ms, is_more=False)
     return effects
 
 
@@ -111,7 +111,7 @@ def adopt_rules(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Propose this release's rules, until every master supports them and they are adopted."""
     if state.registry.rules_version >= COMMAND_VERSION:
         return []
-    state.schedule_by(Chore.ADOPT_RULES, now_ms + RULES_AGAIN_MS, now_ms)
+    state.schedule_by(PeriodicTask.ADOPT_RULES, now_ms + RULES_AGAIN_MS, now_ms)
     return [propose(state, AdoptRules(COMMAND_VERSION), now_ms)]
 
 
@@ -128,30 +128,30 @@ def allocate(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     return effects
 
 
-_PERIODIC_TASKS: Final[Mapping[Chore, Callable[[LeaderState, int], list[LeaderEffect]]]] = {
-    Chore.MAKE_OFFERS: allocate,
-    Chore.EXPIRE_FILTERS: expire_filters,
-    Chore.RESCIND_EXPIRED_OFFERS: rescind_expired,
-    Chore.DROP_UNRESPONSIVE_AGENTS: drop_unresponsive_links,
-    Chore.MARK_LOST_AGENTS: mark_lost_agents,
-    Chore.PING_AGENTS: ping_agents,
-    Chore.REMOVE_ABSENT_FRAMEWORKS: remove_absent_frameworks,
-    Chore.SEND_HEARTBEATS: send_heartbeats,
-    Chore.REPEAT_REPORTS: retry_deliveries,
-    Chore.REPEAT_OPERATION_UPDATES: repeat_operation_updates,
-    Chore.PROPOSE_POSTPONED: propose_postponed,
-    Chore.RETIRE_TASKS: retire_tasks_of_removed,
-    Chore.RETRY_INSTANCES: retry_instances,
-    Chore.START_GANGS: start_gangs,
-    Chore.RECLAIM_OFFERS: reclaim_offers,
-    Chore.ADVANCE_ROLLING_UPDATES: advance_rolling_updates,
-    Chore.RUN_CRON_JOBS: run_cron_jobs,
-    Chore.UNBLOCK_WAITING_JOBS: unblock_waiting_jobs,
-    Chore.STOP_INSTANCES: stop_instances,
-    Chore.REPLACE_LOST_INSTANCES: replace_lost_instances,
-    Chore.DRAIN_AGENTS: drain_agents,
-    Chore.ADOPT_RULES: adopt_rules,
-    Chore.REMOVE_AGENTS: remove_agents,
-    Chore.COUNT_PAST_USAGE: count_past_usage,
-    Chore.REVOKE_PREFETCHES: revoke_overdue_prefetches,
+_PERIODIC_TASKS: Final[Mapping[PeriodicTask, Callable[[LeaderState, int], list[LeaderEffect]]]] = {
+    PeriodicTask.MAKE_OFFERS: allocate,
+    PeriodicTask.EXPIRE_FILTERS: expire_filters,
+    PeriodicTask.RESCIND_EXPIRED_OFFERS: rescind_expired,
+    PeriodicTask.DROP_UNRESPONSIVE_AGENTS: drop_unresponsive_links,
+    PeriodicTask.MARK_LOST_AGENTS: mark_lost_agents,
+    PeriodicTask.PING_AGENTS: ping_agents,
+    PeriodicTask.REMOVE_ABSENT_FRAMEWORKS: remove_absent_frameworks,
+    PeriodicTask.SEND_HEARTBEATS: send_heartbeats,
+    PeriodicTask.REPEAT_REPORTS: retry_deliveries,
+    PeriodicTask.REPEAT_OPERATION_UPDATES: repeat_operation_updates,
+    PeriodicTask.PROPOSE_POSTPONED: propose_postponed,
+    PeriodicTask.RETIRE_TASKS: retire_tasks_of_removed,
+    PeriodicTask.RETRY_INSTANCES: retry_instances,
+    PeriodicTask.START_GANGS: start_gangs,
+    PeriodicTask.RECLAIM_OFFERS: reclaim_offers,
+    PeriodicTask.ADVANCE_ROLLING_UPDATES: advance_rolling_updates,
+    PeriodicTask.RUN_CRON_JOBS: run_cron_jobs,
+    PeriodicTask.UNBLOCK_WAITING_JOBS: unblock_waiting_jobs,
+    PeriodicTask.STOP_INSTANCES: stop_instances,
+    PeriodicTask.REPLACE_LOST_INSTANCES: replace_lost_instances,
+    PeriodicTask.DRAIN_AGENTS: drain_agents,
+    PeriodicTask.ADOPT_RULES: adopt_rules,
+    PeriodicTask.REMOVE_AGENTS: remove_agents,
+    PeriodicTask.COUNT_PAST_USAGE: count_past_usage,
+    PeriodicTask.REVOKE_PREFETCHES: revoke_overdue_prefetches,
 }

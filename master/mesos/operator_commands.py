@@ -19,7 +19,7 @@ from master.registry.state import RegistryState
 from master.server.grpc_status import mesos_status_of
 from master.server.leadership import ActiveLeader
 from master.server.operator_requests import LeadershipLost, OperatorRequests
-from master.views.roles import fault_of_guarantees
+from master.views.roles import validate_guarantees
 from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.maintenance import maintenance_pb2
 from protos.mesos.v1.master import master_pb2
@@ -176,7 +176,7 @@ def _update_quota(registry: RegistryState, call: _Call) -> SetRoles:
         limit, guarantee = _quantities(config.limits), _quantities(config.guarantees)
         changes.append(RoleChange(config.role, limit=limit, guarantee=guarantee))
     command = SetRoles(tuple(changes), call.update_quota.force)
-    fault = fault_of_guarantees(registry, command)
+    fault = validate_guarantees(registry, command)
     if fault is not None:
         raise Refusal(400, f"Invalid QuotaConfig: {fault} {_FORCE}")
     return command
@@ -199,7 +199,7 @@ def _set_quota(registry: RegistryState, call: _Call) -> SetRoles:
     quota = Quantities(tuple(Quantity(*scalar) for scalar in amounts.scalars))
     change = RoleChange(request.role, limit=quota, guarantee=quota)
     command = SetRoles((change,), request.force)
-    fault = fault_of_guarantees(registry, command)
+    fault = validate_guarantees(registry, command)
     if fault is not None:
         raise Refusal(409, f"Quota guarantees overcommit the cluster {_FORCE}: {fault}")
     return command

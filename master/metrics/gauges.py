@@ -208,7 +208,7 @@ def _job_metrics(registry: RegistryState) -> Iterator[Metric]:
     )
     yield _gauge(
         "trimast_master_client_jobs_most",
-        "Unfinished jobs of the user who has the most. At client_jobs_max, that user's "
+        "Unfinished jobs of the user who has the most. At user_jobs_max, that user's "
         "new jobs are refused.",
         max(jobs.open_of.values(), default=0),
     )

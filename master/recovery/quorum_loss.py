@@ -362,10 +362,10 @@ def _apply_plan(found: InspectedDirectory, fields: dict[str, Any], target: _Targ
 
 def _copy_small_files(path: Path, number: int) -> None:
     """Copy all small files, once, before the first attempt changes them."""
-    folder = path / f"before-recovery-{number}"
-    if folder.exists():
+    directory = path / f"before-recovery-{number}"
+    if directory.exists():
         return
-    draft = path / f"{folder.name}.unfinished"
+    draft = path / f"{directory.name}.unfinished"
     shutil.rmtree(draft, ignore_errors=True)
     draft.mkdir(mode=0o700)
     copies = OsDirectory(draft)
@@ -373,7 +373,7 @@ def _copy_small_files(path: Path, number: int) -> None:
         if (path / name).exists():
             copies.overwrite(name, (path / name).read_bytes())
     copies.sync()
-    draft.rename(folder)
+    draft.rename(directory)
     OsDirectory(path).sync()
 
 

@@ -133,7 +133,7 @@ class EnrollIdentity(AccessCommand):
             return nothing("this key has an identity already")
         if key in access.revoked_masters:
             return invalid(
-                "this machine was revoked: delete its folder `identity`, then join again"
+                "this machine was revoked: delete its directory `identity`, then join again"
             )
         token = access.tokens.get(self.token)
         if token is None:

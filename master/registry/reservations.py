@@ -79,7 +79,7 @@ class RemoveDestroyedVolumes(Command):
         return f"volumes of agent {self.agent_id} are deleted"
 
 
-def fault_of_volumes(operation: Operation, available: Resources, known: Resources) -> str | None:
+def validate_volumes(operation: Operation, available: Resources, known: Resources) -> str | None:
     """Return an error if the operation cannot create or destroy its volumes, or None.
 
     Args:
@@ -94,11 +94,11 @@ def fault_of_volumes(operation: Operation, available: Resources, known: Resource
                     f"Persistence ID {volume.persistence_id!r} is already in use for role {role!r}"
                 )
     elif operation.kind is OperationKind.DESTROY:
-        return fault_of_parts(operation.resources, available)
+        return validate_parts(operation.resources, available)
     return None
 
 
-def fault_of_parts(wanted: Resources, available: Resources) -> str | None:
+def validate_parts(wanted: Resources, available: Resources) -> str | None:
     """Return an error if `wanted` includes only part of a volume, or None."""
     if not volumes_in(wanted):
         return None
@@ -115,7 +115,7 @@ def _validate_conversion(state: RegistryState, command: ConvertResources) -> Ref
     agent = state.agents.get(agent_id)
     if agent is None or agent.state is not AgentState.ACTIVE:
         return refused(RefusalReason.AGENT_GONE, "Agent removed")
-    error = validate_operation(operation) or fault_of_operation_id(
+    error = validate_operation(operation) or validate_operation_id(
         state, command.framework_id, operation.operation_id
     )
     if error is not None:
@@ -125,7 +125,7 @@ def _validate_conversion(state: RegistryState, command: ConvertResources) -> Ref
     if not available.covers(operation.consumed):
         detail = f"{agent_id} has less than {operation.consumed} unused"
         return refused(RefusalReason.NOT_ENOUGH_RESOURCES, detail)
-    error = fault_of_volumes(operation, available, total)
+    error = validate_volumes(operation, available, total)
     return None if error is None else refused(RefusalReason.INVALID, error)
 
 
@@ -140,7 +140,7 @@ UNACKNOWLEDGED_MAX: Final = 10_000
 """Limit for each framework, so that one that never acknowledges cannot fill the registry."""
 
 
-def fault_of_operation_id(
+def validate_operation_id(
     state: RegistryState, framework_id: FrameworkId, operation_id: OperationId | None
 ) -> str | None:
     if operation_id is None:

@@ -52,7 +52,7 @@ class SetRoles(Command):
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         roles = self.applied_to(state.roles, commit.by)
-        error = fault_of_roles(roles)
+        error = validate_roles(roles)
         if error is not None:
             return refused(RefusalReason.INVALID, error)
         for change in self.changes:
@@ -73,7 +73,7 @@ class SetRoles(Command):
         return f"set role {', '.join(map(str, self.changes))}"
 
 
-def fault_of_roles(roles: Mapping[str, RoleRecord]) -> str | None:
+def validate_roles(roles: Mapping[str, RoleRecord]) -> str | None:
     """Return an error if a guarantee exceeds a limit that applies to it, or None."""
     for role in roles.values():
         for name in (role.name, *ancestor_roles(role.name)):

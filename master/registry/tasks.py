@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from master.registry.command import EXCLUSIVE_WEIGHT, Command, Commit
 from master.registry.outcome import APPLIED, Applied, Outcome, refused
 from master.registry.records import AgentState, KillRequest, TaskRecord, executor_key
-from master.registry.reservations import fault_of_parts
+from master.registry.reservations import validate_parts
 from master.registry.retention import truncate_update
 from master.registry.state import RegistryState
 from trimast.model.framework import DEFAULT_ROLE
@@ -320,7 +320,7 @@ def _validate_launch(state: RegistryState, command: LaunchTask | LaunchGroup) ->
         return refused(RefusalReason.INVALID, detail)
     # Each task takes a whole volume, so two tasks with the same volume exceed the total.
     total = state.total_on(first.agent_id)
-    error = fault_of_parts(command.takes, total)
+    error = validate_parts(command.takes, total)
     if error is not None:
         return refused(RefusalReason.INVALID, error)
     if not total.covers(state.used_on(first.agent_id) + command.takes):

@@ -76,10 +76,10 @@ def _advertised(own: MasterAddress) -> PeerAddress | None:
     return PeerAddress(*host_and_port(own.raft))
 
 
-def _tls_files(folder: Path | None) -> TlsFiles | None:
-    if folder is None:
+def _tls_files(directory: Path | None) -> TlsFiles | None:
+    if directory is None:
         return None
-    return TlsFiles(folder / CA_FILE, folder / CERTIFICATE_FILE, folder / KEY_FILE)
+    return TlsFiles(directory / CA_FILE, directory / CERTIFICATE_FILE, directory / KEY_FILE)
 
 
 # Stores the cluster's members next to the certificate, for recovery after a disk loss.

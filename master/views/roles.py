@@ -249,7 +249,7 @@ def _sum(count: Counter[Resources]) -> Resources:
 # The leader itself checks limits against current usage.
 
 
-def fault_of_names(registry: RegistryState, command: SetRoles) -> str | None:
+def validate_names(registry: RegistryState, command: SetRoles) -> str | None:
     """Return an error if a limit names a resource that no agent has, or None."""
     limits = [change.limit for change in command.changes if change.limit is not None]
     known = [name for name, _ in _total_of_agents(registry).scalars]
@@ -259,7 +259,7 @@ def fault_of_names(registry: RegistryState, command: SetRoles) -> str | None:
     return f"no agent has {unknown[0]}, only {', '.join(known)}"
 
 
-def fault_of_guarantees(registry: RegistryState, command: SetRoles) -> str | None:
+def validate_guarantees(registry: RegistryState, command: SetRoles) -> str | None:
     """Return an error if the guarantees add up to more than the cluster has, or None."""
     if command.is_forced or not any(c.guarantee and c.guarantee.each for c in command.changes):
         return None

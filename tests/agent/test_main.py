@@ -83,8 +83,8 @@ class AgentProcess:
         for launcher in self.launchers():
             launcher.kill()
             launcher.wait()
-        folder = self.ready_file.with_name("work") / "launcher"
-        remove_left_groups(IsolationSettings(Isolation.AUTO).root_for(folder))
+        directory = self.ready_file.with_name("work") / "launcher"
+        remove_left_groups(IsolationSettings(Isolation.AUTO).root_for(directory))
 
 
 def tell(story: Callable[[FakeMaster], Awaitable[None]]) -> None:

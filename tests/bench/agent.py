@@ -154,9 +154,9 @@ class Found:
 
 
 async def bench(one_by_one: int, sleeping: int, idle_s: float) -> Found:
-    folder = Path(tempfile.mkdtemp(prefix="trimast-bench-"))
+    directory = Path(tempfile.mkdtemp(prefix="trimast-bench-"))
     try:
-        cluster = await bring_up(folder, masters=3, agents=AGENTS, resources=RESOURCES)
+        cluster = await bring_up(directory, masters=3, agents=AGENTS, resources=RESOURCES)
         to_running = [await _to_running(cluster, one_by_one, rest_s) for rest_s in RESTS_S]
         at_rest = await _at_rest(cluster, 0, idle_s)
         sleepers = Sleeping(sleeping, AGENTS)
@@ -168,8 +168,8 @@ async def bench(one_by_one: int, sleeping: int, idle_s: float) -> Found:
         await running
         return Found(to_running, at_rest)
     finally:
-        await asyncio.to_thread(bring_down, folder)
-        shutil.rmtree(folder, ignore_errors=True)
+        await asyncio.to_thread(bring_down, directory)
+        shutil.rmtree(directory, ignore_errors=True)
 
 
 async def _to_running(cluster: ClusterFile, count: int, rest_s: float) -> ToRunning:
@@ -184,7 +184,7 @@ async def _at_rest(cluster: ClusterFile, tasks: int, seconds: float) -> list[AtR
     pids = {
         "master": [m.process.pid for m in cluster.masters if m.process is not None],
         "agent": agents_of(cluster),
-        "launcher": [mark.pid for mark in launchers_under(cluster.folder)],
+        "launcher": [mark.pid for mark in launchers_under(cluster.directory)],
     }
     await asyncio.sleep(3)
     before = {pid: cpu_s(pid) for group in pids.values() for pid in group}

@@ -45,8 +45,8 @@ class Cluster(Protocol):
 class Trimast:
     """Implements `Cluster`."""
 
-    def __init__(self, folder: Path, client: JobClient) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path, client: JobClient) -> None:
+        self._directory = directory
         self._client = client
 
     async def submit(self, command: Sequence[str], count: int = 1) -> str:
@@ -57,14 +57,14 @@ class Trimast:
         assert (await self._client.wait(name)).job.done == count
 
     async def kill_leader(self) -> int:
-        cluster = cluster_in(self._folder)
+        cluster = cluster_in(self._directory)
         leader = await leader_of(cluster, TIMEOUT_S)
         killed_ns = time.time_ns()
         kill_member(cluster, leader.id)
         return killed_ns
 
     async def revive(self) -> None:
-        await revive(self._folder)
+        await revive(self._directory)
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,15 +83,15 @@ class Found:
     runs_s: float
 
 
-async def measure(cluster: Cluster, folder: Path, times: int, count: int) -> Found:
-    to_run_s = [(await _one_task(cluster, folder, time.time_ns()))[1] for _ in range(times)]
+async def measure(cluster: Cluster, directory: Path, times: int, count: int) -> Found:
+    to_run_s = [(await _one_task(cluster, directory, time.time_ns()))[1] for _ in range(times)]
     began_s = time.perf_counter()
     await cluster.wait(await cluster.submit(["/bin/true"], count), count)
     took_s = time.perf_counter() - began_s
     failovers = []
     for _ in range(times):
         killed_ns = await cluster.kill_leader()
-        failovers.append(await _one_task(cluster, folder, killed_ns))
+        failovers.append(await _one_task(cluster, directory, killed_ns))
         await cluster.revive()
     accepted_s, runs_s = map(statistics.median, zip(*failovers, strict=True))
     return Found(
@@ -102,9 +102,9 @@ async def measure(cluster: Cluster, folder: Path, times: int, count: int) -> Fou
     )
 
 
-async def _one_task(cluster: Cluster, folder: Path, began_ns: int) -> tuple[float, float]:
+async def _one_task(cluster: Cluster, directory: Path, began_ns: int) -> tuple[float, float]:
     """Seconds from `began_ns` until it is accepted, and until it runs."""
-    file = Path(tempfile.mktemp(dir=folder))
+    file = Path(tempfile.mktemp(dir=directory))
     await cluster.submit(["/usr/bin/touch", str(file)])
     accepted_ns = time.time_ns()
     async with asyncio.timeout(TIMEOUT_S):
@@ -120,17 +120,19 @@ def _written_ns(file: Path) -> int:
 
 async def bench(times: int, count: int) -> dict[str, Found]:
     with tempfile.TemporaryDirectory(prefix="trimast-bench-") as name:
-        folder = Path(name)
-        own = await bring_up(folder / "trimast", masters=3, agents=3)
+        directory = Path(name)
+        own = await bring_up(directory / "trimast", masters=3, agents=3)
         try:
             async with JobClient(own.master_addresses, TIMEOUT_S) as client:
                 found = {
-                    "Trimast": await measure(Trimast(own.folder, client), folder, times, count)
+                    "Trimast": await measure(
+                        Trimast(own.directory, client), directory, times, count
+                    )
                 }
         finally:
-            await asyncio.to_thread(bring_down, own.folder)
-        async with nomad.running(folder) as peer:
-            found["Nomad"] = await measure(peer, folder, times, count)
+            await asyncio.to_thread(bring_down, own.directory)
+        async with nomad.running(directory) as peer:
+            found["Nomad"] = await measure(peer, directory, times, count)
     return found
 
 

@@ -52,16 +52,16 @@ PATIENCE_S: Final = 120.0
 class Quorum:
     """
     Attributes:
-        identity: folder of a client; None without certificates.
+        identity: directory of a client; None without certificates.
     """
 
-    def __init__(self, folder: Path, *, is_secured: bool) -> None:
+    def __init__(self, directory: Path, *, is_secured: bool) -> None:
         ports = iter(free_ports(3 * len(MASTERS), Random()))
         kinds = ("raft", "grpc", "http")
-        self._folder = folder
+        self._directory = directory
         self._where = {name: {kind: f"{HOST}:{next(ports)}" for kind in kinds} for name in MASTERS}
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
-        self.identity = folder / "admin" if is_secured else None
+        self.identity = directory / "admin" if is_secured else None
 
     @property
     def addresses(self) -> str:
@@ -74,17 +74,17 @@ class Quorum:
 
     @property
     def agents_file(self) -> Path:
-        return self._folder / "agents.json"
+        return self._directory / "agents.json"
 
     def found(self, agents: int) -> None:
         """Create all certificates, including those of simulated agents."""
         assert self.identity is not None
-        masters = {name: (self._folder / name, where) for name, where in self._where.items()}
+        masters = {name: (self._directory / name, where) for name, where in self._where.items()}
         bootstrap_identities(CLUSTER, masters, {"admin": (self.identity, Level.ADMIN)})
-        one = self._folder / MASTERS[0]
+        one = self._directory / MASTERS[0]
         kept = read_authority(one)
         assert kept is not None
-        authority = Authority.load(kept[0], Seal.in_folder(one).open(kept[1]))
+        authority = Authority.load(kept[0], Seal.in_directory(one).open(kept[1]))
         access = msgpack.decode((one / FOUNDING_FILE).read_bytes(), type=InitialAccess)
         identities = list(access.identities)
         now = datetime.now(UTC)
@@ -98,7 +98,7 @@ class Quorum:
             certificates.append([issued.certificate_pem.decode(), issued.key_pem.decode()])
         self.agents_file.write_text(json.dumps([kept[0].decode(), certificates]))
         for name in MASTERS:
-            (self._folder / name / FOUNDING_FILE).write_bytes(
+            (self._directory / name / FOUNDING_FILE).write_bytes(
                 msgpack.encode(replace(access, identities=tuple(identities)))
             )
 
@@ -108,16 +108,16 @@ class Quorum:
             settings: dict[str, Any] = {
                 "id": name,
                 "cluster": CLUSTER,
-                "data_dir": str(self._folder / f"data-{name}"),
+                "data_dir": str(self._directory / f"data-{name}"),
                 "peers": peers,
                 **{f"{kind}_port": int(at.rpartition(":")[2]) for kind, at in where.items()},
             }
             if self.identity is not None:
-                settings["identity"] = str(self._folder / name)
-            path = self._folder / f"{name}.toml"
+                settings["identity"] = str(self._directory / name)
+            path = self._directory / f"{name}.toml"
             path.write_text("".join(f"{key} = {json.dumps(v)}\n" for key, v in settings.items()))
             command = [sys.executable, "-P", "-m", "master", "--config", str(path)]
-            log = (self._folder / f"{name}.log").open("wb")
+            log = (self._directory / f"{name}.log").open("wb")
             self._processes[name] = subprocess.Popen(command, stdout=log, stderr=log)
 
     def kill(self, name: str) -> None:
@@ -135,8 +135,8 @@ class Quorum:
 
 @asynccontextmanager
 async def quorum(*, is_secured: bool, agents: int) -> AsyncIterator[Quorum]:
-    with tempfile.TemporaryDirectory(prefix="trimast-certificates-") as folder:
-        masters = Quorum(Path(folder), is_secured=is_secured)
+    with tempfile.TemporaryDirectory(prefix="trimast-certificates-") as directory:
+        masters = Quorum(Path(directory), is_secured=is_secured)
         if is_secured:
             masters.found(agents)
         masters.start()

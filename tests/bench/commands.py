@@ -2,8 +2,8 @@
 
 python -m tests.bench.commands [--against BUILD] [--times 10] [--json]
 
-Without certificates, then with them. `--against` names another build, by its commit or folder: its
-commands are called in turns with these, on the same masters and with the same Python.
+Without certificates, then with them. `--against` names another build, by its commit or directory:
+its commands are called in turns with these, on the same masters and with the same Python.
 """
 
 import argparse
@@ -64,9 +64,9 @@ class Commands:
 
 
 @contextmanager
-def open_cluster(folder: Path) -> Iterator[dict[str, str]]:
+def open_cluster(directory: Path) -> Iterator[dict[str, str]]:
     """Variables that name a cluster as `trimast up` starts it."""
-    variables = {"XDG_STATE_HOME": str(folder)}
+    variables = {"XDG_STATE_HOME": str(directory)}
     command = [sys.executable, "-P", "-m", "trimast.cli"]
     environment = {**os.environ, **variables, "PYTHONPATH": IMPORT_ROOT}
     subprocess.run([*command, "up", "--agents", "1"], env=environment, check=True)
@@ -77,23 +77,23 @@ def open_cluster(folder: Path) -> Iterator[dict[str, str]]:
 
 
 @contextmanager
-def secured_cluster(folder: Path) -> Iterator[dict[str, str]]:
+def secured_cluster(directory: Path) -> Iterator[dict[str, str]]:
     """The same for masters and an agent with certificates."""
-    masters = Quorum(folder, is_secured=True)
+    masters = Quorum(directory, is_secured=True)
     masters.found(agents=1)
     assert masters.identity is not None
     authority, [[certificate, key]] = json.loads(masters.agents_file.read_text())
     write_identity(
-        folder / "agent",
+        directory / "agent",
         authorities_pem=authority.encode(),
         certificate_pem=certificate.encode(),
         key_pem=key.encode(),
         masters=masters_in(masters.identity),
     )
     masters.start()
-    settings = ["--masters", masters.addresses, "--identity", str(folder / "agent")]
-    settings += ["--work-dir", str(folder / "work"), "--http-port", "0"]
-    with (folder / "agent.log").open("wb") as log:
+    settings = ["--masters", masters.addresses, "--identity", str(directory / "agent")]
+    settings += ["--work-dir", str(directory / "work"), "--http-port", "0"]
+    with (directory / "agent.log").open("wb") as log:
         agent = subprocess.Popen(
             [sys.executable, "-P", "-m", "agent", *settings], stdout=log, stderr=log
         )
@@ -113,16 +113,16 @@ def main() -> None:
     parser.add_argument("--times", type=int, default=10)
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
-    with checkouts(options.against) as folders:
-        compare_all(folders, times=options.times, is_json=options.json)
+    with checkouts(options.against) as directories:
+        compare_all(directories, times=options.times, is_json=options.json)
 
 
 def compare_all(checkouts: Sequence[str], *, times: int, is_json: bool) -> None:
     for has_certificates, cluster in ((False, open_cluster), (True, secured_cluster)):
         with tempfile.TemporaryDirectory(prefix="trimast-commands-") as name:
-            folder = Path(name)
-            with cluster(folder) as variables:
-                commands = Commands(variables, folder / "compiled")
+            directory = Path(name)
+            with cluster(directory) as variables:
+                commands = Commands(variables, directory / "compiled")
                 for text in COMMANDS:
                     own_ms, *other_ms = commands.compare(text.split(), checkouts, times)
                     row = {"command": text, "certificates": has_certificates, "cpu_ms": own_ms}

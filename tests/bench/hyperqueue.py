@@ -30,18 +30,18 @@ def is_installed() -> bool:
     return importlib.util.find_spec("hyperqueue") is not None
 
 
-def tasks_s(command: list[str], count: int, folder: Path) -> float:
+def tasks_s(command: list[str], count: int, directory: Path) -> float:
     """Time for these tasks, after some others to warm up.
 
     A last task notes the end: the client of HyperQueue learns of it only at the next whole second.
 
     Args:
-        folder: for their output. Remove it only after all rounds: for minutes afterwards, ext4
+        directory: for their output. Remove it only after all rounds: for minutes afterwards, ext4
             creates files slowly.
     """
     done = subprocess.run(
         [sys.executable, "-c", _RUN, json.dumps(command), str(count)],
-        cwd=tempfile.mkdtemp(prefix="hyperqueue-", dir=folder),
+        cwd=tempfile.mkdtemp(prefix="hyperqueue-", dir=directory),
         check=True,
         capture_output=True,
         text=True,

@@ -66,7 +66,7 @@ async def one_round(cluster: ClusterFile, count: int) -> Round:
     took_s = await job_s(cluster, count)
     cpu_ms = {kind: s * 1000 / count for kind, s in spent(cluster).since(before).items()}
     peer_s = (
-        hyperqueue.tasks_s(COMMAND, count, cluster.folder) if hyperqueue.is_installed() else None
+        hyperqueue.tasks_s(COMMAND, count, cluster.directory) if hyperqueue.is_installed() else None
     )
     return Round(
         count / took_s,
@@ -76,13 +76,13 @@ async def one_round(cluster: ClusterFile, count: int) -> Round:
     )
 
 
-async def bench(folder: Path, count: int, rounds: int) -> list[Round]:
+async def bench(directory: Path, count: int, rounds: int) -> list[Round]:
     try:
-        cluster = await bring_up(folder, masters=3, agents=2, resources=RESOURCES)
+        cluster = await bring_up(directory, masters=3, agents=2, resources=RESOURCES)
         await job_s(cluster, WARM_COUNT)
         return [await one_round(cluster, count) for _ in range(rounds)]
     finally:
-        await asyncio.to_thread(bring_down, folder)
+        await asyncio.to_thread(bring_down, directory)
 
 
 def summary_of(rounds: list[Round]) -> dict[str, Any]:
@@ -113,10 +113,10 @@ def main() -> None:
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
     with (
-        tempfile.TemporaryDirectory(prefix="trimast-bench-") as folder,
+        tempfile.TemporaryDirectory(prefix="trimast-bench-") as directory,
         checkouts(options.against) as [_, *others],
     ):
-        found = summary_of(asyncio.run(bench(Path(folder), options.count, options.rounds)))
+        found = summary_of(asyncio.run(bench(Path(directory), options.count, options.rounds)))
         for other in others:
             size = ("--count", str(options.count), "--rounds", str(options.rounds))
             figures = figures_in(other, __spec__.name, *size)

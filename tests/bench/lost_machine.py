@@ -22,18 +22,18 @@ POLL_S: Final = 0.05
 TIMEOUT_S: Final = 600.0
 
 
-def replaced_after_s(folder: Path, *, is_service: bool) -> float:
-    cluster = asyncio.run(bring_up(folder / "cluster", masters=3, agents=3))
+def replaced_after_s(directory: Path, *, is_service: bool) -> float:
+    cluster = asyncio.run(bring_up(directory / "cluster", masters=3, agents=3))
     try:
-        command = f"ln -s $MESOS_SANDBOX {folder}/attempt-$TRIMAST_ATTEMPT; exec sleep infinity"
+        command = f"ln -s $MESOS_SANDBOX {directory}/attempt-$TRIMAST_ATTEMPT; exec sleep infinity"
         submit(command, name="work", service=is_service, masters=cluster.master_addresses)
-        sandbox = _sandbox_once_started(folder / "attempt-0")
+        sandbox = _sandbox_once_started(directory / "attempt-0")
         killed_s = time.monotonic()
         kill_machine(cluster, sandbox)
-        _sandbox_once_started(folder / "attempt-1")
+        _sandbox_once_started(directory / "attempt-1")
         return time.monotonic() - killed_s
     finally:
-        bring_down(cluster.folder)
+        bring_down(cluster.directory)
 
 
 def _sandbox_once_started(link: Path) -> Path:
@@ -54,8 +54,8 @@ def main() -> None:
     found: dict[str, float] = {}
     with tempfile.TemporaryDirectory(prefix="trimast-bench-") as name:
         for kind in ("service", "batch"):
-            folders = (Path(name, f"{kind}-{number}") for number in range(options.rounds))
-            took_s = [replaced_after_s(each, is_service=kind == "service") for each in folders]
+            directories = (Path(name, f"{kind}-{number}") for number in range(options.rounds))
+            took_s = [replaced_after_s(each, is_service=kind == "service") for each in directories]
             found[f"{kind}_s"] = round(statistics.median(took_s), 1)
     text = "a service runs elsewhere after {service_s} s, a batch job after {batch_s} s"
     print(json.dumps(found) if options.json else text.format(**found))

@@ -3,8 +3,8 @@
 python -m tests.bench.memory [--against BUILD] [--rest-seconds 20] [--json]
 
 Agents count with their launchers and keepers. The figures are proportional set sizes (PSS): what
-processes share is counted once. `--against` names another build, by its commit or folder. It runs
-with the same Python. The clusters run one after the other.
+processes share is counted once. `--against` names another build, by its commit or directory. It
+runs with the same Python. The clusters run one after the other.
 """
 
 import argparse
@@ -52,21 +52,21 @@ def _pss_kib(pid: int) -> int:
     return next(int(line.split()[1]) for line in text.splitlines() if line.startswith("Pss:"))
 
 
-def of_checkout(checkout: str, folder: Path, rest_s: float) -> AtRest:
+def of_checkout(checkout: str, directory: Path, rest_s: float) -> AtRest:
     environment = {**os.environ, "PYTHONPATH": checkout}
     environment.pop("PYTHONDONTWRITEBYTECODE", None)
     command = [sys.executable, "-P", "-m", "trimast.cli"]
-    place = ["--dir", str(folder)]
+    place = ["--dir", str(directory)]
     # Processes that compile it themselves keep some of the memory that this takes.
     for name in PROGRAMS:
         subprocess.run([sys.executable, "-P", "-c", f"import {name}"], env=environment, check=True)
     subprocess.run([*command, "up", *place], env=environment, check=True, capture_output=True)
     try:
         time.sleep(rest_s)
-        cluster = load(folder)
+        cluster = load(directory)
         assert cluster is not None
         masters = {each.process.pid for each in cluster.masters if each.process is not None}
-        groups = (servers_under(folder), launchers_under(folder), keepers_under(folder))
+        groups = (servers_under(directory), launchers_under(directory), keepers_under(directory))
         all_pids = {process.pid for group in groups for process in group}
         return AtRest(
             checkout, pss_mib(masters), pss_mib(all_pids - masters), rss_mib(min(masters))
@@ -75,8 +75,8 @@ def of_checkout(checkout: str, folder: Path, rest_s: float) -> AtRest:
         subprocess.run([*command, "down", *place], env=environment, check=True)
 
 
-async def of_nomad(folder: Path, rest_s: float) -> AtRest:
-    async with nomad.running(folder) as peer:
+async def of_nomad(directory: Path, rest_s: float) -> AtRest:
+    async with nomad.running(directory) as peer:
         await asyncio.sleep(rest_s)
         groups = (peer.servers, peer.clients)
         servers, clients = (pss_mib(each.pid for each in group) for group in groups)
@@ -92,12 +92,12 @@ def main() -> None:
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
     with (
-        checkouts(options.against) as folders,
+        checkouts(options.against) as directories,
         tempfile.TemporaryDirectory(prefix="trimast-memory-") as name,
     ):
         found = [
             of_checkout(checkout, Path(name, str(number)), options.rest_seconds)
-            for number, checkout in enumerate(folders)
+            for number, checkout in enumerate(directories)
         ]
         if nomad.program() is not None:
             found.append(asyncio.run(of_nomad(Path(name), options.rest_seconds)))

@@ -45,8 +45,8 @@ class Nomad:
         servers, clients: their processes.
     """
 
-    def __init__(self, folder: Path, session: aiohttp.ClientSession) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path, session: aiohttp.ClientSession) -> None:
+        self._directory = directory
         self._session = session
         ports = iter(free_ports(6 * MEMBERS, Random()))
         members = [_Ports(*each) for each in zip(ports, ports, ports, strict=True)]
@@ -65,7 +65,7 @@ class Nomad:
             process.wait()
         # Each task had a file system for its secrets.
         mounted = [line.split()[1] for line in Path("/proc/mounts").read_text().splitlines()]
-        for path in (path for path in mounted if path.startswith(f"{self._folder}/")):
+        for path in (path for path in mounted if path.startswith(f"{self._directory}/")):
             subprocess.run(["umount", path], check=True)
 
     async def submit(self, command: Sequence[str], count: int = 1) -> str:
@@ -144,23 +144,23 @@ class Nomad:
     def _start(self, name: str, ports: _Ports, settings: Any) -> "subprocess.Popen[bytes]":
         everywhere = {
             "name": name,
-            "data_dir": str(self._folder / name),
+            "data_dir": str(self._directory / name),
             "bind_addr": HOST,
             "advertise": {"http": HOST, "rpc": HOST, "serf": HOST},
             "ports": {"http": ports.http, "rpc": ports.rpc, "serf": ports.serf},
             "disable_update_check": True,
         }
-        file = self._folder / f"{name}.json"
+        file = self._directory / f"{name}.json"
         file.write_text(json.dumps(everywhere | settings))
-        with (self._folder / f"{name}.log").open("ab") as log:
+        with (self._directory / f"{name}.log").open("ab") as log:
             command = [str(program()), "agent", "-config", str(file)]
             return subprocess.Popen(command, stdout=log, stderr=log)
 
 
 @asynccontextmanager
-async def running(folder: Path) -> AsyncIterator[Nomad]:
+async def running(directory: Path) -> AsyncIterator[Nomad]:
     async with aiohttp.ClientSession() as session:
-        nomad = Nomad(folder, session)
+        nomad = Nomad(directory, session)
         try:
             await nomad.start()
             yield nomad

@@ -97,8 +97,11 @@ def _process(*command: object, **files: Any) -> Iterator[subprocess.Popen[bytes]
 
 async def bench(count: int, rounds: int) -> list[Round]:
     async with Feeder() as master:
-        with tempfile.TemporaryDirectory(prefix="trimast-bench-") as folder, ExitStack() as stack:
-            work = Path(folder, "work")
+        with (
+            tempfile.TemporaryDirectory(prefix="trimast-bench-") as directory,
+            ExitStack() as stack,
+        ):
+            work = Path(directory, "work")
             (work / "launcher").mkdir(parents=True)
             listener = stack.enter_context(socket.socket(socket.AF_UNIX))
             listener.bind(str(work / "launcher" / SOCKET_NAME))

@@ -1,4 +1,4 @@
-"""Another build to compare with: a folder with a checkout, or a commit of this repository."""
+"""Another build to compare with: a directory with a checkout, or a commit of this repository."""
 
 import json
 import subprocess
@@ -11,24 +11,24 @@ from typing import Any, Final
 
 from trimast.process.modules import IMPORT_ROOT
 
-AGAINST: Final = "another build: a commit, or a folder with a checkout"
+AGAINST: Final = "another build: a commit, or a directory with a checkout"
 
 
 @contextmanager
 def checkouts(other: str | None) -> Iterator[list[str]]:
-    """Folders of this build and, if one is named, of the other one."""
+    """Directories of this build and, if one is named, of the other one."""
     if other is None or Path(other).is_dir():
         yield [IMPORT_ROOT, *filter(None, [other])]
         return
-    with tempfile.TemporaryDirectory(prefix="trimast-build-") as folder:
+    with tempfile.TemporaryDirectory(prefix="trimast-build-") as directory:
         git = ["git", "-C", IMPORT_ROOT, "worktree"]
-        subprocess.run([*git, "add", "--quiet", "--detach", folder, other], check=True)
+        subprocess.run([*git, "add", "--quiet", "--detach", directory, other], check=True)
         try:
             # The Python that it has generated may be for a newer protobuf than ours.
-            subprocess.run([sys.executable, "-m", "protos.generate"], cwd=folder, check=True)
-            yield [IMPORT_ROOT, folder]
+            subprocess.run([sys.executable, "-m", "protos.generate"], cwd=directory, check=True)
+            yield [IMPORT_ROOT, directory]
         finally:
-            subprocess.run([*git, "remove", "--force", folder], check=True)
+            subprocess.run([*git, "remove", "--force", directory], check=True)
 
 
 def figures_in(checkout: str, module: str, *arguments: str) -> Any:

@@ -34,7 +34,7 @@ from replication.membership import Configuration, Member
 from replication.recovery.backup_file import BackupHeader, backup_parts, write_backup
 from tests.bench.crowded import FRAMEWORKS, TASKS_AN_AGENT, crowded_registry
 from tests.bench.tasks import AsFastAsOffered
-from tests.bench.turns import FOLDER_VARIABLE, turns_of
+from tests.bench.turns import DIRECTORY_VARIABLE, turns_of
 from trimast.framework import SchedulerDriver
 from trimast.local import startup
 from trimast.local.cluster_file import ClusterFile, Master
@@ -172,9 +172,9 @@ def restore_all(cluster: ClusterFile, backup: Path) -> None:
     peers = ",".join(f"{m.id}={m.raft}/{m.grpc}/{m.http}" for m in cluster.masters)
     restoring = []
     for master in cluster.masters:
-        shutil.rmtree(cluster.folder / master.id)
+        shutil.rmtree(cluster.directory / master.id)
         command = [sys.executable, "-m", "trimast.cli", "restore", str(backup), "--peers", peers]
-        command += ["--data-dir", str(cluster.folder / master.id), "--id", master.id]
+        command += ["--data-dir", str(cluster.directory / master.id), "--id", master.id]
         restoring.append(subprocess.Popen(command, stdout=subprocess.DEVNULL))
     assert [each.wait() for each in restoring] == [0] * len(restoring)
 
@@ -184,10 +184,10 @@ async def run_tasks(cluster: ClusterFile, number: int) -> None:
     await SchedulerDriver(scheduler, "bench", cluster.master_addresses).run()
 
 
-async def bench(folder: Path, tasks: int, number: int) -> list[Held]:
-    cluster = await bring_up(folder / "cluster", masters=3, agents=2, resources=RESOURCES)
-    await asyncio.to_thread(bring_down, cluster.folder)
-    backup = folder / "crowded.backup"
+async def bench(directory: Path, tasks: int, number: int) -> list[Held]:
+    cluster = await bring_up(directory / "cluster", masters=3, agents=2, resources=RESOURCES)
+    await asyncio.to_thread(bring_down, cluster.directory)
+    backup = directory / "crowded.backup"
     with Told(f"a registry with {tasks} tasks is made"):
         # In a separate process, so that its memory is freed.
         arguments = f"Path({str(backup)!r}), {tasks}, {cluster.name!r}"
@@ -196,8 +196,8 @@ async def bench(folder: Path, tasks: int, number: int) -> list[Held]:
     with Told("three masters are restored from it"):
         await asyncio.to_thread(restore_all, cluster, backup)
     with Told("they start"):
-        cluster = await bring_up(cluster.folder, timeout_s=_START_WITHIN_S)
-    watched = Watched(cluster, folder)
+        cluster = await bring_up(cluster.directory, timeout_s=_START_WITHIN_S)
+    watched = Watched(cluster, directory)
     # From the start, because agents are registered with the first leader.
     seen = watched.end("it started")
     await run_tasks(cluster, max(50, number // 10))  # To warm up.
@@ -214,19 +214,27 @@ async def bench(folder: Path, tasks: int, number: int) -> list[Held]:
     watched.begin()
     leader = next(held.master for held in seen[-3:] if held.led)
     with Told(f"the leader, {leader}, is killed, and {number // 10} tasks run"):
-        await asyncio.to_thread(kill_member, cluster_in(cluster.folder), leader)
+        await asyncio.to_thread(kill_member, cluster_in(cluster.directory), leader)
         watched.forget(leader)
         await run_tasks(cluster, number // 10)
     return [*seen, *watched.end("leader killed")]
 
 
 def list_tasks(cluster: ClusterFile) -> None:
-    command = [sys.executable, "-m", "trimast.cli", "tasks", "--json", "--dir", str(cluster.folder)]
+    command = [
+        sys.executable,
+        "-m",
+        "trimast.cli",
+        "tasks",
+        "--json",
+        "--dir",
+        str(cluster.directory),
+    ]
     subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
 
 
-def _time_turns(folder: Path) -> None:
-    os.environ[FOLDER_VARIABLE] = str(folder)
+def _time_turns(directory: Path) -> None:
+    os.environ[DIRECTORY_VARIABLE] = str(directory)
 
     def start(module: str, arguments: Sequence[str], log: Path) -> ProcessMark:
         return start_detached("tests.bench.turns" if module == "master" else module, arguments, log)
@@ -270,13 +278,13 @@ def main() -> None:
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
     _write_snapshots_often()
-    folder = Path(tempfile.mkdtemp(prefix="trimast-bench-", dir=options.dir))
-    _time_turns(folder)
+    directory = Path(tempfile.mkdtemp(prefix="trimast-bench-", dir=options.dir))
+    _time_turns(directory)
     try:
-        found = asyncio.run(bench(folder, options.tasks, options.count))
+        found = asyncio.run(bench(directory, options.tasks, options.count))
     finally:
-        bring_down(folder / "cluster")
-        shutil.rmtree(folder, ignore_errors=True)
+        bring_down(directory / "cluster")
+        shutil.rmtree(directory, ignore_errors=True)
     if options.json:
         print(json.dumps([asdict(held) for held in found]))
         return

@@ -30,7 +30,7 @@ class Spent:
 def spent(cluster: ClusterFile) -> Spent:
     """The CPU time so far."""
     leader, followers = _masters(cluster)
-    launchers = [mark.pid for mark in launchers_under(cluster.folder)]
+    launchers = [mark.pid for mark in launchers_under(cluster.directory)]
     return Spent(
         {
             "leader": sum(map(cpu_s, leader)),

@@ -41,10 +41,10 @@ async def job_s(cluster: ClusterFile, command: list[str], count: int) -> float:
 
 async def bench(lengths_s: list[float], count: int, rounds: int) -> dict[str, dict[str, float]]:
     """Returns the multiples of the least time, by the length of the tasks."""
-    folder = Path(tempfile.mkdtemp(prefix="trimast-bench-"))
+    directory = Path(tempfile.mkdtemp(prefix="trimast-bench-"))
     found: dict[str, dict[str, float]] = {}
     try:
-        cluster = await bring_up(folder, masters=3, agents=CORES, resources=RESOURCES)
+        cluster = await bring_up(directory, masters=3, agents=CORES, resources=RESOURCES)
         await job_s(cluster, ["/bin/true"], 20)
         for length_s in lengths_s:
             command, least_s = ["sleep", str(length_s)], count * length_s / CORES
@@ -54,13 +54,13 @@ async def bench(lengths_s: list[float], count: int, rounds: int) -> dict[str, di
             }
             if hyperqueue.is_installed():
                 took_s["hyperqueue"] = [
-                    hyperqueue.tasks_s(command, count, folder) for _ in range(rounds)
+                    hyperqueue.tasks_s(command, count, directory) for _ in range(rounds)
                 ]
             medians = {name: statistics.median(each) / least_s for name, each in took_s.items()}
             found[str(length_s)] = {name: round(ratio, 3) for name, ratio in medians.items()}
     finally:
-        await asyncio.to_thread(bring_down, folder)
-        shutil.rmtree(folder, ignore_errors=True)
+        await asyncio.to_thread(bring_down, directory)
+        shutil.rmtree(directory, ignore_errors=True)
     return found
 
 

@@ -81,7 +81,7 @@ def fill(registry: Any, tasks: int, kind: str) -> None:
         apply(acknowledge(owner, task_id, uuid))
 
 
-def write(folder: Path, tasks: int, kind: str) -> dict[str, float]:
+def write(directory: Path, tasks: int, kind: str) -> dict[str, float]:
     registry = find("master", "RegistryLog")()
     directory_type, writer_type = (
         find("replication", "OsDirectory"),
@@ -93,7 +93,7 @@ def write(folder: Path, tasks: int, kind: str) -> dict[str, float]:
     memory = resident_bytes() - before
     gc.disable()  # A master freezes old objects, so they do not slow its collections down.
     began = time.process_time()
-    writer = writer_type(directory_type(folder).create(SNAPSHOT), 1, 1)
+    writer = writer_type(directory_type(directory).create(SNAPSHOT), 1, 1)
     for chunk in registry.capture().chunks():
         writer.append(chunk)
     size = writer.finish().size_bytes
@@ -104,14 +104,14 @@ def write(folder: Path, tasks: int, kind: str) -> dict[str, float]:
     }
 
 
-def restart(folder: Path, tasks: int) -> dict[str, float]:
+def restart(directory: Path, tasks: int) -> dict[str, float]:
     gc.disable()
     importlib.import_module("master.__main__")
     importlib.import_module("master.assembly")
     imports_s = time.process_time()
     registry = find("master", "RegistryLog")()
     reader = find("replication", "SnapshotReader")(
-        find("replication", "OsDirectory")(folder), SNAPSHOT
+        find("replication", "OsDirectory")(directory), SNAPSHOT
     )
     before, began = resident_bytes(), time.process_time()
     restoration = registry.restore(1)

@@ -21,10 +21,10 @@ RESTARTS: Final = 3
 
 
 def measure(checkout: str, tasks: int, kind: str) -> dict[str, float]:
-    with tempfile.TemporaryDirectory(prefix="trimast-snapshots-") as folder:
+    with tempfile.TemporaryDirectory(prefix="trimast-snapshots-") as directory:
 
         def run(step: str) -> dict[str, float]:
-            command = [sys.executable, str(WORKER), step, folder, str(tasks), kind]
+            command = [sys.executable, str(WORKER), step, directory, str(tasks), kind]
             done = subprocess.run(command, cwd=checkout, stdout=subprocess.PIPE, check=True)
             return dict(json.loads(done.stdout))
 
@@ -44,8 +44,8 @@ def main() -> None:
     )
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
-    with checkouts(options.against) as folders:
-        own, *others = (measure(checkout, options.tasks, options.kind) for checkout in folders)
+    with checkouts(options.against) as directories:
+        own, *others = (measure(checkout, options.tasks, options.kind) for checkout in directories)
     if options.json:
         print(json.dumps([own, *others]))
         return

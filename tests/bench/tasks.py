@@ -125,7 +125,7 @@ async def one_round(cluster: ClusterFile, count: int, seconds: float | None) -> 
     cpu_ms = {kind: s * 1000 / done for kind, s in spent(cluster).since(before).items()}
     to_compare = PEERS_COUNT if seconds else count
     peer_s = (
-        hyperqueue.tasks_s(COMMAND, to_compare, cluster.folder)
+        hyperqueue.tasks_s(COMMAND, to_compare, cluster.directory)
         if hyperqueue.is_installed()
         else None
     )
@@ -140,15 +140,15 @@ async def one_round(cluster: ClusterFile, count: int, seconds: float | None) -> 
 
 async def bench(count: int, rounds: int, seconds: float | None) -> tuple[str, list[Round]]:
     """Returns the kind of isolation, and the rounds."""
-    folder = Path(tempfile.mkdtemp(prefix="trimast-bench-"))
+    directory = Path(tempfile.mkdtemp(prefix="trimast-bench-"))
     try:
-        cluster = await bring_up(folder, masters=3, agents=2, resources=RESOURCES)
+        cluster = await bring_up(directory, masters=3, agents=2, resources=RESOURCES)
         await SchedulerDriver(AsFastAsOffered(WARM_COUNT), "warm", cluster.master_addresses).run()
         isolation = await asyncio.to_thread(isolation_of, cluster)
         return isolation, [await one_round(cluster, count, seconds) for _ in range(rounds)]
     finally:
-        await asyncio.to_thread(bring_down, folder)
-        shutil.rmtree(folder, ignore_errors=True)
+        await asyncio.to_thread(bring_down, directory)
+        shutil.rmtree(directory, ignore_errors=True)
 
 
 def summary_of(isolation: str, rounds: list[Round]) -> dict[str, Any]:

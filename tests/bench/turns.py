@@ -18,8 +18,8 @@ from typing import Final
 
 from master.__main__ import main
 
-FOLDER_VARIABLE: Final = "BENCH_TURNS"
-"""Folder for the records, one file for each process."""
+DIRECTORY_VARIABLE: Final = "BENCH_TURNS"
+"""Directory for the records, one file for each process."""
 NOTED_FROM_S: Final = 0.01
 
 
@@ -37,15 +37,15 @@ class Turn:
     waited_s: float
 
 
-def turns_of(folder: Path, pid: int) -> Iterator[Turn]:
-    for line in (folder / str(pid)).read_text().splitlines():
+def turns_of(directory: Path, pid: int) -> Iterator[Turn]:
+    for line in (directory / str(pid)).read_text().splitlines():
         yield Turn(**json.loads(line))
 
 
 class TimedSelector(selectors.EpollSelector):
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         super().__init__()
-        self._notes = (folder / str(os.getpid())).open("w", buffering=1)
+        self._notes = (directory / str(os.getpid())).open("w", buffering=1)
         account = f"/proc/self/task/{threading.get_native_id()}/schedstat"
         self._account = os.open(account, os.O_RDONLY)
         self._began_s = time.perf_counter()
@@ -69,7 +69,7 @@ class TimedSelector(selectors.EpollSelector):
 
 class _Policy(asyncio.DefaultEventLoopPolicy):
     def new_event_loop(self) -> asyncio.AbstractEventLoop:
-        return asyncio.SelectorEventLoop(TimedSelector(Path(os.environ[FOLDER_VARIABLE])))
+        return asyncio.SelectorEventLoop(TimedSelector(Path(os.environ[DIRECTORY_VARIABLE])))
 
 
 if __name__ == "__main__":

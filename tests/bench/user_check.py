@@ -115,9 +115,9 @@ async def compare(
 
 
 def measured(seconds: float, rounds: int) -> dict[str, dict[str, float]]:
-    with tempfile.TemporaryDirectory(prefix="trimast-bench-") as folder:
-        (first := Path(folder, "checked")).mkdir()
-        (second := Path(folder, "unchecked")).mkdir()
+    with tempfile.TemporaryDirectory(prefix="trimast-bench-") as directory:
+        (first := Path(directory, "checked")).mkdir()
+        (second := Path(directory, "unchecked")).mkdir()
         with (
             running_master(first) as checked,
             running_master(second, program=("-c", _WITHOUT_CHECK)) as unchecked,

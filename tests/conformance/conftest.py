@@ -24,22 +24,22 @@ def from_wheel(installed_wheel: Path) -> Iterator[None]:
 @pytest.fixture(scope="package")
 def lone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
     """One master, which always leads, and an agent. Tests may overload them."""
-    folder = tmp_path_factory.mktemp("lone") / "cluster"
-    cluster = asyncio.run(bring_up(folder, masters=1, agents=1, resources=RESOURCES))
+    directory = tmp_path_factory.mktemp("lone") / "cluster"
+    cluster = asyncio.run(bring_up(directory, masters=1, agents=1, resources=RESOURCES))
     [master] = cluster.masters
     yield Served(cluster, master.http, master.http)
-    end_cluster(folder)
+    end_cluster(directory)
 
 
 @pytest.fixture(scope="package")
 def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
     """Three masters and an agent, which must all live on, with the same leader."""
-    folder = tmp_path_factory.mktemp("shared") / "cluster"
-    cluster = asyncio.run(bring_up(folder, masters=3, agents=1, resources=RESOURCES))
+    directory = tmp_path_factory.mktemp("shared") / "cluster"
+    cluster = asyncio.run(bring_up(directory, masters=3, agents=1, resources=RESOURCES))
 
     async def find() -> tuple[str, str]:
         async with Client() as client:
             return await leader_and_follower(client, cluster)
 
     yield Served(cluster, *asyncio.run(find()))
-    end_cluster(folder)
+    end_cluster(directory)

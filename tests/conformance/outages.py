@@ -31,10 +31,10 @@ def killed_leaders(
 
     def kill() -> None:
         while not is_over.wait(away_s if killed else first_after_s):
-            asyncio.run(revive(cluster.folder))
+            asyncio.run(revive(cluster.directory))
             leader = asyncio.run(leader_of(cluster, LEADER_WITHIN_S))
             if leader.http != spare:
-                kill_member(cluster_in(cluster.folder), leader.id)
+                kill_member(cluster_in(cluster.directory), leader.id)
                 killed.append(leader.id)
 
     thread = threading.Thread(target=kill)
@@ -51,7 +51,7 @@ def proxy_to(cluster: ClusterFile, *options: str) -> Iterator[str]:
     """Yields its address, host:port."""
     command = [sys.executable, "-m", "trimast.cli", "proxy", "--port", "0", *options]
     with subprocess.Popen(
-        [*command, "--dir", str(cluster.folder)], stderr=subprocess.PIPE, text=True
+        [*command, "--dir", str(cluster.directory)], stderr=subprocess.PIPE, text=True
     ) as process:
         assert process.stderr is not None
         try:

@@ -18,16 +18,16 @@ from trimast.local.lifecycle import bring_down, bring_up, cluster_in
 @pytest.fixture(scope="module")
 def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterFile]:
     """A master that knows alice and bob."""
-    folder = tmp_path_factory.mktemp("guarded")
-    (folder / "credentials").write_text("alice s3cret\nbob other\n")
-    (folder / "credentials").chmod(0o600)
-    cluster_folder = folder / "cluster"
-    cluster_folder.mkdir()
-    settings = f'credentials = "{folder / "credentials"}"\n'
-    (cluster_folder / "settings.toml").write_text(f"[master]\n{settings}")
-    yield asyncio.run(bring_up(cluster_folder, masters=1, agents=0, resources=RESOURCES))
-    bring_down(cluster_folder, grace_s=5)
-    assert cluster_in(cluster_folder).alive == ()
+    directory = tmp_path_factory.mktemp("guarded")
+    (directory / "credentials").write_text("alice s3cret\nbob other\n")
+    (directory / "credentials").chmod(0o600)
+    cluster_directory = directory / "cluster"
+    cluster_directory.mkdir()
+    settings = f'credentials = "{directory / "credentials"}"\n'
+    (cluster_directory / "settings.toml").write_text(f"[master]\n{settings}")
+    yield asyncio.run(bring_up(cluster_directory, masters=1, agents=0, resources=RESOURCES))
+    bring_down(cluster_directory, grace_s=5)
+    assert cluster_in(cluster_directory).alive == ()
 
 
 def by(principal: str, secret: str) -> str:
@@ -87,7 +87,7 @@ def test_only_its_own_principal_can_use_a_framework(guarded: ClusterFile) -> Non
             assert (wrong.status, b"does not match" in wrong.body) == (400, True)
 
     asyncio.run(story())
-    [log] = Path(guarded.folder).rglob("access.jsonl")
+    [log] = Path(guarded.directory).rglob("access.jsonl")
     noted = [json.loads(line) for line in log.read_text().splitlines()]
     assert {each["by"] for each in noted} == {"bob"}
     assert [each["action"].split()[0] for each in noted] == ["SUBSCRIBE", "REVIVE"]
@@ -106,7 +106,7 @@ def test_operators_cannot_reserve_for_another_principal(guarded: ClusterFile) ->
 
 def test_secrets_are_not_in_the_log(guarded: ClusterFile) -> None:
     asyncio.run(ask(guarded, OPERATOR, {}, Authorization=by("alice", "almost-s3cret")))
-    logs = [path for path in Path(guarded.folder).rglob("*.log") if path.is_file()]
+    logs = [path for path in Path(guarded.directory).rglob("*.log") if path.is_file()]
     assert logs
     text = "".join(path.read_text(errors="replace") for path in logs)
     assert "authentication_failed" in text

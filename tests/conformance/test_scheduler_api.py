@@ -58,9 +58,9 @@ async def subscribed(client: Client, address: str, **headers: str) -> tuple[Conn
 def test_one_framework_too_many_learns_of_the_limit(
     start_cluster: StartCluster, tmp_path: Path
 ) -> None:
-    folder = tmp_path / "cluster"
-    folder.mkdir()
-    (folder / SETTINGS_NAME).write_text("[master]\nframeworks_max = 1\n")
+    directory = tmp_path / "cluster"
+    directory.mkdir()
+    (directory / SETTINGS_NAME).write_text("[master]\nframeworks_max = 1\n")
     cluster = start_cluster(masters=1, agents=0)
 
     async def tell() -> None:

@@ -6,16 +6,18 @@ from typing import Any
 
 import yaml
 
-FOLDER = Path(__file__).parents[2] / "deploy" / "compose"
+DIRECTORY = Path(__file__).parents[2] / "deploy" / "compose"
 
 
 def services() -> dict[str, Any]:
-    found: dict[str, Any] = yaml.safe_load((FOLDER / "compose.yaml").read_text("utf-8"))["services"]
+    found: dict[str, Any] = yaml.safe_load((DIRECTORY / "compose.yaml").read_text("utf-8"))[
+        "services"
+    ]
     return found
 
 
 def test_prometheus_scrapes_every_master_and_agent() -> None:
-    targets = json.loads((FOLDER / "targets.json").read_text("utf-8"))
+    targets = json.loads((DIRECTORY / "targets.json").read_text("utf-8"))
     scraped = {target for each in targets for target in each["targets"]}
     ports = {"master": 5050, "agent": 5051}
     members = {name: ports.get(str(each.get("command"))) for name, each in services().items()}
@@ -26,7 +28,7 @@ def test_mounted_files_exist() -> None:
     volumes = [volume for service in services().values() for volume in service.get("volumes", ())]
     mounted = [volume.partition(":")[0] for volume in volumes if volume.startswith(".")]
     assert mounted
-    assert [path for path in mounted if not (FOLDER / path).exists()] == []
+    assert [path for path in mounted if not (DIRECTORY / path).exists()] == []
 
 
 def test_ports_are_open_on_loopback_only() -> None:

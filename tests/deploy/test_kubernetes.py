@@ -7,8 +7,8 @@ from typing import Any
 
 import yaml
 
-FOLDER = Path(__file__).parents[2] / "deploy" / "kubernetes"
-MANIFESTS = sorted(set(FOLDER.glob("*.yaml")) - {FOLDER / "kustomization.yaml"})
+DIRECTORY = Path(__file__).parents[2] / "deploy" / "kubernetes"
+MANIFESTS = sorted(set(DIRECTORY.glob("*.yaml")) - {DIRECTORY / "kustomization.yaml"})
 
 
 def documents() -> list[dict[str, Any]]:
@@ -24,14 +24,14 @@ def test_the_manifests_follow_the_schema_of_kubernetes() -> None:
 
 
 def test_all_manifests_are_applied() -> None:
-    kustomization = yaml.safe_load((FOLDER / "kustomization.yaml").read_text("utf-8"))
+    kustomization = yaml.safe_load((DIRECTORY / "kustomization.yaml").read_text("utf-8"))
     assert sorted(kustomization["resources"]) == [path.name for path in MANIFESTS]
 
 
 def test_the_optional_monitor_scrapes_every_pod_with_the_labels_of_the_alerts() -> None:
-    component = yaml.safe_load((FOLDER / "monitoring" / "kustomization.yaml").read_text("utf-8"))
+    component = yaml.safe_load((DIRECTORY / "monitoring" / "kustomization.yaml").read_text("utf-8"))
     assert component["kind"] == "Component"
-    [path] = (FOLDER / "monitoring" / name for name in component["resources"])
+    [path] = (DIRECTORY / "monitoring" / name for name in component["resources"])
     monitor, policy = yaml.safe_load_all(path.read_text("utf-8"))
     wanted = monitor["spec"]["selector"]["matchLabels"].items()
     [endpoint] = monitor["spec"]["podMetricsEndpoints"]

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from deploy.grafana.generate import FOLDER, dashboard, file_name, of_one_cluster
+from deploy.grafana.generate import DIRECTORY, dashboard, file_name, of_one_cluster
 from deploy.grafana.panels import DASHBOARDS
 
 ROOT = Path(__file__).parents[2]
@@ -16,7 +16,7 @@ PROMETHEUS = ROOT / "deploy" / "prometheus"
 
 
 def test_dashboards_are_up_to_date() -> None:
-    found = {path.name: json.loads(path.read_text("utf-8")) for path in FOLDER.glob("*.json")}
+    found = {path.name: json.loads(path.read_text("utf-8")) for path in DIRECTORY.glob("*.json")}
     made = {file_name(title): dashboard(title, panels) for title, panels in DASHBOARDS.items()}
     assert found == made, "run: python -m deploy.grafana.generate"
 

@@ -12,7 +12,7 @@ import pytest
 from agent.config import AgentConfig
 from master.config import MasterConfig
 
-FOLDER = Path(__file__).parent.parent.parent / "deploy" / "systemd"
+DIRECTORY = Path(__file__).parent.parent.parent / "deploy" / "systemd"
 UNITS = ("trimast-master.service", "trimast-agent.service")
 
 
@@ -20,7 +20,7 @@ def settings(name: str) -> dict[str, str]:
     """The settings of all sections. Only SystemCallFilter occurs twice: allowed and forbidden
     calls."""
     found: dict[str, str] = {}
-    for line in (FOLDER / name).read_text(encoding="utf-8").splitlines():
+    for line in (DIRECTORY / name).read_text(encoding="utf-8").splitlines():
         if not line or line.startswith(("#", "[")):
             continue
         key, equals, value = line.partition("=")
@@ -31,7 +31,7 @@ def settings(name: str) -> dict[str, str]:
 
 
 def variables(name: str) -> dict[str, str]:
-    lines = (FOLDER / name).read_text(encoding="utf-8").splitlines()
+    lines = (DIRECTORY / name).read_text(encoding="utf-8").splitlines()
     given = [line.removeprefix("# ") for line in lines if re.match(r"(# )?TRIMAST_", line)]
     return dict(line.split("=", 1) for line in given)
 
@@ -82,7 +82,7 @@ def test_the_examples_contain_only_existing_settings(name: str, config: type) ->
 def test_systemd_accepts_every_unit(name: str, tmp_path: Path) -> None:
     # The check also searches the program, which is not installed here.
     text = re.sub(
-        r"^ExecStart=\S+", "ExecStart=/bin/true", (FOLDER / name).read_text("utf-8"), flags=re.M
+        r"^ExecStart=\S+", "ExecStart=/bin/true", (DIRECTORY / name).read_text("utf-8"), flags=re.M
     )
     (tmp_path / name).write_text(text, encoding="utf-8")
     done = subprocess.run(
@@ -100,7 +100,7 @@ def test_systemd_accepts_every_unit(name: str, tmp_path: Path) -> None:
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="there is no systemd")
 def test_a_master_is_confined_as_far_as_it_can_be() -> None:
     """Only the network, and the users who connect over loopback, remain exposed."""
-    command = ["systemd-analyze", "security", "--offline=true", str(FOLDER / UNITS[0])]
+    command = ["systemd-analyze", "security", "--offline=true", str(DIRECTORY / UNITS[0])]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     [exposure] = re.findall(r"Overall exposure level .*: ([0-9.]+)", done.stdout)
     assert float(exposure) <= 1.3

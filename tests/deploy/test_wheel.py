@@ -10,7 +10,7 @@ from tests.wheel import install_wheel, site_packages
 
 IMPORT_ALL = """
 import importlib, pkgutil, protos, trimast
-assert protos.OWNER == "somebody else"
+assert protos.OWNER == "someone else"
 for module in pkgutil.walk_packages(trimast.__path__, "trimast."):
     if not module.name.endswith("__main__"):
         importlib.import_module(module.name)
@@ -35,7 +35,7 @@ def programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
     environment = install_wheel(tmp_path_factory)
     packages = site_packages(environment)
     packages.joinpath("protos").mkdir()
-    packages.joinpath("protos", "__init__.py").write_text('OWNER = "somebody else"')
+    packages.joinpath("protos", "__init__.py").write_text('OWNER = "someone else"')
     add_shadowing_modules(packages)
     return environment / "bin"
 

@@ -16,10 +16,10 @@ with atheris.instrument_imports(include=["agent", "master", "replication", "trim
 
 def main() -> None:
     name, seconds = sys.argv[1:]
-    with tempfile.TemporaryDirectory() as folder:
-        Path(folder, "sound").write_bytes(SOUND[name])
+    with tempfile.TemporaryDirectory() as directory:
+        Path(directory, "sound").write_bytes(SOUND[name])
         options = [f"-max_total_time={seconds}", f"-max_len={BYTES_MAX}", "-verbosity=0"]
-        atheris.Setup([sys.argv[0], folder, *options], TARGETS[name])
+        atheris.Setup([sys.argv[0], directory, *options], TARGETS[name])
         atheris.Fuzz()
 
 

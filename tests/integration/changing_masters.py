@@ -83,20 +83,20 @@ def shape(cluster: ClusterFile, master_id: str) -> str:
     return f"{master.id}={master.raft}/{master.grpc}/{master.http}"
 
 
-def start(folder: Path, *master_ids: str) -> None:
+def start(directory: Path, *master_ids: str) -> None:
     for master_id in master_ids:
-        start_one(cluster_in(folder), master_id)
+        start_one(cluster_in(directory), master_id)
 
 
-def change(folder: Path, *arguments: str) -> list[str]:
+def change(directory: Path, *arguments: str) -> list[str]:
     """Returns the masters afterwards."""
-    done = trimast("master", *arguments, "--dir", str(folder), "--json")
+    done = trimast("master", *arguments, "--dir", str(directory), "--json")
     members: list[str] = json.loads(done.stdout)["members"]
     return members
 
 
-def voters(folder: Path) -> list[str]:
-    rows = json.loads(trimast("master", "list", "--dir", str(folder), "--json").stdout)
+def voters(directory: Path) -> list[str]:
+    rows = json.loads(trimast("master", "list", "--dir", str(directory), "--json").stdout)
     return [row["id"] for row in rows if row["votes"]]
 
 

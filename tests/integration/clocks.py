@@ -23,12 +23,12 @@ needs_clocks = pytest.mark.skipif(
 class Clocks:
     """
     Args:
-        folder: for their files.
+        directory: for their files.
     """
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
-        self._library = folder / "wrong_clock.so"
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._library = directory / "wrong_clock.so"
         source = Path(__file__).with_name("wrong_clock.c")
         command = ["cc", "-O1", "-shared", "-fPIC", "-o", str(self._library), str(source)]
         subprocess.run(command, check=True)
@@ -52,4 +52,4 @@ class Clocks:
                 del os.environ[name]
 
     def _file(self, machine: str) -> Path:
-        return self._folder / f"clock-of-{machine}"
+        return self._directory / f"clock-of-{machine}"

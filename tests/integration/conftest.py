@@ -24,7 +24,7 @@ def from_wheel(installed_wheel: Path) -> Iterator[None]:
 @pytest.fixture
 def start_cluster(tmp_path: Path) -> Iterator[StartCluster]:
     """`start_cluster(masters=3, agents=1)` starts a cluster, which is removed after the test."""
-    folder = tmp_path / "cluster"
+    directory = tmp_path / "cluster"
 
     def start(
         *,
@@ -34,33 +34,33 @@ def start_cluster(tmp_path: Path) -> Iterator[StartCluster]:
         settings: str = "",
     ) -> ClusterFile:
         if settings:
-            folder.mkdir(exist_ok=True)
-            (folder / SETTINGS_NAME).write_text(settings)
-        return asyncio.run(bring_up(folder, masters=masters, agents=agents, resources=resources))
+            directory.mkdir(exist_ok=True)
+            (directory / SETTINGS_NAME).write_text(settings)
+        return asyncio.run(bring_up(directory, masters=masters, agents=agents, resources=resources))
 
     yield start
-    if (folder / "cluster.json").exists():
-        end_cluster(folder)
+    if (directory / "cluster.json").exists():
+        end_cluster(directory)
 
 
 @pytest.fixture(scope="package")
 def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterFile]:
     """A master with a DNS port, and an agent. Tests must leave both running, and no task behind."""
-    folder = tmp_path_factory.mktemp("shared") / "cluster"
-    set_dns_port(folder, 0)
-    yield asyncio.run(bring_up(folder, masters=1, agents=1, resources=RESOURCES))
-    end_cluster(folder)
+    directory = tmp_path_factory.mktemp("shared") / "cluster"
+    set_dns_port(directory, 0)
+    yield asyncio.run(bring_up(directory, masters=1, agents=1, resources=RESOURCES))
+    end_cluster(directory)
 
 
-def set_dns_port(folder: Path, port: int) -> None:
+def set_dns_port(directory: Path, port: int) -> None:
     """For masters that are started from now on; 0 picks a free one. `dns_port` finds it."""
-    folder.mkdir(exist_ok=True)
-    (folder / SETTINGS_NAME).write_text(f"[master]\ndns_port = {port}\n")
+    directory.mkdir(exist_ok=True)
+    (directory / SETTINGS_NAME).write_text(f"[master]\ndns_port = {port}\n")
 
 
-def end_cluster(folder: Path) -> None:
-    bring_down(folder, grace_s=5)
-    assert cluster_in(folder).alive == ()
+def end_cluster(directory: Path) -> None:
+    bring_down(directory, grace_s=5)
+    assert cluster_in(directory).alive == ()
 
 
 RESOURCES = f"cpus:4;mem:2048;disk:1024;ports:[{TASK_PORTS}]"

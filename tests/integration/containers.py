@@ -38,12 +38,12 @@ def what_is_missing() -> str:
 class Podman:
     """
     Args:
-        folder: for the configuration and for wheels.
+        directory: for the configuration and for wheels.
     """
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
-        configuration = folder / "containers.conf"
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        configuration = directory / "containers.conf"
         configuration.write_text(CONFIGURATION, encoding="utf-8")
         scripts = sysconfig.get_path("scripts")
         self._environment = {
@@ -56,12 +56,12 @@ class Podman:
         self._network: tuple[str, ...] = ()
 
     def run(
-        self, *command: str, timeout_s: float = 100, check: bool = True, folder: Path = ROOT
+        self, *command: str, timeout_s: float = 100, check: bool = True, directory: Path = ROOT
     ) -> str:
         done = subprocess.run(
             [*self._network, *command],
             env=self._environment,
-            cwd=folder,
+            cwd=directory,
             capture_output=True,
             text=True,
             timeout=timeout_s,
@@ -73,12 +73,12 @@ class Podman:
     def build(self) -> None:
         """Builds the image on Debian's Python instead of the official Python image."""
         if not self.run("podman", "images", "-q", BASE):
-            archive = str(self._folder / "base.tar")
+            archive = str(self._directory / "base.tar")
             packages = "--include=python3,python3-venv,ca-certificates"
             suite = "bookworm"
             self.run("mmdebstrap", "--variant=minbase", packages, suite, archive, timeout_s=400)
             self.run("podman", "import", archive, BASE)
-        wheels = self._folder / "wheels"
+        wheels = self._directory / "wheels"
         pip = (sys.executable, "-m", "pip", "wheel", "-q", "-w", str(wheels))
         self.run(*pip, ".", "setuptools", timeout_s=200)
         arguments = {"BASE": BASE, "PIP_NO_INDEX": "1", "PIP_FIND_LINKS": "/wheels"}

@@ -10,8 +10,8 @@ from trimast.local.processes import keepers_under, launchers_under, send, tasks_
 
 def kill_machine(cluster: ClusterFile, sandbox: Path) -> None:
     """Kill the agent that has this sandbox, its launcher and all its tasks."""
-    name = sandbox.relative_to(cluster.folder).parts[0]
+    name = sandbox.relative_to(cluster.directory).parts[0]
     kill_member(cluster, name)
     for find in (keepers_under, launchers_under, tasks_left_under):
-        for process in find(cluster.folder / name):
+        for process in find(cluster.directory / name):
             send(process, signal.SIGKILL)

@@ -1,6 +1,6 @@
 """A cluster with certificates, set up by `trimast init` and `trimast join`.
 
-Its machines are addresses of loopback, and its users have folders of their own.
+Its machines are addresses of loopback, and its users have directories of their own.
 """
 
 import json
@@ -28,8 +28,8 @@ WAIT_MAX_S = 60.0
 
 
 class JoinedCluster:
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
         self.machines: list[Path] = []
 
     def address(self, machine: Path) -> str:
@@ -42,7 +42,7 @@ class JoinedCluster:
 
         Args:
             arguments: tokens are passed on standard input, as users should do it.
-            identity: folder of a certificate to use instead of the user's own.
+            identity: directory of a certificate to use instead of the user's own.
         """
         chosen = {} if identity is None else {"TRIMAST_IDENTITY": str(identity)}
         shown = [STANDARD_INPUT if TOKEN.match(each) else each for each in arguments]
@@ -64,7 +64,7 @@ class JoinedCluster:
         return subprocess.run(
             command,
             env=self._environment(user),
-            cwd=self.folder,
+            cwd=self.directory,
             stdout=subprocess.PIPE,
             text=True,
             timeout=WAIT_MAX_S,
@@ -84,12 +84,12 @@ class JoinedCluster:
     def _environment(self, user: str) -> dict[str, str]:
         return {
             **{name: text for name, text in os.environ.items() if "TRIMAST" not in name},
-            "TRIMAST_CLUSTERS": str(self.folder / "users" / user),
+            "TRIMAST_CLUSTERS": str(self.directory / "users" / user),
         }
 
     def set_up(self, command: str, *arguments: str) -> str:
         """`trimast init` or `join`, on a new machine."""
-        self.machines.append(machine := self.folder / f"machine-{len(self.machines) + 1}")
+        self.machines.append(machine := self.directory / f"machine-{len(self.machines) + 1}")
         where = ("--dir", str(machine), "--address", self.address(machine))
         return self.run(command, *arguments, *where)
 
@@ -126,7 +126,7 @@ class JoinedCluster:
         master = self.machines[0] / "master" / "identity"
         kept = read_authority(master)
         assert kept is not None
-        authority = Authority.load(kept[0], Seal.in_folder(master).open(kept[1]))
+        authority = Authority.load(kept[0], Seal.in_directory(master).open(kept[1]))
         own = OwnIdentity(identity)
         a_year_ago = datetime.now(UTC) - timedelta(days=365)
         expired = authority.certify(own.identity, own.public_key, now=a_year_ago, days=30)
@@ -140,9 +140,9 @@ class JoinedCluster:
                     os.kill(json.loads(ready.read_text())["pid"], number)
                 except ProcessLookupError:
                     continue
-        folder = self.folder
-        until(lambda: not [*launchers_under(folder), *keepers_under(folder)], or_s=10)
-        stop([*launchers_under(folder), *keepers_under(folder)], 5)
+        directory = self.directory
+        until(lambda: not [*launchers_under(directory), *keepers_under(directory)], or_s=10)
+        stop([*launchers_under(directory), *keepers_under(directory)], 5)
 
 
 def until(is_true: Callable[[], bool], or_s: float = WAIT_MAX_S) -> bool:

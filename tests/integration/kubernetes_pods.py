@@ -14,7 +14,7 @@ MANIFEST = Path(__file__).parents[2] / "deploy" / "kubernetes" / "masters.yaml"
 def master_pods(*, image: str, masters: Path) -> tuple[list[str], str]:
     """
     Args:
-        masters: folder that takes the place of the secret.
+        masters: directory that takes the place of the secret.
 
     Returns:
         the names of the Pods, and their YAML.

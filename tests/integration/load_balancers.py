@@ -29,10 +29,10 @@ def dns_port(cluster: ClusterFile, master: Master) -> int:
 
 
 @contextmanager
-def running(command: Sequence[str | Path], folder: Path) -> Iterator[None]:
-    with (folder / "log").open("wb") as log:
+def running(command: Sequence[str | Path], directory: Path) -> Iterator[None]:
+    with (directory / "log").open("wb") as log:
         process = subprocess.Popen(
-            command, cwd=folder, stdout=log, stderr=log, start_new_session=True
+            command, cwd=directory, stdout=log, stderr=log, start_new_session=True
         )
     try:
         yield
@@ -50,26 +50,26 @@ def adapted(config: Path, service: str, dns_ports: Sequence[int], port: int) -> 
 
 
 @contextmanager
-def haproxy(service: str, dns_ports: Sequence[int], folder: Path) -> Iterator[int]:
+def haproxy(service: str, dns_ports: Sequence[int], directory: Path) -> Iterator[int]:
     """Yields its port."""
-    folder.mkdir()
+    directory.mkdir()
     [port] = free_ports(1, Random())
     config = adapted(DEPLOY / "haproxy" / "haproxy.cfg", service, dns_ports, port)
-    (folder / "haproxy.cfg").write_text(config, encoding="utf-8")
-    with running(["haproxy", "-f", "haproxy.cfg"], folder):
+    (directory / "haproxy.cfg").write_text(config, encoding="utf-8")
+    with running(["haproxy", "-f", "haproxy.cfg"], directory):
         yield port
 
 
 @contextmanager
-def traefik(master: Master, folder: Path) -> Iterator[int]:
+def traefik(master: Master, directory: Path) -> Iterator[int]:
     """Yields its port."""
     assert TRAEFIK is not None
-    folder.mkdir()
+    directory.mkdir()
     [port] = free_ports(1, Random())
     config = (DEPLOY / "traefik" / "traefik.yml").read_text(encoding="utf-8")
     config = config.replace(":80", f"127.0.0.1:{port}").replace("10.0.0.1:5050", master.http)
-    (folder / "traefik.yml").write_text(config, encoding="utf-8")
-    with running([TRAEFIK, "--configFile=traefik.yml"], folder):
+    (directory / "traefik.yml").write_text(config, encoding="utf-8")
+    with running([TRAEFIK, "--configFile=traefik.yml"], directory):
         yield port
 
 
@@ -88,32 +88,32 @@ def _servers(service: str, cluster: ClusterFile) -> str:
 
 @contextmanager
 def nginx(
-    service: str, cluster: ClusterFile, dns_ports: Sequence[int], folder: Path
+    service: str, cluster: ClusterFile, dns_ports: Sequence[int], directory: Path
 ) -> Iterator[int]:
     """Yields its port. Versions that cannot follow DNS get the addresses from a script.
 
     They begin with those that the service has now. After a reload, old workers accept connections
     for a moment longer: without addresses, they could fail a request after others have succeeded.
     """
-    (folder / "logs").mkdir(parents=True)
+    (directory / "logs").mkdir(parents=True)
     [port] = free_ports(1, Random())
     site = adapted(DEPLOY / "nginx" / "web.conf", service, dns_ports, port)
     follower: AbstractContextManager[None] = nullcontext()
-    command = ["nginx", "-p", str(folder), "-c", str(folder / "nginx.conf")]
+    command = ["nginx", "-p", str(directory), "-c", str(directory / "nginx.conf")]
     if nginx_version() < (1, 27, 3):
         site = f"include upstream.conf;\n{site[site.index('server {') :]}"
-        upstream = folder / "upstream.conf"
+        upstream = directory / "upstream.conf"
         upstream.write_text(f"upstream {service} {{ {_servers(service, cluster)} }}")
         masters = ",".join(master.http for master in cluster.masters)
         script = DEPLOY / "nginx" / "follow-service.sh"
         reload = f"NGINX_COMMAND={' '.join(command)}"
-        follower = running(["env", reload, script, service, masters, upstream], folder / "logs")
+        follower = running(["env", reload, script, service, masters, upstream], directory / "logs")
     temporary = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
-    paths = " ".join(f"{each}_temp_path {folder}/{each};" for each in temporary)
-    (folder / "nginx.conf").write_text(
-        f"daemon off; user root; pid {folder}/pid; error_log {folder}/errors; events {{}}\n"
+    paths = " ".join(f"{each}_temp_path {directory}/{each};" for each in temporary)
+    (directory / "nginx.conf").write_text(
+        f"daemon off; user root; pid {directory}/pid; error_log {directory}/errors; events {{}}\n"
         f"http {{ access_log off; {paths} include site.conf; }}"
     )
-    (folder / "site.conf").write_text(site)
-    with running(command, folder), follower:
+    (directory / "site.conf").write_text(site)
+    with running(command, directory), follower:
         yield port

@@ -36,24 +36,24 @@ class LoneProcess:
 
 @contextmanager
 def running_master(
-    folder: Path,
+    directory: Path,
     *settings: str,
     open_files_max: int | None = None,
     program: tuple[str, ...] = (),
 ) -> Iterator[LoneProcess]:
     program = program or ("-m", module_name("master"))
     ports = ("--http-port", "0", "--grpc-port", "0", "--raft-port", "0")
-    own = ("--data-dir", str(folder / "m1"), *ports)
-    ready_file = folder / "master.json"
+    own = ("--data-dir", str(directory / "m1"), *ports)
+    ready_file = directory / "master.json"
     with _running(program, ready_file, *own, *settings, open_files_max=open_files_max) as master:
         yield master
 
 
 @contextmanager
-def running_agent(folder: Path, *settings: str, grpc: str) -> Iterator[LoneProcess]:
+def running_agent(directory: Path, *settings: str, grpc: str) -> Iterator[LoneProcess]:
     connected = ("--masters", grpc, "--http-port", "0")
-    own = (*connected, "--work-dir", str(folder / "a1"), "--resources", "cpus:1;mem:64")
-    with _running(("-m", module_name("agent")), folder / "agent.json", *own, *settings) as agent:
+    own = (*connected, "--work-dir", str(directory / "a1"), "--resources", "cpus:1;mem:64")
+    with _running(("-m", module_name("agent")), directory / "agent.json", *own, *settings) as agent:
         yield agent
 
 

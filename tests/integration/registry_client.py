@@ -8,7 +8,7 @@ import grpc.aio
 from protos.mesos.v1.scheduler import scheduler_pb2
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc, scheduler_link_pb2_grpc
 from trimast.local.cluster_file import ClusterFile, Master
-from trimast.net.grpc_channel import portions
+from trimast.net.grpc_channel import batches
 from trimast.net.leader_finder import LeaderFinder, NoLeader
 
 
@@ -51,7 +51,7 @@ class RegistryClient:
         request = cluster_pb2.ListFrameworksRequest(completed=True)
         call = stub.ListFrameworks(request)
         return {
-            row.id async for reply in portions(call, idle_timeout_s=5) for row in reply.frameworks
+            row.id async for reply in batches(call, idle_timeout_s=5) for row in reply.frameworks
         }
 
     async def close(self) -> None:

@@ -42,7 +42,7 @@ def test_another_master_leads_soon(
 ) -> None:
     hide_from_agents(monkeypatch)
     cluster = start_cluster(masters=3, agents=2)
-    address = ("--dir", str(cluster.folder))
+    address = ("--dir", str(cluster.directory))
 
     async def story() -> None:
         if (await leader_of(cluster, 10)).id != HIDDEN:
@@ -53,7 +53,7 @@ def test_another_master_leads_soon(
                 await asyncio.sleep(0.1)
         run = await trimast("run", *address, "--", "true")
         assert run.code == 0, run.err
-        log = (cluster.folder / "logs" / f"{HIDDEN}.log").read_text(encoding="utf-8")
+        log = (cluster.directory / "logs" / f"{HIDDEN}.log").read_text(encoding="utf-8")
         assert "agents_partitioned_from_leader" in log
 
     asyncio.run(story())

@@ -28,7 +28,7 @@ def trimast(*arguments: str) -> "subprocess.CompletedProcess[str]":
 
 def assert_serves(cluster: ClusterFile) -> None:
     """Asserts that every process runs, and that a task can use all of them."""
-    assert len(cluster_in(cluster.folder).alive) == len(cluster.members)
+    assert len(cluster_in(cluster.directory).alive) == len(cluster.members)
     masters = ",".join(cluster.master_addresses)
     done = trimast("run", "--master", masters, "--", "true")
     assert done.returncode == 0, done.stderr
@@ -72,8 +72,8 @@ def test_a_data_directory_that_cannot_be_used_is_named(tmp_path: Path) -> None:
 
 def test_a_data_directory_of_another_cluster_is_refused(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=1, agents=0)
-    bring_down(cluster.folder)
-    own = ["--id", "m1", "--data-dir", str(cluster.folder / "m1"), "--http-port", "0"]
+    bring_down(cluster.directory)
+    own = ["--id", "m1", "--data-dir", str(cluster.directory / "m1"), "--http-port", "0"]
     done = trimast("master", *own, "--grpc-port", "0", "--cluster", "another")
     assert done.returncode == 1
     assert cluster.name in done.stderr
@@ -144,7 +144,7 @@ def test_invalid_calls_are_refused_with_the_reason(shared_cluster: ClusterFile) 
         status, details = asyncio.run(answer_to(shared_cluster, *calls))
         assert status == grpc.StatusCode.INVALID_ARGUMENT
         assert text in details
-    [log] = Path(shared_cluster.folder).rglob("m1/**/access.jsonl")
+    [log] = Path(shared_cluster.directory).rglob("m1/**/access.jsonl")
     assert '"REVIVE of framework stranger", "refused"' in log.read_text()
     assert_serves(shared_cluster)
 

@@ -37,8 +37,8 @@ PROBLEM = re.compile(r"Z (warning|error|critical) |^trimast ")
 class Night:
     """Three masters with small disks and three agents. Prints a transcript."""
 
-    def __init__(self, folder: Path) -> None:
-        self.cluster = JoinedCluster(folder)
+    def __init__(self, directory: Path) -> None:
+        self.cluster = JoinedCluster(directory)
         self.masters: list[Path] = []
         self.agents: list[Path] = []
         self.server: Prometheus | None = None
@@ -87,8 +87,8 @@ class Night:
 
     def reads_problems(self) -> None:
         """All warnings and errors of the night."""
-        for path in sorted(self.cluster.folder.glob("machine-*/*/log")):
-            say(f"$ grep -E 'warning|error|critical' {path.relative_to(self.cluster.folder)}")
+        for path in sorted(self.cluster.directory.glob("machine-*/*/log")):
+            say(f"$ grep -E 'warning|error|critical' {path.relative_to(self.cluster.directory)}")
             say("\n".join(line for line in path.read_text().splitlines() if PROBLEM.search(line)))
 
     def rows(self, *what: str) -> list[dict[str, Any]]:
@@ -109,7 +109,7 @@ def night(tmp_path: Path) -> Iterator[Night]:
     night = Night(tmp_path / "site")
     with ExitStack() as stack:
         for number in (1, 2, 3):
-            disk = night.cluster.folder / f"machine-{number}"
+            disk = night.cluster.directory / f"machine-{number}"
             stack.enter_context(small_disk(disk, DISK_MIB))
         stack.callback(night.cluster.close)
         night.begin()
@@ -120,14 +120,14 @@ def night(tmp_path: Path) -> Iterator[Night]:
             os.kill(night.cluster.pid(agent, "agent"), signal.SIGCONT)
 
 
-def watching(night: Night, folder: Path) -> Any:
+def watching(night: Night, directory: Path) -> Any:
     """A Prometheus with the printed configuration, whose alerts do not wait."""
-    rules = folder / "rules.yml"
+    rules = directory / "rules.yml"
     rules.write_text(re.sub(r"( for:) \w+", r"\1 0s", RULES.read_text()))
     settings = json.loads(night.cluster.run("prometheus"))
     settings["rule_files"] = [str(rules)]
     settings["global"] = {"scrape_interval": "1s", "evaluation_interval": "1s"}
-    return prometheus(folder / "prometheus", json.dumps(settings))
+    return prometheus(directory / "prometheus", json.dumps(settings))
 
 
 def test_a_bad_night(night: Night) -> None:

@@ -38,7 +38,7 @@ def test_calls_survive_the_leader(start_cluster: StartCluster, tmp_path: Path) -
         )
         while not any(row.running for row in _progress(cluster)):
             time.sleep(0.05)
-        kill_member(cluster_in(cluster.folder), asyncio.run(leader_of(cluster, 20)).id)
+        kill_member(cluster_in(cluster.directory), asyncio.run(leader_of(cluster, 20)).id)
         gate.touch()
         assert mapped.result() == [number**2 for number in range(20)]
     again = jobs.results("squares", masters=cluster.master_addresses)

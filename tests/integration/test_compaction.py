@@ -25,12 +25,12 @@ WRITES = 700
 
 
 @contextmanager
-def a_master(folder: Path, ports: list[int]) -> Iterator["tuple[ClusterFile, Master]"]:
+def a_master(directory: Path, ports: list[int]) -> Iterator["tuple[ClusterFile, Master]"]:
     """A master that compacts its log as often as possible."""
     http, grpc, raft = ports
-    ready = folder / "ready"
+    ready = directory / "ready"
     ready.unlink(missing_ok=True)
-    flags = ["--data-dir", str(folder / "m1"), "--snapshot-after-bytes", "65536"]
+    flags = ["--data-dir", str(directory / "m1"), "--snapshot-after-bytes", "65536"]
     flags += ["--http-port", str(http), "--grpc-port", str(grpc), "--raft-port", str(raft)]
     command = [sys.executable, "-m", module_name("master"), *flags, "--ready-file", str(ready)]
     process = subprocess.Popen(command, stderr=subprocess.DEVNULL)
@@ -42,7 +42,7 @@ def a_master(folder: Path, ports: list[int]) -> Iterator["tuple[ClusterFile, Mas
             time.sleep(0.02)
         said = json.loads(ready.read_text())
         master = Master("m1", said["http"], said["grpc"], f"127.0.0.1:{raft}")
-        yield ClusterFile(folder, "trimast", (master,), ()), master
+        yield ClusterFile(directory, "trimast", (master,), ()), master
     finally:
         process.kill()
         process.wait()

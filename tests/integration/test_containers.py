@@ -101,7 +101,7 @@ def test_the_package_runs_a_master_and_leaves_nothing_behind(
     podman.run("podman", "cp", f"{files}:/opt/trimast", str(tmp_path / "build" / "trimast"))
     podman.run("podman", "rm", "--volumes", files)
     nfpm = ("nfpm", "package", "-f", "deploy/packages/nfpm.yaml", "-p", "deb", "-t", ".")
-    podman.run("env", "VERSION=0.1.0", *nfpm, folder=tmp_path)
+    podman.run("env", "VERSION=0.1.0", *nfpm, directory=tmp_path)
     script = Path(__file__).with_name("install_package.sh")
     output = podman.run(
         *("podman", "run", "--rm", "--network=none", "--user=0"),

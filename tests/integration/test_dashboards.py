@@ -68,18 +68,18 @@ class Prometheus:
 
 
 @contextmanager
-def prometheus(folder: Path, settings: str) -> Iterator[Prometheus]:
-    folder.mkdir()
-    configuration = folder / "prometheus.yml"
+def prometheus(directory: Path, settings: str) -> Iterator[Prometheus]:
+    directory.mkdir()
+    configuration = directory / "prometheus.yml"
     configuration.write_text(settings, encoding="utf-8")
     [port] = free_ports(1, Random())
     address = f"127.0.0.1:{port}"
-    with (folder / "log").open("w") as log:
+    with (directory / "log").open("w") as log:
         process = subprocess.Popen(
             [
                 "prometheus",
                 f"--config.file={configuration}",
-                f"--storage.tsdb.path={folder / 'data'}",
+                f"--storage.tsdb.path={directory / 'data'}",
                 f"--web.listen-address={address}",
             ],
             stdout=log,
@@ -105,14 +105,14 @@ def test_every_expression_is_answered_after_three_failovers(
     # Some metrics exist only for each GPU.
     monkeypatch.setattr("trimast.local.startup.detect_gpus", lambda: ("0",))
     cluster = start_cluster(masters=3, agents=2, resources="cpus:4;mem:2048")
-    folder = str(cluster.folder)
-    settings = CONFIGURATION.format(rules=RULES, targets=cluster.folder / "targets.json")
+    directory = str(cluster.directory)
+    settings = CONFIGURATION.format(rules=RULES, targets=cluster.directory / "targets.json")
     with prometheus(tmp_path / "prometheus", settings) as server:
-        trimast("role", "set", "eng", "--dir", folder, "--weight", "2")
-        trimast("submit", "--dir", folder, "--", "sleep", "1000")
+        trimast("role", "set", "eng", "--dir", directory, "--weight", "2")
+        trimast("submit", "--dir", directory, "--", "sleep", "1000")
         until(lambda: bool(server.ask("trimast_master_jobs_running == 1")))
-        trimast("drill", "kill-leader", "--dir", folder, "--times", "3")
-        trimast("run", "--dir", folder, "--", "true")
+        trimast("drill", "kill-leader", "--dir", directory, "--times", "3")
+        trimast("run", "--dir", directory, "--", "true")
         until(lambda: bool(server.ask("increase(trimast_master_tasks_ended_total[1m]) > 0")))
         # A local cluster has no certificates; `test_provisioned_cluster` checks that metric.
         known = {*server.get("label/__name__/values"), CERTIFICATE_EXPIRY}
@@ -133,7 +133,7 @@ def test_alerts_fire_with_the_configuration_that_the_command_prints(
 ) -> None:
     """The configuration selects the alerts and names the targets; both must fit."""
     cluster = start_cluster(masters=3, agents=1)
-    settings = trimast("prometheus", "--dir", str(cluster.folder)).replace('"5s"', '"1s"')
+    settings = trimast("prometheus", "--dir", str(cluster.directory)).replace('"5s"', '"1s"')
     with prometheus(tmp_path / "prometheus", settings) as server:
         until(lambda: len(server.ask('up{job="trimast"} == 1')) == 4)
         until(lambda: server.get("alerts")["alerts"] == [])  # On a busy machine, one may be due.

@@ -19,9 +19,9 @@ def processes_with(text: str) -> list[int]:
 
 
 def test_the_demo_counts_correctly_and_leaves_no_process(tmp_path: Path) -> None:
-    folder = tmp_path / "demo"
+    directory = tmp_path / "demo"
     done = subprocess.run(
-        [sys.executable, "-m", "trimast.cli", "demo", "--keep", str(folder)],
+        [sys.executable, "-m", "trimast.cli", "demo", "--keep", str(directory)],
         capture_output=True,
         text=True,
         check=False,
@@ -30,4 +30,4 @@ def test_the_demo_counts_correctly_and_leaves_no_process(tmp_path: Path) -> None
     assert "kill -9" in done.stdout
     assert "took over" in done.stdout
     assert done.stdout.count("ok  ") == 3
-    assert processes_with(str(folder)) == []
+    assert processes_with(str(directory)) == []

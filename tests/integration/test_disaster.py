@@ -29,15 +29,15 @@ def trimast(*arguments: str) -> "subprocess.CompletedProcess[str]":
 
 def lose(cluster: ClusterFile, master_ids: Sequence[str], *, data: bool = True) -> None:
     for master_id in master_ids:
-        kill_member(cluster_in(cluster.folder), master_id)
+        kill_member(cluster_in(cluster.directory), master_id)
         if data:
-            shutil.rmtree(cluster.folder / master_id)
+            shutil.rmtree(cluster.directory / master_id)
 
 
 def restore(cluster: ClusterFile, backup: Path) -> None:
     peers = ",".join(f"{m.id}={m.raft}/{m.grpc}/{m.http}" for m in cluster.masters)
     for master in cluster.masters:
-        data_dir = cluster.folder / master.id
+        data_dir = cluster.directory / master.id
         flags = ["--data-dir", str(data_dir), "--id", master.id, "--peers", peers]
         trimast("restore", str(backup), *flags)
 
@@ -57,31 +57,31 @@ def test_a_cluster_continues_from_a_backup(start_cluster: StartCluster, tmp_path
     backup = tmp_path / "registry.backup"
 
     async def story() -> None:
-        holder = WatchedHolder(3, cluster.folder / "before.ledger")
-        late = WatchedHolder(2, cluster.folder / "after.ledger")
+        holder = WatchedHolder(3, cluster.directory / "before.ledger")
+        late = WatchedHolder(2, cluster.directory / "after.ledger")
         async with asyncio.timeout(90):
             async with driver_for(holder, cluster):
                 processes = await all_started(holder)
                 await asyncio.to_thread(
-                    trimast, "backup", "--dir", str(cluster.folder), "--out", str(backup)
+                    trimast, "backup", "--dir", str(cluster.directory), "--out", str(backup)
                 )
                 async with driver_for(late, cluster):
                     late_processes = await all_started(late)
                     lose(cluster, ["m1", "m2", "m3"])
                     await asyncio.to_thread(restore, cluster, backup)
                     holder.again.clear()
-                    await revive(cluster.folder)
+                    await revive(cluster.directory)
                     await holder.again.wait()
                     # Tasks from after the backup are unknown to the masters, so agents end them.
                     await all_gone(late_processes)
                 await asyncio.to_thread(
-                    trimast, "run", "--dir", str(cluster.folder), "--", "echo", "new"
+                    trimast, "run", "--dir", str(cluster.directory), "--", "echo", "new"
                 )
                 holder.assert_untouched(processes)
                 assert len(processes) == 3
 
     asyncio.run(story())
-    masters = json.loads(trimast("masters", "--dir", str(cluster.folder), "--json").stdout)
+    masters = json.loads(trimast("masters", "--dir", str(cluster.directory), "--json").stdout)
     # On a busy machine there may have been several leaders since.
     assert all(row["epoch"] > 1_000_000 for row in masters)
     assert all(row["commit_index"] > 1_000_000_000 for row in masters)
@@ -90,21 +90,21 @@ def test_a_cluster_continues_from_a_backup(start_cluster: StartCluster, tmp_path
 def test_a_survivor_continues_alone(start_cluster: StartCluster, tmp_path: Path) -> None:
     cluster = start_cluster(masters=3, agents=1)
     plan = tmp_path / "recovery.plan"
-    data_dir = cluster.folder / "m1"
+    data_dir = cluster.directory / "m1"
 
     async def story() -> None:
-        holder = WatchedHolder(2, cluster.folder / "long.ledger")
+        holder = WatchedHolder(2, cluster.directory / "long.ledger")
         async with asyncio.timeout(90), driver_for(holder, cluster):
             processes = await all_started(holder)
             lose(cluster, ["m2", "m3"])
             lose(cluster, ["m1"], data=False)
             await asyncio.to_thread(recover, data_dir, plan)
-            now = cluster_in(cluster.folder)
+            now = cluster_in(cluster.directory)
             save(dataclasses.replace(now, masters=now.masters[:1]))
             holder.again.clear()
-            await revive(cluster.folder)
+            await revive(cluster.directory)
             await holder.again.wait()
-            await asyncio.to_thread(trimast, "run", "--dir", str(cluster.folder), "--", "true")
+            await asyncio.to_thread(trimast, "run", "--dir", str(cluster.directory), "--", "true")
             holder.assert_untouched(processes)
 
     asyncio.run(story())
@@ -113,8 +113,8 @@ def test_a_survivor_continues_alone(start_cluster: StartCluster, tmp_path: Path)
 def test_a_running_master_may_be_inspected(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=1, agents=1)
     for _ in range(3):
-        trimast("run", "--dir", str(cluster.folder), "--", "true")
-        found = json.loads(trimast("inspect", str(cluster.folder / "m1"), "--json").stdout)
+        trimast("run", "--dir", str(cluster.directory), "--", "true")
+        found = json.loads(trimast("inspect", str(cluster.directory / "m1"), "--json").stdout)
         assert found["in_use"]
         assert found["sound"]
         assert found["identity"]["cluster_id"] == cluster.name

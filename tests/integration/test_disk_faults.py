@@ -72,8 +72,8 @@ async def writing(cluster: ClusterFile) -> AsyncIterator[Writer]:
             await writer.until_more(5)
             task.cancel()
             await asyncio.wait([task])
-            await revive(cluster.folder)
-            current = cluster_in(cluster.folder)
+            await revive(cluster.directory)
+            current = cluster_in(cluster.directory)
             await until_all_have(writer.client, current, set(writer.client.acknowledged))
     finally:
         task.cancel()
@@ -154,7 +154,7 @@ def test_a_master_whose_disk_fails_exits_with_the_reason_and_does_not_retry(
             for master in cluster.masters:
                 if master.id != victim.id:
                     assert await writer.client.frameworks_on(master)
-            start_one(cluster_in(cluster.folder), victim.id)
+            start_one(cluster_in(cluster.directory), victim.id)
             await writer.until_more(10)
         assert f"cause={cause}" in log_of(cluster, victim).read_text(encoding="utf-8")
 
@@ -173,8 +173,8 @@ def test_a_disk_that_lies_about_a_write_loses_nothing_acknowledged(
             victim = await follower(cluster)
             async with injected(victim, tmp_path / "trace", "pwrite64:retval=1:when=3"):
                 await writer.until_more(20)
-            kill_member(cluster_in(cluster.folder), victim.id)
-            start_one(cluster_in(cluster.folder), victim.id)
+            kill_member(cluster_in(cluster.directory), victim.id)
+            start_one(cluster_in(cluster.directory), victim.id)
 
     asyncio.run(story())
 
@@ -187,12 +187,12 @@ def test_a_leader_killed_during_a_sync_loses_nothing_acknowledged(
     async def story() -> None:
         async with writing(cluster) as writer:
             for when in (2, 7):
-                victim = await leader(cluster_in(cluster.folder))
+                victim = await leader(cluster_in(cluster.directory))
                 trace = tmp_path / f"trace-{when}"
                 async with injected(victim, trace, f"fdatasync:signal=KILL:when={when}"):
                     await until_dead(victim)
                 await writer.until_more(10)
-                start_one(cluster_in(cluster.folder), victim.id)
+                start_one(cluster_in(cluster.directory), victim.id)
                 await writer.until_more(10)
 
     asyncio.run(story())
@@ -242,14 +242,14 @@ def test_a_master_that_cannot_store_its_term_exits(
     async def story() -> None:
         async with writing(cluster) as writer:
             victim, old = await follower(cluster), await leader(cluster)
-            term_file = cluster.folder / victim.id / "term.a"
+            term_file = cluster.directory / victim.id / "term.a"
             fault = "fdatasync:error=EIO"
             async with injected(victim, tmp_path / "trace", fault, path=term_file):
-                kill_member(cluster_in(cluster.folder), old.id)
+                kill_member(cluster_in(cluster.directory), old.id)
                 await until_dead(victim)
-            start_one(cluster_in(cluster.folder), old.id)
+            start_one(cluster_in(cluster.directory), old.id)
             await writer.until_more(10)
-            start_one(cluster_in(cluster.folder), victim.id)
+            start_one(cluster_in(cluster.directory), victim.id)
         assert "cause=disk_failed" in log_of(cluster, victim).read_text(encoding="utf-8")
 
     asyncio.run(story())

@@ -22,7 +22,7 @@ KEYS = {
 
 def test_a_drill_affects_no_task(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=3, agents=2)
-    command = ["drill", "kill-leader", "--dir", str(cluster.folder), "--times", "3", "--json"]
+    command = ["drill", "kill-leader", "--dir", str(cluster.directory), "--times", "3", "--json"]
     done = subprocess.run(
         [sys.executable, "-m", "trimast.cli", *command], capture_output=True, text=True, check=False
     )
@@ -39,7 +39,16 @@ def test_a_drill_that_kills_agents_affects_no_task(
     start_cluster: StartCluster, more: list[str]
 ) -> None:
     cluster = start_cluster(masters=1, agents=2)
-    command = ["drill", "kill-agent", "--dir", str(cluster.folder), "--times", "3", "--json", *more]
+    command = [
+        "drill",
+        "kill-agent",
+        "--dir",
+        str(cluster.directory),
+        "--times",
+        "3",
+        "--json",
+        *more,
+    ]
     done = subprocess.run(
         [sys.executable, "-m", "trimast.cli", *command], capture_output=True, text=True, check=False
     )

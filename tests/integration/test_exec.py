@@ -40,7 +40,7 @@ def test_a_command_runs_in_a_task(cluster: ClusterFile) -> None:
             await launches.run("t", "echo here > mark; exec sleep 600")
             while (await launches.updates.get()).state is not TaskState.RUNNING:
                 pass
-            box = next(cluster.folder.glob("a1/slaves/*/frameworks/*/executors/t/runs/latest"))
+            box = next(cluster.directory.glob("a1/slaves/*/frameworks/*/executors/t/runs/latest"))
             await waiting.until((box / "mark").exists)
             run = ("task", "exec", "t", *to, "--")
             both = await trimast(*run, "sh", "-c", 'cat mark; echo "$MESOS_TASK_ID" >&2; exit 7')
@@ -61,8 +61,8 @@ def test_a_command_runs_in_a_task(cluster: ClusterFile) -> None:
             assert shell == (0, "7 70\r\n")
 
             # Also for a task from before a restart of the agent.
-            kill_member(cluster_in(cluster.folder), cluster.agents[0].id)
-            await revive(cluster.folder)
+            kill_member(cluster_in(cluster.directory), cluster.agents[0].id)
+            await revive(cluster.directory)
             again = await trimast(*run, "sh", "-c", 'echo "$MESOS_TASK_ID"')
             assert again.out == "t\n"
             await check_browsers_are_refused(cluster, box)
@@ -71,7 +71,7 @@ def test_a_command_runs_in_a_task(cluster: ClusterFile) -> None:
             await waiting.until(lambda: not is_alive(pid))
             await reader.wait()
             reader, pid = await a_command_that_reads(to[1], box)
-            kill_member(cluster_in(cluster.folder), cluster.agents[0].id)
+            kill_member(cluster_in(cluster.directory), cluster.agents[0].id)
             await waiting.until(lambda: not is_alive(pid))
             assert await reader.wait() == 1
 
@@ -118,7 +118,7 @@ async def a_command_that_reads(master: str, box: Path) -> tuple[asyncio.subproce
 
 async def check_browsers_are_refused(cluster: ClusterFile, box: Path) -> None:
     framework_id = box.parents[3].name
-    url = f"http://{cluster_in(cluster.folder).agents[0].http}/exec/{framework_id}/t"
+    url = f"http://{cluster_in(cluster.directory).agents[0].http}/exec/{framework_id}/t"
     async with aiohttp.ClientSession() as session:
         for headers, data, status in (
             ({"Origin": "http://evil"}, b'{"command": ["id"]}\n', 403),

@@ -73,8 +73,8 @@ class Waiting(Scheduler):
             await self.changed.wait_for(lambda: len(self.updates) >= count)
 
 
-def executors_below(folder: Path) -> list[int]:
-    place = str(folder)
+def executors_below(directory: Path) -> list[int]:
+    place = str(directory)
     return [
         process.pid
         for process in psutil.process_iter(["cmdline"])
@@ -97,7 +97,7 @@ def test_an_executor_and_what_it_reports_outlive_the_agent(
             assert len(before) == 1
             kill_member(cluster, "a1")
             driver.kill("a")
-            start_one(cluster_in(cluster.folder), "a1")
+            start_one(cluster_in(cluster.directory), "a1")
             await scheduler.until(3)
             assert executors_below(tmp_path) == before
             async with asyncio.timeout(WAIT_MAX_S), scheduler.changed:

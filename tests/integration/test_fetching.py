@@ -36,9 +36,9 @@ async def serving() -> AsyncIterator[Server]:
 
 @pytest.fixture
 def cluster(start_cluster: StartCluster, tmp_path: Path) -> ClusterFile:
-    folder = tmp_path / "cluster"
-    folder.mkdir()
-    (folder / SETTINGS_NAME).write_text("[agent]\nfetcher_allow_loopback = true\n")
+    directory = tmp_path / "cluster"
+    directory.mkdir()
+    (directory / SETTINGS_NAME).write_text("[agent]\nfetcher_allow_loopback = true\n")
     return start_cluster(masters=1, agents=1)
 
 
@@ -75,7 +75,7 @@ def test_a_task_has_all_its_files_or_fails(cluster: ClusterFile) -> None:
 
 
 def test_a_task_whose_agent_was_killed_while_fetching_never_starts(cluster: ClusterFile) -> None:
-    ran = cluster.folder / "ran"
+    ran = cluster.directory / "ran"
 
     async def story() -> None:
         launches = Launches()
@@ -86,8 +86,8 @@ def test_a_task_whose_agent_was_killed_while_fetching_never_starts(cluster: Clus
         ):
             await launches.run("t", f"touch {ran}", server.uri("/slow"))
             await server.is_waiting.wait()
-            kill_member(cluster_in(cluster.folder), cluster.agents[0].id)
-            await revive(cluster.folder)
+            kill_member(cluster_in(cluster.directory), cluster.agents[0].id)
+            await revive(cluster.directory)
             end = await launches.end()
             assert (end.state, end.reason) == (TaskState.DROPPED, StatusReason.AGENT_RESTARTED)
             assert (len(server.asked), ran.exists()) == (1, False)

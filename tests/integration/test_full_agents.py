@@ -115,7 +115,7 @@ def test_a_full_disk_stops_no_work(small_disk: Path, start_cluster: StartCluster
     cluster = start_cluster(masters=1, agents=2)
     full, other = (agent.http for agent in cluster.agents)
     agents = {AgentId(agent.agent_id) for agent in cluster.agents}
-    go = cluster.folder / "go"
+    go = cluster.directory / "go"
 
     async def story() -> None:
         launcher = Launcher()

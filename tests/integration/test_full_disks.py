@@ -25,7 +25,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[JoinedCluster]
     cluster = JoinedCluster(tmp_path_factory.mktemp("full"))
     with ExitStack() as disks:
         for number in (1, 2, 3, 4):
-            disks.enter_context(small_disk(cluster.folder / f"machine-{number}", DISK_MIB))
+            disks.enter_context(small_disk(cluster.directory / f"machine-{number}", DISK_MIB))
         try:
             for_masters, for_agents = TOKEN.findall(cluster.set_up("init"))
             for token in (for_masters, for_masters, for_agents):

@@ -55,9 +55,9 @@ def test_a_broken_gpu_takes_no_task_also_from_the_next_leader(
     assert gpus_given(cluster, count=3, each=1) == {b"1"}
     large = trimast(cluster, "submit", "--name", "large", "--resources", "gpus:2", "--", "true")
     assert "gpus:1 total; broken GPUs: 0" in large.stderr
-    kill_member(cluster_in(cluster.folder), asyncio.run(leader_of(cluster, 20)).id)
+    kill_member(cluster_in(cluster.directory), asyncio.run(leader_of(cluster, 20)).id)
     assert gpus_given(cluster, count=3, each=1) == {b"1"}
-    assert "dropped" not in (cluster.folder / "logs/a1.log").read_text()
+    assert "dropped" not in (cluster.directory / "logs/a1.log").read_text()
     smi.lists(row(0), row(1))
     until(lambda: BROKEN not in trimast(cluster, "agents").stdout)
     assert gpus_given(cluster, count=1, each=2) == {b"0,1"}
@@ -67,12 +67,21 @@ def test_a_broken_gpu_takes_no_task_also_from_the_next_leader(
 @pytest.mark.skipif(not os.access("/sys/fs/cgroup", os.W_OK), reason="needs root and cgroups")
 def test_a_task_can_open_only_its_own_gpu(tmp_path: Path) -> None:
     (tmp_path / "dev").mkdir()
-    folder = tmp_path / "cluster"
-    up = [sys.executable, "-m", "trimast.cli", "up", "--dir", folder, "--masters=1", "--agents=1"]
+    directory = tmp_path / "cluster"
+    up = [
+        sys.executable,
+        "-m",
+        "trimast.cli",
+        "up",
+        "--dir",
+        directory,
+        "--masters=1",
+        "--agents=1",
+    ]
     elsewhere = ["unshare", "--mount", "sh", "-ec", WITH_TWO_DEVICES, "sh"]
     subprocess.run([*elsewhere, *map(str, up)], cwd=tmp_path, check=True, timeout=90)
     try:
-        masters = cluster_in(folder).master_addresses
+        masters = cluster_in(directory).master_addresses
         line = "for each in /dev/nvidia?; do (: < $each) 2> /dev/null && echo $each; done"
         line += '; echo "$TRIMAST_GPUS:$CUDA_VISIBLE_DEVICES"'
         both = submit(line, count=2, gang=True, cpus=0.1, resources="gpus:1", masters=masters)
@@ -82,7 +91,7 @@ def test_a_task_can_open_only_its_own_gpu(tmp_path: Path) -> None:
         assert set(both.outputs().values()) == {b"/dev/nvidia2\n0:0\n", b"/dev/nvidia3\n1:0\n"}
         assert set(without.outputs().values()) == {b":\n"}
     finally:
-        end_cluster(folder)
+        end_cluster(directory)
 
 
 @needs_browser

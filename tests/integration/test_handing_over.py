@@ -13,13 +13,13 @@ from trimast.cli.leader import connect_to_leader
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
 from trimast.local.processes import is_alive
-from trimast.net.grpc_channel import portions
+from trimast.net.grpc_channel import batches
 
 
 async def frameworks_of_the_leader(cluster: ClusterFile) -> set[str]:
     async with connect_to_leader(Masters(tuple(cluster.master_addresses), 10)) as leader:
         call = leader.ListFrameworks(cluster_pb2.ListFrameworksRequest(completed=True))
-        replies = [reply async for reply in portions(call, idle_timeout_s=10)]
+        replies = [reply async for reply in batches(call, idle_timeout_s=10)]
     assert all(reply.leading for reply in replies)
     return {row.id for reply in replies for row in reply.frameworks}
 
@@ -62,7 +62,7 @@ def test_a_leader_that_is_stopped_transfers_leadership_first(start_cluster: Star
         while is_alive(old.process):
             assert time.monotonic() - began_s < 5.0
             await asyncio.sleep(0.02)
-        [log] = cluster.folder.rglob(f"{old.id}*.log")
+        [log] = cluster.directory.rglob(f"{old.id}*.log")
         assert "transfer=transferred" in log.read_text(encoding="utf-8")
 
     asyncio.run(story())

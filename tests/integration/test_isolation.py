@@ -88,8 +88,8 @@ def run(cluster: ClusterFile, watched: Watched, kill: Sequence[str] = ()) -> Non
 
 
 def root_of(cluster: ClusterFile) -> str:
-    folder = cluster.folder / cluster.agents[0].id / "launcher"
-    return IsolationSettings(Isolation.AUTO).root_for(folder)
+    directory = cluster.directory / cluster.agents[0].id / "launcher"
+    return IsolationSettings(Isolation.AUTO).root_for(directory)
 
 
 def python(task_id: str, program: str, mem_mib: float) -> TaskInfo:
@@ -123,5 +123,5 @@ def test_misbehaving_tasks_end_completely_and_affect_no_other(
     assert ends["stopped"].state is TaskState.KILLED
     assert ends["bomb"].state in {TaskState.KILLED, TaskState.FAILED}
     assert [name for name in leftover_cgroups(root_of(cluster)) if name.startswith("task-")] == []
-    bring_down(cluster.folder, grace_s=5)
+    bring_down(cluster.directory, grace_s=5)
     assert leftover_cgroups(root_of(cluster)) == []

@@ -39,16 +39,16 @@ def trimast(
 
 def test_an_array_survives_killed_leaders_and_agents(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=3, agents=2)
-    ledger = cluster.folder / "ledger"
+    ledger = cluster.directory / "ledger"
     command = f'echo "$TRIMAST_TASK_NUMBER" | tee -a {ledger}; sleep 0.05'
     submitted = trimast(cluster, "submit", "--count", str(COUNT), "--", "sh", "-c", command)
     assert submitted.returncode == 0, submitted.stderr
     for _ in range(2):
         leader = asyncio.run(leader_of(cluster, 20))
-        kill_member(cluster_in(cluster.folder), leader.id)
-        asyncio.run(revive(cluster.folder))
-    kill_member(cluster_in(cluster.folder), cluster.agents[0].id)
-    asyncio.run(revive(cluster.folder))
+        kill_member(cluster_in(cluster.directory), leader.id)
+        asyncio.run(revive(cluster.directory))
+    kill_member(cluster_in(cluster.directory), cluster.agents[0].id)
+    asyncio.run(revive(cluster.directory))
     waited = trimast(cluster, "job", "wait", "last")
     assert waited.returncode == 0, waited.stdout + waited.stderr
     ran = Counter(map(int, ledger.read_text().split()))
@@ -192,13 +192,13 @@ def test_results_are_found_after_the_end_of_a_job(
         assert "a.txt" in trimast(shared_cluster, "task", "files", task).stdout
 
 
-def test_tasks_of_a_local_cluster_run_in_the_folder_of_their_user(
+def test_tasks_of_a_local_cluster_run_in_the_directory_of_their_user(
     shared_cluster: ClusterFile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "simulate").write_text("#!/bin/sh\necho $1 in $PWD")
     (tmp_path / "simulate").chmod(0o755)
     monkeypatch.chdir(tmp_path)
-    local = ("run", "--dir", str(shared_cluster.folder))
+    local = ("run", "--dir", str(shared_cluster.directory))
     assert trimast(shared_cluster, *local, "--", "./simulate", "1").stdout == f"1 in {tmp_path}\n"
     assert trimast(shared_cluster, *local, "--clean", "--", "./simulate").returncode == 1
     elsewhere = trimast(shared_cluster, "run", "--", "./simulate")

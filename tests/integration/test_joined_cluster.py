@@ -98,7 +98,7 @@ def test_clients_can_do_what_their_level_allows(cluster: JoinedCluster) -> None:
     assert any(each["by"] == "eve" and "refused" in each for each in entries)
     assert any(each["by"] == "dev" and each["action"].endswith(": id") for each in entries)
     read_by = {each["by"] for each in entries if each["action"].startswith("read ")}
-    assert len(read_by) == 1, "only the administrator has read the output of somebody else"
+    assert len(read_by) == 1, "only the administrator has read the output of someone else"
     assert not read_by & {"dev", "eve"}
 
 
@@ -128,7 +128,7 @@ def test_a_failover_changes_nothing_for_clients(cluster: JoinedCluster) -> None:
 
 def test_python_uses_the_last_login_and_sends_files(cluster: JoinedCluster) -> None:
     cluster.log_in("ada", "developer")
-    (cluster.folder / "hello").write_text("hello")
+    (cluster.directory / "hello").write_text("hello")
     assert cluster.python(FROM_PYTHON, user="ada") == "{0: b'hello'}\n"
 
 
@@ -174,7 +174,7 @@ def answer_to(
 ) -> tuple[int, str]:
     """Status and text of the answer to this user."""
     kind, address, path = url.split(" ")
-    identity = OwnIdentity(cluster.folder / "users" / user / "prod")
+    identity = OwnIdentity(cluster.directory / "users" / user / "prod")
     peer = HttpPeer(address, identity, IdentityKind(kind))
     data = None if body is None else json.dumps(body).encode()
     request = urllib.request.Request(str(peer.url(path)), data)
@@ -325,7 +325,7 @@ def test_programs_without_certificates_use_the_proxy(cluster: JoinedCluster, pro
 
 @pytest.mark.long
 def test_mesos_clients_may_use_passwords(cluster: JoinedCluster) -> None:
-    credentials = cluster.folder / "credentials"
+    credentials = cluster.directory / "credentials"
     credentials.write_text("marathon secret\n")
     credentials.chmod(0o600)
     for machine in cluster.machines[:3]:
@@ -379,7 +379,7 @@ def test_the_authority_is_replaced_while_tasks_run(cluster: JoinedCluster) -> No
 
 def test_secrets_are_in_no_log_page_or_file(cluster: JoinedCluster) -> None:
     token = cluster.token("agent")
-    files = [path for path in cluster.folder.rglob("*") if path.is_file()]
+    files = [path for path in cluster.directory.rglob("*") if path.is_file()]
     secret = token.partition("@")[0].rpartition("-")[2][-20:].encode()
     keys = [path for path in files if b"PRIVATE KEY" in path.read_bytes()]
     assert {path.name for path in keys} == {"key.pem"}

@@ -32,29 +32,29 @@ async def kill_on(cluster: ClusterFile, random: Random) -> None:
     for _ in range(KILLS):
         await asyncio.sleep(random.uniform(0.0, PAUSE_S_MAX))
         what = random.choice(["agent", "agent", "launcher", "both"])
-        now = cluster_in(cluster.folder)
+        now = cluster_in(cluster.directory)
         agent = now.member(AGENT)
         assert agent is not None
         if what != "launcher" and is_alive(agent.process):
             kill_member(now, AGENT)
         if what != "agent":
-            for launcher in launchers_under(cluster.folder):
+            for launcher in launchers_under(cluster.directory):
                 send(launcher, signal.SIGKILL)
         if what != "launcher":
-            start_one(cluster_in(cluster.folder), AGENT)
+            start_one(cluster_in(cluster.directory), AGENT)
 
 
 @pytest.mark.long
 def test_every_task_runs_once_and_its_exit_code_is_reported(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=1, agents=1)
-    ledger = cluster.folder / "ledger"
+    ledger = cluster.directory / "ledger"
     random = Random(SEED)
 
     async def story() -> None:
         writer = Writer(ledger, random)
         async with asyncio.timeout(40 + 3 * KILLS), driver_for(writer, cluster):
             await kill_on(cluster, random)
-            await revive(cluster.folder)
+            await revive(cluster.directory)
             writer.is_enough = True
             try:
                 await writer.until_over()
@@ -66,7 +66,7 @@ def test_every_task_runs_once_and_its_exit_code_is_reported(start_cluster: Start
         ends = Counter(check(name, run, ledgers.get(name, [])) for name, run in writer.runs.items())
         log.info("agents_killed", seed=SEED, kills=KILLS, tasks=len(writer.runs), **ends)
         assert ends["as_it_did"] > 2 * KILLS
-        assert list(tasks_left_under(cluster.folder)) == []
+        assert list(tasks_left_under(cluster.directory)) == []
 
     asyncio.run(story())
 
@@ -75,7 +75,7 @@ def test_ends_of_tasks_are_reported_when_the_masters_are_back(
     start_cluster: StartCluster,
 ) -> None:
     cluster = start_cluster(masters=1, agents=1)
-    ledger = cluster.folder / "ledger"
+    ledger = cluster.directory / "ledger"
 
     async def story() -> None:
         writer = Writer(ledger, Random(SEED), lasts_s=2.0)
@@ -84,12 +84,12 @@ def test_ends_of_tasks_are_reported_when_the_masters_are_back(
             writer.is_enough = True
             # A launch in transit would be lost with the master, which is not the subject here.
             await until_all_started(ledger, writer)
-            kill_member(cluster_in(cluster.folder), "m1")
+            kill_member(cluster_in(cluster.directory), "m1")
             going = writer.going
             await until_ended(ledger, {n for n in going if writer.runs[n].code is not None})
             # Kill the agent, too. Its reports are on its disk.
-            kill_member(cluster_in(cluster.folder), AGENT)
-            await revive(cluster.folder)
+            kill_member(cluster_in(cluster.directory), AGENT)
+            await revive(cluster.directory)
             await writer.until_over()
         ledgers = ledger_of(ledger)
         assert len(going) > 2

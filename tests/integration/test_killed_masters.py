@@ -28,7 +28,7 @@ async def write_while_masters_die(cluster: ClusterFile, random: Random) -> list[
     async def kill_on() -> None:
         for _ in range(KILLS):
             await asyncio.sleep(random.uniform(0.0, 0.7))
-            current = cluster_in(cluster.folder)
+            current = cluster_in(cluster.directory)
             dead = [m for m in current.masters if not is_alive(m.process)]
             if dead:
                 start_one(current, dead[0].id)
@@ -58,13 +58,13 @@ def test_every_acknowledged_write_outlives_any_kill(start_cluster: StartCluster)
     cluster = start_cluster(masters=3, agents=0)
     acknowledged = asyncio.run(write_while_masters_die(cluster, Random(SEED)))
     assert len(acknowledged) > 20
-    asyncio.run(revive(cluster.folder))
-    asyncio.run(read_back(cluster_in(cluster.folder), set(acknowledged)))
+    asyncio.run(revive(cluster.directory))
+    asyncio.run(read_back(cluster_in(cluster.directory), set(acknowledged)))
     # Then all masters are killed and restarted, so only their disks count.
-    for master in cluster_in(cluster.folder).masters:
-        kill_member(cluster_in(cluster.folder), master.id)
-    asyncio.run(revive(cluster.folder))
-    asyncio.run(read_back(cluster_in(cluster.folder), set(acknowledged)))
+    for master in cluster_in(cluster.directory).masters:
+        kill_member(cluster_in(cluster.directory), master.id)
+    asyncio.run(revive(cluster.directory))
+    asyncio.run(read_back(cluster_in(cluster.directory), set(acknowledged)))
 
 
 def test_a_single_master_keeps_what_it_acknowledged(start_cluster: StartCluster) -> None:
@@ -80,6 +80,6 @@ def test_a_single_master_keeps_what_it_acknowledged(start_cluster: StartCluster)
         return client.acknowledged
 
     acknowledged = asyncio.run(write_some())
-    kill_member(cluster_in(cluster.folder), "m1")
-    asyncio.run(revive(cluster.folder))
-    asyncio.run(read_back(cluster_in(cluster.folder), set(acknowledged)))
+    kill_member(cluster_in(cluster.directory), "m1")
+    asyncio.run(revive(cluster.directory))
+    asyncio.run(read_back(cluster_in(cluster.directory), set(acknowledged)))

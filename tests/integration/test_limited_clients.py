@@ -19,7 +19,7 @@ from trimast.net.http_peer import HttpPeer
 
 def check(cluster: JoinedCluster) -> None:
     cluster.log_in("greedy", "developer")
-    identity = OwnIdentity(cluster.folder / "users" / "greedy" / "prod")
+    identity = OwnIdentity(cluster.directory / "users" / "greedy" / "prod")
     peer = HttpPeer(f"{cluster.address(cluster.leader())}:5050", identity, IdentityKind.MASTER)
     subscribe = {
         "type": "SUBSCRIBE",
@@ -51,7 +51,7 @@ def check(cluster: JoinedCluster) -> None:
 def check_agent(cluster: JoinedCluster) -> None:
     """A client holds all requests that it may have at an agent, and others use the agent."""
     cluster.log_in("busy", "viewer")
-    identity = OwnIdentity(cluster.folder / "users" / "busy" / "prod")
+    identity = OwnIdentity(cluster.directory / "users" / "busy" / "prod")
     peer = HttpPeer(f"{cluster.address(cluster.machines[1])}:5051", identity)
 
     async def story() -> None:
@@ -93,7 +93,7 @@ def check_reservations(cluster: JoinedCluster) -> None:
     by = {"type": "DYNAMIC", "role": "web", "principal": "hoarder"}
     disk = {"name": "disk", "type": "SCALAR", "scalar": {"value": 8}, "reservations": [by]}
     form = urlencode({"slaveId": agent_id, "resources": json.dumps([disk])}).encode()
-    identity = OwnIdentity(cluster.folder / "users" / "hoarder" / "prod")
+    identity = OwnIdentity(cluster.directory / "users" / "hoarder" / "prod")
     peer = HttpPeer(f"{cluster.address(cluster.leader())}:5050", identity, IdentityKind.MASTER)
     with peer.opener().open(str(peer.url("/reserve")), form, timeout=60) as answer:
         assert answer.status == 202

@@ -14,7 +14,7 @@ pytestmark = pytest.mark.long
 
 
 async def agent_states(cluster: ClusterFile) -> list[str]:
-    ended = await trimast("agents", "--json", "--dir", str(cluster.folder))
+    ended = await trimast("agents", "--json", "--dir", str(cluster.directory))
     assert ended.code == 0, ended.err
     return [row["state"] for row in ended.document]
 
@@ -25,10 +25,10 @@ def test_a_killed_agent_is_disconnected_until_it_is_back(start_cluster: StartClu
     async def story() -> None:
         assert await agent_states(cluster) == ["active"]
         killed_s = time.monotonic()
-        await asyncio.to_thread(kill_member, cluster_in(cluster.folder), "a1")
+        await asyncio.to_thread(kill_member, cluster_in(cluster.directory), "a1")
         while await agent_states(cluster) != ["disconnected"]:
             assert time.monotonic() - killed_s < 5.0
-        [log] = cluster.folder.rglob("m1*.log")
+        [log] = cluster.directory.rglob("m1*.log")
         [line] = [
             line
             for line in log.read_text(encoding="utf-8").splitlines()
@@ -36,7 +36,7 @@ def test_a_killed_agent_is_disconnected_until_it_is_back(start_cluster: StartClu
         ]
         for part in ("agent_id=", "hostname=127.0.0.1", "tasks=0", "its connection was closed"):
             assert part in line
-        await revive(cluster.folder)
+        await revive(cluster.directory)
         assert await agent_states(cluster) == ["active"]
 
     asyncio.run(story())

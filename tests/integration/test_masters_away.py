@@ -59,7 +59,7 @@ def test_changes_without_a_master_are_reported_once_and_in_order(
     start_cluster: StartCluster,
 ) -> None:
     cluster = start_cluster(masters=3, agents=1)
-    ledger = cluster.folder / "ledger"
+    ledger = cluster.directory / "ledger"
 
     def ended() -> set[str]:
         return {name for name, did in ledger_of(ledger).items() if "end" in did}
@@ -70,12 +70,12 @@ def test_changes_without_a_master_are_reported_once_and_in_order(
             while len(ledger_of(ledger)) < STARTED_MIN:  # noqa: ASYNC110 - tasks write it
                 await asyncio.sleep(0.01)
             writer.is_enough = True
-            for master in cluster_in(cluster.folder).masters:
-                kill_member(cluster_in(cluster.folder), master.id)
+            for master in cluster_in(cluster.directory).masters:
+                kill_member(cluster_in(cluster.directory), master.id)
             before = ended()
             await asyncio.sleep(AWAY_S)
             meanwhile = ended() - before
-            await revive(cluster.folder)
+            await revive(cluster.directory)
             await writer.until_over()
         assert len(meanwhile) >= ENDED_MIN
         ledgers = ledger_of(ledger)

@@ -32,36 +32,36 @@ pytestmark = pytest.mark.long
 
 def test_one_master_becomes_three_then_five_then_three(start_cluster: StartCluster) -> None:
     started = start_cluster(masters=1, agents=2)
-    folder = started.folder
+    directory = started.directory
 
     async def story() -> None:
-        holder = WatchedHolder(4, folder / "long.ledger")
+        holder = WatchedHolder(4, directory / "long.ledger")
         async with asyncio.timeout(120), driver_for(holder, started):
             processes = await all_started(holder)
             cluster = with_more(started, "m2", "m3", "m4", "m5")
             async with writing(cluster) as writer:
 
                 async def add(*new: str) -> None:
-                    start(folder, *new)
+                    start(directory, *new)
                     shapes = [shape(cluster, name) for name in new]
                     what = f"{', '.join(new)} added"
-                    await writer.gap_during(what, lambda: change(folder, "add", *shapes))
+                    await writer.gap_during(what, lambda: change(directory, "add", *shapes))
 
                 await add("m2", "m3")
-                assert voters(folder) == ["m1", "m2", "m3"]
+                assert voters(directory) == ["m1", "m2", "m3"]
                 await add("m4", "m5")
-                assert voters(folder) == ["m1", "m2", "m3", "m4", "m5"]
+                assert voters(directory) == ["m1", "m2", "m3", "m4", "m5"]
                 leader = await leader_of(cluster, 10)
                 other = "m1" if leader.id != "m1" else "m2"
                 await writer.gap_during(
                     f"{leader.id}, which leads, and {other} removed",
-                    lambda: change(folder, "remove", leader.id, other),
+                    lambda: change(directory, "remove", leader.id, other),
                 )
                 # The removed masters can be switched off now.
                 for gone in (leader.id, other):
-                    kill_member(cluster_in(folder), gone)
+                    kill_member(cluster_in(directory), gone)
                 await writer.next_write()
-                left = voters(folder)
+                left = voters(directory)
                 assert sorted({*left, leader.id, other}) == ["m1", "m2", "m3", "m4", "m5"]
                 wanted = set(writer.client.acknowledged)
                 await until_all_have(writer.client, only(cluster, *left), wanted)
@@ -74,27 +74,27 @@ def test_a_replaced_master_does_no_harm_when_it_returns(
     start_cluster: StartCluster,
 ) -> None:
     started = start_cluster(masters=3, agents=1)
-    folder = started.folder
+    directory = started.directory
 
     async def story() -> None:
-        holder = WatchedHolder(2, folder / "long.ledger")
+        holder = WatchedHolder(2, directory / "long.ledger")
         async with asyncio.timeout(90), driver_for(holder, started):
             processes = await all_started(holder)
             cluster = with_more(started, "m4")
             dead = (await leader_of(started, 10)).id
             async with writing(cluster) as writer:
                 await writer.gap_during(
-                    f"{dead} killed", lambda: kill_member(cluster_in(folder), dead)
+                    f"{dead} killed", lambda: kill_member(cluster_in(directory), dead)
                 )
-                start(folder, "m4")
+                start(directory, "m4")
                 await writer.gap_during(
                     f"{dead} replaced",
-                    lambda: change(folder, "replace", dead, shape(cluster, "m4")),
+                    lambda: change(directory, "replace", dead, shape(cluster, "m4")),
                 )
                 left = sorted({"m1", "m2", "m3", "m4"} - {dead})
-                assert voters(folder) == left
+                assert voters(directory) == left
                 # The removed master restarts with its old data, and learns that it is no member.
-                start(folder, dead)
+                start(directory, dead)
                 while (await members_by(cluster, dead)).configuration < 2:  # noqa: ASYNC110
                     await asyncio.sleep(0.05)
                 assert not (await members_by(cluster, dead)).votes
@@ -110,47 +110,47 @@ def test_a_local_cluster_restarts_after_one_of_its_masters_was_removed(
     start_cluster: StartCluster,
 ) -> None:
     cluster = start_cluster(masters=3, agents=1)
-    folder = cluster.folder
+    directory = cluster.directory
     gone = asyncio.run(leader_of(cluster, 10)).id
-    left = change(folder, "remove", gone)
+    left = change(directory, "remove", gone)
     assert gone not in left
     assert len(left) == 2
-    kill_member(cluster_in(folder), gone)
-    assert [member.id for member in asyncio.run(revive(folder))] == [gone]
-    bring_down(folder)
-    asyncio.run(bring_up(folder))
-    trimast("run", "--dir", str(folder), "--", "true")
-    assert voters(folder) == left
+    kill_member(cluster_in(directory), gone)
+    assert [member.id for member in asyncio.run(revive(directory))] == [gone]
+    bring_down(directory)
+    asyncio.run(bring_up(directory))
+    trimast("run", "--dir", str(directory), "--", "true")
+    assert voters(directory) == left
     # With the data on its disk it can become a member again.
-    assert change(folder, "add", shape(cluster_in(folder), gone)) == ["m1", "m2", "m3"]
+    assert change(directory, "add", shape(cluster_in(directory), gone)) == ["m1", "m2", "m3"]
 
 
 def test_masters_can_be_added_to_a_recovered_survivor(
     start_cluster: StartCluster, tmp_path: Path
 ) -> None:
     started = start_cluster(masters=3, agents=1)
-    folder = started.folder
+    directory = started.directory
 
     async def story() -> None:
-        holder = WatchedHolder(2, folder / "long.ledger")
+        holder = WatchedHolder(2, directory / "long.ledger")
         async with asyncio.timeout(120), driver_for(holder, started):
             processes = await all_started(holder)
             lose(started, ["m2", "m3"])
             lose(started, ["m1"], data=False)
-            await asyncio.to_thread(recover, folder / "m1", tmp_path / "recovery.plan")
-            save(only(cluster_in(folder), "m1"))
+            await asyncio.to_thread(recover, directory / "m1", tmp_path / "recovery.plan")
+            save(only(cluster_in(directory), "m1"))
             holder.again.clear()
-            await revive(folder)
+            await revive(directory)
             await holder.again.wait()
-            cluster = with_more(cluster_in(folder), "m2", "m3")
+            cluster = with_more(cluster_in(directory), "m2", "m3")
             async with writing(cluster) as writer:
-                start(folder, "m2", "m3")
+                start(directory, "m2", "m3")
                 shapes = [shape(cluster, name) for name in ("m2", "m3")]
                 await writer.gap_during(
-                    "m2, m3 added to the survivor", lambda: change(folder, "add", *shapes)
+                    "m2, m3 added to the survivor", lambda: change(directory, "add", *shapes)
                 )
                 await writer.gap_during(
-                    "the survivor killed", lambda: kill_member(cluster_in(folder), "m1")
+                    "the survivor killed", lambda: kill_member(cluster_in(directory), "m1")
                 )
                 wanted = set(writer.client.acknowledged)
                 await until_all_have(writer.client, only(cluster, "m2", "m3"), wanted)
@@ -183,7 +183,7 @@ def test_a_master_of_another_cluster_is_refused_with_the_reason(
             await until_said("a0", "OTHER_CLUSTER")
             reply = await members_by(cluster, "a0")
             assert (reply.configuration, reply.votes) == (0, False)
-            assert await asyncio.to_thread(voters, cluster.folder) == ["m1", "m2", "m3"]
+            assert await asyncio.to_thread(voters, cluster.directory) == ["m1", "m2", "m3"]
 
     asyncio.run(story())
 
@@ -193,19 +193,19 @@ def test_a_local_cluster_moves_to_other_ports_while_it_is_down(
 ) -> None:
     """Some addresses in the configuration are used by other processes by now."""
     cluster = start_cluster(masters=3, agents=1)
-    bring_down(cluster.folder)
+    bring_down(cluster.directory)
     with contextlib.ExitStack() as stack:
         for master in cluster.masters:
             other = stack.enter_context(socket.socket())
             other.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             other.bind(("127.0.0.1", int(master.raft.rpartition(":")[2])))
             other.listen()
-        again = asyncio.run(bring_up(cluster.folder, timeout_s=20))
+        again = asyncio.run(bring_up(cluster.directory, timeout_s=20))
         assert not {m.raft for m in again.masters} & {m.raft for m in cluster.masters}
-        trimast("run", "--dir", str(cluster.folder), "--", "true")
+        trimast("run", "--dir", str(cluster.directory), "--", "true")
         # The masters can be moved one by one, so that the configuration has the new addresses.
         for master in again.masters:
-            change(cluster.folder, "replace", master.id, shape(again, master.id))
+            change(cluster.directory, "replace", master.id, shape(again, master.id))
         leader = asyncio.run(leader_of(again, 10))
         reply = asyncio.run(members_by(again, leader.id))
         assert [member.raft for member in reply.members] == [m.raft for m in again.masters]

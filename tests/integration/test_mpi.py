@@ -48,8 +48,8 @@ def test_processes_of_mpi_find_each_other_and_run_in_their_own_instances(
     )
     assert submitted.returncode == 0, submitted.stderr
     leader = asyncio.run(leader_of(cluster, 20))
-    kill_member(cluster_in(cluster.folder), leader.id)
-    asyncio.run(revive(cluster.folder))
+    kill_member(cluster_in(cluster.directory), leader.id)
+    asyncio.run(revive(cluster.directory))
     waited = trimast(cluster, "job", "wait", "last")
     logs = trimast(cluster, "job", "logs", "last")
     assert waited.returncode == 0, waited.stdout + logs.stdout + logs.stderr

@@ -17,12 +17,12 @@ FROM_A_SCRIPT = {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "no-cors"}
 @pytest.fixture(scope="module")
 def addresses(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, str]]:
     """The HTTP addresses of a master and an agent."""
-    folder = tmp_path_factory.mktemp("cluster")
+    directory = tmp_path_factory.mktemp("cluster")
     with ExitStack() as running:
         named = ("--host-names", "proxy.example")
-        master = running.enter_context(running_master(folder, *JSONP, *named))
+        master = running.enter_context(running_master(directory, *JSONP, *named))
         grpc = master.told("grpc")
-        agent = running.enter_context(running_agent(folder, *JSONP, *named, grpc=grpc))
+        agent = running.enter_context(running_agent(directory, *JSONP, *named, grpc=grpc))
         assert agent.told("id")
         yield master.told("http"), agent.told("http")
 

@@ -60,8 +60,8 @@ def test_each_port_serves_its_owner_and_refuses_others(start_cluster: StartClust
     ]
     assert REFUSAL in run_as_nobody("-c", LISTEN_TO, master.raft.rpartition(":")[2]).stdout
 
-    bring_down(cluster.folder, grace_s=5)
-    asyncio.run(bring_up(cluster.folder, allow_users=("nobody",)))
+    bring_down(cluster.directory, grace_s=5)
+    asyncio.run(bring_up(cluster.directory, allow_users=("nobody",)))
     allowed = run_as_nobody(*run)
     assert allowed.returncode == 0, allowed.stderr
     assert run_as_nobody("-c", GET, *urls[:1]).stdout == "200 \n"
@@ -92,10 +92,10 @@ def test_an_agent_does_not_follow_another_users_master(start_cluster: StartClust
 @contextmanager
 def _master_of_nobody(cluster: ClusterFile, dead: Master) -> Iterator[None]:
     """A master of another user at the address of `dead`, with an empty data directory."""
-    with TemporaryDirectory() as folder:
-        Path(folder).chmod(0o777)
-        own = ("--data-dir", f"{folder}/data", "--ready-file", f"{folder}/ready")
-        arguments = [*master_arguments(cluster, dead), *own, "--local-dir", folder]
+    with TemporaryDirectory() as directory:
+        Path(directory).chmod(0o777)
+        own = ("--data-dir", f"{directory}/data", "--ready-file", f"{directory}/ready")
+        arguments = [*master_arguments(cluster, dead), *own, "--local-dir", directory]
         with start_as_nobody("-m", module_name("master"), *arguments) as impostor:
             try:
                 yield

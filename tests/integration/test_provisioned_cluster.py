@@ -32,7 +32,7 @@ def cluster(tmp_path: Path) -> Iterator[JoinedCluster]:
         for name in HOSTS:
             cluster.machines.append(tmp_path / name)
             master = directories.machine(tmp_path / name, "master")
-            master.folder.mkdir(parents=True)
+            master.directory.mkdir(parents=True)
             master.write_master_settings("prod", name, addresses)
             with master.settings.open("a") as settings:
                 settings.write(f"join = {json.dumps(str(target / 'masters' / name))}\n")
@@ -45,7 +45,7 @@ def cluster(tmp_path: Path) -> Iterator[JoinedCluster]:
 def test_provisioned_masters_form_a_cluster_and_rotate_their_authority(
     cluster: JoinedCluster,
 ) -> None:
-    admin = cluster.folder / "identities" / "admin"
+    admin = cluster.directory / "identities" / "admin"
     first_authority = (admin / "ca.pem").read_bytes()
     # The first leader stores the authority in the registry, and only then knows any client.
     assert until(lambda: all(can_scrape(cluster, host) for host in HOSTS.values()))
@@ -77,7 +77,9 @@ def can_scrape(cluster: JoinedCluster, host: str) -> bool:
 
 
 def certificate_expiry(cluster: JoinedCluster, host: str) -> float:
-    context: ssl.SSLContext = OwnIdentity(cluster.folder / "identities/monitoring").client_context()
+    context: ssl.SSLContext = OwnIdentity(
+        cluster.directory / "identities/monitoring"
+    ).client_context()
     context.check_hostname = False
     url = f"https://{host}:{directories.HTTP_PORT}/metrics"
     with urllib.request.urlopen(url, timeout=5, context=context) as response:

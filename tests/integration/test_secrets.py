@@ -46,9 +46,9 @@ def command_lines() -> dict[str, bytes]:
     return found
 
 
-def files_below(folder: Path) -> dict[str, bytes]:
+def files_below(directory: Path) -> dict[str, bytes]:
     """The files that other users can read."""
-    paths = [path for path in folder.rglob("*") if path.is_file() and not path.is_symlink()]
+    paths = [path for path in directory.rglob("*") if path.is_file() and not path.is_symlink()]
     return {str(path): path.read_bytes() for path in paths if path.stat().st_mode & stat.S_IROTH}
 
 
@@ -64,11 +64,15 @@ def test_secrets_are_in_no_page_log_or_command_line(start_cluster: StartCluster)
     async def main() -> None:
         async with SchedulerDriver(scheduler, "secrets", cluster.master_addresses):
             await scheduler.until(TaskState.RUNNING, "t", "x")
-            [executor] = executors_below(cluster.folder)
+            [executor] = executors_below(cluster.directory)
             token = psutil.Process(executor).environ()["MESOS_EXECUTOR_AUTHENTICATION_TOKEN"]
             pages = await asyncio.to_thread(pages_of, cluster)
             assert {"m1/state", "a1/state", "a1/flags"} <= pages.keys()
-            for place, text in {**pages, **command_lines(), **files_below(cluster.folder)}.items():
+            for place, text in {
+                **pages,
+                **command_lines(),
+                **files_below(cluster.directory),
+            }.items():
                 assert re.search(f"{PASSWORD}|{token}".encode(), text) is None, place
 
     asyncio.run(main())

@@ -140,13 +140,13 @@ def dead_for_s(lives: Path, answers: Sequence[tuple[float, Sequence[int]]]) -> f
 
 def replace_leader(cluster: ClusterFile, meanwhile: Callable[[], None]) -> None:
     """Kill the leader, and start it again on the same ports once another master leads."""
-    leader = asyncio.run(leader_of(cluster_in(cluster.folder), 20))
+    leader = asyncio.run(leader_of(cluster_in(cluster.directory), 20))
     port = dns_port(cluster, leader)
-    kill_member(cluster_in(cluster.folder), leader.id)
+    kill_member(cluster_in(cluster.directory), leader.id)
     meanwhile()
-    asyncio.run(leader_of(cluster_in(cluster.folder), 20))
-    set_dns_port(cluster.folder, port)
-    start_one(cluster_in(cluster.folder), leader.id)
+    asyncio.run(leader_of(cluster_in(cluster.directory), 20))
+    set_dns_port(cluster.directory, port)
+    start_one(cluster_in(cluster.directory), leader.id)
 
 
 def ask(port: int) -> str:

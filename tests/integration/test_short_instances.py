@@ -19,15 +19,15 @@ BETWEEN_KILLS = 400
 COUNT = 3 * BETWEEN_KILLS * len(VICTIMS) // 2
 
 
-def kill(folder: Path, victim: str) -> None:
+def kill(directory: Path, victim: str) -> None:
     if victim == "launchers":
-        for launcher in list(launchers_under(folder)):
+        for launcher in list(launchers_under(directory)):
             send(launcher, signal.SIGKILL)
         return
     if victim == "leader":
-        victim = asyncio.run(leader_of(cluster_in(folder), 20)).id
-    kill_member(cluster_in(folder), victim)
-    asyncio.run(revive(folder))
+        victim = asyncio.run(leader_of(cluster_in(directory), 20)).id
+    kill_member(cluster_in(directory), victim)
+    asyncio.run(revive(directory))
 
 
 @pytest.mark.long
@@ -40,6 +40,6 @@ def test_each_instance_runs_once_while_launchers_agents_and_leaders_are_killed(
     job = submit(f"echo {{}} >> {ran}", count=COUNT, cpus=0.5, masters=cluster.master_addresses)
     for number, victim in enumerate(VICTIMS, start=1):
         until(partial(lambda least: ran.read_text().count("\n") >= least, number * BETWEEN_KILLS))
-        kill(cluster.folder, victim)
+        kill(cluster.directory, victim)
     job.wait()
     assert sorted(map(int, ran.read_text().split())) == list(range(COUNT))

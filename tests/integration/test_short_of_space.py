@@ -33,7 +33,7 @@ def start_short_of_space(cluster: ClusterFile) -> None:
 def test_all_tasks_run_however_often_the_leader_is_killed(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=3, agents=1)
     start_short_of_space(cluster)
-    address = ("--dir", str(cluster.folder))
+    address = ("--dir", str(cluster.directory))
 
     async def disks() -> dict[str, str]:
         return {r["id"]: r["disk"] for r in (await trimast("masters", *address, "--json")).document}
@@ -45,8 +45,8 @@ def test_all_tasks_run_however_often_the_leader_is_killed(start_cluster: StartCl
         for _ in range(4):
             leader = await leader_of(cluster, 10)
             assert leader.id != SHORT
-            kill_member(cluster_in(cluster.folder), leader.id)
-            start_one(cluster_in(cluster.folder), leader.id)
+            kill_member(cluster_in(cluster.directory), leader.id)
+            start_one(cluster_in(cluster.directory), leader.id)
             run = await trimast("run", *address, "--json", "--count", str(TASKS), "--", "true")
             assert run.code == 0, run.err
             assert run.document["job"]["done"] == TASKS

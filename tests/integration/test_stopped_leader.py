@@ -43,7 +43,7 @@ def test_a_leader_that_was_frozen_does_not_lead_afterwards(start_cluster: StartC
     cluster = start_cluster(masters=3, agents=2)
 
     async def story() -> None:
-        holder = WatchedHolder(4, cluster.folder / "long.ledger")
+        holder = WatchedHolder(4, cluster.directory / "long.ledger")
         async with asyncio.timeout(60), driver_for(holder, cluster):
             processes = await all_started(holder)
             old = await leader_of(cluster, 10)

@@ -17,7 +17,7 @@ MIB = 1024 * 1024
 
 
 def bytes_on_disk(cluster: ClusterFile) -> dict[str, int]:
-    runs = cluster.folder.glob("a1/slaves/*/frameworks/*/executors/*/runs/*/std*")
+    runs = cluster.directory.glob("a1/slaves/*/frameworks/*/executors/*/runs/*/std*")
     return {path.name: path.stat().st_blocks * 512 for path in runs if path.is_file()}
 
 
@@ -95,7 +95,7 @@ def test_a_follower_misses_nothing_when_output_is_rotated(start_cluster: StartCl
 
 
 def test_files_of_a_sandbox_can_be_listed_and_read(shared_cluster: ClusterFile) -> None:
-    target = shared_cluster.folder / "target"
+    target = shared_cluster.directory / "target"
 
     async def story() -> None:
         launches = Launches()

@@ -59,7 +59,7 @@ def test_four_processes_finish_though_one_of_their_two_machines_dies(
     )
     halfway = [tmp_path / f"halfway-{rank}" for rank in range(4)]
     until(lambda: all(link.exists() for link in halfway))
-    assert {link.readlink().relative_to(cluster.folder).parts[0] for link in halfway} == {
+    assert {link.readlink().relative_to(cluster.directory).parts[0] for link in halfway} == {
         "a1",
         "a2",
     }

@@ -62,7 +62,7 @@ def test_an_agent_gets_more_work_only_when_an_operator_trusts_it(cluster: Joined
 def test_an_agent_with_the_name_of_a_person_is_told_apart_in_the_logs(
     cluster: JoinedCluster,
 ) -> None:
-    token, identity = parse_token(cluster.token("agent")), cluster.folder / "evil"
+    token, identity = parse_token(cluster.token("agent")), cluster.directory / "evil"
     enrolled = asyncio.run(enroll(token, load_or_create_key(identity), name="root"))
     write_identity(
         identity,

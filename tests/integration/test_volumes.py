@@ -86,7 +86,7 @@ class Database(Scheduler):
 
 
 def volume_of(cluster: ClusterFile) -> Path:
-    return next(iter(cluster.folder.rglob("volumes"))) / "roles" / "db" / "files"
+    return next(iter(cluster.directory.rglob("volumes"))) / "roles" / "db" / "files"
 
 
 def test_a_task_finds_the_files_of_an_earlier_one_in_a_volume(start_cluster: StartCluster) -> None:
@@ -99,8 +99,8 @@ def test_a_task_finds_the_files_of_an_earlier_one_in_a_volume(start_cluster: Sta
             line = "echo kept > data/file"
             end = await database.run(driver, "writes", line, *MAKE, ids=[])
             assert (end.state, end.message) == (TaskState.FINISHED, end.message)
-            kill_member(cluster_in(cluster.folder), "a1")
-            await revive(cluster.folder)
+            kill_member(cluster_in(cluster.directory), "a1")
+            await revive(cluster.directory)
             line = "grep -q kept data/file && test ! -e file"
             end = await database.run(driver, "reads", line, ids=["files"])
             assert (end.state, end.message) == (TaskState.FINISHED, end.message)
@@ -139,8 +139,8 @@ def test_a_task_whose_volume_was_deleted_fails(
             assert end.state is TaskState.FINISHED
             place = volume_of(cluster)
             place.rmdir()
-            kill_member(cluster_in(cluster.folder), "a1")
-            await revive(cluster.folder)
+            kill_member(cluster_in(cluster.directory), "a1")
+            await revive(cluster.directory)
             end = await database.run(driver, "misses", "true", ids=["files"])
             assert end.state is TaskState.FAILED
             assert "persistent volume 'files' of role 'db' does not exist" in end.message
@@ -166,7 +166,7 @@ def test_an_executor_finds_the_volume_of_its_task(start_cluster: StartCluster) -
                 operations = MAKE if fresh else ()
                 driver.launch(offer, [task], refuse_ms=0, operations=operations)
                 await database.runs(name)
-                links = cluster.folder.rglob("executors/echo/runs/*/data")
+                links = cluster.directory.rglob("executors/echo/runs/*/data")
                 assert {link.resolve() for link in links} == {volume_of(cluster)}
                 driver.kill(name)
                 end = await database.ends.get()

@@ -83,7 +83,7 @@ def test_tasks_are_checked_again_after_their_agent_was_killed(
             await scheduler.until(TaskState.RUNNING, "ill", "long", "checked")
             await scheduler.until_true(lambda: scheduler.updates["ill"][-1].healthy is True)
             kill_member(cluster, "a1")
-            start_one(cluster_in(cluster.folder), "a1")
+            start_one(cluster_in(cluster.directory), "a1")
             is_ill.touch()
             await scheduler.until(TaskState.KILLED, "ill")
             await scheduler.until(TaskState.FAILED, "long")

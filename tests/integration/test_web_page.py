@@ -19,7 +19,7 @@ from trimast.framework import SchedulerDriver
 from trimast.jobs import submit
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
-from trimast.local.lifecycle import bring_up, default_folder, kill_member
+from trimast.local.lifecycle import bring_up, default_directory, kill_member
 
 MARKUP = "<img src=x onerror=alert(1)>"
 TASKS = 50
@@ -74,8 +74,8 @@ def test_the_page_works_on_the_ports_of_users_whichever_master_leads(
 ) -> None:
     """After a plain `trimast up`. Other tests use random ports."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    folder = default_folder()
-    cluster = asyncio.run(bring_up(folder))
+    directory = default_directory()
+    cluster = asyncio.run(bring_up(directory))
     try:
         for leader in cluster.masters:
             asyncio.run(make_leader(cluster, leader.id))
@@ -84,12 +84,12 @@ def test_the_page_works_on_the_ports_of_users_whichever_master_leads(
                     page.goto(f"http://{shown.http}/")
                     page.get_by_role("status").get_by_text(f"{leader.id} leads").wait_for()
     finally:
-        end_cluster(folder)
+        end_cluster(directory)
 
 
 async def make_leader(cluster: ClusterFile, master_id: str) -> None:
     if (await leader_of(cluster, 20)).id != master_id:
-        done = await trimast("transfer-leader", "--dir", str(cluster.folder), "--to", master_id)
+        done = await trimast("transfer-leader", "--dir", str(cluster.directory), "--to", master_id)
         assert done.code == 0, done.err
 
 

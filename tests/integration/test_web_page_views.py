@@ -140,14 +140,14 @@ def test_the_owner_of_a_local_cluster_can_kill_its_leader(start_cluster: StartCl
     with a_page(leader.http) as page:
         page.get_by_role("button", name="Kill the leader").click()
         command = page.locator("code", has_text="kill-leader").inner_text()
-        assert command == f"trimast kill-leader --dir {cluster.folder}"
+        assert command == f"trimast kill-leader --dir {cluster.directory}"
         page.get_by_role("button", name="Kill the leader").click()
         page.locator(".verdict", has_text=f"{leader.id} failed").wait_for()
-        page.locator("code", has_text=f"trimast revive --dir {cluster.folder}").wait_for()
+        page.locator("code", has_text=f"trimast revive --dir {cluster.directory}").wait_for()
 
 
 def test_an_agent_that_is_gone_is_removed_on_its_page(start_cluster: StartCluster) -> None:
-    impatient = "[master]\nagent_ping_ms = 500\nagent_silence_max_ms = 3000\n"
+    impatient = "[master]\nagent_ping_ms = 500\nagent_timeout_ms = 3000\n"
     cluster = start_cluster(masters=1, agents=1, settings=impatient)
     [agent] = cluster.agents
     assert agent.process is not None
@@ -189,5 +189,5 @@ def test_ten_thousand_tasks_are_searched_as_the_user_types(tmp_path: Path) -> No
                     newest = letters.ljust(len("task-0000123"), "9")
                     took_ms.append(page.evaluate(TYPE, [letters, newest]))
     finally:
-        bring_down(masters.cluster.folder)
+        bring_down(masters.cluster.directory)
     assert min(took_ms) < KEYSTROKE_MS_MAX, took_ms

@@ -147,7 +147,7 @@ async def everywhere(cluster: JoinedCluster) -> dict[str, str]:
     """All that a viewer can read while the tasks run, and the logs."""
     scheduler = Recorder(tasks())
     master, agent = (cluster.address(machine) for machine in cluster.machines)
-    identity = OwnIdentity(cluster.folder / "users" / "vera" / "prod")
+    identity = OwnIdentity(cluster.directory / "users" / "vera" / "prod")
     found: dict[str, str] = {}
     framework = FrameworkInfo(name="shown-framework", labels=LABELS)
     async with SchedulerDriver(scheduler, framework, f"{master}:5052") as driver:

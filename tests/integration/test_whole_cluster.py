@@ -32,14 +32,14 @@ def test_killed_agents_find_their_tasks_again(start_cluster: StartCluster) -> No
     cluster = start_cluster(masters=1, agents=2)
 
     async def story() -> None:
-        holder = WatchedHolder(6, cluster.folder / "long.ledger")
+        holder = WatchedHolder(6, cluster.directory / "long.ledger")
         async with asyncio.timeout(60), driver_for(holder, cluster):
             processes = await all_started(holder)
             before = await registry_of_leader(cluster)
             for agent in cluster.agents:
-                kill_member(cluster_in(cluster.folder), agent.id)
-            await revive(cluster.folder)
-            assert await registry_of_leader(cluster_in(cluster.folder)) == before
+                kill_member(cluster_in(cluster.directory), agent.id)
+            await revive(cluster.directory)
+            assert await registry_of_leader(cluster_in(cluster.directory)) == before
             holder.assert_untouched(processes)
 
     asyncio.run(story())
@@ -49,16 +49,16 @@ def test_down_also_ends_the_tasks_of_killed_agents(start_cluster: StartCluster) 
     cluster = start_cluster(masters=1, agents=2)
 
     async def story() -> None:
-        holder = WatchedHolder(4, cluster.folder / "long.ledger")
+        holder = WatchedHolder(4, cluster.directory / "long.ledger")
         async with asyncio.timeout(60), driver_for(holder, cluster) as driver:
             processes = await all_started(holder)
-            kill_member(cluster_in(cluster.folder), cluster.agents[0].id)
+            kill_member(cluster_in(cluster.directory), cluster.agents[0].id)
             driver.stop(failover=True)
-        assert len(list(launchers_under(cluster.folder))) == 2
+        assert len(list(launchers_under(cluster.directory))) == 2
         assert all(is_alive(starts[0]) for starts in processes.values())
-        bring_down(cluster.folder, grace_s=5)
+        bring_down(cluster.directory, grace_s=5)
         assert not any(is_alive(starts[0]) for starts in processes.values())
-        assert list(launchers_under(cluster.folder)) == []
+        assert list(launchers_under(cluster.directory)) == []
 
     asyncio.run(story())
 
@@ -69,15 +69,15 @@ def test_a_cluster_continues_after_all_masters_were_killed(
     cluster = start_cluster(masters=3, agents=2)
 
     async def story() -> None:
-        holder = WatchedHolder(6, cluster.folder / "long.ledger")
+        holder = WatchedHolder(6, cluster.directory / "long.ledger")
         async with asyncio.timeout(60), driver_for(holder, cluster):
             processes = await all_started(holder)
             before = await registry_of_leader(cluster)
             for master in cluster.masters:
-                kill_member(cluster_in(cluster.folder), master.id)
+                kill_member(cluster_in(cluster.directory), master.id)
             holder.again.clear()
-            await revive(cluster.folder)
-            assert await registry_of_leader(cluster_in(cluster.folder)) == before
+            await revive(cluster.directory)
+            assert await registry_of_leader(cluster_in(cluster.directory)) == before
             await holder.again.wait()
             holder.assert_untouched(processes)
 

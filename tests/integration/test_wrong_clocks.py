@@ -23,9 +23,9 @@ A_SEASON_S = 100 * 86_400
 class Site:
     """A cluster of three masters and an agent, each with a clock of its own."""
 
-    def __init__(self, folder: Path) -> None:
-        self.clocks = Clocks(folder)
-        self.cluster = JoinedCluster(folder)
+    def __init__(self, directory: Path) -> None:
+        self.clocks = Clocks(directory)
+        self.cluster = JoinedCluster(directory)
 
     def set_up(self) -> None:
         with self.clocks.of("machine-1"):

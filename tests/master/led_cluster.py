@@ -73,7 +73,7 @@ def a_report(
 
 
 def a_welcome(agent_id: AgentId, send_inventory: bool, ping_ms: int) -> Welcome:
-    return Welcome(agent_id, MasterId("m1"), SETTINGS.agent_silence_max_ms, send_inventory, ping_ms)
+    return Welcome(agent_id, MasterId("m1"), SETTINGS.agent_timeout_ms, send_inventory, ping_ms)
 
 
 def orders_in(effects: Iterable[fx.LeaderEffect], kind: type[OrderT]) -> list[OrderT]:

@@ -14,10 +14,10 @@ NEAR = "m1=127.0.0.1:5053/127.0.0.1:5052/127.0.0.1:5050,m2=127.0.0.1:6053/h:1/h:
 FAR = "m1=10.0.0.1:5053/10.0.0.1:5052/10.0.0.1:5050,m2=10.0.0.2:5053/10.0.0.2:1/10.0.0.2:2"
 
 
-def started(folder: Path, peers: str, *flags: str) -> Ended:
-    own = ("--id", "m1", "--cluster", "blue", "--data-dir", str(folder / "data"))
+def started(directory: Path, peers: str, *flags: str) -> Ended:
+    own = ("--id", "m1", "--cluster", "blue", "--data-dir", str(directory / "data"))
     ended = asyncio.run(trimast("master", *own, "--peers", peers, *flags))
-    assert not (folder / "data").exists()
+    assert not (directory / "data").exists()
     return ended
 
 
@@ -57,21 +57,21 @@ def test_contradictory_settings_are_refused(tmp_path: Path, flag: str, words: st
 
 
 @pytest.mark.parametrize(
-    ("folder", "words"),
+    ("directory", "words"),
     [
         ("m2", "belongs to trimast://blue/master/m2, and this is trimast://blue/master/m1"),
         ("m9", "m9/ca.pem cannot be read: No such file or directory"),
     ],
 )
 def test_certificates_of_another_master_are_refused(
-    tmp_path: Path, folder: str, words: str
+    tmp_path: Path, directory: str, words: str
 ) -> None:
     bootstrap_identities(
         "blue",
         {"m2": (tmp_path / "tls" / "m2", {"http": "h:2"})},
         {"ann": (tmp_path / "ann", Level.ADMIN)},
     )
-    ended = started(tmp_path, NEAR, "--identity", str(tmp_path / "tls" / folder))
+    ended = started(tmp_path, NEAR, "--identity", str(tmp_path / "tls" / directory))
     assert (ended.code, ended.err.count("\n")) == (1, 1)
     assert words in ended.err
 

@@ -35,10 +35,10 @@ def early(identity: Identity) -> Issued:
     return issued(identity, now=NOW + timedelta(days=3))
 
 
-def files(folder: Path, member: Issued, ca_pem: bytes = BLUE.certificate_pem) -> TlsFiles:
+def files(directory: Path, member: Issued, ca_pem: bytes = BLUE.certificate_pem) -> TlsFiles:
     """Write the files, replacing existing ones."""
-    folder.mkdir(parents=True, exist_ok=True)
-    made = TlsFiles(folder / "ca.pem", folder / "cert.pem", folder / "key.pem")
+    directory.mkdir(parents=True, exist_ok=True)
+    made = TlsFiles(directory / "ca.pem", directory / "cert.pem", directory / "key.pem")
     made.key.touch(mode=0o600)
     made.key.write_bytes(member.key_pem)
     made.certificate.write_bytes(member.certificate_pem)
@@ -50,8 +50,10 @@ def with_key_of(member: Issued, other: Issued) -> Issued:
     return dataclasses.replace(member, key_pem=other.key_pem)
 
 
-def good_tls(folder: Path, name: str) -> LinkTls:
-    return LinkTls(files(folder / name, issued(master(name))), cluster_id="blue", replica_id=name)
+def good_tls(directory: Path, name: str) -> LinkTls:
+    return LinkTls(
+        files(directory / name, issued(master(name))), cluster_id="blue", replica_id=name
+    )
 
 
 class UncheckedTls(LinkTls):

@@ -55,17 +55,17 @@ class Update:
         batches: names of the jobs that have to be done at the end.
     """
 
-    folder: Path
+    directory: Path
     client: Build
     batches: list[str] = field(default_factory=list)
 
     @property
     def cluster(self) -> ClusterFile:
-        return cluster_in(self.folder)
+        return cluster_in(self.directory)
 
     @property
     def service_ledger(self) -> Path:
-        return self.folder / "service.ledger"
+        return self.directory / "service.ledger"
 
     def serving(self) -> list[ProcessMark]:
         """Running processes of the service."""
@@ -81,11 +81,13 @@ class Update:
         service = ("--name", "web", "--service", "--count", "3")
         self.runs("submit", *service, "--", "sh", "-c", script)
         schedule = ("--name", "tick", "--cron", "* * * * *")
-        self.runs("submit", *schedule, "--", "sh", "-c", f"echo tick >> {self.folder}/ticks")
+        self.runs("submit", *schedule, "--", "sh", "-c", f"echo tick >> {self.directory}/ticks")
         assert until(lambda: len(self.serving()) == 3)
 
     def begins_batch(self) -> str:
-        script = f"echo $TRIMAST_JOB.{{}} >> {self.folder}/batch.ledger; sleep 0.5; echo out-{{}}"
+        script = (
+            f"echo $TRIMAST_JOB.{{}} >> {self.directory}/batch.ledger; sleep 0.5; echo out-{{}}"
+        )
         name = f"batch-{len(self.batches)}"
         options = ("--name", name, "--count", str(COUNT), "--max-parallel", "5")
         self.runs("submit", *options, "--", "sh", "-c", script)
@@ -94,7 +96,7 @@ class Update:
 
     def replaces(self, member_id: str, build: Build) -> None:
         self.stops(member_id)
-        build.trimast("revive", "--dir", self.folder)
+        build.trimast("revive", "--dir", self.directory)
         say(f"{member_id} is replaced")
 
     def stops(self, member_id: str) -> None:
@@ -124,7 +126,7 @@ class Update:
     def rules_version(self) -> int:
         """The version that applies according to the log of a master."""
         for _ in range(READ_TRIES):
-            findings = inspect_directory(self.folder / "m1").findings
+            findings = inspect_directory(self.directory / "m1").findings
             assert findings.log is not None
             # The master may remove a snapshot while it is read.
             with suppress(FileNotFoundError):
@@ -136,7 +138,7 @@ class Update:
         return {row["name"]: row for row in rows}
 
     def checks_jobs(self) -> None:
-        ran = (self.folder / "batch.ledger").read_text().split()
+        ran = (self.directory / "batch.ledger").read_text().split()
         wanted = {f"{name}.{number}" for name in self.batches for number in range(COUNT)}
         assert sorted(ran) == sorted(wanted), "an instance was lost or started twice"
         for name in (self.batches[0], self.batches[-1]):
@@ -156,16 +158,16 @@ class Update:
         """Unexpected lines in the logs."""
         return [
             f"{path.name}: {line}"
-            for path in sorted((self.folder / "logs").iterdir())
+            for path in sorted((self.directory / "logs").iterdir())
             for line in path.read_text(encoding="utf-8").splitlines()
             if PROBLEM.search(line) and not EXPECTED.search(line)
         ]
 
 
 @contextmanager
-def frameworks(old: Build, folder: Path) -> Iterator[None]:
+def frameworks(old: Build, directory: Path) -> Iterator[None]:
     """Frameworks of the earlier build that launch tasks meanwhile."""
-    command = (*old.command("tests.upgrade.frameworks"), folder)
+    command = (*old.command("tests.upgrade.frameworks"), directory)
     environment = old.environment(ROOT) | {"GRPC_VERBOSITY": "NONE"}
     pipe = subprocess.PIPE
     with subprocess.Popen(command, env=environment, text=True, stdin=pipe, stdout=pipe) as process:
@@ -183,7 +185,7 @@ def frameworks(old: Build, folder: Path) -> Iterator[None]:
 def update_while_it_works(update: Update, old: Build, new: Build) -> None:
     update.submits_endless_work()
     service = update.serving()
-    with frameworks(old, update.folder):
+    with frameworks(old, update.directory):
         update.works("the earlier build")
         old_rules = update.rules_version()
         update.replaces("m1", new)
@@ -194,7 +196,7 @@ def update_while_it_works(update: Update, old: Build, new: Build) -> None:
         update.stops("m3")
         written = update.metric("m1", SNAPSHOTS)
         assert until(lambda: update.metric("m1", SNAPSHOTS) >= written + 2)
-        old.trimast("revive", "--dir", update.folder)
+        old.trimast("revive", "--dir", update.directory)
         assert update.metric("m3", "snapshots_installed_total") > 0
         update.works("an old master has the snapshot of a new one")
         update.replaces("m2", new)
@@ -225,8 +227,8 @@ def update_while_it_works(update: Update, old: Build, new: Build) -> None:
 def restart(update: Update, new: Build) -> None:
     """Stop all processes with the client's build, and start their data with the new one."""
     jobs = update.jobs()
-    update.client.trimast("down", "--dir", update.folder)
-    new.trimast("up", "--dir", update.folder)
+    update.client.trimast("down", "--dir", update.directory)
+    new.trimast("up", "--dir", update.directory)
     update.client = new
     update.works("all data was started again")
     assert jobs.keys() <= update.jobs().keys()
@@ -253,14 +255,14 @@ def main(commit: str) -> None:
 
 
 @contextmanager
-def cluster_of(build: Build, folder: Path) -> Iterator[Update]:
+def cluster_of(build: Build, directory: Path) -> Iterator[Update]:
     size = ("--masters", str(len(MASTERS)), "--agents", str(len(AGENTS)))
-    build.trimast("up", "--dir", folder, *size, "--agent-resources", RESOURCES)
-    update = Update(folder, build)
+    build.trimast("up", "--dir", directory, *size, "--agent-resources", RESOURCES)
+    update = Update(directory, build)
     try:
         yield update
     finally:
-        bring_down(folder)
+        bring_down(directory)
         say("\n".join(["unexpected lines in the logs:", *(update.problems() or ["none"])]))
     assert update.problems() == []
 

@@ -30,11 +30,11 @@ class CommandFailed(Exception):
 class Build:
     """
     Attributes:
-        folder: contains its packages.
+        directory: contains its packages.
         python: has its dependencies.
     """
 
-    folder: Path
+    directory: Path
     python: Path
 
     def trimast(self, *arguments: str | Path, masters: Sequence[str] = ()) -> str:
@@ -45,34 +45,34 @@ class Build:
     def command(self, module: str) -> tuple[str | Path, ...]:
         return (self.python, "-P", "-m", module)
 
-    def environment(self, *more_folders: Path) -> dict[str, str]:
-        path = ":".join(map(str, (self.folder, *more_folders)))
+    def environment(self, *more_directories: Path) -> dict[str, str]:
+        path = ":".join(map(str, (self.directory, *more_directories)))
         return environment_of_children() | {"PYTHONPATH": path}
 
 
-def earlier_build(commit: str, folder: Path) -> Build:
+def earlier_build(commit: str, directory: Path) -> Build:
     """Has its own dependencies. Raises CommandFailed."""
-    folder.mkdir()
-    archive = folder.with_suffix(".tar")
+    directory.mkdir()
+    archive = directory.with_suffix(".tar")
     output_of("git", "-C", ROOT, "archive", "--output", archive, commit, ".", ":!tests")
-    output_of("tar", "-x", "-C", folder, "-f", archive)
-    if not (folder / _VERSIONS).exists():
+    output_of("tar", "-x", "-C", directory, "-f", archive)
+    if not (directory / _VERSIONS).exists():
         raise CommandFailed(f"{commit} is older than format 1 and cannot be upgraded")
-    output_of(sys.executable, "-m", "venv", folder / ".venv")
-    python = folder / ".venv" / "bin" / "python"
-    output_of(python, "-m", "pip", "install", "-q", "--no-compile", "-e", folder)
-    return _comparing_often(Build(folder, python))
+    output_of(sys.executable, "-m", "venv", directory / ".venv")
+    python = directory / ".venv" / "bin" / "python"
+    output_of(python, "-m", "pip", "install", "-q", "--no-compile", "-e", directory)
+    return _comparing_often(Build(directory, python))
 
 
-def this_build(folder: Path, earlier: Build) -> Build:
+def this_build(directory: Path, earlier: Build) -> Build:
     """Return a copy of the working tree, with a higher command version than `earlier`."""
     for package in PACKAGES:
         ignored = shutil.ignore_patterns("__pycache__")
-        shutil.copytree(ROOT / package, folder / package, ignore=ignored)
-    version = max(_command_version(folder), _command_version(earlier.folder) + 1)
-    text = (folder / _VERSIONS).read_text(encoding="utf-8")
-    (folder / _VERSIONS).write_text(_VERSION.sub(rf"\g<1>{version}", text), encoding="utf-8")
-    return _comparing_often(Build(folder, Path(sys.executable)))
+        shutil.copytree(ROOT / package, directory / package, ignore=ignored)
+    version = max(_command_version(directory), _command_version(earlier.directory) + 1)
+    text = (directory / _VERSIONS).read_text(encoding="utf-8")
+    (directory / _VERSIONS).write_text(_VERSION.sub(rf"\g<1>{version}", text), encoding="utf-8")
+    return _comparing_often(Build(directory, Path(sys.executable)))
 
 
 def output_of(*command: str | Path, environment: dict[str, str] | None = None) -> str:
@@ -92,13 +92,13 @@ def output_of(*command: str | Path, environment: dict[str, str] | None = None) -
     return done.stdout
 
 
-def _command_version(folder: Path) -> int:
-    [(_, version)] = _VERSION.findall((folder / _VERSIONS).read_text(encoding="utf-8"))
+def _command_version(directory: Path) -> int:
+    [(_, version)] = _VERSION.findall((directory / _VERSIONS).read_text(encoding="utf-8"))
     return int(version)
 
 
 def _comparing_often(build: Build) -> Build:
-    config = build.folder / "replication" / "config.py"
+    config = build.directory / "replication" / "config.py"
     text = config.read_text(encoding="utf-8")
     for name, value in OFTEN.items():
         text, count = re.subn(rf"(?m)^(    {name}: int = )\S+$", rf"\g<1>{value}", text)

@@ -33,20 +33,20 @@ class AccessLog:
     """The access log of one process.
 
     Args:
-        folder: The directory, which need not exist before the first entry.
+        directory: The directory, which need not exist before the first entry.
         now_ms: A wall clock, for display.
         now_s: A monotonic clock.
     """
 
     def __init__(
         self,
-        folder: Path,
+        directory: Path,
         bytes_max: int = BYTES_MAX,
         *,
         now_ms: Callable[[], int] = wall_ms,
         now_s: Callable[[], float] = time.monotonic,
     ) -> None:
-        self.file: Final = ChainedFile(folder / NAME, bytes_max)
+        self.file: Final = ChainedFile(directory / NAME, bytes_max)
         self._now_ms = now_ms
         self._now_s = now_s
         self._refused = FailedAttempts(now_s)

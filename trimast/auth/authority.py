@@ -201,9 +201,9 @@ class Seal:
         self._cipher = AESGCM(key)
 
     @classmethod
-    def in_folder(cls, folder: Path) -> "Seal":
+    def in_directory(cls, directory: Path) -> "Seal":
         """Load the seal from an identity directory, or raise TlsFilesRefused."""
-        path = folder / SEAL_FILE
+        path = directory / SEAL_FILE
         try:
             key = path.read_bytes()
         except OSError as error:
@@ -237,10 +237,10 @@ def authority_to_json(certificate_pem: bytes, sealed_key: bytes) -> bytes:
     return json.dumps({"certificate": certificate, "sealed_key": sealed_key.hex()}).encode()
 
 
-def read_authority(folder: Path) -> tuple[bytes, bytes] | None:
+def read_authority(directory: Path) -> tuple[bytes, bytes] | None:
     """Return the certificate and the encrypted key, or None if there is no usable file."""
     try:
-        document = json.loads((folder / AUTHORITY_FILE).read_bytes())
+        document = json.loads((directory / AUTHORITY_FILE).read_bytes())
         return document["certificate"].encode("ascii"), bytes.fromhex(document["sealed_key"])
     except (OSError, ValueError, KeyError, TypeError):
         return None

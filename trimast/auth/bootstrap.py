@@ -68,11 +68,11 @@ def bootstrap_identities(
     where = {name: addresses for name, (_, addresses) in masters.items()}
     identities: list[IdentityRecord] = []
 
-    def issue(kind: IdentityKind, name: str, folder: Path, addresses: str = "") -> None:
+    def issue(kind: IdentityKind, name: str, directory: Path, addresses: str = "") -> None:
         valid_days = days if days and kind is IdentityKind.USER else DAYS[kind]
         issued = authority.issue(Identity(cluster, kind, name), now=now, days=valid_days)
         write_identity(
-            folder,
+            directory,
             authorities_pem=certificate,
             certificate_pem=issued.certificate_pem,
             key_pem=issued.key_pem,
@@ -81,10 +81,10 @@ def bootstrap_identities(
         digest = _key_digest(issued.certificate_pem)
         identities.append(IdentityRecord(kind, name, (digest,), addresses))
 
-    for name, (folder, _) in clients.items():
-        issue(IdentityKind.USER, name, folder)
-    for name, (folder, addresses) in masters.items():
-        issue(IdentityKind.MASTER, name, folder, "/".join(addresses.values()))
+    for name, (directory, _) in clients.items():
+        issue(IdentityKind.USER, name, directory)
+    for name, (directory, addresses) in masters.items():
+        issue(IdentityKind.MASTER, name, directory, "/".join(addresses.values()))
     token = _agent_token(certificate, [addresses["http"] for addresses in where.values()])
     tokens: tuple[TokenRecord, ...] = ()
     if days:
@@ -95,10 +95,10 @@ def bootstrap_identities(
     access = InitialAccess(
         AuthorityRecord(certificate, sealed_key), tuple(identities), admin, tokens, viewers
     )
-    for folder, _ in masters.values():
-        write_private(folder / SEAL_FILE, seal.key)
-        write_private(folder / AUTHORITY_FILE, authority_to_json(certificate, sealed_key))
-        write_private(folder / FOUNDING_FILE, msgpack.encode(access))
+    for directory, _ in masters.values():
+        write_private(directory / SEAL_FILE, seal.key)
+        write_private(directory / AUTHORITY_FILE, authority_to_json(certificate, sealed_key))
+        write_private(directory / FOUNDING_FILE, msgpack.encode(access))
     return token
 
 
@@ -146,29 +146,29 @@ def provision_cluster(
     write_private(target / "agents" / "token", f"{token}\n".encode())
 
 
-def identity_to_json(folder: Path) -> bytes:
+def identity_to_json(directory: Path) -> bytes:
     """Return all files of an identity directory as JSON. Raises OSError."""
-    files = {path.name: b64encode(path.read_bytes()).decode() for path in folder.iterdir()}
+    files = {path.name: b64encode(path.read_bytes()).decode() for path in directory.iterdir()}
     return json.dumps(files, indent=2, sort_keys=True).encode()
 
 
-def unpack_identity(provisioned: Path, folder: Path) -> None:
-    """Create the folder, unless it has a certificate already.
+def unpack_identity(provisioned: Path, directory: Path) -> None:
+    """Create the directory, unless it has a certificate already.
 
     Raises:
         TlsFilesRefused
     """
-    if (folder / CERTIFICATE_FILE).exists():
+    if (directory / CERTIFICATE_FILE).exists():
         return
     try:
         texts = json.loads(provisioned.read_text())
         files = {name: b64decode(text) for name, text in texts.items()}
         certificate = files.pop(CERTIFICATE_FILE)
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         for name, content in files.items():
-            write_private(folder / Path(name).name, content)
+            write_private(directory / Path(name).name, content)
         # Write the certificate last, so that an interrupted start is repeated.
-        write_private(folder / CERTIFICATE_FILE, certificate)
+        write_private(directory / CERTIFICATE_FILE, certificate)
     except (KeyError, ValueError, AttributeError, TypeError) as error:
         why = "this file was not written by `trimast tls provision`"
         raise TlsFilesRefused(f"{provisioned}: {why}") from error

@@ -20,16 +20,16 @@ def context_trusting(authorities_pem: bytes) -> ssl.SSLContext:
 class ClientCertificate:
     """The certificate in a directory, without renewal; see `OwnIdentity` for that."""
 
-    folder: Path
+    directory: Path
 
     def client_context(self) -> ssl.SSLContext:
         """Return the TLS context, or raise OSError if a file is missing or invalid."""
-        return _context_of(self.folder, (self.folder / CERTIFICATE_FILE).stat().st_mtime_ns)
+        return _context_of(self.directory, (self.directory / CERTIFICATE_FILE).stat().st_mtime_ns)
 
 
 @cache
-def _context_of(folder: Path, _written_ns: int) -> ssl.SSLContext:
+def _context_of(directory: Path, _written_ns: int) -> ssl.SSLContext:
     """Load the TLS context. The modification time invalidates the cache after a renewal."""
-    context = context_trusting((folder / CA_FILE).read_bytes())
-    context.load_cert_chain(folder / CERTIFICATE_FILE, folder / KEY_FILE)
+    context = context_trusting((directory / CA_FILE).read_bytes())
+    context.load_cert_chain(directory / CERTIFICATE_FILE, directory / KEY_FILE)
     return context

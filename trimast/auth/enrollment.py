@@ -43,13 +43,13 @@ class Enrolled:
     authority: bytes
 
 
-def load_or_create_key(folder: Path) -> ec.EllipticCurvePrivateKey:
+def load_or_create_key(directory: Path) -> ec.EllipticCurvePrivateKey:
     """Return the key in the directory, creating it if necessary. Raises OSError.
 
     Masters give the same key the same identity, so a retry after a lost response does not use the
     token a second time.
     """
-    path = folder / KEY_FILE
+    path = directory / KEY_FILE
     try:
         key = serialization.load_pem_private_key(path.read_bytes(), password=None)
     except (FileNotFoundError, ValueError):
@@ -57,7 +57,7 @@ def load_or_create_key(folder: Path) -> ec.EllipticCurvePrivateKey:
     if isinstance(key, ec.EllipticCurvePrivateKey):
         return key
     made = new_key()
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     write_private(path, key_to_pem(made))
     return made
 

@@ -14,7 +14,7 @@ Addresses = Mapping[str, Mapping[str, str]]
 
 
 def write_identity(
-    folder: Path,
+    directory: Path,
     *,
     authorities_pem: bytes,
     certificate_pem: bytes,
@@ -25,14 +25,14 @@ def write_identity(
 
     If `key_pem` or `masters` is None, the existing file is kept.
     """
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     if key_pem is not None:
-        write_private(folder / KEY_FILE, key_pem)
+        write_private(directory / KEY_FILE, key_pem)
     if masters is not None:
-        write_private(folder / MASTERS_FILE, json.dumps(masters, indent=2).encode())
-    write_private(folder / CA_FILE, authorities_pem)
+        write_private(directory / MASTERS_FILE, json.dumps(masters, indent=2).encode())
+    write_private(directory / CA_FILE, authorities_pem)
     # Last, so that certificate and key match for a reader in between.
-    write_private(folder / CERTIFICATE_FILE, certificate_pem)
+    write_private(directory / CERTIFICATE_FILE, certificate_pem)
 
 
 def write_private(path: Path, content: bytes) -> None:
@@ -45,25 +45,25 @@ def write_private(path: Path, content: bytes) -> None:
         file.flush()
         os.fsync(file.fileno())
     draft.replace(path)
-    folder = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
+    directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        os.fsync(folder)
+        os.fsync(directory)
     finally:
-        os.close(folder)
+        os.close(directory)
 
 
-def are_fresh(folder: Path) -> bool:
+def are_fresh(directory: Path) -> bool:
     """Return whether a leader has confirmed the addresses of the masters within a day."""
     try:
-        return time.time() - (folder / MASTERS_FILE).stat().st_mtime < FRESH_S
+        return time.time() - (directory / MASTERS_FILE).stat().st_mtime < FRESH_S
     except OSError:
         return False
 
 
-def masters_in(folder: Path) -> dict[str, dict[str, str]]:
+def masters_in(directory: Path) -> dict[str, dict[str, str]]:
     """Return the stored addresses of the masters, or {} if there are none."""
     try:
-        masters: dict[str, dict[str, str]] = json.loads((folder / MASTERS_FILE).read_bytes())
+        masters: dict[str, dict[str, str]] = json.loads((directory / MASTERS_FILE).read_bytes())
     except (OSError, ValueError):
         return {}
     return masters

@@ -24,7 +24,7 @@ VARIABLE: Final = "TRIMAST_CLUSTERS"
 IDENTITY_VARIABLE: Final = "TRIMAST_IDENTITY"
 
 
-def clusters_folder() -> Path:
+def clusters_directory() -> Path:
     """Return the directory that has a subdirectory for each known cluster."""
     chosen = os.environ.get(VARIABLE)
     if chosen:
@@ -39,11 +39,11 @@ def known_clusters() -> list[Path]:
     The list is empty if HOME belongs to another user, as after `su`.
     """
     try:
-        certificates = clusters_folder().glob(f"*/{CERTIFICATE_FILE}")
+        certificates = clusters_directory().glob(f"*/{CERTIFICATE_FILE}")
         found = [(path.stat().st_mtime, path.parent) for path in certificates]
     except PermissionError:
         return []
-    return [folder for _, folder in sorted(found, reverse=True)]
+    return [directory for _, directory in sorted(found, reverse=True)]
 
 
 def identity_for(address: str) -> "OwnIdentity | None":
@@ -51,39 +51,39 @@ def identity_for(address: str) -> "OwnIdentity | None":
 
     Return None if the address belongs to no known cluster; the connection is then unencrypted.
     """
-    folder = folder_for(address)
-    return None if folder is None else _identity_in(folder)
+    directory = directory_for(address)
+    return None if directory is None else _identity_in(directory)
 
 
-def folder_for(address: str) -> Path | None:
+def directory_for(address: str) -> Path | None:
     """Return the directory of the identity that `identity_for` uses."""
     if named := os.environ.get(IDENTITY_VARIABLE):  # In the container of a master or an agent.
         return Path(named)
-    for folder in known_clusters():
-        masters = masters_in(folder).values()
+    for directory in known_clusters():
+        masters = masters_in(directory).values()
         if any(address in master.values() for master in masters):
-            return folder
+            return directory
     return None
 
 
 @lru_cache(maxsize=64)
-def _identity_in(folder: Path) -> "OwnIdentity | None":
+def _identity_in(directory: Path) -> "OwnIdentity | None":
     """Load an identity once per directory, so that all connections see a renewed certificate."""
     from trimast.auth.own_identity import OwnIdentity
 
     try:
-        return OwnIdentity(folder)
+        return OwnIdentity(directory)
     except TlsFilesRefused:
         return None
 
 
-def save_masters(folder: Path, masters: "Iterable[cluster_pb2.MasterAddress]") -> None:
+def save_masters(directory: Path, masters: "Iterable[cluster_pb2.MasterAddress]") -> None:
     """Remember the addresses of all masters beside the certificate, for the next start."""
     now = {each.id: {"grpc": each.grpc, "http": each.http} for each in masters if each.grpc}
-    known = masters_in(folder)
+    known = masters_in(directory)
     same = {name: {"grpc": a.get("grpc"), "http": a.get("http")} for name, a in known.items()}
-    with suppress(OSError):  # The folder may be read-only, as in a container.
+    with suppress(OSError):  # The directory may be read-only, as in a container.
         if now and now != same:
-            write_private(folder / MASTERS_FILE, json.dumps(now, indent=2).encode())
+            write_private(directory / MASTERS_FILE, json.dumps(now, indent=2).encode())
         elif now:
-            os.utime(folder / MASTERS_FILE)  # See `are_fresh`.
+            os.utime(directory / MASTERS_FILE)  # See `are_fresh`.

@@ -28,7 +28,7 @@ class OwnIdentity:
     """The certificate of this process. After `refresh`, new connections use a renewed one.
 
     Args:
-        folder: A directory that `write_identity` has written.
+        directory: A directory that `write_identity` has written.
 
     Attributes:
         identity: The name in the certificate.
@@ -38,8 +38,8 @@ class OwnIdentity:
         TlsFilesRefused: The directory has no certificate of a Trimast cluster.
     """
 
-    def __init__(self, folder: Path) -> None:
-        self.folder: Final = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory: Final = directory
         self.version = 0
         self._read()
         self._new_for_server: grpc.ServerCertificateConfiguration | None = None
@@ -62,9 +62,11 @@ class OwnIdentity:
         """Replace the authorities that this process trusts."""
         if authorities_pem != self._authorities:
             try:
-                write_private(self.folder / CA_FILE, authorities_pem)
+                write_private(self.directory / CA_FILE, authorities_pem)
             except OSError as error:
-                log.error("authorities_not_written", folder=str(self.folder), error=str(error))
+                log.error(
+                    "authorities_not_written", directory=str(self.directory), error=str(error)
+                )
                 return
             self.refresh()
 
@@ -141,27 +143,27 @@ class OwnIdentity:
     def _load(self, context: ssl.SSLContext) -> None:
         try:
             context.load_verify_locations(cadata=self._authorities.decode("ascii"))
-            context.load_cert_chain(self.folder / CERTIFICATE_FILE, self.folder / KEY_FILE)
+            context.load_cert_chain(self.directory / CERTIFICATE_FILE, self.directory / KEY_FILE)
         except (ssl.SSLError, OSError, ValueError) as error:
-            raise TlsFilesRefused(f"{self.folder} has unusable certificates: {error}") from error
+            raise TlsFilesRefused(f"{self.directory} has unusable certificates: {error}") from error
 
     def _read(self) -> None:
         try:
-            authorities = (self.folder / CA_FILE).read_bytes()
-            certificate = (self.folder / CERTIFICATE_FILE).read_bytes()
-            key = (self.folder / KEY_FILE).read_bytes()
+            authorities = (self.directory / CA_FILE).read_bytes()
+            certificate = (self.directory / CERTIFICATE_FILE).read_bytes()
+            key = (self.directory / KEY_FILE).read_bytes()
             read = x509.load_pem_x509_certificate(certificate)
             first = x509.load_pem_x509_certificate(authorities)
         except OSError as error:
             raise TlsFilesRefused(f"{error.filename} cannot be read: {error.strerror}") from error
         except ValueError as error:
             raise TlsFilesRefused(
-                f"{self.folder} has an unreadable certificate: {error}"
+                f"{self.directory} has an unreadable certificate: {error}"
             ) from error
         facts = facts_of(read)
         if facts.identity is None:
             raise TlsFilesRefused(
-                f"the certificate in {self.folder} does not belong to a Trimast cluster"
+                f"the certificate in {self.directory} does not belong to a Trimast cluster"
             )
         self.identity: Identity = facts.identity
         self._facts = facts

@@ -28,11 +28,11 @@ async def keep_renewed(own: OwnIdentity) -> None:
 
 async def renew_now(own: OwnIdentity) -> None:
     """Renew the certificate. Failures are only logged, since it may be valid for weeks."""
-    addresses = [master["http"] for master in masters_in(own.folder).values()]
+    addresses = [master["http"] for master in masters_in(own.directory).values()]
     try:
         new = await renew(_key_of(own), own.authorities_pem, addresses)
         write_identity(
-            own.folder,
+            own.directory,
             authorities_pem=new.authorities_pem,
             certificate_pem=new.certificate_pem,
             masters=new.masters,
@@ -46,6 +46,6 @@ async def renew_now(own: OwnIdentity) -> None:
 
 def _key_of(own: OwnIdentity) -> ec.EllipticCurvePrivateKey:
     """Load the private key, or raise OSError."""
-    key = serialization.load_pem_private_key((own.folder / KEY_FILE).read_bytes(), password=None)
+    key = serialization.load_pem_private_key((own.directory / KEY_FILE).read_bytes(), password=None)
     assert isinstance(key, ec.EllipticCurvePrivateKey), "`OwnIdentity` has loaded it"
     return key

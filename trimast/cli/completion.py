@@ -48,8 +48,8 @@ async def _tasks(masters: Masters) -> AsyncIterator[str]:
     from protos.trimast.v1 import cluster_pb2
 
     async with connect_to_leader(masters) as leader:
-        async for portion in leader.ListTasks(cluster_pb2.ListTasksRequest()):
-            for task in portion.tasks:
+        async for batch in leader.ListTasks(cluster_pb2.ListTasksRequest()):
+            for task in batch.tasks:
                 yield task.id
 
 
@@ -57,8 +57,8 @@ async def _agents(masters: Masters) -> AsyncIterator[str]:
     from protos.trimast.v1 import cluster_pb2
 
     async with connect_to_leader(masters) as leader:
-        async for portion in leader.ListAgents(cluster_pb2.ListAgentsRequest()):
-            for agent in portion.agents:
+        async for batch in leader.ListAgents(cluster_pb2.ListAgentsRequest()):
+            for agent in batch.agents:
                 yield agent.id
 
 
@@ -77,7 +77,9 @@ def _completer(ids: _Ids) -> Completer:
         found: list[str] = []
 
         async def ask() -> None:
-            masters = resolve_masters(ctx.params.get("master"), ctx.params.get("folder"), TIMEOUT_S)
+            masters = resolve_masters(
+                ctx.params.get("master"), ctx.params.get("directory"), TIMEOUT_S
+            )
             async for name in ids(masters):
                 if name.startswith(typed):
                     found.append(name)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
-from trimast.auth.known_clusters import folder_for, identity_for
+from trimast.auth.known_clusters import directory_for, identity_for
 from trimast.cli.errors import InvalidUsage
 from trimast.jobs.masters import (
     ADDRESS_DEFAULT,
@@ -61,12 +61,12 @@ class Masters:
         return self._peer(http, IdentityKind.MASTER)
 
     def _peer(self, http: str, kind: IdentityKind) -> HttpPeer:
-        folder = self.certificate_folder()
-        if folder is None:
+        directory = self.certificate_directory()
+        if directory is None:
             return HttpPeer(http, kind=kind)
         from trimast.auth.client_context import ClientCertificate
 
-        return HttpPeer(http, ClientCertificate(folder), kind)
+        return HttpPeer(http, ClientCertificate(directory), kind)
 
     def own_identity(self) -> OwnIdentity | None:
         own = self.identity or next(filter(None, map(identity_for, self.addresses)), None)
@@ -76,11 +76,11 @@ class Masters:
             set_up_logs("warning", as_json=False)  # Keeps certificate logs out of the output.
         return own
 
-    def certificate_folder(self) -> Path | None:
+    def certificate_directory(self) -> Path | None:
         """Return the directory of `own_identity` without its slow imports."""
         if self.identity is not None:
-            return self.identity.folder
-        return next(filter(None, map(folder_for, self.addresses)), None)
+            return self.identity.directory
+        return next(filter(None, map(directory_for, self.addresses)), None)
 
 
 def masters_options(command: CommandT) -> CommandT:
@@ -97,7 +97,7 @@ def masters_options(command: CommandT) -> CommandT:
         ),
         click.option(
             "--dir",
-            "folder",
+            "directory",
             type=click.Path(path_type=Path),
             help="Directory of a local cluster to connect to.",
         ),
@@ -114,11 +114,11 @@ def masters_options(command: CommandT) -> CommandT:
     return command
 
 
-def resolve_masters(master: str | None, folder: Path | None, timeout_s: float) -> Masters:
-    if master and folder:
+def resolve_masters(master: str | None, directory: Path | None, timeout_s: float) -> Masters:
+    if master and directory:
         raise click.UsageError("--master and --dir are mutually exclusive")
     try:
-        if folder is None:
+        if directory is None:
             found = (
                 FoundCluster(parse_addresses(master, "--master"))
                 if master
@@ -137,13 +137,15 @@ def resolve_masters(master: str | None, folder: Path | None, timeout_s: float) -
                 )
                 timeout_s = min(timeout_s, UNCONFIGURED_TIMEOUT_S)
             return Masters(found.masters, timeout_s, is_local=found.is_local, http=found.http)
-        cluster = load(folder.absolute())
+        cluster = load(directory.absolute())
     except BadClusterFile as error:
         raise InvalidUsage(str(error)) from error
     except ValueError as error:
         raise click.UsageError(str(error)) from error
     if cluster is None:
-        raise InvalidUsage(f"there is no cluster in {folder}; start one: trimast up --dir {folder}")
+        raise InvalidUsage(
+            f"there is no cluster in {directory}; start one: trimast up --dir {directory}"
+        )
     return Masters(
         tuple(cluster.master_addresses), timeout_s, is_local=True, http=cluster.http_addresses
     )

@@ -76,7 +76,7 @@ def proxy(
     host: str,
     zookeeper_port: int | None,
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
 ) -> None:
     """Proxy the masters' HTTP API on 127.0.0.1 with your certificate, until interrupted.
@@ -86,16 +86,16 @@ def proxy(
     """
     if zookeeper_port is not None and (host in WILDCARD_HOSTS or not _is_ipv4(host)):
         raise click.UsageError("--zookeeper-port needs an IPv4 address in --host to advertise")
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     run_async(lambda: _serve(masters, host, port, zookeeper_port))
 
 
 @click.command("web")
 @port_option
 @masters_options
-def open_web(port: int, master: str | None, folder: Path | None, timeout_s: float) -> None:
+def open_web(port: int, master: str | None, directory: Path | None, timeout_s: float) -> None:
     """Open the web UI of a cluster with certificates, through `trimast proxy`."""
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     run_async(lambda: _serve(masters, LOOPBACK, port, opens=True))
 
 
@@ -145,7 +145,7 @@ async def _addresses(masters: Masters) -> list[str]:
     """Return the HTTP addresses of the masters. Raises Failed if there are none."""
     identity = masters.own_identity()
     if identity is not None:
-        known = [master["http"] for master in masters_in(identity.folder).values()]
+        known = [master["http"] for master in masters_in(identity.directory).values()]
     else:
         known = [row["http"] for row in await master_rows(masters) if row["http"]]
     if not known:

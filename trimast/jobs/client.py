@@ -230,10 +230,10 @@ class JobClient:
 
     async def _agents(self) -> list[cluster_pb2.AgentRow]:
         async def query(channel: grpc.aio.Channel) -> list[cluster_pb2.AgentRow]:
-            portions = cluster_pb2_grpc.ClusterStub(channel).ListAgents(
+            batches = cluster_pb2_grpc.ClusterStub(channel).ListAgents(
                 cluster_pb2.ListAgentsRequest()
             )
-            return [row async for portion in portions for row in portion.agents]
+            return [row async for batch in batches for row in batch.agents]
 
         return await query_leader(self._finder, query, timeout_s=self._timeout_s)
 

@@ -34,11 +34,11 @@ def inherit_environment(fields: Mapping[str, Any]) -> Mapping[str, Any]:
 
     Services and cron jobs get only PATH, since a change to any other variable would restart them.
     """
-    folder, command = os.getcwd(), fields["command"]
+    directory, command = os.getcwd(), fields["command"]
     if isinstance(command, str):
-        command = f"cd {quote(folder)} || exit\n{command}"
+        command = f"cd {quote(directory)} || exit\n{command}"
     else:
-        command = ["env", "-C", folder, *command]
+        command = ["env", "-C", directory, *command]
     is_long_lived = fields.get("service") or fields.get("cron")
     variables = {"PATH": os.environ.get("PATH", os.defpath)} if is_long_lived else _environment()
     return {**fields, "command": command, "env": {**variables, **(fields.get("env") or {})}}

@@ -124,18 +124,18 @@ class Job:
             )
         return found
 
-    def fetch(self, folder: str | Path = "", pattern: str = "*") -> list[Path]:
-        """Copy files from the sandboxes to `folder/<number>/`, and return their paths.
+    def fetch(self, directory: str | Path = "", pattern: str = "*") -> list[Path]:
+        """Copy files from the sandboxes to `directory/<number>/`, and return their paths.
 
         Args:
-            folder: default: the name of the job.
+            directory: default: the name of the job.
             pattern: such as `*.npy`; `*` also stands for `/`.
 
         Raises:
             JobFailed: an agent does not respond.
         """
         row = self._show().job
-        return fetch_files(self._agents(), row, pattern, Path(folder or row.name))
+        return fetch_files(self._agents(), row, pattern, Path(directory or row.name))
 
     def outputs(self, file: str = "stdout") -> dict[int, bytes]:
         """Return the stdout or stderr of each instance, by instance number.

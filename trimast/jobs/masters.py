@@ -8,7 +8,7 @@ from typing import Final
 
 from trimast.auth.identity_directory import masters_in
 from trimast.auth.known_clusters import IDENTITY_VARIABLE, known_clusters
-from trimast.local.cluster_file import BadClusterFile, default_folder, load
+from trimast.local.cluster_file import BadClusterFile, default_directory, load
 
 MASTERS_VARIABLE: Final = "TRIMAST_MASTERS"
 ADDRESS_DEFAULT: Final = "127.0.0.1:5052"
@@ -39,7 +39,7 @@ def find_default_cluster() -> FoundCluster:
     if variable := os.environ.get(MASTERS_VARIABLE):
         return FoundCluster(parse_addresses(variable, MASTERS_VARIABLE))
     try:
-        cluster = load(default_folder().absolute())
+        cluster = load(default_directory().absolute())
     except BadClusterFile as error:
         if not isinstance(error.__cause__, PermissionError):
             raise
@@ -75,7 +75,7 @@ def parse_addresses(text: str, where: str) -> tuple[str, ...]:
 def _last_login_masters() -> tuple[str, ...]:
     """Return the masters of TRIMAST_IDENTITY or of the last login, or () if there is neither."""
     named = os.environ.get(IDENTITY_VARIABLE)
-    for folder in [Path(named)] if named else known_clusters():
-        if masters := masters_in(folder):
+    for directory in [Path(named)] if named else known_clusters():
+        if masters := masters_in(directory):
             return tuple(master["grpc"] for master in masters.values())
     return ()

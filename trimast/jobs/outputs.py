@@ -280,8 +280,10 @@ def _pieces(response: IO[bytes], left: int) -> Iterator[bytes]:
         yield data
 
 
-def fetch_files(agents: Iterable[HttpPeer], job: JobRow, pattern: str, folder: Path) -> list[Path]:
-    """Copy each file to `folder/<number>/<its path in the sandbox>`, and return these paths.
+def fetch_files(
+    agents: Iterable[HttpPeer], job: JobRow, pattern: str, directory: Path
+) -> list[Path]:
+    """Copy each file to `directory/<number>/<its path in the sandbox>`, and return these paths.
 
     Raises:
         JobFailed: files of successful instances are on agents that do not respond, or were removed
@@ -295,7 +297,7 @@ def fetch_files(agents: Iterable[HttpPeer], job: JobRow, pattern: str, folder: P
     dropped: dict[int, int] = {}
     try:
         for file, data in read_files(listing.files, job):
-            target = folder / str(file.number) / _require_relative(file.path)
+            target = directory / str(file.number) / _require_relative(file.path)
             target.parent.mkdir(parents=True, exist_ok=True)
             with target.open("wb") as out:
                 out.writelines(data)

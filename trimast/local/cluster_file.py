@@ -20,7 +20,7 @@ class BadClusterFile(Exception):
     """The cluster file is invalid. The message names the file and the problem."""
 
 
-def default_folder() -> Path:
+def default_directory() -> Path:
     state = os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state"
     return Path(state) / "trimast"
 
@@ -68,7 +68,7 @@ Member = Master | Agent
 class ClusterFile:
     """A local cluster, running or stopped."""
 
-    folder: Path
+    directory: Path
     name: str
     masters: tuple[Master, ...]
     agents: tuple[Agent, ...]
@@ -113,7 +113,7 @@ class ClusterFile:
     def to_json_output(self) -> dict[str, Any]:
         """Return the output of `trimast up --json`, which scripts rely on."""
         return {
-            "dir": str(self.folder),
+            "dir": str(self.directory),
             "masters": [
                 {"id": m.id, "http": m.http, "grpc": m.grpc, "pid": _pid(m)} for m in self.masters
             ],
@@ -123,13 +123,13 @@ class ClusterFile:
         }
 
 
-def load(folder: Path) -> ClusterFile | None:
+def load(directory: Path) -> ClusterFile | None:
     """Read the cluster file, or return None if there is none.
 
     Raises:
         BadClusterFile: the file cannot be read.
     """
-    path = folder / FILE_NAME
+    path = directory / FILE_NAME
     try:
         document = json.loads(path.read_text(encoding="utf-8"))
     except FileNotFoundError:
@@ -139,14 +139,14 @@ def load(folder: Path) -> ClusterFile | None:
     try:
         if "format" in document:
             raise BadClusterFile(
-                f"{folder} was written by a development build from before format 1, and cannot be "
-                "converted. It was not changed. Stop and delete it with that build (trimast down "
-                "--delete), or use another --dir"
+                f"{directory} was written by a development build from before format 1, "
+                "and cannot be converted. It was not changed. Stop and delete it with "
+                "that build (trimast down --delete), or use another --dir"
             )
         if document["data_format"] != FORMAT:
             raise BadClusterFile(f"{path} is of format {document['data_format']}, not {FORMAT}")
         return ClusterFile(
-            folder=folder,
+            directory=directory,
             name=document["name"],
             masters=tuple(Master(**_with_process(each)) for each in document["masters"]),
             agents=tuple(Agent(**_with_process(each)) for each in document["agents"]),
@@ -165,8 +165,10 @@ def save(cluster: ClusterFile) -> None:
         "masters": [asdict(master) for master in cluster.masters],
         "agents": [asdict(agent) for agent in cluster.agents],
     }
-    write_atomically(cluster.folder / FILE_NAME, json.dumps(document, indent=2) + "\n")
-    write_atomically(cluster.folder / TARGETS_NAME, json.dumps(_targets(cluster), indent=2) + "\n")
+    write_atomically(cluster.directory / FILE_NAME, json.dumps(document, indent=2) + "\n")
+    write_atomically(
+        cluster.directory / TARGETS_NAME, json.dumps(_targets(cluster), indent=2) + "\n"
+    )
 
 
 def write_atomically(path: Path, text: str) -> None:
@@ -179,7 +181,7 @@ def write_atomically(path: Path, text: str) -> None:
 
 
 def plan_cluster(
-    folder: Path,
+    directory: Path,
     ports: Sequence[int],
     masters: int,
     agents: int,
@@ -188,7 +190,7 @@ def plan_cluster(
     """Describe a new cluster. It needs three ports per master and one per agent."""
     left = iter(f"127.0.0.1:{port}" for port in ports)
     return ClusterFile(
-        folder=folder,
+        directory=directory,
         name=f"local-{uuid.uuid4().hex[:8]}",
         masters=tuple(
             Master(f"m{number}", http=next(left), grpc=next(left), raft=next(left))

@@ -16,7 +16,7 @@ from trimast.local.cluster_file import (
     FIRST_TASK_PORT,
     ClusterFile,
     Member,
-    default_folder,
+    default_directory,
     load,
     plan_cluster,
     save,
@@ -47,16 +47,18 @@ class WrongState(Exception):
     """The cluster's state does not allow the request. The message contains the remedy."""
 
 
-def cluster_in(folder: Path) -> ClusterFile:
+def cluster_in(directory: Path) -> ClusterFile:
     """Load the cluster in a directory. Raises WrongState if there is none."""
-    cluster = load(folder.absolute())
+    cluster = load(directory.absolute())
     if cluster is None:
-        raise WrongState(f"there is no cluster in {folder}; start one: trimast up --dir {folder}")
+        raise WrongState(
+            f"there is no cluster in {directory}; start one: trimast up --dir {directory}"
+        )
     return cluster
 
 
 async def bring_up(
-    folder: Path,
+    directory: Path,
     *,
     masters: int | None = None,
     agents: int | None = None,
@@ -75,9 +77,9 @@ async def bring_up(
         WrongState: the cluster is already running, or has a different number of masters.
         StartFailed: the cluster did not become ready, and was stopped again.
     """
-    load(folder)  # Refuses a directory of another format before the lock file is written.
-    with _lock(_ensure_directory(folder)):
-        cluster = _prepare_cluster(folder, masters, agents, resources)
+    load(directory)  # Refuses a directory of another format before the lock file is written.
+    with _lock(_ensure_directory(directory)):
+        cluster = _prepare_cluster(directory, masters, agents, resources)
         if allow_users is not None:
             cluster = dataclasses.replace(cluster, allow_users=allow_users)
         save(cluster)
@@ -90,7 +92,7 @@ async def bring_up(
             raise
 
 
-def bring_down(folder: Path, *, grace_s: float = GRACE_S, delete: bool = False) -> int:
+def bring_down(directory: Path, *, grace_s: float = GRACE_S, delete: bool = False) -> int:
     """Stop all processes, agents and tasks first, and return how many members were running.
 
     Args:
@@ -99,9 +101,9 @@ def bring_down(folder: Path, *, grace_s: float = GRACE_S, delete: bool = False) 
     Raises:
         WrongState: there is no cluster.
     """
-    cluster = cluster_in(folder)
-    with _lock(cluster.folder):
-        cluster = cluster_in(folder)
+    cluster = cluster_in(directory)
+    with _lock(cluster.directory):
+        cluster = cluster_in(directory)
         alive = len(cluster.alive)
         cluster = _clean_up_after_killed_agents(cluster, grace_s)
         _stop_all(cluster, grace_s)
@@ -109,7 +111,7 @@ def bring_down(folder: Path, *, grace_s: float = GRACE_S, delete: bool = False) 
             cluster = cluster.replaced(dataclasses.replace(agent, process=None))
         save(cluster)
         if delete:
-            _delete(cluster.folder)
+            _delete(cluster.directory)
         return alive
 
 
@@ -123,16 +125,16 @@ def _clean_up_after_killed_agents(cluster: ClusterFile, grace_s: float) -> Clust
     return cluster
 
 
-def _delete(folder: Path) -> None:
-    for path in folder.iterdir():
+def _delete(directory: Path) -> None:
+    for path in directory.iterdir():
         if not OWN_FILES.fullmatch(path.name):
             continue
         if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path)
         else:
             path.unlink()
-    if not any(folder.iterdir()):
-        folder.rmdir()
+    if not any(directory.iterdir()):
+        directory.rmdir()
 
 
 def kill_member(cluster: ClusterFile, member_id: str) -> Member:
@@ -160,16 +162,16 @@ def start_one(cluster: ClusterFile, member_id: str) -> ClusterFile:
     return start_member(cluster, member)
 
 
-async def revive(folder: Path, *, timeout_s: float = START_TIMEOUT_S) -> list[Member]:
+async def revive(directory: Path, *, timeout_s: float = START_TIMEOUT_S) -> list[Member]:
     """Restart all stopped processes, wait until the cluster is ready, and return them.
 
     Raises:
         WrongState: there is no cluster.
         StartFailed: it did not become ready; running processes are left running.
     """
-    cluster = cluster_in(folder)
-    with _lock(cluster.folder):
-        cluster = cluster_in(folder)
+    cluster = cluster_in(directory)
+    with _lock(cluster.directory):
+        cluster = cluster_in(directory)
         dead = [member for member in cluster.members if not is_alive(member.process)]
         for member in dead:
             cluster = start_member(cluster, member)
@@ -184,40 +186,40 @@ def _stop_all(cluster: ClusterFile, grace_s: float) -> None:
     # Kill processes that a failed start did not record, and the launchers and tasks of killed
     # agents. Tasks come last, since the others could start more of them.
     for find_left in (servers_under, launchers_under, tasks_left_under):
-        left = list(find_left(cluster.folder))
+        left = list(find_left(cluster.directory))
         for process in left:
             send(process, signal.SIGKILL)
         wait_gone(left, KILL_WAIT_S)
     # Processes that a task left behind in another session can prevent a keeper from exiting.
-    for keeper in wait_gone(keepers_under(cluster.folder), KILL_WAIT_S):
+    for keeper in wait_gone(keepers_under(cluster.directory), KILL_WAIT_S):
         send(keeper, signal.SIGKILL)
 
 
 def _prepare_cluster(
-    folder: Path,
+    directory: Path,
     masters: int | None,
     agents: int | None,
     resources: str | None,
 ) -> ClusterFile:
-    folder = folder.absolute()
-    cluster = load(folder)
+    directory = directory.absolute()
+    cluster = load(directory)
     if cluster is not None:
         _check_restartable(cluster, masters)
         return _on_free_ports(_with_agents(cluster, agents, resources))
     masters = MEMBERS_DEFAULT if masters is None else masters
     agents = MEMBERS_DEFAULT if agents is None else agents
-    usual = default_ports(masters, agents) if folder == default_folder() else None
+    usual = default_ports(masters, agents) if directory == default_directory() else None
     ports = usual or free_ports(3 * masters + agents, Random())
-    return plan_cluster(folder, ports, masters, agents, resources or "")
+    return plan_cluster(directory, ports, masters, agents, resources or "")
 
 
-def _ensure_directory(folder: Path) -> Path:
-    folder.mkdir(parents=True, exist_ok=True)
-    return folder
+def _ensure_directory(directory: Path) -> Path:
+    directory.mkdir(parents=True, exist_ok=True)
+    return directory
 
 
 def _check_restartable(cluster: ClusterFile, masters: int | None) -> None:
-    where = f"the cluster in {cluster.folder}"
+    where = f"the cluster in {cluster.directory}"
     if cluster.alive:
         dead = [member.id for member in cluster.members if member not in cluster.alive]
         hint = f"restart its stopped processes ({', '.join(dead)}): trimast revive" if dead else ""
@@ -270,18 +272,18 @@ def _member(cluster: ClusterFile, member_id: str) -> Member:
     member = cluster.member(member_id)
     if member is None:
         known = ", ".join(each.id for each in cluster.members)
-        raise WrongState(f"there is no {member_id} in {cluster.folder}; there are: {known}")
+        raise WrongState(f"there is no {member_id} in {cluster.directory}; there are: {known}")
     return member
 
 
 @contextlib.contextmanager
-def _lock(folder: Path) -> Iterator[None]:
-    """Lock the folder, so that two commands do not start and stop processes at the same time."""
-    with (folder / "cluster.lock").open("w") as lock:
+def _lock(directory: Path) -> Iterator[None]:
+    """Lock the directory, so that two commands do not start and stop processes at the same time."""
+    with (directory / "cluster.lock").open("w") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise WrongState(f"another trimast command is using {folder}") from None
+            raise WrongState(f"another trimast command is using {directory}") from None
         yield
 
 
@@ -291,7 +293,7 @@ __all__ = [
     "bring_down",
     "bring_up",
     "cluster_in",
-    "default_folder",
+    "default_directory",
     "kill_member",
     "revive",
     "start_one",

@@ -129,9 +129,9 @@ def stop(
     wait_gone(survivors, grace_s)
 
 
-def tasks_left_under(folder: Path) -> Iterator[ProcessMark]:
+def tasks_left_under(directory: Path) -> Iterator[ProcessMark]:
     """Yield the processes whose environment names a sandbox in this directory."""
-    wanted = f"MESOS_SANDBOX={folder}/".encode()
+    wanted = f"MESOS_SANDBOX={directory}/".encode()
     for entry in Path("/proc").iterdir():
         if not entry.name.isdigit():
             continue
@@ -142,21 +142,21 @@ def tasks_left_under(folder: Path) -> Iterator[ProcessMark]:
                 yield process
 
 
-def servers_under(folder: Path) -> Iterator[ProcessMark]:
+def servers_under(directory: Path) -> Iterator[ProcessMark]:
     """Yield the masters and agents whose data is in this directory."""
     for module in SERVER_MODULES:
-        yield from _running(module, folder)
+        yield from _running(module, directory)
 
 
-def launchers_under(folder: Path) -> Iterator[ProcessMark]:
+def launchers_under(directory: Path) -> Iterator[ProcessMark]:
     """Yield the launchers of the agents whose data is in this directory."""
-    yield from _running(LAUNCHER_MODULE, folder)  # Started without a keeper.
-    yield from (each for each in _running(KEEPER_MODULE, folder) if _is_launcher(each.pid))
+    yield from _running(LAUNCHER_MODULE, directory)  # Started without a keeper.
+    yield from (each for each in _running(KEEPER_MODULE, directory) if _is_launcher(each.pid))
 
 
-def keepers_under(folder: Path) -> Iterator[ProcessMark]:
+def keepers_under(directory: Path) -> Iterator[ProcessMark]:
     """Return the parents of launchers. Each exits after its launcher and the last task."""
-    return (each for each in _running(KEEPER_MODULE, folder) if not _is_launcher(each.pid))
+    return (each for each in _running(KEEPER_MODULE, directory) if not _is_launcher(each.pid))
 
 
 def _is_launcher(pid: int) -> bool:
@@ -165,10 +165,10 @@ def _is_launcher(pid: int) -> bool:
     return False
 
 
-def _running(module: str, folder: Path) -> Iterator[ProcessMark]:
+def _running(module: str, directory: Path) -> Iterator[ProcessMark]:
     """Yield the `python -m module` processes with an argument inside this directory."""
     names = {module.encode(), f"trimast.{module}".encode()}
-    wanted = f"{folder}/".encode()
+    wanted = f"{directory}/".encode()
     for entry in Path("/proc").iterdir():
         if not entry.name.isdigit():
             continue

@@ -12,7 +12,7 @@ import grpc.aio
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.local.cluster_file import Agent, ClusterFile, Master, Member, save
 from trimast.local.processes import ProcessMark, is_alive, start_detached
-from trimast.net.grpc_channel import portions
+from trimast.net.grpc_channel import batches
 from trimast.net.leader_finder import LeaderFinder
 from trimast.process.gpus import detect_gpus
 
@@ -27,7 +27,7 @@ class StartFailed(Exception):
 
 
 def log_of(cluster: ClusterFile, member: Member) -> Path:
-    return cluster.folder / "logs" / f"{member.id}.log"
+    return cluster.directory / "logs" / f"{member.id}.log"
 
 
 def start_member(cluster: ClusterFile, member: Member, *more: str) -> ClusterFile:
@@ -53,10 +53,10 @@ def master_arguments(cluster: ClusterFile, master: Master) -> list[str]:
     peers = ",".join(f"{m.id}={m.raft}/{m.grpc}/{m.http}" for m in cluster.masters)
     return [
         *("--id", master.id, "--cluster", cluster.name, "--host", "127.0.0.1"),
-        *("--data-dir", str(cluster.folder / master.id)),
+        *("--data-dir", str(cluster.directory / master.id)),
         *("--http-port", _port(master.http), "--grpc-port", _port(master.grpc)),
         *("--raft-port", _port(master.raft), "--peers", peers),
-        *("--ready-file", str(_ready_file(cluster, master)), "--local-dir", str(cluster.folder)),
+        *("--ready-file", str(_ready_file(cluster, master)), "--local-dir", str(cluster.directory)),
         *_allow_users(cluster),
         *_settings_of(cluster),
     ]
@@ -65,7 +65,7 @@ def master_arguments(cluster: ClusterFile, master: Master) -> list[str]:
 def agent_arguments(cluster: ClusterFile, agent: Agent) -> list[str]:
     return [
         *("--masters", ",".join(cluster.master_addresses)),
-        *("--work-dir", str(cluster.folder / agent.id)),
+        *("--work-dir", str(cluster.directory / agent.id)),
         *("--hostname", "127.0.0.1", "--http-host", "127.0.0.1"),
         *("--http-port", _port(agent.http), "--resources", agent.resources),
         *("--ports", cluster.task_ports(agent)),
@@ -89,7 +89,7 @@ def _allow_users(cluster: ClusterFile) -> list[str]:
 
 def _settings_of(cluster: ClusterFile) -> list[str]:
     """Return the --config arguments if the cluster's directory has a settings file."""
-    path = cluster.folder / SETTINGS_NAME
+    path = cluster.directory / SETTINGS_NAME
     return ["--config", str(path)] if path.exists() else []
 
 
@@ -110,7 +110,7 @@ async def wait_until_serving(cluster: ClusterFile, timeout_s: float) -> ClusterF
     except TimeoutError:
         raise StartFailed(
             f"after {timeout_s:g} s the cluster still waits for {missing}; "
-            f"logs are in {cluster.folder / 'logs'}"
+            f"logs are in {cluster.directory / 'logs'}"
         ) from None
     finally:
         await finder.close()
@@ -163,7 +163,7 @@ async def _missing_agent(
     stub = cluster_pb2_grpc.ClusterStub(finder.channel(address))
     try:
         call = stub.ListAgents(cluster_pb2.ListAgentsRequest())
-        replies = [reply async for reply in portions(call, idle_timeout_s=1)]
+        replies = [reply async for reply in batches(call, idle_timeout_s=1)]
     except grpc.aio.AioRpcError:
         return "the leader to respond"
     rows = (row for reply in replies for row in reply.agents)
@@ -210,7 +210,7 @@ def _read_ready(cluster: ClusterFile, member: Member) -> dict[str, Any] | None:
 
 
 def _ready_file(cluster: ClusterFile, member: Member) -> Path:
-    return cluster.folder / f"{member.id}.ready"
+    return cluster.directory / f"{member.id}.ready"
 
 
 def _port(address: str) -> str:

@@ -50,7 +50,7 @@ def open_channel(address: str, identity: "OwnIdentity | None") -> grpc.aio.Chann
 ReplyT = TypeVar("ReplyT")
 
 
-async def portions(
+async def batches(
     call: grpc.aio.UnaryStreamCall[Any, ReplyT], *, idle_timeout_s: float
 ) -> AsyncIterator[ReplyT]:
     """Yield the replies of a streaming call that has no timeout of its own.

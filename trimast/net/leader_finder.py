@@ -122,7 +122,7 @@ class LeaderFinder:
         self._known = named
         if self.identity is not None:
             # The given masters may have been replaced in the meantime.
-            kept = (master["grpc"] for master in masters_in(self.identity.folder).values())
+            kept = (master["grpc"] for master in masters_in(self.identity.directory).values())
             self._known = list(dict.fromkeys([*named, *kept]))
         self._version = 0 if self.identity is None else self.identity.version
         self._replaced: list[grpc.aio.Channel] = []
@@ -149,7 +149,7 @@ class LeaderFinder:
 
     async def _sync_identity(self, own: "OwnIdentity", reply: cluster_pb2.GetLeaderReply) -> None:
         """Remember the masters, and trust the same authorities as they do."""
-        save_masters(own.folder, reply.masters)
+        save_masters(own.directory, reply.masters)
         if reply.authorities and reply.authorities != sha256(own.authorities_pem).digest():
             own.refresh()
             if reply.authorities != sha256(own.authorities_pem).digest():

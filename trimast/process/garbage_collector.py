@@ -18,7 +18,7 @@ from typing import Final
 _FREEZE_COUNT_MIN: Final = 2_000_000
 """Number of objects below which it is cheaper to keep garbage than to visit everything."""
 _COUNTED_EVERY: Final = 4_096
-_PORTION: Final = 3
+_BATCH: Final = 3
 """Collections of the middle generation before a full one, which then takes milliseconds for some
 20,000 objects (60,000 since Python 3.13). Python's default waits until a quarter of all objects are
 new."""
@@ -47,7 +47,7 @@ class _GcCallback:
             return
         if info["generation"] == 2:
             self._freeze()
-        elif gc.get_count()[2] >= _PORTION:
+        elif gc.get_count()[2] >= _BATCH:
             self._schedule()
 
     def _schedule(self) -> None:

@@ -9,11 +9,11 @@ from typing import Final, NoReturn
 
 from agent.launcher.cgroups import v1, v2
 from agent.launcher.cgroups.files import (
-    folders_below,
-    folders_in,
-    open_folder,
+    directories_below,
+    directories_in,
+    open_directory,
     read_numbers,
-    remove_folder,
+    remove_directory,
 )
 from agent.launcher.cgroups.interface import LAUNCHER, PROCESS, Bounds, Groups, Memory, Usage
 from agent.launcher.cgroups.v1 import V1Groups
@@ -128,14 +128,14 @@ def lock_mount(mount: str) -> Iterator[bool]:
     Yields:
         False if locking timed out, in which case nothing may be removed.
     """
-    folder = open_folder(mount)
+    directory = open_directory(mount)
     end_s = time.monotonic() + LOCK_TIMEOUT_S
     try:
-        while not (is_locked := _try_to_lock(folder)) and time.monotonic() < end_s:
+        while not (is_locked := _try_to_lock(directory)) and time.monotonic() < end_s:
             time.sleep(_PAUSE_S)
         yield is_locked
     finally:
-        os.close(folder)
+        os.close(directory)
 
 
 def drop_abandoned(parents: Iterable[str], own: str) -> list[str]:
@@ -147,33 +147,37 @@ def drop_abandoned(parents: Iterable[str], own: str) -> list[str]:
         parents: The directory that holds the cgroups of all launchers, in each hierarchy.
         own: The name of the calling launcher's cgroup.
     """
-    opened = [open_folder(parent) for parent in dict.fromkeys(parents) if os.path.isdir(parent)]
+    opened = [open_directory(parent) for parent in dict.fromkeys(parents) if os.path.isdir(parent)]
     try:
-        names = {name for parent in opened for name in folders_in(parent)} - {own}
+        names = {name for parent in opened for name in directories_in(parent)} - {own}
         dropped = [name for name in sorted(names) if _is_abandoned(opened, name)]
         for name in dropped:
             for parent in opened:
-                for folder in folders_below(parent, name):
-                    remove_folder(parent, folder)
+                for directory in directories_below(parent, name):
+                    remove_directory(parent, directory)
         return dropped
     finally:
         for parent in opened:
             os.close(parent)
 
 
-def _try_to_lock(folder: int) -> bool:
+def _try_to_lock(directory: int) -> bool:
     try:
-        fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        fcntl.flock(directory, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         return False
     return True
 
 
 def _is_abandoned(parents: list[int], name: str) -> bool:
-    folders = [(parent, folder) for parent in parents for folder in folders_below(parent, name)]
-    if not any(folder == f"{name}/{LAUNCHER}" for _, folder in folders):
+    directories = [
+        (parent, directory) for parent in parents for directory in directories_below(parent, name)
+    ]
+    if not any(directory == f"{name}/{LAUNCHER}" for _, directory in directories):
         return False  # Not made by a launcher.
-    return not any(read_numbers(parent, f"{folder}/cgroup.procs") for parent, folder in folders)
+    return not any(
+        read_numbers(parent, f"{directory}/cgroup.procs") for parent, directory in directories
+    )
 
 
 class NoGroups:

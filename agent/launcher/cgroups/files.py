@@ -8,9 +8,9 @@ from collections.abc import Callable
 from trimast.process.system_calls import pidfd_open, pidfd_send_signal
 
 
-def write(folder: int, path: str, data: bytes) -> None:
+def write(directory: int, path: str, data: bytes) -> None:
     """Write a control file, or raise an OSError that names it."""
-    file = os.open(path, os.O_WRONLY | os.O_CLOEXEC, dir_fd=folder)
+    file = os.open(path, os.O_WRONLY | os.O_CLOEXEC, dir_fd=directory)
     try:
         os.write(file, data)
     except OSError as error:
@@ -19,8 +19,8 @@ def write(folder: int, path: str, data: bytes) -> None:
         os.close(file)
 
 
-def read(folder: int, path: str) -> bytes:
-    file = os.open(path, os.O_RDONLY | os.O_CLOEXEC, dir_fd=folder)
+def read(directory: int, path: str) -> bytes:
+    file = os.open(path, os.O_RDONLY | os.O_CLOEXEC, dir_fd=directory)
     try:
         parts: list[bytes] = []
         while part := os.read(file, 65536):
@@ -30,43 +30,43 @@ def read(folder: int, path: str) -> bytes:
     return b"".join(parts)
 
 
-def read_counters(folder: int, path: str) -> dict[str, int]:
+def read_counters(directory: int, path: str) -> dict[str, int]:
     """Parse a file with a name and a number per line. Return {} if it does not exist."""
     with contextlib.suppress(FileNotFoundError):
-        lines = [line.split() for line in read(folder, path).decode("ascii").splitlines()]
+        lines = [line.split() for line in read(directory, path).decode("ascii").splitlines()]
         return {line[0]: int(line[1]) for line in lines if len(line) == 2}
     return {}
 
 
-def read_numbers(folder: int, path: str) -> list[int]:
+def read_numbers(directory: int, path: str) -> list[int]:
     """Return the numbers in a file, or [] if it is missing or its cgroup is being removed."""
     with contextlib.suppress(FileNotFoundError):
         try:
-            return [int(number) for number in read(folder, path).split()]
+            return [int(number) for number in read(directory, path).split()]
         except OSError as error:
             if error.errno != _NO_DEVICE:
                 raise
     return []
 
 
-def folders_below(parent: int, name: str) -> list[str]:
+def directories_below(parent: int, name: str) -> list[str]:
     """Return a directory's subdirectories, deepest first, then itself; [] if it is missing."""
     try:
-        folder = os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC, dir_fd=parent)
+        directory = os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC, dir_fd=parent)
     except FileNotFoundError:
         return []
     try:
         found = [
             f"{name}/{below}"
-            for entry in folders_in(folder)
-            for below in folders_below(folder, entry)
+            for entry in directories_in(directory)
+            for below in directories_below(directory, entry)
         ]
     finally:
-        os.close(folder)
+        os.close(directory)
     return [*found, name]
 
 
-def remove_folder(parent: int, name: str) -> bool:
+def remove_directory(parent: int, name: str) -> bool:
     """Remove a directory if it exists. Return False if it is in use."""
     try:
         os.rmdir(name, dir_fd=parent)
@@ -77,13 +77,13 @@ def remove_folder(parent: int, name: str) -> bool:
     return True
 
 
-def make_folder(parent: int, name: str) -> None:
+def make_directory(parent: int, name: str) -> None:
     """Create a directory unless it exists."""
     with contextlib.suppress(FileExistsError):
         os.mkdir(name, 0o755, dir_fd=parent)
 
 
-def make_folders(path: str) -> None:
+def make_directories(path: str) -> None:
     """Create a directory and its parents. Raises OSError.
 
     Its mode lets tasks read their own cgroups, but not list those of other tasks.
@@ -99,12 +99,12 @@ def make_folders(path: str) -> None:
         os.chmod(path, 0o711)
 
 
-def folders_in(parent: int) -> list[str]:
+def directories_in(parent: int) -> list[str]:
     with os.scandir(parent) as entries:
         return sorted(entry.name for entry in entries if entry.is_dir(follow_symlinks=False))
 
 
-def open_folder(path: str) -> int:
+def open_directory(path: str) -> int:
     return os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
 
 

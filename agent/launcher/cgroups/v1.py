@@ -14,16 +14,16 @@ from collections.abc import Iterable
 from typing import Final
 
 from agent.launcher.cgroups.files import (
-    folders_below,
-    folders_in,
+    directories_below,
+    directories_in,
     kill_listed,
-    make_folder,
-    make_folders,
-    open_folder,
+    make_directories,
+    make_directory,
+    open_directory,
     read,
     read_counters,
     read_numbers,
-    remove_folder,
+    remove_directory,
     write,
 )
 from agent.launcher.cgroups.interface import CGROUP_1, LAUNCHER, PERIOD_US, Bounds, Memory, Usage
@@ -62,7 +62,7 @@ class V1Groups:
         self.kind = CGROUP_1
         self.why = ""
         self._paths: dict[str, str] = {}
-        self._folders: dict[str, int] = {}
+        self._directories: dict[str, int] = {}
         self._by_path: dict[str, int] = {}
         self._own_place = os.path.join(own_place, root) if own_place else ""
         for controller in (*NEEDED, "freezer"):
@@ -78,26 +78,26 @@ class V1Groups:
         self._counts_cpu = mounts.get("cpuacct") == mounts["cpu"]
         # Not every kernel counts swap.
         self._counts_swap = os.path.exists(os.path.join(self._paths["memory"], WITH_SWAP))
-        self._entered = [self._folders[controller] for controller in NEEDED]
+        self._entered = [self._directories[controller] for controller in NEEDED]
         self._entered = list(dict.fromkeys(self._entered))
         self._optional_cgroups = {
-            folder: set(folders_in(folder)) - {LAUNCHER}
-            for folder in self._by_path.values()
-            if folder not in self._entered
+            directory: set(directories_in(directory)) - {LAUNCHER}
+            for directory in self._by_path.values()
+            if directory not in self._entered
         }
         """The names of the cgroups in those hierarchies that few tasks enter."""
 
     def _open(self, controller: str, path: str) -> None:
         if path not in self._by_path:
-            make_folders(path)
-            self._by_path[path] = open_folder(path)
+            make_directories(path)
+            self._by_path[path] = open_directory(path)
         self._paths[controller] = path
-        self._folders[controller] = self._by_path[path]
+        self._directories[controller] = self._by_path[path]
 
     def make(self, name: str, bounds: Bounds, *, with_cpu: bool = True) -> None:
         try:
-            for folder in self._entered:
-                make_folder(folder, name)
+            for directory in self._entered:
+                make_directory(directory, name)
             if with_cpu:
                 self.bound_cpu(name, bounds)
             self._bound(name, bounds)
@@ -108,40 +108,40 @@ class V1Groups:
             raise
 
     def _close_devices(self, name: str, bounds: Bounds) -> None:
-        if "devices" not in self._folders:
+        if "devices" not in self._directories:
             why = "the agent may use only certain devices, or cannot create cgroups for them"
             raise OSError(errno.ENOTSUP, why)
-        folder = self._make_in("devices", name)
-        if read(folder, f"{name}/devices.list").strip() != _ALL_DEVICES:
+        directory = self._make_in("devices", name)
+        if read(directory, f"{name}/devices.list").strip() != _ALL_DEVICES:
             # The kernel would accept a deny rule but ignore it if the list has an entry like
             # `195:*`.
             raise OSError(errno.ENOTSUP, "a cgroup above has a list of allowed devices")
         for device in bounds.closed_devices:
-            write(folder, f"{name}/devices.deny", b"c %d:%d rwm" % device)
+            write(directory, f"{name}/devices.deny", b"c %d:%d rwm" % device)
 
     def _make_in(self, controller: str, name: str) -> int:
         """Create a cgroup in a hierarchy that few tasks enter, and return its descriptor."""
-        folder = self._folders[controller]
-        make_folder(folder, name)
-        if folder in self._optional_cgroups:
-            self._optional_cgroups[folder].add(name)
-        return folder
+        directory = self._directories[controller]
+        make_directory(directory, name)
+        if directory in self._optional_cgroups:
+            self._optional_cgroups[directory].add(name)
+        return directory
 
     def bound_cpu(self, name: str, bounds: Bounds) -> None:
-        cpu = self._folders["cpu"]
+        cpu = self._directories["cpu"]
         write(cpu, f"{name}/cpu.shares", b"%d" % bounds.cpu_shares)
         if bounds.cpu_quota_us is not None:
             write(cpu, f"{name}/cpu.cfs_period_us", b"%d" % PERIOD_US)
             write(cpu, f"{name}/cpu.cfs_quota_us", b"%d" % bounds.cpu_quota_us)
 
     def unbound_cpu(self, name: str, bounds: Bounds) -> None:
-        cpu = self._folders["cpu"]
+        cpu = self._directories["cpu"]
         write(cpu, f"{name}/cpu.shares", b"1024")
         if bounds.cpu_quota_us is not None:
             write(cpu, f"{name}/cpu.cfs_quota_us", b"-1")
 
     def _bound(self, name: str, bounds: Bounds) -> None:
-        memory = self._folders["memory"]
+        memory = self._directories["memory"]
         if bounds.mem_bytes is not None:
             write(memory, f"{name}/memory.limit_in_bytes", b"%d" % bounds.mem_bytes)
             if self._counts_swap:
@@ -150,15 +150,15 @@ class V1Groups:
         if bounds.mem_soft_bytes is not None and bounds.mem_soft_bytes != bounds.mem_bytes:
             write(memory, f"{name}/memory.soft_limit_in_bytes", b"%d" % bounds.mem_soft_bytes)
         if bounds.pids_max is not None:
-            write(self._folders["pids"], f"{name}/pids.max", b"%d" % bounds.pids_max)
+            write(self._directories["pids"], f"{name}/pids.max", b"%d" % bounds.pids_max)
 
     def resize(self, name: str, bounds: Bounds) -> bool:
-        cpu, memory = self._folders["cpu"], self._folders["memory"]
+        cpu, memory = self._directories["cpu"], self._directories["memory"]
         write(cpu, f"{name}/cpu.shares", b"%d" % bounds.cpu_shares)
         write(cpu, f"{name}/cpu.cfs_period_us", b"%d" % PERIOD_US)
         write(cpu, f"{name}/cpu.cfs_quota_us", _or_unlimited(bounds.cpu_quota_us))
         pids_max = b"max" if bounds.pids_max is None else b"%d" % bounds.pids_max
-        write(self._folders["pids"], f"{name}/pids.max", pids_max)
+        write(self._directories["pids"], f"{name}/pids.max", pids_max)
         files = ["memory.limit_in_bytes", *([WITH_SWAP] if self._counts_swap else [])]
         if self._is_increase(name, bounds.mem_bytes):
             files.reverse()
@@ -174,40 +174,40 @@ class V1Groups:
         return True
 
     def _is_increase(self, name: str, mem_bytes: int | None) -> bool:
-        limit = int(read(self._folders["memory"], f"{name}/memory.limit_in_bytes"))
+        limit = int(read(self._directories["memory"], f"{name}/memory.limit_in_bytes"))
         return mem_bytes is None or mem_bytes > limit
 
     def exists(self, name: str) -> bool:
-        return bool(folders_below(self._folders["pids"], name))
+        return bool(directories_below(self._directories["pids"], name))
 
     def enter(self, name: str, pid: int = 0) -> None:
         file = "cgroup.procs" if pid else "tasks"
-        for folder in self._entered:
-            write(folder, f"{name}/{file}", b"%d" % pid)
-        devices = self._folders.get("devices", -1)
+        for directory in self._entered:
+            write(directory, f"{name}/{file}", b"%d" % pid)
+        devices = self._directories.get("devices", -1)
         if name in self._optional_cgroups.get(devices, ()):
             write(devices, f"{name}/{file}", b"%d" % pid)
 
     def members(self, name: str) -> list[int]:
-        return read_numbers(self._folders["pids"], f"{name}/cgroup.procs")
+        return read_numbers(self._directories["pids"], f"{name}/cgroup.procs")
 
     def is_clean(self, name: str, mem_bytes_max: int) -> bool:
-        memory = self._folders["memory"]
+        memory = self._directories["memory"]
         return (
-            int(read(self._folders["pids"], f"{name}/pids.current")) == 1
+            int(read(self._directories["pids"], f"{name}/pids.current")) == 1
             and int(read(memory, f"{name}/memory.usage_in_bytes")) <= mem_bytes_max
             and b"oom_kill 0" in read(memory, f"{name}/memory.oom_control")
         )
 
     def kill_all(self, name: str) -> bool:
-        pids = self._folders["pids"]
+        pids = self._directories["pids"]
         # A task may have created cgroups below its own.
-        ended = [self._kill_members(place) for place in folders_below(pids, name)]
+        ended = [self._kill_members(place) for place in directories_below(pids, name)]
         if not any(ended):
             return True
         if self.is_frozen(name):
             self._set_freezer(name, b"THAWED")
-        return not any(self.members(place) for place in folders_below(pids, name))
+        return not any(self.members(place) for place in directories_below(pids, name))
 
     def _kill_members(self, place: str) -> bool:
         """Kill the processes of one cgroup. Return False if it was already empty."""
@@ -215,59 +215,59 @@ class V1Groups:
             return False
         try:
             # Without new processes, the list of those to kill is complete.
-            write(self._folders["pids"], f"{place}/pids.max", b"0")
+            write(self._directories["pids"], f"{place}/pids.max", b"0")
         except FileNotFoundError:
             return False
         return not kill_listed(lambda: self.members(place))
 
     def freeze(self, name: str, frozen: bool) -> None:
-        if "freezer" not in self._folders:
+        if "freezer" not in self._directories:
             raise OSError(95, "the freezer of cgroup v1 is not mounted")
         if not frozen:
             if self.is_frozen(name):
                 self._set_freezer(name, b"THAWED")
             return
-        if self._folders["freezer"] not in self._entered:
+        if self._directories["freezer"] not in self._entered:
             self._enter_freezer(name)
         self._set_freezer(name, b"FROZEN")
 
     def _enter_freezer(self, name: str) -> None:
         """Move all processes into the freezer, repeating to catch newly forked ones."""
-        folder = self._make_in("freezer", name)
+        directory = self._make_in("freezer", name)
         end_s = time.monotonic() + FREEZE_WAIT_S
         while outside := set(self.members(name)) - set(
-            read_numbers(folder, f"{name}/cgroup.procs")
+            read_numbers(directory, f"{name}/cgroup.procs")
         ):
             if time.monotonic() > end_s:
                 raise OSError(11, "its processes fork too fast to be paused")
             for pid in outside:
                 try:
-                    write(folder, f"{name}/cgroup.procs", b"%d" % pid)
+                    write(directory, f"{name}/cgroup.procs", b"%d" % pid)
                 except ProcessLookupError:
                     continue
 
     def _set_freezer(self, name: str, state: bytes) -> None:
-        write(self._folders["freezer"], f"{name}/freezer.state", state)
+        write(self._directories["freezer"], f"{name}/freezer.state", state)
 
     def is_frozen(self, name: str) -> bool:
-        if "freezer" not in self._folders:
+        if "freezer" not in self._directories:
             return False
         try:
-            state = read(self._folders["freezer"], f"{name}/freezer.state")
+            state = read(self._directories["freezer"], f"{name}/freezer.state")
         except FileNotFoundError:
             return False
         return state.strip() != b"THAWED"
 
     def memory(self, name: str) -> Memory:
-        folder, place = self._folders["memory"], f"{name}/memory"
-        limit = int(read(folder, f"{place}.limit_in_bytes"))
-        kills = read_counters(folder, f"{place}.oom_control").get("oom_kill")
+        directory, place = self._directories["memory"], f"{name}/memory"
+        limit = int(read(directory, f"{place}.limit_in_bytes"))
+        kills = read_counters(directory, f"{place}.oom_control").get("oom_kill")
         if kills is None:  # Before Linux 4.13.
-            kills = int(read(folder, f"{place}.failcnt"))
+            kills = int(read(directory, f"{place}.failcnt"))
         return Memory(
             limit if limit < UNLIMITED_BYTES else None,
-            int(read(folder, f"{place}.usage_in_bytes")),
-            int(read(folder, f"{place}.max_usage_in_bytes")),
+            int(read(directory, f"{place}.usage_in_bytes")),
+            int(read(directory, f"{place}.max_usage_in_bytes")),
             kills,
         )
 
@@ -275,8 +275,8 @@ class V1Groups:
         memory = self.memory(name)
         ticks = os.sysconf("SC_CLK_TCK")
         user_ticks, system_ticks = self._cpu_times(name)
-        waited = read_counters(self._folders["cpu"], f"{name}/cpu.stat")
-        held = read_counters(self._folders["memory"], f"{name}/memory.stat")
+        waited = read_counters(self._directories["cpu"], f"{name}/cpu.stat")
+        held = read_counters(self._directories["memory"], f"{name}/memory.stat")
         return Usage(
             user_ticks / ticks,
             system_ticks / ticks,
@@ -285,7 +285,7 @@ class V1Groups:
             memory.limit,
             memory.usage,
             memory.peak,
-            int(read(self._folders["pids"], f"{name}/pids.current")),
+            int(read(self._directories["pids"], f"{name}/pids.current")),
         )
 
     def _cpu_times(self, name: str) -> tuple[int, int]:
@@ -294,62 +294,62 @@ class V1Groups:
         Without cpuacct, they cover only live processes and their reaped children.
         """
         if self._counts_cpu:
-            spent = read_counters(self._folders["cpu"], f"{name}/cpuacct.stat")
+            spent = read_counters(self._directories["cpu"], f"{name}/cpuacct.stat")
             return spent.get("user", 0), spent.get("system", 0)
         times = [cpu_ticks(pid) for pid in self.members(name)]
         return sum(user for user, _ in times), sum(system for _, system in times)
 
     def remove(self, name: str) -> bool:
         # All hierarchies hold the same processes, and this one is the fastest to query.
-        pids = self._folders["pids"]
-        if not remove_folder(pids, name) and (
+        pids = self._directories["pids"]
+        if not remove_directory(pids, name) and (
             self.members(name) or not self._remove_all(pids, name)
         ):
             return False
-        others = [folder for folder in self._by_path.values() if folder != pids]
-        gone = [self._remove_all(folder, name) for folder in others]
+        others = [directory for directory in self._by_path.values() if directory != pids]
+        gone = [self._remove_all(directory, name) for directory in others]
         return all(gone)
 
-    def _remove_all(self, folder: int, name: str) -> bool:
-        names = self._optional_cgroups.get(folder)
+    def _remove_all(self, directory: int, name: str) -> bool:
+        names = self._optional_cgroups.get(directory)
         if names is not None and name not in names:
             return True  # Each check would take time.
-        if not remove_folder(folder, name):
-            for place in folders_below(folder, name):
-                remove_folder(folder, place)
-            if not remove_folder(folder, name):
+        if not remove_directory(directory, name):
+            for place in directories_below(directory, name):
+                remove_directory(directory, place)
+            if not remove_directory(directory, name):
                 return False
         if names is not None:
             names.discard(name)
         return True
 
     def names(self) -> list[str]:
-        found = {name for folder in self._by_path.values() for name in folders_in(folder)}
+        found = {name for directory in self._by_path.values() for name in directories_in(directory)}
         return sorted(found - {LAUNCHER})
 
     def enter_own(self) -> None:
         """Enter the launcher's cgroup, also in name=systemd, through which systemd kills units."""
         for path in self._own_places:
             place = os.path.join(path, LAUNCHER)
-            make_folders(place)
-            folder = open_folder(place)
+            make_directories(place)
+            directory = open_directory(place)
             try:
-                write(folder, "cgroup.procs", b"%d" % os.getpid())
+                write(directory, "cgroup.procs", b"%d" % os.getpid())
             finally:
-                os.close(folder)
+                os.close(directory)
 
     def close(self) -> None:
         """Leave our own cgroup, then remove it and its parents as far as they are empty."""
         for path in self._own_places:
             above = os.path.dirname(path)
-            folder = open_folder(os.path.dirname(above))
+            directory = open_directory(os.path.dirname(above))
             try:
-                write(folder, "cgroup.procs", b"%d" % os.getpid())
+                write(directory, "cgroup.procs", b"%d" % os.getpid())
                 for place in (os.path.join(path, LAUNCHER), path, above):
-                    if not remove_folder(folder, place):
+                    if not remove_directory(directory, place):
                         break
             finally:
-                os.close(folder)
+                os.close(directory)
         # Podman has created the parent of its containers' cgroups in every hierarchy.
         for path in self._unused:
             with contextlib.suppress(OSError):

@@ -9,16 +9,16 @@ from collections.abc import Iterable
 from typing import Final
 
 from agent.launcher.cgroups.files import (
-    folders_below,
-    folders_in,
+    directories_below,
+    directories_in,
     kill_listed,
-    make_folder,
-    make_folders,
-    open_folder,
+    make_directories,
+    make_directory,
+    open_directory,
     read,
     read_counters,
     read_numbers,
-    remove_folder,
+    remove_directory,
     write,
 )
 from agent.launcher.cgroups.interface import (
@@ -57,15 +57,15 @@ class V2Groups:
         self.why = ""
         self._mount = mount
         self._path = os.path.join(mount, root)
-        make_folders(self._path)
-        top = open_folder(mount)
+        make_directories(self._path)
+        top = open_directory(mount)
         try:
             available = read(top, "cgroup.controllers").decode("ascii").split()
             self._controllers = frozenset(available) & frozenset(NEEDED)
             self._enable_controllers(top, os.path.relpath(self._path, mount))
         finally:
             os.close(top)
-        self._root = open_folder(self._path)
+        self._root = open_directory(self._path)
         # Not every kernel counts swap.
         self._counts_swap = os.path.exists(os.path.join(self._path, SWAP))
 
@@ -80,7 +80,7 @@ class V2Groups:
             write(top, f"{place}/cgroup.subtree_control", wanted)
 
     def make(self, name: str, bounds: Bounds, *, with_cpu: bool = True) -> None:
-        make_folder(self._root, name)
+        make_directory(self._root, name)
         try:
             if with_cpu:
                 self.bound_cpu(name, bounds)
@@ -93,11 +93,11 @@ class V2Groups:
             raise
 
     def _close_devices(self, name: str, bounds: Bounds) -> None:
-        folder = open_folder(os.path.join(self._path, name))
+        directory = open_directory(os.path.join(self._path, name))
         try:
-            close_devices(folder, bounds.closed_devices)
+            close_devices(directory, bounds.closed_devices)
         finally:
-            os.close(folder)
+            os.close(directory)
 
     def bound_cpu(self, name: str, bounds: Bounds) -> None:
         if "cpu" not in self._controllers:
@@ -153,7 +153,7 @@ class V2Groups:
         return True
 
     def exists(self, name: str) -> bool:
-        return bool(folders_below(self._root, name))
+        return bool(directories_below(self._root, name))
 
     def enter(self, name: str, pid: int = 0) -> None:
         write(self._root, f"{name}/cgroup.procs", b"%d" % pid)
@@ -222,31 +222,31 @@ class V2Groups:
         )
 
     def remove(self, name: str) -> bool:
-        if remove_folder(self._root, name):
+        if remove_directory(self._root, name):
             return True
         if not self._is_empty(name):
             return False
         # A task may have created cgroups below its own.
-        for place in folders_below(self._root, name):
-            remove_folder(self._root, place)
-        return remove_folder(self._root, name)
+        for place in directories_below(self._root, name):
+            remove_directory(self._root, place)
+        return remove_directory(self._root, name)
 
     def names(self) -> list[str]:
-        return [name for name in folders_in(self._root) if name != LAUNCHER]
+        return [name for name in directories_in(self._root) if name != LAUNCHER]
 
     def enter_own(self) -> None:
-        make_folder(self._root, LAUNCHER)
+        make_directory(self._root, LAUNCHER)
         write(self._root, f"{LAUNCHER}/cgroup.procs", b"%d" % os.getpid())
 
     def close(self) -> None:
         """Leave our own cgroup, then remove it and its parents as far as they are empty."""
-        top = open_folder(self._mount)
+        top = open_directory(self._mount)
         try:
             write(top, "cgroup.procs", b"%d" % os.getpid())
             for place in (os.path.join(self._path, LAUNCHER), self._path):
-                if not remove_folder(top, place):
+                if not remove_directory(top, place):
                     return
-            remove_folder(top, os.path.dirname(self._path))
+            remove_directory(top, os.path.dirname(self._path))
         finally:
             os.close(top)
 

@@ -65,14 +65,14 @@ class Containers:
     """The containers of this agent's tasks.
 
     Args:
-        folder: The launcher's directory.
+        directory: The launcher's directory.
         end_launch: Tells the launcher to kill the `podman run` of a task.
     """
 
     def __init__(
         self,
         podman: Podman,
-        folder: Path,
+        directory: Path,
         on_event: Callable[[ContainerEvent], None],
         *,
         end_launch: Callable[[LaunchId], None],
@@ -80,8 +80,8 @@ class Containers:
         retry_first_s: float = 0.25,
     ) -> None:
         self._podman = podman
-        self._records = ContainerRecords(folder / RECORDS)
-        self._owner = owner_of(folder)
+        self._records = ContainerRecords(directory / RECORDS)
+        self._owner = owner_of(directory)
         self._on_event = on_event
         self._end_launch = end_launch
         self._start_timeout_s = start_timeout_s

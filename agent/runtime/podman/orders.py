@@ -22,7 +22,7 @@ class PodmanOrders:
 
     Args:
         records: Provides the paths of the files that podman reads and writes.
-        folder: The launcher's directory.
+        directory: The launcher's directory.
         kind: Returns how the launcher limits tasks.
         root: The root of the launcher's cgroups.
     """
@@ -32,7 +32,7 @@ class PodmanOrders:
         podman: Podman,
         rules: PodmanRules,
         records: ContainerRecords,
-        folder: Path,
+        directory: Path,
         *,
         kind: Callable[[], str],
         root: str,
@@ -41,7 +41,7 @@ class PodmanOrders:
         self._podman = podman
         self._rules = rules
         self._records = records
-        self._owner = owner_of(folder)
+        self._owner = owner_of(directory)
         self._kind = kind
         self._root = root
         self._new_privileges = new_privileges
@@ -75,7 +75,7 @@ class PodmanOrders:
         arguments = run_arguments(
             order,
             layout,
-            sandbox=Path(start.folder),
+            sandbox=Path(start.directory),
             shared=shared,
             bounds=bounds,
             rules=self._rules,
@@ -96,7 +96,7 @@ class PodmanOrders:
             program=program,
             arguments=("podman", *arguments),
             # The launcher recognizes a task's processes by the sandbox path in their environment.
-            environment={**environment(), "MESOS_SANDBOX": start.folder},
+            environment={**environment(), "MESOS_SANDBOX": start.directory},
             user=None,
             restrictions=UNRESTRICTED,
             own_shm=False,  # The container has its own.

@@ -49,21 +49,23 @@ def container_name(launch: LaunchId, owner: str) -> str:
     return f"trimast-{digest[:32]}"
 
 
-def owner_of(folder: Path) -> str:
+def owner_of(directory: Path) -> str:
     """Return the owner label for containers of the agent whose launcher has this directory."""
-    return hashlib.sha256(str(folder.resolve()).encode("utf-8", "surrogateescape")).hexdigest()[:32]
+    return hashlib.sha256(str(directory.resolve()).encode("utf-8", "surrogateescape")).hexdigest()[
+        :32
+    ]
 
 
 class ContainerRecords:
     """The directory of container records. All methods may raise OSError."""
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder.absolute()
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory.absolute()
 
     def all(self) -> list[ContainerRecord]:
         """Return all records. Delete partially written ones, whose container never started."""
         records: list[ContainerRecord] = []
-        for path in sorted(self._folder.glob(f"*{_SUFFIX}")):
+        for path in sorted(self._directory.glob(f"*{_SUFFIX}")):
             try:
                 records.append(_DECODER.decode(path.read_bytes()))
             except DecodeError:
@@ -71,16 +73,16 @@ class ContainerRecords:
         return records
 
     def id_file(self, name: str) -> Path:
-        return self._folder / f"{name}.id"
+        return self._directory / f"{name}.id"
 
     def monitor_file(self, name: str) -> Path:
-        return self._folder / f"{name}.monitor"
+        return self._directory / f"{name}.monitor"
 
     def pid_file(self, name: str) -> Path:
-        return self._folder / f"{name}.pid"
+        return self._directory / f"{name}.pid"
 
     def env_file(self, name: str) -> Path:
-        return self._folder / f"{name}.env"
+        return self._directory / f"{name}.env"
 
     def drop_env_file(self, name: str) -> None:
         """Delete the environment file, once podman has read it or has exited."""
@@ -98,8 +100,8 @@ class ContainerRecords:
         Args:
             environment: The contents of the environment file, which may contain secrets.
         """
-        self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        path = self._folder / f"{record.name}{_SUFFIX}"
+        self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        path = self._directory / f"{record.name}{_SUFFIX}"
         new_path = path.with_suffix(".new")
         new_path.write_bytes(encode(record))
         new_path.rename(path)
@@ -114,7 +116,7 @@ class ContainerRecords:
             self.id_file(name),
             self.monitor_file(name),
             self.pid_file(name),
-            self._folder / f"{name}{_SUFFIX}",  # Last, because the others are found through it.
+            self._directory / f"{name}{_SUFFIX}",  # Last, because the others are found through it.
         ):
             path.unlink(missing_ok=True)
 
@@ -144,6 +146,6 @@ def remove_empty_cgroups(group: str, *, with_parents: bool = False) -> None:
     with open("/proc/self/mountinfo", encoding="utf-8", errors="surrogateescape") as file:
         mounts = hierarchies(*cgroup_mounts(file.read()))
     for mount in mounts:
-        for folder, _, _ in os.walk(mount + group, topdown=False):
+        for directory, _, _ in os.walk(mount + group, topdown=False):
             with contextlib.suppress(OSError):
-                remove(folder)
+                remove(directory)

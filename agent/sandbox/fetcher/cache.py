@@ -36,10 +36,10 @@ class FetchCache:
     """An LRU cache of fetched files.
 
     Args:
-        folder: Emptied by `open`, because it may contain incomplete files from before a restart.
+        directory: Emptied by `open`, because it may contain incomplete files from before a restart.
     """
 
-    folder: Path
+    directory: Path
     bytes_max: int
     metrics: FetchMetrics
     _bytes_by_name: OrderedDict[str, int] = field(default_factory=OrderedDict)
@@ -48,8 +48,8 @@ class FetchCache:
 
     def open(self) -> None:
         """Create an empty cache directory. Raises OSError."""
-        shutil.rmtree(self.folder, ignore_errors=True)
-        self.folder.mkdir(mode=0o700, parents=True)
+        shutil.rmtree(self.directory, ignore_errors=True)
+        self.directory.mkdir(mode=0o700, parents=True)
 
     async def get(self, key: str, fill: Fill) -> int:
         """Return an open file, which the caller must close. Raises OSError and errors of `fill`."""
@@ -57,12 +57,12 @@ class FetchCache:
         if name in self._bytes_by_name:
             self._bytes_by_name.move_to_end(name)
             self.metrics.cache_hits.inc()
-            return os.open(self.folder / name, os.O_RDONLY | os.O_CLOEXEC)
+            return os.open(self.directory / name, os.O_RDONLY | os.O_CLOEXEC)
         download = self._downloads.get(name)
         if download is None:
             self.metrics.cache_misses.inc()
             self._download_count += 1
-            partial = self.folder / f"{name}.{self._download_count}"
+            partial = self.directory / f"{name}.{self._download_count}"
             task = asyncio.get_running_loop().create_task(_fill(partial, fill))
             download = self._downloads[name] = _Download(partial, task)
         else:
@@ -95,11 +95,11 @@ class FetchCache:
         if size > self.bytes_max:
             partial.unlink()
             return
-        partial.rename(self.folder / name)
+        partial.rename(self.directory / name)
         self._bytes_by_name[name] = size
         while sum(self._bytes_by_name.values()) > self.bytes_max:
             oldest, _ = self._bytes_by_name.popitem(last=False)
-            (self.folder / oldest).unlink(missing_ok=True)
+            (self.directory / oldest).unlink(missing_ok=True)
             self.metrics.cache_evictions.inc()
         self.metrics.cache_bytes.set(sum(self._bytes_by_name.values()))
 

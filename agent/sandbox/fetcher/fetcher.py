@@ -34,13 +34,13 @@ class Fetcher:
     """Fetches URIs, with a cache and a limit on concurrency.
 
     Args:
-        folder: The directory for the cache and temporary files; emptied by `open`.
+        directory: The directory for the cache and temporary files; emptied by `open`.
         content: Reads a file that the masters store, by its SHA-256. Raises ContentMissing.
     """
 
     def __init__(
         self,
-        folder: Path,
+        directory: Path,
         rules: FetchRules,
         metrics: FetchMetrics,
         content: Callable[[str], AsyncIterator[bytes]],
@@ -48,8 +48,8 @@ class Fetcher:
         self._content = content
         self._rules = rules
         self._metrics = metrics
-        self._scratch = folder / "scratch"
-        self._cache = FetchCache(folder / "cache", rules.cache_bytes_max, metrics)
+        self._scratch = directory / "scratch"
+        self._cache = FetchCache(directory / "cache", rules.cache_bytes_max, metrics)
         self._pool = ThreadPoolExecutor(THREADS, thread_name_prefix="fetch")
         self._downloader = Downloader(rules, self._pool)
         self._slots = asyncio.Semaphore(rules.parallel_max)

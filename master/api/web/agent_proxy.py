@@ -77,7 +77,7 @@ class AgentProxy:
             "bytes": size,
         }
 
-    async def folder(self, params: Params) -> Any:
+    async def directory(self, params: Params) -> Any:
         """Return the first entries of a directory."""
         query = {**self.build_file_query(params), "limit": str(ENTRIES_MAX)}
         query["path"] += "/"  # Otherwise a file would look like an empty directory.

@@ -68,7 +68,7 @@ class Queries:
             "tasks": self._tasks,
             "task": self._task,
             "file": agent_proxy.file,
-            "folder": agent_proxy.folder,
+            "directory": agent_proxy.directory,
             "launches": agent_proxy.launches,
             "usage": agent_proxy.usage,
             "reserved": self._reserved,

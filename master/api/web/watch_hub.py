@@ -24,7 +24,7 @@ TICK_S: Final = 0.1
 WAKEUPS_PER_SECOND_MAX: Final = 250
 """With more than 25 watchers, each is served less often, so that their total cost is bounded."""
 WAKEUPS_PER_ITERATION: Final = 5
-PORTION: Final = 500
+BATCH: Final = 500
 """The number of events in one message. Encoding them takes about 2 ms."""
 MASTERS_EVERY_MS: Final = 50
 LOG_EVERY_MS: Final = 1_000
@@ -183,8 +183,8 @@ class WatchHub:
         if most is not None:
             left_out = max(0, len(events) - most)
             events = events[left_out:]
-        elif len(events) > PORTION:
-            cursor = events[PORTION].index
+        elif len(events) > BATCH:
+            cursor = events[BATCH].index
             events = [event for event in events if event.index <= cursor]
         shown = [event_fields(event) for event in events]
         return encode("events", newest=cursor, left_out=left_out, events=shown), cursor

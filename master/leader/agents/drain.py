@@ -10,7 +10,7 @@ from master.leader.jobs.feasibility import unschedulable_reason
 from master.leader.jobs.prefetch import revoke_prefetched
 from master.leader.jobs.rolling_updates import is_instance_up
 from master.leader.jobs.starts import rooms_for
-from master.leader.periodic import Chore
+from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.agents import DrainAgent
 from master.registry.jobs.records import StopReason
@@ -38,14 +38,14 @@ def on_drain_decided(
             offer_resources_of(state, command.agent_id, now_ms)
         return [response]
     state.allocator.remove_agent(command.agent_id)
-    state.schedule_by(Chore.DRAIN_AGENTS, now_ms, now_ms)
+    state.schedule_by(PeriodicTask.DRAIN_AGENTS, now_ms, now_ms)
     revocations = revoke_prefetched(state, state.registry.tasks_of_agent(command.agent_id))
     return [response, *withdraw_offers_of_agent(state, command.agent_id), *revocations]
 
 
 def drain_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Move services that fit elsewhere off draining agents, and stop all tasks at the deadline."""
-    state.reschedule(Chore.DRAIN_AGENTS, now_ms, is_more=False)
+    state.reschedule(PeriodicTask.DRAIN_AGENTS, now_ms, is_more=False)
     effects: list[LeaderEffect] = []
     for agent in state.registry.agents.values():
         if agent.drain is not None:

@@ -20,7 +20,7 @@ from master.leader.effects import (
 from master.leader.events import AgentDisconnected, CommandDecided
 from master.leader.frameworks.offers import withdraw_offers_of_agent
 from master.leader.frameworks.status_updates import announce_tasks
-from master.leader.periodic import Chore
+from master.leader.periodic import PeriodicTask
 from master.leader.presence import AgentLink
 from master.leader.state import LeaderState
 from master.registry.agents import MarkAgentUnreachable, RemoveAgent
@@ -58,14 +58,14 @@ def on_agent_disconnected(
 
 def drop_unresponsive_links(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Disconnect agents that have sent nothing within the timeout."""
-    link_timeout_ms = state.settings.agent_silence_max_ms
+    link_timeout_ms = state.settings.agent_timeout_ms
     effects: list[LeaderEffect] = []
     for link in list(state.agents.links.values()):
         if now_ms - link.last_message_ms >= link_timeout_ms:
             why = f"no message for {now_ms - link.last_message_ms} ms"
             effects += _disconnect(state, link, why, now_ms)
             effects.append(CloseAgentLink(link.link_id, f"{link.agent_id}: {why}"))
-    state.reschedule(Chore.DROP_UNRESPONSIVE_AGENTS, now_ms, is_more=False)
+    state.reschedule(PeriodicTask.DROP_UNRESPONSIVE_AGENTS, now_ms, is_more=False)
     return effects
 
 
@@ -88,7 +88,7 @@ def mark_lost_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         if agent_id in state.registry.agents:
             state.agents.marking.add(agent_id)
             effects.append(propose(state, MarkAgentUnreachable(agent_id), now_ms))
-    state.schedule_by(Chore.MARK_LOST_AGENTS, due_ms, now_ms)
+    state.schedule_by(PeriodicTask.MARK_LOST_AGENTS, due_ms, now_ms)
     return effects
 
 
@@ -134,7 +134,7 @@ def exclude_from_shares(state: LeaderState, agent_id: AgentId) -> None:
 
 
 def _disconnect(state: LeaderState, link: AgentLink, why: str, now_ms: int) -> list[LeaderEffect]:
-    lost_at_ms = max(now_ms + 1, link.last_message_ms + state.settings.agent_silence_max_ms)
+    lost_at_ms = max(now_ms + 1, link.last_message_ms + state.settings.agent_timeout_ms)
     state.agents.disconnect(link.link_id, lost_at_ms)
     state.jobs.lost_since_ms.setdefault(link.agent_id, link.last_message_ms)
     state.allocator.remove_agent(link.agent_id)
@@ -189,7 +189,7 @@ def continue_removal(state: LeaderState, agent_id: AgentId, now_ms: int) -> None
     if agent is not None and agent.is_removed:
         tasks = state.registry.tasks_of_agent(agent_id)
         state.removing[agent_id] = deque(task.key for task in tasks if not task.state.is_terminal)
-        state.reschedule(Chore.REMOVE_AGENTS, now_ms, is_more=False)
+        state.reschedule(PeriodicTask.REMOVE_AGENTS, now_ms, is_more=False)
 
 
 def remove_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
@@ -204,5 +204,5 @@ def remove_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     if not left:
         del state.removing[agent_id]
         effects.append(propose(state, RemoveAgent(agent_id), now_ms))
-    state.reschedule(Chore.REMOVE_AGENTS, now_ms, is_more=True)
+    state.reschedule(PeriodicTask.REMOVE_AGENTS, now_ms, is_more=True)
     return effects

@@ -76,7 +76,7 @@ def on_agent_admitted(
     if isinstance(event.outcome, Refused):
         if link is None:
             return []
-        state.agents.disconnect(link.link_id, now_ms + state.settings.agent_silence_max_ms)
+        state.agents.disconnect(link.link_id, now_ms + state.settings.agent_timeout_ms)
         if event.outcome.reason is RefusalReason.OVERLOADED:
             return [CloseAgentLink(link.link_id, event.outcome.detail)]
         return [SendOrder(link.link_id, AgentRejected(f"{link.agent_id}: {event.outcome.detail}"))]
@@ -84,7 +84,7 @@ def on_agent_admitted(
     state.agents.uncounted.pop(command.agent_id, None)
     state.ledger.mark_reachable(command.agent_id)
     if link is None:  # It has disconnected in the meantime, and may reconnect.
-        lost_at_ms = now_ms + state.settings.agent_silence_max_ms
+        lost_at_ms = now_ms + state.settings.agent_timeout_ms
         if command.agent_id not in state.agents.link_of:
             state.agents.lost_at_ms.setdefault(command.agent_id, lost_at_ms)
         return effects
@@ -105,7 +105,7 @@ def on_agent_trusted(
     link = state.agents.link_of.get(agent_id)
     if link is None:
         return effects
-    state.agents.disconnect(link.link_id, now_ms + state.settings.agent_silence_max_ms)
+    state.agents.disconnect(link.link_id, now_ms + state.settings.agent_timeout_ms)
     state.allocator.remove_agent(agent_id)
     why = "an operator has changed what it is trusted with"
     effects += withdraw_offers_of_agent(state, agent_id)
@@ -153,7 +153,7 @@ def _welcome(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEff
             Welcome(
                 link.agent_id,
                 state.registry.leader_id or MasterId(""),
-                state.settings.agent_silence_max_ms,
+                state.settings.agent_timeout_ms,
                 differs,
                 link.ping_after_ms,
                 state.registry.agents[link.agent_id].distrusted,

@@ -211,7 +211,7 @@ class Allocator:
 
         Resources that are reserved for a role are only offered to that role. What a framework has
         not used goes to waiting jobs, then to other frameworks, and only then to the same one.
-        Otherwise a framework with a small share could keep an agent for ever, without using it.
+        Otherwise a framework with a small share could keep an agent forever, without using it.
 
         Args:
             checks_max: approximate limit of participant and agent pairs to examine. Call again

@@ -99,7 +99,7 @@ def _validate_accept(
     state: LeaderState, stream: FrameworkStream, event: OffersAccepted
 ) -> str | None:
     """Return why no step can be executed, as the end of a sentence, or None."""
-    error = _fault_of_offers(state, stream, event)
+    error = _validate_offers(state, stream, event)
     if error is not None:
         return f"with invalid offers: {error}"
     why = validate_task_memory(state, stream) if event.launches else None
@@ -142,7 +142,7 @@ def _is_open_to(state: LeaderState, stream: FrameworkStream, offer_id: OfferId) 
     return opened is not None and opened.offer.framework_id == stream.framework_id
 
 
-def _fault_of_offers(
+def _validate_offers(
     state: LeaderState, stream: FrameworkStream, event: OffersAccepted
 ) -> str | None:
     offer_ids = event.offer_ids
@@ -176,7 +176,7 @@ _MIB = 1024 * 1024
 
 def validate_task_memory(state: LeaderState, stream: FrameworkStream) -> str | None:
     """Return an error if the user's tasks exceed their memory limit, or None."""
-    registry, client, most = state.registry, stream.client, state.settings.client_task_bytes_max
+    registry, client, most = state.registry, stream.client, state.settings.user_task_bytes_max
     if len(registry.tasks) * RECORD_BYTES + sum(registry.extra_bytes.values()) <= most:
         return None  # In the usual case, even the tasks of all users are below the limit.
     if not registry.access.is_limited(client, is_enrolled=stream.is_enrolled):

@@ -2,7 +2,7 @@
 
 The log decides each operation before the next step is examined, so a task can use resources that
 were reserved, or a volume that was created, in the step before it. Launches do not wait for each
-other, but large numbers of them are proposed in portions. If the leader fails in between, the
+other, but large numbers of them are proposed in batches. If the leader fails in between, the
 remaining steps are lost, as if they had never arrived.
 """
 
@@ -28,8 +28,8 @@ from master.registry.records import AgentState
 from master.registry.reservations import (
     ConvertResources,
     RemoveDestroyedVolumes,
-    fault_of_operation_id,
-    fault_of_volumes,
+    validate_operation_id,
+    validate_volumes,
 )
 from trimast.model.agent import VolumeRecord
 from trimast.model.agent_link import KeepVolumes, VolumesDestroyed
@@ -200,7 +200,7 @@ def _validate_step(state: LeaderState, accept: Accept, operation: Operation) -> 
     framework = state.registry.frameworks[accept.framework_id].info
     if not _is_agent_usable(state, accept):
         return "Agent disconnected"
-    error = validate_operation(operation) or fault_of_operation_id(
+    error = validate_operation(operation) or validate_operation_id(
         state.registry, accept.framework_id, operation.operation_id
     )
     if error is not None:
@@ -225,7 +225,7 @@ def _validate_step(state: LeaderState, accept: Accept, operation: Operation) -> 
     if not accept.left.covers(operation.consumed):
         return f"it needs {operation.consumed}, but only {accept.left} of the offers is left"
     total = state.registry.total_on(accept.agent_id)
-    return fault_of_volumes(operation, accept.left, total)
+    return validate_volumes(operation, accept.left, total)
 
 
 def can_launch_on(state: LeaderState, agent_id: AgentId) -> bool:
@@ -292,7 +292,7 @@ def validate_reservation_share(
     state: LeaderState, stream: FrameworkStream, operation: Operation
 ) -> str | None:
     """Return an error if this RESERVE exceeds the user's share of the cluster, or None."""
-    client, percent = stream.client, state.settings.client_reserved_percent_max
+    client, percent = stream.client, state.settings.user_reserved_percent_max
     is_limited = state.registry.access.is_limited(client, is_enrolled=stream.is_enrolled)
     if percent >= 100 or not is_limited:
         return None

@@ -9,7 +9,7 @@ from master.leader.presence import FrameworkStream
 from master.leader.state import Accept, LeaderState
 from master.leader.steps import InvalidGroup, InvalidTask, TaskGroup
 from master.registry.records import AgentExecutorKey, Participant, executor_key
-from master.registry.reservations import fault_of_parts
+from master.registry.reservations import validate_parts
 from master.registry.tasks import LaunchGroup, LaunchTask
 from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey
 from trimast.model.resource_kind import volumes_in
@@ -28,7 +28,7 @@ def propose_launch(
     agent_id = accept.agent_id
     error = _validate_launch(state, stream, launch, agent_id)
     if error is None:
-        shortage = _fault_of_size(state, stream, tasks_of(launch), accept.left)
+        shortage = _validate_size(state, stream, tasks_of(launch), accept.left)
         if shortage is not None and accept.ended_offer is not None:
             message = (
                 f"Task launched with invalid offers: Offer {accept.ended_offer} is no longer valid,"
@@ -102,13 +102,13 @@ def _validate_launch(
     if isinstance(launch, InvalidTask | InvalidGroup):
         return launch.error
     for task in tasks_of(launch):
-        error = _fault_of_task(state, stream, task, agent_id)
+        error = _validate_task(state, stream, task, agent_id)
         if error is not None:
             return error
     return None
 
 
-def _fault_of_task(
+def _validate_task(
     state: LeaderState, stream: FrameworkStream, task: TaskInfo, agent_id: AgentId
 ) -> str | None:
     key = TaskKey(stream.framework_id, task.task_id)
@@ -120,10 +120,10 @@ def _fault_of_task(
     is_own_process = executor is not None and executor.kind is ExecutorKind.CUSTOM
     if executor is not None and not is_own_process and volumes_in(executor.resources):
         return "Persistent volumes are not supported for the default executor"
-    return fault_of_executor(state, stream, task)
+    return validate_executor(state, stream, task)
 
 
-def _fault_of_size(
+def _validate_size(
     state: LeaderState, stream: FrameworkStream, tasks: tuple[TaskInfo, ...], left: Resources
 ) -> str | None:
     """Return an error if the tasks do not fit. No two may use the same port or volume."""
@@ -133,7 +133,7 @@ def _fault_of_size(
         wanted.append(executor.resources)
     remaining = left
     for each in wanted:
-        error = fault_of_parts(each, remaining)
+        error = validate_parts(each, remaining)
         if error is not None:
             return error
         if not remaining.covers(each):
@@ -183,7 +183,7 @@ def role_in_executor(state: LeaderState, framework_id: FrameworkId, task: TaskIn
     return None
 
 
-def fault_of_executor(state: LeaderState, stream: FrameworkStream, task: TaskInfo) -> str | None:
+def validate_executor(state: LeaderState, stream: FrameworkStream, task: TaskInfo) -> str | None:
     executor = task.executor
     key = executor_key(stream.framework_id, task)
     if executor is None or key is None:

@@ -12,7 +12,7 @@ from master.leader.frameworks.unanswered_offers import (
     defer_to_other_users,
     offers_for_others,
 )
-from master.leader.periodic import Chore
+from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.records import Participant
 from trimast.model.addresses import address_in
@@ -43,9 +43,9 @@ def allocate_resources(state: LeaderState, now_ms: int) -> list[Allocation]:
     state.allocation_runs += 1
     state.offers_in_round += len(rows)
     if state.allocator.candidates:
-        state.schedule_by(Chore.MAKE_OFFERS, now_ms, now_ms)
+        state.schedule_by(PeriodicTask.MAKE_OFFERS, now_ms, now_ms)
     elif state.allocator.declined:
-        state.schedule_by(Chore.MAKE_OFFERS, state.next_round_ms, now_ms)
+        state.schedule_by(PeriodicTask.MAKE_OFFERS, state.next_round_ms, now_ms)
     return rows
 
 
@@ -97,7 +97,7 @@ def expire_filters(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     if state.allocator.is_held_back:
         state.allocator.is_held_back = False
         state.offer_soon(state.allocator.agents, now_ms)
-    state.reschedule(Chore.EXPIRE_FILTERS, now_ms, is_more=False)
+    state.reschedule(PeriodicTask.EXPIRE_FILTERS, now_ms, is_more=False)
     return []
 
 
@@ -106,7 +106,7 @@ def rescind_expired(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     timeout_ms = state.settings.offer_timeout_ms
     expired = state.ledger.expired_offers(now_ms, RESCINDED_MAX)
     is_more = len(expired) == RESCINDED_MAX
-    state.reschedule(Chore.RESCIND_EXPIRED_OFFERS, now_ms, is_more=is_more)
+    state.reschedule(PeriodicTask.RESCIND_EXPIRED_OFFERS, now_ms, is_more=is_more)
     busy = _only_taker(state, now_ms)
     for offer in expired:
         if offer.framework_id == busy:

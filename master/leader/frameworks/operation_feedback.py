@@ -2,7 +2,7 @@
 
 from master.leader.effects import LeaderEffect, SendOperationUpdate, propose
 from master.leader.events import OperationAcknowledged
-from master.leader.periodic import Chore
+from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState, OperationDelivery
 from master.leader.steps import InvalidOperation
 from master.registry.outcome import Outcome
@@ -52,7 +52,7 @@ def repeat_operation_updates(state: LeaderState, now_ms: int) -> list[LeaderEffe
         delivery.attempts += 1
         update = finished_update(record)
         effects.append(SendOperationUpdate(stream.stream_id, update, is_repeat=True))
-    state.reschedule(Chore.REPEAT_OPERATION_UPDATES, now_ms, is_more=False)
+    state.reschedule(PeriodicTask.REPEAT_OPERATION_UPDATES, now_ms, is_more=False)
     return effects
 
 

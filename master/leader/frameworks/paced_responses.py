@@ -12,8 +12,8 @@ from master.leader.events import StreamDrained
 from master.leader.presence import BatchedResponse, FrameworkStream
 from master.leader.state import LeaderState
 
-PORTION_EFFECTS_MAX: Final = 100
-PORTION_ITEMS_MAX: Final = 1_000
+BATCH_EFFECTS_MAX: Final = 100
+BATCH_ITEMS_MAX: Final = 1_000
 WAITING_MAX: Final = 10_000
 """The most pending responses per framework."""
 
@@ -37,15 +37,15 @@ def respond_in_batches(
         ]
     is_first = not stream.batched_responses
     stream.batched_responses.append(BatchedResponse(iter(items), answer))
-    return _next_portion(stream, now_ms) if is_first else []
+    return _next_batch(stream, now_ms) if is_first else []
 
 
 def on_stream_drained(state: LeaderState, event: StreamDrained, now_ms: int) -> list[LeaderEffect]:
     stream = state.frameworks.subscribed(event.stream_id)
-    return [] if stream is None else _next_portion(stream, now_ms)
+    return [] if stream is None else _next_batch(stream, now_ms)
 
 
-def _next_portion(stream: FrameworkStream, now_ms: int) -> list[LeaderEffect]:
+def _next_batch(stream: FrameworkStream, now_ms: int) -> list[LeaderEffect]:
     effects: list[LeaderEffect] = []
     examined = 0
     while stream.batched_responses:
@@ -53,7 +53,7 @@ def _next_portion(stream: FrameworkStream, now_ms: int) -> list[LeaderEffect]:
         for item in response.items:
             effects += response.answer(item, now_ms)
             examined += 1
-            if len(effects) >= PORTION_EFFECTS_MAX or examined >= PORTION_ITEMS_MAX:
+            if len(effects) >= BATCH_EFFECTS_MAX or examined >= BATCH_ITEMS_MAX:
                 return [*effects, NotifyWhenDrained(stream.stream_id)]
         stream.batched_responses.popleft()
     return effects

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from master.leader.effects import LeaderEffect, SendUpdate
 from master.leader.frameworks.deliveries import Delivery
 from master.leader.frameworks.paced_responses import respond_in_batches
-from master.leader.periodic import Chore
+from master.leader.periodic import PeriodicTask
 from master.leader.presence import FrameworkStream
 from master.leader.state import LeaderState
 from master.registry.records import unreachable_since_ms
@@ -65,7 +65,7 @@ def retry_deliveries(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         again_ms = now_ms + min(wait_ms, state.settings.report_retry_max_ms)
         state.deliveries.add(delivery._replace(attempts=delivery.attempts + 1, again_ms=again_ms))
         effects.append(SendUpdate(stream.stream_id, _as_known(state, report), is_repeat=True))
-    state.reschedule(Chore.REPEAT_REPORTS, now_ms, is_more=len(due) == REPEATED_MAX)
+    state.reschedule(PeriodicTask.REPEAT_REPORTS, now_ms, is_more=len(due) == REPEATED_MAX)
     return effects
 
 

@@ -83,7 +83,7 @@ def _validate_framework_count(
     for stream in state.frameworks.streams.values():  # The log may not have admitted them yet.
         if stream.client == client and stream.framework_id != framework_id:
             owned.add(stream.framework_id)
-    most = state.settings.client_frameworks_max
+    most = state.settings.user_frameworks_max
     if len(owned) < most:
         return None
     return (
@@ -170,7 +170,7 @@ def on_framework_update_requested(
     if stream is None:
         return respond_to_request(event.request, NOT_SUBSCRIBED)
     known = state.registry.frameworks[stream.framework_id].info
-    error = _fault_of_update(known, event.info)
+    error = _validate_update(known, event.info)
     if error is not None:
         return respond_to_request(event.request, refused(RefusalReason.INVALID, error))
     stream.updates.append(ProposedUpdate(event.request, event.suppressed))
@@ -222,7 +222,7 @@ def abandon_updates(stream: FrameworkStream) -> list[LeaderEffect]:
     return [effect for update in updates for effect in respond_to_request(update.request, outcome)]
 
 
-def _fault_of_update(known: FrameworkInfo, wanted: FrameworkInfo) -> str | None:
+def _validate_update(known: FrameworkInfo, wanted: FrameworkInfo) -> str | None:
     """Return an error if the update changes a field that running tasks depend on, or None."""
     for name in ("principal", "user", "checkpoint"):
         if getattr(known, name) != getattr(wanted, name):

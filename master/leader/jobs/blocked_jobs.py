@@ -13,7 +13,7 @@ from master.leader.jobs.feasibility import (
 from master.leader.jobs.placement import AgentReservation, choose_agents_to_reserve
 from master.leader.jobs.queue import NeverStarts, pending_dependencies
 from master.leader.jobs.starts import jobs_of, request_agents, rooms_for, update_jobs
-from master.leader.periodic import Chore
+from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.jobs.records import JobRecord, StopReason
 from master.registry.jobs.reports import StopInstances
@@ -39,7 +39,7 @@ PRIORITY_DISTANCE: Final = 10
 
 
 def unblock_waiting_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    state.reschedule(Chore.UNBLOCK_WAITING_JOBS, now_ms, is_more=False)
+    state.reschedule(PeriodicTask.UNBLOCK_WAITING_JOBS, now_ms, is_more=False)
     effects = _check_dependencies(state, now_ms)
     _reserve_agents(state, now_ms)
     if state.settings.preempt:

@@ -5,7 +5,7 @@ from typing import Final
 from master.leader.effects import LeaderEffect, propose
 from master.leader.jobs.starts import update_jobs
 from master.leader.jobs.stops import stop_if_cancelled
-from master.leader.periodic import Chore
+from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.jobs.cron import RunCronJob, is_past
 from master.registry.jobs.limits import JobBudget
@@ -22,7 +22,7 @@ CHECKED_EVERY_MS: Final = 60_000
 def run_cron_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     calendar_ms = now_ms + state.calendar_offset_ms
     due = [name for name, check_ms in state.jobs.schedules.items() if check_ms <= now_ms]
-    state.reschedule(Chore.RUN_CRON_JOBS, now_ms, is_more=len(due) > CHECKED_MAX)
+    state.reschedule(PeriodicTask.RUN_CRON_JOBS, now_ms, is_more=len(due) > CHECKED_MAX)
     effects: list[LeaderEffect] = []
     for name in due[:CHECKED_MAX]:
         job = state.registry.jobs.records.get(name)
@@ -68,8 +68,8 @@ def budget_for(state: LeaderState, grant: Grant | None) -> JobBudget:
     if grant is not None and grant.is_operator:
         return JobBudget(jobs, size, jobs, size)
     return JobBudget(
-        settings.client_jobs_max,
-        settings.client_job_bytes_max,
+        settings.user_jobs_max,
+        settings.user_job_bytes_max,
         jobs - jobs // OPERATOR_RESERVE_DIVISOR,
         size - size // OPERATOR_RESERVE_DIVISOR,
     )

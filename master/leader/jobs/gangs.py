@@ -8,7 +8,7 @@ from master.leader.effects import LeaderEffect, propose
 from master.leader.jobs.feasibility import Room
 from master.leader.jobs.placement import Placer
 from master.leader.jobs.starts import STARTED_MAX, ready_rooms_for, start_on, startable
-from master.leader.periodic import Chore
+from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.jobs.records import JobRecord
 from master.registry.jobs.starts import StartInstances
@@ -19,7 +19,7 @@ def start_gangs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     jobs, records = state.jobs, state.registry.jobs.records
     if any(len(start.numbers) > STARTED_MAX for start in jobs.needed):
         # Start one at a time, since the log may apply several commands in one iteration.
-        state.reschedule(Chore.START_GANGS, now_ms, is_more=True)
+        state.reschedule(PeriodicTask.START_GANGS, now_ms, is_more=True)
         return []
     if not jobs.untried:
         found = [records[name] for name in jobs.gangs if name in records]
@@ -28,7 +28,7 @@ def start_gangs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         found.sort(key=lambda job: (-rank.get(job.info.role, 0), job.info.priority, -job.index))
         jobs.untried = [job.info.name for job in found]
     job = records.get(jobs.untried.pop()) if jobs.untried else None
-    state.reschedule(Chore.START_GANGS, now_ms, is_more=bool(jobs.untried))
+    state.reschedule(PeriodicTask.START_GANGS, now_ms, is_more=bool(jobs.untried))
     start = _start_of(state, job, now_ms) if job is not None else None
     return [propose(state, start, now_ms)] if start is not None else []
 

@@ -18,7 +18,7 @@ from master.leader.jobs.starts import (
     room_on,
     startable,
 )
-from master.leader.periodic import Chore
+from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.jobs.records import JobRecord
 from trimast.model.framework import Offer
@@ -36,7 +36,7 @@ def reclaim_offers(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     offers = _unanswered(state, now_ms) if jobs.queue else {}
     if not offers:
         jobs.uncompared.clear()
-        state.reschedule(Chore.RECLAIM_OFFERS, now_ms, is_more=False)
+        state.reschedule(PeriodicTask.RECLAIM_OFFERS, now_ms, is_more=False)
         return []
     if not jobs.uncompared:
         jobs.uncompared = list(jobs.waiting_since_ms)
@@ -63,7 +63,7 @@ def reclaim_offers(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
             found = Placer(job.info, rooms, jobs.ports).place(count)
         chosen.setdefault(job.info.role, {}).update(dict.fromkeys(found))
     wait_ms = RECLAIM_OFFERS_AFTER_MS if jobs.uncompared else state.settings.tick_ms
-    state.schedule_by(Chore.RECLAIM_OFFERS, now_ms + wait_ms, now_ms)
+    state.schedule_by(PeriodicTask.RECLAIM_OFFERS, now_ms + wait_ms, now_ms)
     agent_ids = dict.fromkeys(agent_id for found in chosen.values() for agent_id in found)
     taken = [offer for agent_id in agent_ids for offer in offers.get(agent_id, ())]
     effects = rescind_unanswered(state, taken, now_ms)

@@ -13,7 +13,7 @@ from master.leader.agents.run_orders import run_task
 from master.leader.effects import LeaderEffect, SendOrder, propose
 from master.leader.events import CommandDecided
 from master.leader.jobs.starts import jobs_of, update_jobs
-from master.leader.periodic import Chore
+from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.jobs.records import JobRecord
 from master.registry.jobs.starts import PrefetchInstances, PrefetchQueue, can_prefetch
@@ -68,7 +68,7 @@ def revoke_prefetched(state: LeaderState, tasks: Iterable[TaskRecord]) -> list[L
 
 def revoke_overdue_prefetches(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Revoke instances that are stuck behind a slow one, so that they can start elsewhere."""
-    state.reschedule(Chore.REVOKE_PREFETCHES, now_ms, is_more=False)
+    state.reschedule(PeriodicTask.REVOKE_PREFETCHES, now_ms, is_more=False)
     registry, since_ms = state.registry, state.wall_ms(now_ms) - WAIT_MAX_MS
     prefetched = (registry.tasks[TaskKey(JOBS, task_id)] for task_id in registry.next_of.values())
     return revoke_prefetched(

@@ -11,7 +11,7 @@ from master.leader.events import CommandDecided
 from master.leader.jobs.placement import Placer
 from master.leader.jobs.starts import ready_rooms_for, update_jobs
 from master.leader.jobs.stops import needs_restart, stop_later
-from master.leader.periodic import Chore
+from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.jobs.records import Instance, JobRecord, StopReason
 from master.registry.jobs.reports import StopInstances
@@ -43,7 +43,7 @@ def advance_rolling_updates(state: LeaderState, now_ms: int) -> list[LeaderEffec
     if not jobs.unchecked:
         jobs.unchecked = list(jobs.updating)
     name = jobs.unchecked.pop() if jobs.unchecked else None
-    state.reschedule(Chore.ADVANCE_ROLLING_UPDATES, now_ms, is_more=bool(jobs.unchecked))
+    state.reschedule(PeriodicTask.ADVANCE_ROLLING_UPDATES, now_ms, is_more=bool(jobs.unchecked))
     job = state.registry.jobs.records.get(name) if name in jobs.updating else None
     if job is None or job.held or job.cancelled or not state.settings.place_jobs:
         return []

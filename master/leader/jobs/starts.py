@@ -15,7 +15,7 @@ from master.leader.events import CommandDecided
 from master.leader.jobs.feasibility import Room, fits_in, most_free
 from master.leader.jobs.placement import Placer
 from master.leader.jobs.scheduler import Pace
-from master.leader.periodic import Chore
+from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.jobs.records import JobRecord
 from master.registry.jobs.starts import AgentAssignment, StartInstances
@@ -62,14 +62,14 @@ def update_jobs(state: LeaderState, names: Iterable[JobName], now_ms: int) -> No
     if is_new or any(jobs_of(role) not in state.allocator.order for role in state.jobs.queue.roles):
         request_agents(state, now_ms)
     if is_new:
-        state.schedule_by(Chore.RECLAIM_OFFERS, now_ms + RECLAIM_OFFERS_AFTER_MS, now_ms)
+        state.schedule_by(PeriodicTask.RECLAIM_OFFERS, now_ms + RECLAIM_OFFERS_AFTER_MS, now_ms)
     if is_new and state.jobs.gangs:
-        state.schedule_by(Chore.START_GANGS, now_ms, now_ms)
+        state.schedule_by(PeriodicTask.START_GANGS, now_ms, now_ms)
 
 
 def retry_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Requeue the jobs whose retry delay has elapsed."""
-    state.reschedule(Chore.RETRY_INSTANCES, now_ms, is_more=False)
+    state.reschedule(PeriodicTask.RETRY_INSTANCES, now_ms, is_more=False)
     wall_ms = state.wall_ms(now_ms)
     due = [name for name, wake_at_ms in state.jobs.wake_at_ms.items() if wake_at_ms <= wall_ms]
     if due:

@@ -8,7 +8,7 @@ from master.leader.effects import LeaderEffect, SendOrder, propose
 from master.leader.events import CommandDecided
 from master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
 from master.leader.jobs.starts import update_jobs
-from master.leader.periodic import Chore
+from master.leader.periodic import PeriodicTask
 from master.leader.state import LeaderState
 from master.registry.jobs.records import Instance, JobRecord, StopReason
 from master.registry.jobs.reports import StopInstances, is_awaited
@@ -53,7 +53,7 @@ def stop_later(state: LeaderState, name: JobName, now_ms: int) -> None:
     """Schedule all instances of a cancelled or restarted job to be stopped in batches."""
     state.jobs.stopping[name] = deque(state.registry.jobs.instances.get(name, ()))
     state.jobs.cancelling.add(name)
-    state.schedule_by(Chore.STOP_INSTANCES, now_ms, now_ms)
+    state.schedule_by(PeriodicTask.STOP_INSTANCES, now_ms, now_ms)
 
 
 def stop_if_cancelled(state: LeaderState, names: Iterable[JobName], now_ms: int) -> None:
@@ -70,7 +70,7 @@ def stop_if_cancelled(state: LeaderState, names: Iterable[JobName], now_ms: int)
 def stop_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     name = next(iter(state.jobs.stopping), None)
     if name is None:
-        state.reschedule(Chore.STOP_INSTANCES, now_ms, is_more=False)
+        state.reschedule(PeriodicTask.STOP_INSTANCES, now_ms, is_more=False)
         return []
     left = state.jobs.stopping[name]
     numbers: list[int] = []
@@ -81,7 +81,7 @@ def stop_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
             numbers.append(number)
     if not left:
         del state.jobs.stopping[name]
-    state.reschedule(Chore.STOP_INSTANCES, now_ms, is_more=bool(state.jobs.stopping))
+    state.reschedule(PeriodicTask.STOP_INSTANCES, now_ms, is_more=bool(state.jobs.stopping))
     if not numbers:
         return []
     why = StopReason.CANCELLED if job is not None and job.cancelled else StopReason.RESTARTED
@@ -111,7 +111,7 @@ def kill_tasks(state: LeaderState, tasks: Iterable[TaskRecord]) -> list[LeaderEf
 
 def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Reschedule instances whose agents have been unresponsive for too long."""
-    state.reschedule(Chore.REPLACE_LOST_INSTANCES, now_ms, is_more=False)
+    state.reschedule(PeriodicTask.REPLACE_LOST_INSTANCES, now_ms, is_more=False)
     lost = state.jobs.lost_since_ms
     _track_unresponsive(state, now_ms)
     _note_given_up(state)
@@ -124,7 +124,7 @@ def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect
         for name, number in _overdue(state, agent_id, now_ms - since_ms, now_ms):
             numbers.setdefault(name, []).append(number)
         if sum(map(len, numbers.values())) >= STOPPED_MAX:
-            state.reschedule(Chore.REPLACE_LOST_INSTANCES, now_ms, is_more=True)
+            state.reschedule(PeriodicTask.REPLACE_LOST_INSTANCES, now_ms, is_more=True)
             break
     return [
         propose(state, StopInstances(name, tuple(found), StopReason.LOST), now_ms)

@@ -170,7 +170,7 @@ class Hello(_message.Message):
     epoch_seen: _builtins.int
     """The highest epoch that the agent has seen; 0 for none."""
     inventory_digest: _builtins.bytes
-    """The digest of the agent's tasks; see trimast/model/inventory.py."""
+    """The digest of the agent's tasks; see trimast/model/agent.py."""
     is_short_of_space: _builtins.bool
     """As in DiskSpace."""
     can_bridge: _builtins.bool

@@ -45,8 +45,8 @@ def get(path: str, file: ChainedFile) -> tuple[int, str]:
     return asyncio.run(main())
 
 
-def with_entries(folder: Path) -> ChainedFile:
-    file = ChainedFile(folder / "access.jsonl")
+def with_entries(directory: Path) -> ChainedFile:
+    file = ChainedFile(directory / "access.jsonl")
     for number, by in enumerate(("ann", "bob", "ann")):
         file.append({"at": str(number), "by": by})
     return file

@@ -46,8 +46,10 @@ class Masters:
         )
 
 
-def settings(folder: Path, join: str = TOKEN) -> AgentConfig:
-    return AgentConfig(masters=("m1:5052",), work_dir=folder, identity=folder / "id", join=join)
+def settings(directory: Path, join: str = TOKEN) -> AgentConfig:
+    return AgentConfig(
+        masters=("m1:5052",), work_dir=directory, identity=directory / "id", join=join
+    )
 
 
 def test_every_try_has_the_same_key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

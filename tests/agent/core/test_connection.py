@@ -136,7 +136,7 @@ def test_an_agent_that_is_rejected_for_now_tries_again() -> None:
     ]
 
 
-def test_an_agent_that_is_rejected_for_ever_exits_without_ending_its_tasks() -> None:
+def test_an_agent_that_is_rejected_forever_exits_without_ending_its_tasks() -> None:
     for agent in (welcomed_agent(), agent_with_running_task()):
         effects = said(agent, AgentRejected("removed", is_permanent=True))
         assert effects[-1] == fx.ExitAgent(1, "rejected by the master: removed")

@@ -1,4 +1,4 @@
-"""A launcher that takes the file `score` in the folder of its test for its `oom_score_adj`."""
+"""A launcher that takes the file `score` in the directory of its test for its `oom_score_adj`."""
 
 import sys
 from pathlib import Path

@@ -65,7 +65,7 @@ def report_fields(report: messages.Report) -> Plain:
 
 
 class Rig:
-    """A launcher in a folder with a long name, and a connection to it."""
+    """A launcher in a directory with a long name, and a connection to it."""
 
     def __init__(
         self,
@@ -76,8 +76,8 @@ class Rig:
     ) -> None:
         self.module = module
         self.through: list[str] = []
-        self.folder = tmp_path / ("long" * 40) / "launcher"
-        self.folder.parent.mkdir(exist_ok=True)
+        self.directory = tmp_path / ("long" * 40) / "launcher"
+        self.directory.parent.mkdir(exist_ok=True)
         self.boxes = tmp_path
         self.idle_s = idle_s
         self.root = root
@@ -93,12 +93,12 @@ class Rig:
 
     def run(self) -> int:
         """Start a launcher. Returns the number of bytes that it has written, 0 if it has ended."""
-        with (self.folder.parent / "log").open("ab") as log:
+        with (self.directory.parent / "log").open("ab") as log:
             process = subprocess.Popen(
                 [
                     *self.through,
                     *isolated_module_command(self.module),
-                    *(str(self.folder), str(self.idle_s), self.root),
+                    *(str(self.directory), str(self.idle_s), self.root),
                 ],
                 env={},
                 stdin=subprocess.DEVNULL,
@@ -116,9 +116,9 @@ class Rig:
             self.connection.close()
         self.connection = socket.socket(socket.AF_UNIX)
         self.connection.settimeout(10)
-        folder = os.open(self.folder, os.O_RDONLY)
-        self.connection.connect(f"/proc/self/fd/{folder}/{SOCKET_NAME}")
-        os.close(folder)
+        directory = os.open(self.directory, os.O_RDONLY)
+        self.connection.connect(f"/proc/self/fd/{directory}/{SOCKET_NAME}")
+        os.close(directory)
         self.reader = FrameReader(REPORTS)
         self.told = []
         self.say(type="Hello", version=1)
@@ -151,7 +151,7 @@ class Rig:
             "program": "/bin/sh",
             "arguments": ["sh", "-c", line],
             "environment": {"PATH": os.environ["PATH"], "BOX": str(self.boxes)},
-            "folder": str(self.boxes),
+            "directory": str(self.boxes),
             "stdout": str(self.boxes / f"{name}.stdout"),
             "stderr": str(self.boxes / f"{name}.stderr"),
             "user": None,
@@ -168,15 +168,15 @@ class Rig:
         pid: int = 0,
         start_ticks: int = 0,
         boot_id: str = "",
-        folder: str = "",
+        directory: str = "",
     ) -> Plain:
         place = {"pid": pid, "start_ticks": start_ticks, "boot_id": boot_id}
-        self.say(type="WatchTask", launch=name, folder=folder or str(self.boxes), **place)
+        self.say(type="WatchTask", launch=name, directory=directory or str(self.boxes), **place)
         return self.next()
 
     def records(self) -> list[Record]:
         """Return the complete records in the launcher's journal."""
-        payloads, _ = read_frames((self.folder / "journal").read_bytes())
+        payloads, _ = read_frames((self.directory / "journal").read_bytes())
         return [record for payload in payloads for record in RECORDS.decode(payload)]
 
     def kill(self) -> None:

@@ -18,7 +18,7 @@ def closing(held: Rig) -> Rig:
     can_close = held.connect()["can_close_devices"]
     if not held.has_cgroups or os.geteuid() != 0:
         pytest.skip("needs root and cgroups")
-    assert can_close, (held.folder.parent / "log").read_text()
+    assert can_close, (held.directory.parent / "log").read_text()
     return held
 
 

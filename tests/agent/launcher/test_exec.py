@@ -29,7 +29,7 @@ def begin(rig: Rig, line: str, number: int = 1, **more: Any) -> Plain:
         "program": "/bin/sh",
         "arguments": ["sh", "-c", line],
         "environment": None,
-        "folder": str(rig.boxes),
+        "directory": str(rig.boxes),
         "user": None,
         "files": [None, None, None],
         **more,
@@ -171,7 +171,7 @@ def test_a_command_that_cannot_run_reports_the_reason(held: Rig) -> None:
     start(held)
     news = begin(held, "true", program="/no/such")
     assert (news["phase"], news["errno"], news["at"]) == ("failed", 2, "program")
-    news = begin(held, "true", folder="/no/such")
+    news = begin(held, "true", directory="/no/such")
     assert (news["phase"], news["errno"], news["at"]) == ("failed", 2, "start")
 
 
@@ -248,9 +248,9 @@ def test_a_command_sees_what_the_task_has_mounted_but_only_with_its_rights(
     if is_replaced:
         kept.kill_launcher()
         kept.begin()
-    seen = output(kept, "ls; cat /proc/self/uid_map", folder="/var")
+    seen = output(kept, "ls; cat /proc/self/uid_map", directory="/var")
     assert seen.split() == ["tmp", "0", "65534", "1"]
-    news = begin(kept, "true", folder="/var/tmp")
+    news = begin(kept, "true", directory="/var/tmp")
     assert (news["phase"], news["errno"]) == ("failed", errno.EACCES)
 
 
@@ -258,7 +258,7 @@ def test_a_command_sees_what_the_task_has_mounted_but_only_with_its_rights(
 def test_a_command_joins_nested_user_namespaces(kept: KeptRig) -> None:
     inner = "exec unshare --user --map-user=1000 sleep 600"
     start_in_own_mounts(kept, "", f"mount -t tmpfs own /var && : > /var/x && {inner}", user=NOBODY)
-    assert output(kept, "id -u; ls", folder="/var") == "1000\nx\n"
+    assert output(kept, "id -u; ls", directory="/var") == "1000\nx\n"
 
 
 @needs_user_namespaces

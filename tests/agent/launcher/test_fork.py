@@ -32,7 +32,7 @@ def test_a_task_has_three_files_open(rig: Rig) -> None:
     rig.start("t", "", program="/bin/ls", arguments=["ls", "/proc/self/fd"])
     rig.next()
     rig.next()
-    # And the folder that is being listed.
+    # And the directory that is being listed.
     assert (rig.boxes / "t.stdout").read_text().split() == ["0", "1", "2", "3"]
 
 

@@ -28,9 +28,9 @@ def end(launch: Launch, phase: LaunchPhase = LaunchPhase.ENDED, **more: object) 
     return replace(launch, phase=phase, **more)  # type: ignore[arg-type]
 
 
-def written(folder: Path) -> bytes:
+def written(directory: Path) -> bytes:
     """Four frames of one record each, and one of two."""
-    journal = Journal(str(folder))
+    journal = Journal(str(directory))
     journal.append([started_record(FIRST)])
     journal.append([started_record(SECOND)])
     journal.append([marked_record(replace(FIRST, mark="by_order"))])
@@ -43,11 +43,11 @@ def written(folder: Path) -> bytes:
     journal.append([LaunchForgotten(launch_id("third"))])
     journal.sync_exits()
     journal.close()
-    return (folder / NAME).read_bytes()
+    return (directory / NAME).read_bytes()
 
 
-def read(folder: Path) -> tuple[dict[LaunchId, Launch], list[str]]:
-    journal = Journal(str(folder))
+def read(directory: Path) -> tuple[dict[LaunchId, Launch], list[str]]:
+    journal = Journal(str(directory))
     journal.close()
     return journal.launches, journal.damage
 
@@ -104,10 +104,10 @@ def test_a_flipped_bit_costs_one_frame_and_is_reported(tmp_path: Path) -> None:
     for place in range(len(data)):
         changed = bytearray(data)
         changed[place] ^= 1 << place % 8
-        folder = tmp_path / str(place)
-        folder.mkdir()
-        (folder / NAME).write_bytes(changed)
-        launches, damage = read(folder)
+        directory = tmp_path / str(place)
+        directory.mkdir()
+        (directory / NAME).write_bytes(changed)
+        launches, damage = read(directory)
         last_frame = place >= data.rindex(b"TF1 ")
         if damage == []:
             # Only a changed length in the last frame looks like an interrupted write.
@@ -119,7 +119,7 @@ def test_a_flipped_bit_costs_one_frame_and_is_reported(tmp_path: Path) -> None:
         assert launches != WHOLE or place >= data.rindex(b"TF1 ", 0, data.rindex(b"TF1 "))
         assert launches.keys() <= {*WHOLE, launch_id("third")}
         # The journal now consists of the sound records, without damage.
-        assert read(folder) == (launches, [])
+        assert read(directory) == (launches, [])
 
 
 @pytest.mark.parametrize(

@@ -79,7 +79,7 @@ def test_the_next_launcher_reports_how_a_task_has_ended(
     ended = kept.next()
     assert (ended["phase"], ended["exit_code"], ended["signal"]) == ("ended", exit_code, by_signal)
     kept.say(type="ListTasks")
-    await_that(lambda: list((kept.folder / ORPHANS).iterdir()) == [])
+    await_that(lambda: list((kept.directory / ORPHANS).iterdir()) == [])
 
 
 def test_the_end_of_a_task_without_a_launcher_is_reported(kept: KeptRig) -> None:
@@ -99,7 +99,7 @@ def test_the_end_of_a_task_without_a_launcher_is_reported(kept: KeptRig) -> None
 
 def forget_last_record(kept: KeptRig) -> None:
     """Like a launcher that was killed before it could write its last record."""
-    journal = kept.folder / "journal"
+    journal = kept.directory / "journal"
     data = journal.read_bytes()
     frames, _ = read_frames(data)
     journal.write_bytes(b"".join(map(frame, frames[:-1])))
@@ -112,7 +112,7 @@ def test_a_task_whose_pid_was_not_recorded_is_found_by_its_cgroup(held_and_kept:
     kept.start("t", UNTIL_GO + "exit 7")
     running = kept.next()
     kept.kill_launcher()
-    await_that(lambda: list((kept.folder / ORPHANS).glob(f"{CHILDREN}-*[0-9]")) != [])
+    await_that(lambda: list((kept.directory / ORPHANS).glob(f"{CHILDREN}-*[0-9]")) != [])
     forget_last_record(kept)
     kept.begin()
     assert kept.watch("t") == running
@@ -130,7 +130,7 @@ def test_a_task_is_found_by_the_name_of_its_cgroup_after_that_was_removed(
     kept.start("t", UNTIL_GO + "exit 7")
     pid = kept.next()["pid"]
     kept.kill_launcher()
-    await_that(lambda: list((kept.folder / ORPHANS).glob(f"{CHILDREN}-*[0-9]")) != [])
+    await_that(lambda: list((kept.directory / ORPHANS).glob(f"{CHILDREN}-*[0-9]")) != [])
     forget_last_record(kept)
     (kept.boxes / "go").touch()
     await_that(lambda: stat_of(pid) is None)
@@ -153,7 +153,7 @@ def test_a_task_that_ended_before_its_pid_was_recorded_has_an_exit_status(
     (kept.boxes / "go").touch()
     await_that(lambda: not is_alive(pid))
     kept.kill_launcher()
-    await_that(lambda: list((kept.folder / ORPHANS).glob(f"{CHILDREN}-*[0-9]")) != [])
+    await_that(lambda: list((kept.directory / ORPHANS).glob(f"{CHILDREN}-*[0-9]")) != [])
     forget_last_record(kept)
     kept.begin()
     ended = kept.watch("t")
@@ -167,11 +167,11 @@ def test_a_task_that_was_not_started_yet_is_unknown_and_can_start(held_and_kept:
         return  # With changes to its process, a task is recorded before its program runs.
     kept.start("t", UNTIL_GO)
     kept.next()
-    with (kept.folder / "journal").open("ab") as journal:
+    with (kept.directory / "journal").open("ab") as journal:
         record = starting_record(launch_id("u"), boot_id(), "g-u", mark_of(kept.launcher))
         journal.write(frame(encode([record])))
     kept.kill_launcher()
-    await_that(lambda: list((kept.folder / ORPHANS).glob(f"{CHILDREN}-*[0-9]")) != [])
+    await_that(lambda: list((kept.directory / ORPHANS).glob(f"{CHILDREN}-*[0-9]")) != [])
     kept.begin()
     assert kept.watch("u")["phase"] == "unknown"
     kept.start("u", "exit 3")
@@ -209,7 +209,7 @@ def test_the_keeper_reaps_daemons_of_tasks(kept: KeptRig) -> None:
     path = kept.boxes / "daemon"
     await_that(lambda: path.exists() and path.read_text() != "")
     await_that(lambda: stat_of(int(path.read_text())) is None)
-    assert not (kept.folder / ORPHANS).exists()
+    assert not (kept.directory / ORPHANS).exists()
     (kept.boxes / "go").touch()
 
 

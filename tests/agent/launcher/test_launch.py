@@ -34,7 +34,7 @@ def test_a_launch_has_pid_start_time_and_boot_id_of_its_process(child: int) -> N
             child,
         )
         assert (report.start_ticks, report.boot_id) == (facts.start_ticks, "boot-1")
-        assert (launch.folder, launch.cgroup, launch.is_child) == ("/box", "g", True)
+        assert (launch.directory, launch.cgroup, launch.is_child) == ("/box", "g", True)
         pidfd_send_signal(launch.handle, 0)  # Fails if the handle is not a pidfd.
     finally:
         os.close(launch.handle)

@@ -19,7 +19,7 @@ LIST_COMMANDS = "cat /proc/[0-9]*/cmdline | tr '\\0' ' '"
 
 
 def task_of(uid: int, **more: Any) -> dict[str, Any]:
-    return {"user": [uid, uid, [uid]], "folder": "/", **more}
+    return {"user": [uid, uid, [uid]], "directory": "/", **more}
 
 
 def said_by(rig: Rig, name: str) -> str:
@@ -58,7 +58,7 @@ def test_the_processes_of_a_task_are_visible_to_commands_in_it(
     rig.start("t", "echo started; sleep 600.5; exit", **task_of(BOB))
     assert rig.next()["phase"] == "running"
     await_that(lambda: said_by(rig, "t") == "started\n")
-    seen = output(rig, LIST_COMMANDS, folder="/")
+    seen = output(rig, LIST_COMMANDS, directory="/")
     assert "600.5" in seen
     assert secret_of_ann not in seen
 
@@ -94,7 +94,7 @@ def test_a_program_that_only_the_machine_has_in_its_tmp_is_explained(
     assert "the task has a /tmp of its own" in ended(rig)["why"]
 
 
-def test_a_link_cannot_make_another_folder_the_tmp_of_a_task(rig: Rig, tmp_path: Path) -> None:
+def test_a_link_cannot_make_another_directory_the_tmp_of_a_task(rig: Rig, tmp_path: Path) -> None:
     (tmp_path / "own").symlink_to("/root")
     rig.start("t", "true", **task_of(ANN, own_tmp=str(tmp_path / "own")))
     assert "Not a directory" in ended(rig)["why"]

@@ -103,10 +103,10 @@ def test_the_rest_of_a_process_group_is_killed(child: Child) -> None:
     assert child.stdout.read() == b""
 
 
-@pytest.mark.parametrize("folder", ["", "/the", "/another/box"])
-def test_an_unrelated_process_group_is_not_touched(child: Child, folder: str) -> None:
+@pytest.mark.parametrize("directory", ["", "/the", "/another/box"])
+def test_an_unrelated_process_group_is_not_touched(child: Child, directory: str) -> None:
     end_leader(child)
-    kill_remaining_members(child.pid, folder)
+    kill_remaining_members(child.pid, directory)
     assert is_other_alive(child)
     for task in Path("/proc").glob("[0-9]*"):
         facts = process_facts(int(task.name))

@@ -65,8 +65,8 @@ def test_other_users_have_no_capabilities(rig: Rig) -> None:
     for name in ("t.stdout", "t.stderr"):
         (rig.boxes / name).touch()
         (rig.boxes / name).chmod(0o666)
-    for folder in (rig.boxes, *rig.boxes.parents):
-        folder.chmod(folder.stat().st_mode | 0o011)
+    for directory in (rig.boxes, *rig.boxes.parents):
+        directory.chmod(directory.stat().st_mode | 0o011)
     held = status(ran(rig, LOOK, {"capabilities": [], "no_new_privs": True}, user=[1, 1, [1]]))
     assert not any(held[name] for name in held if name.startswith("Cap"))
 

@@ -50,14 +50,14 @@ def test_nothing_is_sent_before_the_greeting(rig: Rig) -> None:
     rig.start("t", "until test -e go; do sleep 0.01; done")
     rig.next()
     former, rig.connection = rig.connection, socket.socket(socket.AF_UNIX)
-    folder = os.open(rig.folder, os.O_RDONLY)
-    rig.connection.connect(f"/proc/self/fd/{folder}/{SOCKET_NAME}")
-    os.close(folder)
+    directory = os.open(rig.directory, os.O_RDONLY)
+    rig.connection.connect(f"/proc/self/fd/{directory}/{SOCKET_NAME}")
+    os.close(directory)
     assert former is not None
     assert former.recv(100) == b"", "it has turned to the new one"
     former.close()
     (rig.boxes / "go").touch()
-    journal = rig.folder / "journal"
+    journal = rig.directory / "journal"
     wait_until(lambda: b"LaunchEnded" in journal.read_bytes())
     rig.reader = FrameReader(REPORTS)
     rig.say(type="Hello", version=1)
@@ -65,8 +65,8 @@ def test_nothing_is_sent_before_the_greeting(rig: Rig) -> None:
 
 
 def test_only_its_own_user_can_connect(rig: Rig) -> None:
-    assert (rig.folder / SOCKET_NAME).stat().st_mode & 0o777 == 0o600
-    assert rig.folder.stat().st_mode & 0o777 == 0o700
+    assert (rig.directory / SOCKET_NAME).stat().st_mode & 0o777 == 0o600
+    assert rig.directory.stat().st_mode & 0o777 == 0o700
 
 
 @pytest.mark.parametrize(
@@ -129,7 +129,7 @@ def test_an_end_without_an_agent_is_reported_to_the_next_one(rig: Rig) -> None:
     assert rig.connection is not None
     rig.connection.close()
     (rig.boxes / "go").touch()
-    journal = rig.folder / "journal"
+    journal = rig.directory / "journal"
     wait_until(lambda: b"LaunchEnded" in journal.read_bytes())
     rig.connect()
     assert of(rig.watch("t")) == ("t", "ended", 9, None)
@@ -193,7 +193,7 @@ def test_a_process_that_only_the_agent_has_recorded_is_watched(rig: Rig) -> None
     rig.start("t", "exec sleep 60")
     running = rig.next()
     rig.kill()
-    (rig.folder / "journal").unlink()
+    (rig.directory / "journal").unlink()
     rig.run()
     rig.connect()
     place = (running["pid"], running["start_ticks"], running["boot_id"])
@@ -207,9 +207,9 @@ def test_unread_orders_of_a_former_agent_are_dropped(rig: Rig) -> None:
     rig.start("t", "echo ran >> ledger")
     former = rig.connection
     rig.connection = socket.socket(socket.AF_UNIX)
-    folder = os.open(rig.folder, os.O_RDONLY)
-    rig.connection.connect(f"/proc/self/fd/{folder}/{SOCKET_NAME}")
-    os.close(folder)
+    directory = os.open(rig.directory, os.O_RDONLY)
+    rig.connection.connect(f"/proc/self/fd/{directory}/{SOCKET_NAME}")
+    os.close(directory)
     rig.reader = FrameReader(REPORTS)
     rig.say(type="Hello", version=1)
     os.kill(rig.process.pid, signal.SIGCONT)
@@ -239,7 +239,7 @@ def test_a_second_launcher_leaves_the_first_alone(rig: Rig) -> None:
     rig.processes.pop().communicate()
     assert rig.process is first
     assert rig.connect()["pid"] == first.pid
-    assert (rig.folder / LOCK_NAME).exists()
+    assert (rig.directory / LOCK_NAME).exists()
 
 
 def test_an_idle_launcher_ends(tmp_path: Path) -> None:
@@ -292,7 +292,7 @@ def test_with_a_damaged_journal_unknown_tasks_have_vanished(rig: Rig) -> None:
     rig.start("u", "exit 4")
     ended = [rig.next(), rig.next()][1]
     rig.kill()
-    journal = rig.folder / "journal"
+    journal = rig.directory / "journal"
     data = bytearray(journal.read_bytes())
     data[40] ^= 1
     journal.write_bytes(data)
@@ -308,13 +308,13 @@ def test_an_agent_that_does_not_read_does_not_block_the_launcher(rig: Rig) -> No
     rig.start("t", "until test -e go; do sleep 0.01; done")
     rig.next()
     for _ in range(2_000):
-        rig.say(type="WatchTask", launch="t", pid=0, start_ticks=0, boot_id="", folder="")
+        rig.say(type="WatchTask", launch="t", pid=0, start_ticks=0, boot_id="", directory="")
     (rig.boxes / "go").touch()
-    journal = rig.folder / "journal"
+    journal = rig.directory / "journal"
     wait_until(lambda: b"LaunchEnded" in journal.read_bytes())
     assert rig.connection is not None
     assert select.select([rig.connection], [], [], 0)[0]
-    log = [json.loads(line) for line in (rig.folder.parent / "log").read_text().splitlines()]
+    log = [json.loads(line) for line in (rig.directory.parent / "log").read_text().splitlines()]
     assert log[0]["event"] == "launcher_started"
 
 

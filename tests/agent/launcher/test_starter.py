@@ -123,7 +123,7 @@ def test_a_cgroup_is_not_passed_on_by_a_task_that_has_survived_a_kill_for_memory
 )
 def test_a_task_with_other_limits_or_rights_gets_a_new_cgroup(line: Rig, more: Plain) -> None:
     line_up(line, "true")
-    line.start("b", WHERE, predecessor="a", **{"restrictions": USUAL, "folder": "/", **more})
+    line.start("b", WHERE, predecessor="a", **{"restrictions": USUAL, "directory": "/", **more})
     go(line, until="b")
     assert (output(line, "b"), groups_of(line)) == ("g-b", [])
 
@@ -189,7 +189,7 @@ def test_the_next_launcher_finds_a_task_in_the_cgroup_of_another(line: Rig, lost
     running = go(line, until="b", phase="running")
     await_that(lambda: bool(output(line, "b")))
     line.kill()
-    journal = line.folder / "journal"
+    journal = line.directory / "journal"
     kept, _ = read_frames(b"" if lost == "all" else journal.read_bytes())
     if lost == "the end before it":
         kept = [each for each in kept if b'"LaunchEnded",' + encode(launch_id("a")) not in each]
@@ -197,7 +197,7 @@ def test_the_next_launcher_finds_a_task_in_the_cgroup_of_another(line: Rig, lost
     line.run()
     line.connect()
     place = {name: running[name] for name in ("pid", "start_ticks", "boot_id")}
-    line.say(type="WatchTask", launch="b", folder=str(line.boxes), cgroup="g-b", **place)
+    line.say(type="WatchTask", launch="b", directory=str(line.boxes), cgroup="g-b", **place)
     line.say(type="ListTasks")
     assert next(n for n in iter(line.next, None) if n["type"] == "TaskList")["live"] == ["b"]
     assert line.watch("b")["phase"] == "running"

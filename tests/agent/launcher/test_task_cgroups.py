@@ -78,7 +78,7 @@ def test_a_fork_bomb_is_limited_and_can_be_killed(held: Rig) -> None:
     await_that(lambda: glob(place, recursive=True) != [])
     [count] = glob(place, recursive=True)
     await_that(lambda: int(Path(count).read_text()) == BOUNDS["pids_max"])
-    held.say(type="WatchTask", launch="t", pid=0, start_ticks=0, boot_id="", folder="")
+    held.say(type="WatchTask", launch="t", pid=0, start_ticks=0, boot_id="", directory="")
     assert held.next()["phase"] == "running"
     held.say(type="SignalTask", launch="t", number=9, mark="by_order")
     assert ended(held)["signal"] == 9
@@ -210,7 +210,7 @@ def test_an_unknown_cgroup_is_emptied_and_removed(held: Rig) -> None:
     held.start("t", "exec sleep 60")
     pid = held.next()["pid"]
     held.kill()
-    (held.folder / "journal").unlink()
+    (held.directory / "journal").unlink()
     held.run()
     kind = kind_of(held)
     held.say(type="ListTasks")
@@ -227,11 +227,11 @@ def test_a_task_that_only_the_agent_has_recorded_is_found_with_its_cgroup(held: 
     running = held.next()
     pids_in(held, "pids", 3)
     held.kill()
-    (held.folder / "journal").unlink()
+    (held.directory / "journal").unlink()
     held.run()
     held.connect()
     place = {name: running[name] for name in ("pid", "start_ticks", "boot_id")}
-    held.say(type="WatchTask", launch="t", folder=str(held.boxes), cgroup="g-t", **place)
+    held.say(type="WatchTask", launch="t", directory=str(held.boxes), cgroup="g-t", **place)
     assert held.next()["phase"] == "running"
     held.say(type="ListTasks")
     held.next()

@@ -17,7 +17,7 @@ IS_ROOT = os.geteuid() == 0
 
 
 def start(rig: Rig, line: str, rows: int = 24, columns: int = 80, **more: object) -> Plain:
-    place = {"socket": str(rig.folder / "t.tty"), "rows": rows, "columns": columns}
+    place = {"socket": str(rig.directory / "t.tty"), "rows": rows, "columns": columns}
     rig.start("t", line, terminal=place, **more)
     return rig.next()
 
@@ -25,9 +25,9 @@ def start(rig: Rig, line: str, rows: int = 24, columns: int = 80, **more: object
 def attach(rig: Rig) -> socket.socket:
     connection = socket.socket(socket.AF_UNIX)
     connection.settimeout(10)
-    folder = os.open(rig.folder, os.O_RDONLY)
-    connection.connect(f"/proc/self/fd/{folder}/t.tty")
-    os.close(folder)
+    directory = os.open(rig.directory, os.O_RDONLY)
+    connection.connect(f"/proc/self/fd/{directory}/t.tty")
+    os.close(directory)
     return connection
 
 

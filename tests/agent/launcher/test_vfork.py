@@ -40,7 +40,7 @@ forked."""
 def order(**more: Any) -> Order:
     defaults = {"user": None, "cgroup": "g", "bounds": BOUNDS, "restrictions": {}}
     process = {"program": "p", "arguments": [], "environment": {}}
-    files = {"folder": "/", "stdout": "", "stderr": ""}
+    files = {"directory": "/", "stdout": "", "stderr": ""}
     start = {"type": "StartTask", "launch": "t", **process, **files, **defaults, **more}
     [decoded] = FrameReader(ORDERS).feed(order_frame(start))
     return decoded
@@ -112,7 +112,7 @@ def test_a_failed_start_is_reported_and_leaves_nothing(held: Rig) -> None:
     assert "no-such-program" in failed["why"]
     held.start("u", "true", stdout=str(held.boxes / "missing" / "stdout"))
     assert "missing/stdout" in held.next()["why"]
-    held.start("v", "true", folder=str(held.boxes / "nowhere"))
+    held.start("v", "true", directory=str(held.boxes / "nowhere"))
     assert "nowhere" in held.next()["why"]
     held.start("w", "true")
     assert ended(held)["exit_code"] == 0
@@ -167,8 +167,8 @@ def test_a_task_whose_launcher_died_while_starting_it_is_killed(held: Rig) -> No
     held.start("t", "exec sleep 60")
     pid = held.next()["pid"]
     held.kill()
-    (held.folder / "journal").unlink()
-    journal = Journal(str(held.folder))
+    (held.directory / "journal").unlink()
+    journal = Journal(str(held.directory))
     journal.append(
         [starting_record(launch_id(name), boot_id(), f"g-{name}", "1-1") for name in ("t", "u")]
     )

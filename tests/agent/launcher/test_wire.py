@@ -24,7 +24,7 @@ START = msg.StartTask(LAUNCH, "/bin/sh", ("sh",), {"A": "1"}, "/box", "out", "er
 MESSAGES: list[Message] = [
     msg.Hello(),
     START,
-    replace(START, folder="/caf\udce9", environment={"\udcff": "ü\ud800\0"}, bounds=BOUNDS),
+    replace(START, directory="/caf\udce9", environment={"\udcff": "ü\ud800\0"}, bounds=BOUNDS),
     replace(
         START,
         user=(1, 2, (3,)),

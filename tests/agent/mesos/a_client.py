@@ -115,7 +115,7 @@ def beside_a_task(
     container: mesos_pb2.ContainerInfo | None = None,
     **settings: Any,
 ) -> None:
-    """A running agent with a task. The folder has a short name, since paths of sockets are
+    """A running agent with a task. The directory has a short name, since paths of sockets are
     limited."""
 
     async def whole(master: FakeMaster, agent: RunningAgent) -> None:
@@ -127,8 +127,8 @@ def beside_a_task(
         master.kill("t", grace_ms=0)
         await master.until(lambda: any(each.state in TERMINAL_STATES for each in master.reports))
 
-    with tempfile.TemporaryDirectory() as folder:
-        tell(Path(folder), whole, **settings)
+    with tempfile.TemporaryDirectory() as directory:
+        tell(Path(directory), whole, **settings)
 
 
 def _record(body: dict[str, Any]) -> bytes:

@@ -37,8 +37,8 @@ def test_output_is_streamed_and_the_exit_status_returned() -> None:
         line = "pwd; echo $MESOS_TASK_ID; echo oh >&2; exit 3"
         written = await caller.output("c", line)
         assert written["STDERR"] == "oh\n"
-        folder, task_id = written["STDOUT"].splitlines()
-        assert folder.endswith("/executors/t/runs/1")
+        directory, task_id = written["STDOUT"].splitlines()
+        assert directory.endswith("/executors/t/runs/1")
         assert task_id == "t"
         for kind in ("WAIT_CONTAINER", "WAIT_NESTED_CONTAINER"):
             assert os.waitstatus_to_exitcode(await exit_status(caller, "c", kind)) == 3

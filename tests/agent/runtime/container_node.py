@@ -133,14 +133,14 @@ class ContainerNode:
         return container_name(LaunchId(key, 7), owner_of(self.root / "launcher"))
 
 
-def fake_rules(folder: Path, monkeypatch: Any) -> PodmanRules:
-    """Its home directory is in the folder, too."""
-    folder.mkdir(exist_ok=True)
-    (folder / "podman").mkdir(exist_ok=True)
-    program = folder / "fake"
+def fake_rules(directory: Path, monkeypatch: Any) -> PodmanRules:
+    """Its home directory is in the directory, too."""
+    directory.mkdir(exist_ok=True)
+    (directory / "podman").mkdir(exist_ok=True)
+    program = directory / "fake"
     program.write_text(f'#!/bin/sh\nexec {sys.executable} -I -S {fake_podman.__file__} "$@"\n')
     program.chmod(0o755)
-    monkeypatch.setenv("HOME", str(folder))
+    monkeypatch.setenv("HOME", str(directory))
     return PodmanRules(str(program))
 
 
@@ -151,9 +151,9 @@ def why_no_real_podman() -> str:
     if shutil.which("podman") is None or busybox is None or os.geteuid() != 0:
         return "no podman, or no busybox, or not root"
     script = f"""
-        folder=$(mktemp -d)
-        trap 'rm -rf "$folder"' EXIT
-        cd "$folder"
+        directory=$(mktemp -d)
+        trap 'rm -rf "$directory"' EXIT
+        cd "$directory"
         mkdir bin tmp proc sys dev etc
         cp {busybox} bin/busybox
         for name in sh sleep true cat; do ln -s busybox bin/$name; done

@@ -1,7 +1,7 @@
 """Agents that start tasks with addresses of their own, and are killed at random moments; some of
 them with their launcher.
 
-    python -m tests.agent.runtime.dying_agents FOLDER KILLS
+    python -m tests.agent.runtime.dying_agents DIRECTORY KILLS
 
 A process of its own, since it forks: each agent then starts in milliseconds.
 """
@@ -29,10 +29,10 @@ PORTS = range(41_000, 41_050)
 LIFE_MAX_S = 0.4
 
 
-def containerizer(folder: Path, on_event: object = lambda _event: None) -> LauncherContainerizer:
+def containerizer(directory: Path, on_event: object = lambda _event: None) -> LauncherContainerizer:
     return LauncherContainerizer(
-        folder / "launcher",
-        Sandboxes(folder / "boxes", kept_max=9, age_max_ms=10**9),
+        directory / "launcher",
+        Sandboxes(directory / "boxes", kept_max=9, age_max_ms=10**9),
         on_event,  # type: ignore[arg-type]
         idle_s=5,
         isolation=IsolationSettings(Isolation.AUTO, "trimast-test"),
@@ -47,15 +47,15 @@ def bridged(line: str, fence: int, *ports: int) -> StartProcess:
     return StartProcess(AGENT, KEY, fence, task, "")
 
 
-async def live(folder: Path, number: int, opened: int) -> None:
+async def live(directory: Path, number: int, opened: int) -> None:
     """Finds the tasks of the agents before it, and starts two more: a short and a long one.
 
     Args:
         opened: a pipe that gets the pid of the launcher once that is there.
     """
-    journal = folder / "journal"
+    journal = directory / "journal"
     known = map(int, journal.read_text().split() if journal.exists() else [])
-    processes = containerizer(folder)
+    processes = containerizer(directory)
     await processes.open()
     os.write(opened, processes.link.pid.to_bytes(4))
     for fence in known:
@@ -69,17 +69,17 @@ async def live(folder: Path, number: int, opened: int) -> None:
     await asyncio.sleep(60)
 
 
-def main(folder: Path, kills: int) -> None:
+def main(directory: Path, kills: int) -> None:
     random = Random(kills)
     is_open, opened = os.pipe()
     for number in range(1, kills + 1):
         pid = os.fork()
         if pid == 0:
-            asyncio.run(live(folder, number, opened))
+            asyncio.run(live(directory, number, opened))
             os._exit(0)
         launcher = int.from_bytes(os.read(is_open, 4))
         time.sleep(random.random() * LIFE_MAX_S)
-        while number == kills and not os.listdir(folder / "launcher" / "bridges"):
+        while number == kills and not os.listdir(directory / "launcher" / "bridges"):
             time.sleep(0.01)  # On a busy machine, none may have started a task yet.
         if random.random() < 0.1:
             os.kill(launcher, signal.SIGKILL)

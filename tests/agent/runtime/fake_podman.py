@@ -1,7 +1,7 @@
 """Imitates the podman commands that an agent uses, and the OCI runtime: run it as `podman`.
 
 Each container is a session of processes with a monitor, like conmon, and so survives `podman run`.
-Its state is in $HOME/podman, a folder for each, and in $HOME/runtime, a file for each. The image
+Its state is in $HOME/podman, a directory for each, and in $HOME/runtime, a file for each. The image
 "good" exists, "far" can be pulled, "bad" cannot run, and "deaf" never starts.
 """
 
@@ -148,7 +148,7 @@ def monitor(name: str, pid_file: Path, command: list[str]) -> NoReturn:
 def remove(name: str) -> None:
     if (HOME / name / "started").exists():  # Like podman, it relies on its own record.
         delete(name)
-    # Repeated, because its monitor may still write to the folder.
+    # Repeated, because its monitor may still write to the directory.
     gone = HOME.parent / f"gone-{name}-{os.getpid()}"
     with suppress(FileNotFoundError):
         (HOME / name).rename(gone)

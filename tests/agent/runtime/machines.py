@@ -9,8 +9,8 @@ import pytest
 class NvidiaSmi:
     """Is found first in PATH, also by processes that are started from now on."""
 
-    def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-        self._path = folder / "bin" / "nvidia-smi"
+    def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self._path = directory / "bin" / "nvidia-smi"
         self._path.parent.mkdir()
         monkeypatch.setenv("PATH", f"{self._path.parent}:{os.environ['PATH']}")
 
@@ -32,8 +32,8 @@ def amd_gpu(root: Path, number: int) -> Path:
     """Returns its file with counters of errors."""
     device = root / f"sys/devices/pci0000:00/0000:0{number}:00.0"
     card = root / f"sys/class/drm/renderD{128 + number}"
-    for folder in (device / "ras", card, root / "dev/dri"):
-        folder.mkdir(parents=True, exist_ok=True)
+    for directory in (device / "ras", card, root / "dev/dri"):
+        directory.mkdir(parents=True, exist_ok=True)
     (card / "device").symlink_to(device)
     (root / "dev/kfd").touch()
     (root / "dev/dri" / card.name).touch()

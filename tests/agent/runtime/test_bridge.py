@@ -29,15 +29,15 @@ PORT = PORTS[-1] + 1
 SERVER = f"exec {sys.executable} -m http.server {PORT}"
 
 
-def taken(folder: Path, fences: range) -> list[str]:
+def taken(directory: Path, fences: range) -> list[str]:
     """What these tasks still have of the machine: records, addresses and ports."""
-    owner = owner_of(folder / "launcher")
+    owner = owner_of(directory / "launcher")
     names = [container_name(LaunchId(KEY, fence), owner) for fence in fences]
     # Addresses may be released meanwhile, and their files vanish.
     commands = ["iptables-save"], ["grep", "-rsh", ".", ADDRESSES]
     found = [subprocess.run(each, stdout=subprocess.PIPE, text=True).stdout for each in commands]
     theirs = [line for line in "".join(found).splitlines() if any(n in line for n in names)]
-    return os.listdir(folder / "launcher" / "bridges") + theirs
+    return os.listdir(directory / "launcher" / "bridges") + theirs
 
 
 def test_a_task_is_reached_at_its_address_and_its_port_until_it_ends(tmp_path: Path) -> None:

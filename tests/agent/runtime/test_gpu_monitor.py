@@ -89,8 +89,8 @@ def test_checks_can_be_turned_off(tmp_path: Path) -> None:
 def test_the_core_learns_where_gpus_are(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     device = tmp_path / "sys/devices/pci0000:38/0000:38:00.0/0000:39:08.0/0000:3a:00.0"
     links = tmp_path / "sys/bus/pci/devices"
-    for folder in (device, links):
-        folder.mkdir(parents=True)
+    for directory in (device, links):
+        directory.mkdir(parents=True)
     (device / "numa_node").write_text("1\n")
     (links / device.name).symlink_to(device)
     NvidiaSmi(tmp_path, monkeypatch).lists(row(0), row(1))

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from agent.launcher import messages as msg
-from agent.launcher.server import LOCK_NAME, lock_folder
+from agent.launcher.server import LOCK_NAME, lock_directory
 from agent.launcher.wire import SOCKET_NAME, to_frame
 from agent.runtime.launcher_link import LauncherLink, LauncherUnusable
 
@@ -34,7 +34,7 @@ def test_an_incompatible_launcher_is_refused(tmp_path: Path, response: bytes, pr
             link = LauncherLink(tmp_path, on_report=lambda _: None, on_open=lambda _: None)
             await link.open()
 
-    lock = lock_folder(str(tmp_path))
+    lock = lock_directory(str(tmp_path))
     with pytest.raises(LauncherUnusable, match=rf"{os.getpid()}\) {problem}.*--recover cleanup"):
         asyncio.run(connect())
     os.close(lock)

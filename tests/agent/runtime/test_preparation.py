@@ -29,11 +29,11 @@ from trimast.model.resource_syntax import resources_from_text
 
 
 def prepared(
-    folder: Path, settings: IsolationSettings, user: str = "", **command: Any
+    directory: Path, settings: IsolationSettings, user: str = "", **command: Any
 ) -> StartTask:
-    boxes = Sandboxes(folder, kept_max=9, age_max_ms=10**9)
+    boxes = Sandboxes(directory, kept_max=9, age_max_ms=10**9)
     none = cast("Any", None)
-    orders = LaunchPreparer(boxes, settings, lambda: False, none, none, Terminals(folder))
+    orders = LaunchPreparer(boxes, settings, lambda: False, none, none, Terminals(directory))
     task = replace(task_info(KEY), command=CommandInfo("true", **command))
     return orders.prepare(StartProcess(AGENT, KEY, 7, task, user))[0]
 
@@ -80,14 +80,14 @@ def test_tasks_of_clients_share_no_tmp_and_no_ipc(
     if is_below_tmp:
         assert start.own_tmp == "", "it would hide the sandbox from the task"
     else:
-        facts = Path(start.folder, ".tmp").stat()
-        assert start.own_tmp == f"{start.folder}/.tmp"
+        facts = Path(start.directory, ".tmp").stat()
+        assert start.own_tmp == f"{start.directory}/.tmp"
         assert (facts.st_uid, facts.st_mode & 0o777) == (900_000, 0o700)
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can run tasks as others")
 @pytest.mark.parametrize("group", [None, ExecutorId("e")])
-def test_images_have_uids_of_their_own_unless_they_share_a_folder(
+def test_images_have_uids_of_their_own_unless_they_share_a_directory(
     tmp_path: Path, group: ExecutorId | None
 ) -> None:
     settings = IsolationSettings(
@@ -112,7 +112,7 @@ def test_images_have_uids_of_their_own_unless_they_share_a_folder(
     task = replace(task_info(KEY), container=ContainerInfo(image=ImageInfo("alpine")))
     start, _ = orders.prepare(StartProcess(AGENT, KEY, 7, task, f"{CLIENT}ann", group=group))
     assert seen[0].user == ("910000" if group is None else "900000")
-    assert Path(start.folder).stat().st_uid == int(seen[0].user)
+    assert Path(start.directory).stat().st_uid == int(seen[0].user)
 
 
 def test_tasks_of_users_of_the_machine_share_its_tmp(tmp_path: Path) -> None:
@@ -133,7 +133,7 @@ def test_instances_that_start_together_have_a_hostfile(
 ) -> None:
     settings = IsolationSettings(Isolation.PROCESS)
     start = prepared(tmp_path, settings, environment=(("TRIMAST_PEERS", peers),))
-    assert Path(start.folder, "hostfile").read_text().split() == hosts
+    assert Path(start.directory, "hostfile").read_text().split() == hosts
 
 
 @pytest.mark.parametrize(

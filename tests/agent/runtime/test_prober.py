@@ -34,13 +34,13 @@ def order(probe: Probe, timeout_ms: int = 10_000, user: str = "") -> RunProbe:
 
 
 async def tried(
-    folder: Path, probe: Probe, timeout_ms: int = 10_000, user: str = ""
+    directory: Path, probe: Probe, timeout_ms: int = 10_000, user: str = ""
 ) -> ProbeCompleted:
-    boxes = Sandboxes(folder / "boxes", kept_max=9, age_max_ms=10**9)
+    boxes = Sandboxes(directory / "boxes", kept_max=9, age_max_ms=10**9)
     events: asyncio.Queue[ContainerEvent] = asyncio.Queue()
-    uids = UidAllocator(folder, range(900_000, 900_010))
+    uids = UidAllocator(directory, range(900_000, 900_010))
     tasks = LauncherContainerizer(
-        folder / "launcher",
+        directory / "launcher",
         boxes,
         events.put_nowait,
         idle_s=5,

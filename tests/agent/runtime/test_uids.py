@@ -1,4 +1,4 @@
-"""Each client has a uid of its own, for ever."""
+"""Each client has a uid of its own, forever."""
 
 import shutil
 from pathlib import Path
@@ -42,9 +42,9 @@ def test_agents_on_one_machine_share_no_uid(tmp_path: Path) -> None:
     """Otherwise a client of one could read the files and secrets of another client of the other."""
 
     def agent(name: str) -> UidAllocator:
-        folder = tmp_path / name
-        folder.mkdir(exist_ok=True)
-        return UidAllocator(folder, UIDS, claims=UidClaims(folder, tmp_path / "claims"))
+        directory = tmp_path / name
+        directory.mkdir(exist_ok=True)
+        return UidAllocator(directory, UIDS, claims=UidClaims(directory, tmp_path / "claims"))
 
     assert agent("a1").user("client:ann") == "900000"
     assert [agent("a2").user(f"client:{name}") for name in ("bob", "ann")] == ["900001", "900002"]
@@ -60,7 +60,7 @@ def test_images_get_many_uids_each(tmp_path: Path) -> None:
         uids.user("client:eve")
 
 
-def test_a_damaged_file_starts_no_task_as_somebody_else(tmp_path: Path) -> None:
+def test_a_damaged_file_starts_no_task_as_someone_else(tmp_path: Path) -> None:
     (tmp_path / NAME).write_text('["ann"]')
     with pytest.raises(ValueError, match="is not a valid mapping of users to uids"):
         UidAllocator(tmp_path, UIDS).user("client:ann")

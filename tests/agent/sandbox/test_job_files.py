@@ -57,10 +57,10 @@ def test_the_newest_attempt_of_each_instance_is_sent(tmp_path: Path) -> None:
 def test_patterns_and_numbers_select_files(tmp_path: Path) -> None:
     boxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9)
     for number in range(3):
-        folder = sandbox(boxes, number, 0) / "d"
-        folder.mkdir()
-        (folder / "a.npy").write_bytes(b"x" * 2_000_000)
-        (folder / "b.txt").touch()
+        directory = sandbox(boxes, number, 0) / "d"
+        directory.mkdir()
+        (directory / "a.npy").write_bytes(b"x" * 2_000_000)
+        (directory / "b.txt").touch()
     _, data = answer(boxes, "/jobs/job/files?pattern=*.npy&numbers=0,2")
     assert data.count(b'"path": "d/a.npy"') == 2
     assert len(data) > 4_000_000
@@ -69,9 +69,9 @@ def test_patterns_and_numbers_select_files(tmp_path: Path) -> None:
 
 def test_temporary_files_are_sent_only_if_they_are_named(tmp_path: Path) -> None:
     boxes = Sandboxes(tmp_path, kept_max=9, age_max_ms=10**9)
-    folder = sandbox(boxes, 0, 0) / ".tmp"
-    folder.mkdir()
-    (folder / "a").touch()
+    directory = sandbox(boxes, 0, 0) / ".tmp"
+    directory.mkdir()
+    (directory / "a").touch()
     assert answer(boxes, "/jobs/job/files?pattern=*") == (200, b"")
     assert b'"path": ".tmp/a"' in answer(boxes, "/jobs/job/files?pattern=.tmp/*")[1]
 
@@ -81,8 +81,8 @@ def test_only_regular_files_are_read(tmp_path: Path) -> None:
     (tmp_path / "secret").write_text("secret")
     (sandbox(boxes, 0, 0) / "stdout").symlink_to(tmp_path / "secret")
     os.mkfifo(sandbox(boxes, 1, 0) / "stdout")
-    (sandbox(boxes, 2, 0) / "folder").symlink_to(tmp_path)
-    for pattern in ("stdout", "*", "../../secret", "folder/secret", str(tmp_path / "secret")):
+    (sandbox(boxes, 2, 0) / "directory").symlink_to(tmp_path)
+    for pattern in ("stdout", "*", "../../secret", "directory/secret", str(tmp_path / "secret")):
         assert answer(boxes, f"/jobs/job/files?pattern={pattern}") == (200, b"")
 
 
@@ -141,9 +141,9 @@ BYTES_MAX = 16 * 1024
 
 @pytest.fixture(name="box")
 def _box(tmp_path: Path) -> Iterator[int]:
-    folder = os.open(tmp_path, os.O_RDONLY)
-    yield folder
-    os.close(folder)
+    directory = os.open(tmp_path, os.O_RDONLY)
+    yield directory
+    os.close(directory)
 
 
 @pytest.fixture(name="logs")

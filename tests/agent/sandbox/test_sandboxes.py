@@ -43,9 +43,9 @@ def test_a_sandbox_is_private_and_its_parents_let_the_user_pass(
     tmp_path: Path,
 ) -> None:
     path = sandboxes(tmp_path).create(AGENT, KEY, 7)
-    above = [folder for folder in path.parents if tmp_path in folder.parents]
+    above = [directory for directory in path.parents if tmp_path in directory.parents]
     assert stat.S_IMODE(path.stat().st_mode) == 0o700
-    assert {stat.S_IMODE(folder.stat().st_mode) for folder in above} == {0o711}
+    assert {stat.S_IMODE(directory.stat().st_mode) for directory in above} == {0o711}
     assert len(above) == 6
 
 
@@ -55,7 +55,7 @@ def test_for_an_image_with_its_own_user_the_parent_directory_is_private(
     boxes = sandboxes(tmp_path)
     path = boxes.create(AGENT, KEY, 7)
     open_to_container(path)
-    modes = [stat.S_IMODE(folder.stat().st_mode) for folder in (path.parent, path)]
+    modes = [stat.S_IMODE(directory.stat().st_mode) for directory in (path.parent, path)]
     assert modes == [0o700, 0o755]
     boxes.create(AGENT, KEY, 8)
     assert stat.S_IMODE(path.parent.stat().st_mode) == 0o711

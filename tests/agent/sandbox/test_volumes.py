@@ -9,7 +9,7 @@ import pytest
 
 from agent.core.effects import LinkVolumes
 from agent.core.events import VolumesGone, VolumesLinked
-from agent.launcher.durable_files import sync_folder
+from agent.launcher.durable_files import sync_directory
 from agent.sandbox import volumes as volumes_module
 from agent.sandbox.volumes import VolumeMissing, Volumes
 from tests.agent.core.executors.one_executor import EXECUTOR
@@ -172,7 +172,7 @@ def dying_after(calls: int, monkeypatch: pytest.MonkeyPatch) -> None:
 
         return counting
 
-    monkeypatch.setattr(volumes_module, "sync_folder", counted(sync_folder))
+    monkeypatch.setattr(volumes_module, "sync_directory", counted(sync_directory))
     monkeypatch.setattr(os, "rename", counted(os.rename))
     monkeypatch.setattr(os, "fsync", counted(os.fsync))
     monkeypatch.setattr(Path, "mkdir", counted(Path.mkdir))

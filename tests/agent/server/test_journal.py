@@ -151,7 +151,7 @@ def test_an_incomplete_last_write_is_cut_off(path: Path) -> None:
             "damaged in the frame at byte 0",
         ),
         (frame(b'[["no such"]]'), "no such"),
-        (b"a text that somebody put here by mistake", "damaged"),
+        (b"a text that someone put here by mistake", "damaged"),
     ],
 )
 def test_a_damaged_journal_stops_the_agent(path: Path, content: bytes, what: str) -> None:

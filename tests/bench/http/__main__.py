@@ -96,15 +96,15 @@ async def crowded(leader: Master, streams: int, deaf: int) -> dict[str, Any]:
     return found
 
 
-async def bench(folder: Path, options: argparse.Namespace) -> dict[str, Any]:
-    cluster = await bring_up(folder / "small", masters=3, agents=2, resources=RESOURCES)
+async def bench(directory: Path, options: argparse.Namespace) -> dict[str, Any]:
+    cluster = await bring_up(directory / "small", masters=3, agents=2, resources=RESOURCES)
     leader = await leader_of(cluster, _LEADER_WITHIN_S)
     found: dict[str, Any] = {
         "apis": await compare_apis(leader, options.seconds),
         "crowd": await crowded(leader, options.streams, options.deaf),
     }
-    await asyncio.to_thread(bring_down, cluster.folder)
-    found["state"] = await large_state.bench(folder / "large")
+    await asyncio.to_thread(bring_down, cluster.directory)
+    found["state"] = await large_state.bench(directory / "large")
     return found
 
 
@@ -140,14 +140,14 @@ def main() -> None:
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
     crowd.allow_many_descriptors()
-    folder = Path(tempfile.mkdtemp(prefix="trimast-bench-"))
+    directory = Path(tempfile.mkdtemp(prefix="trimast-bench-"))
     try:
-        found = asyncio.run(bench(folder, options))
+        found = asyncio.run(bench(directory, options))
     finally:
         for each in ("small", "large"):
-            if (folder / each / "cluster.json").exists():
-                bring_down(folder / each)
-        shutil.rmtree(folder, ignore_errors=True)
+            if (directory / each / "cluster.json").exists():
+                bring_down(directory / each)
+        shutil.rmtree(directory, ignore_errors=True)
     if options.json:
         print(json.dumps(found))
     else:

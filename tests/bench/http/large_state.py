@@ -22,13 +22,13 @@ _LEADER_WITHIN_S: Final = 60.0
 _WHILE_S: Final = 0.2
 
 
-async def bench(folder: Path) -> dict[str, Any]:
-    cluster = await bring_up(folder, masters=3, agents=2, resources=_RESOURCES)
-    await asyncio.to_thread(bring_down, folder)
-    backup = folder / "crowded.backup"
+async def bench(directory: Path) -> dict[str, Any]:
+    cluster = await bring_up(directory, masters=3, agents=2, resources=_RESOURCES)
+    await asyncio.to_thread(bring_down, directory)
+    backup = directory / "crowded.backup"
     await asyncio.to_thread(write_crowded, backup, TASKS, cluster.name, TASKS // AGENTS)
     await asyncio.to_thread(restore_all, cluster, backup)
-    cluster = await bring_up(folder)
+    cluster = await bring_up(directory)
     leader = await leader_of(cluster, _LEADER_WITHIN_S)
     asking = Asking(f"http://{leader.http}/state")
     alone_s = await launches_s(cluster)

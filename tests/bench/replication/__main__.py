@@ -33,24 +33,24 @@ def missing() -> list[str]:
     return [f"{text} (make bench-setup)" for text in found]
 
 
-async def bench(folder: Path, options: argparse.Namespace) -> dict[str, Any]:
+async def bench(directory: Path, options: argparse.Namespace) -> dict[str, Any]:
     results: dict[str, Any] = {"cores": os.cpu_count(), "missing": missing()}
     if "commits" in options.parts:
-        results["commits"] = await _commits(_made(folder / "commits"), options)
+        results["commits"] = await _commits(_made(directory / "commits"), options)
     if "failover" in options.parts:
-        results["failover"] = await _failover(_made(folder / "failover"), options)
+        results["failover"] = await _failover(_made(directory / "failover"), options)
     if "steady" in options.parts:
-        results["steady"] = await _steady(_made(folder / "steady"), options)
+        results["steady"] = await _steady(_made(directory / "steady"), options)
     if "returning" in options.parts:
-        results["returning"] = await _returning(folder, options)
+        results["returning"] = await _returning(directory, options)
     return results
 
 
-async def _failover(folder: Path, options: argparse.Namespace) -> list[dict[str, Any]]:
+async def _failover(directory: Path, options: argparse.Namespace) -> list[dict[str, Any]]:
     """Measures the clusters in turns, so that both have the same conditions."""
-    clusters: list[Cluster] = [Replicas(folder)]
+    clusters: list[Cluster] = [Replicas(directory)]
     if etcd.is_there():
-        clusters.append(etcd.Etcd(folder))
+        clusters.append(etcd.Etcd(directory))
     random = Random(0)
     found: list[dict[str, Any]] = []
     for way in options.ways:
@@ -77,8 +77,8 @@ async def _failover(folder: Path, options: argparse.Namespace) -> list[dict[str,
     return found
 
 
-async def _steady(folder: Path, options: argparse.Namespace) -> dict[str, Any]:
-    replicas = Replicas(folder)
+async def _steady(directory: Path, options: argparse.Namespace) -> dict[str, Any]:
+    replicas = Replicas(directory)
     async with up(replicas):
         result = await steady.bench(
             replicas, idle_s=options.steady_seconds, loaded_s=options.loaded_seconds
@@ -91,7 +91,7 @@ async def _steady(folder: Path, options: argparse.Namespace) -> dict[str, Any]:
     return asdict(result)
 
 
-async def _returning(folder: Path, options: argparse.Namespace) -> dict[str, Any]:
+async def _returning(directory: Path, options: argparse.Namespace) -> dict[str, Any]:
     results: dict[str, Any] = {}
     kinds: list[tuple[str, Mapping[str, int]]] = [
         ("entries", returning.WHOLE_LOG),
@@ -100,7 +100,7 @@ async def _returning(folder: Path, options: argparse.Namespace) -> dict[str, Any
     if options.one_by_one:
         kinds = [("entries of one command", returning.MANY_ENTRIES)]
     for how, settings in kinds:
-        replicas = Replicas(_made(folder / how), settings, one_by_one=options.one_by_one)
+        replicas = Replicas(_made(directory / how), settings, one_by_one=options.one_by_one)
         async with up(replicas):
             result = await returning.bench(
                 replicas, commands=options.commands, outstanding=1000 if options.one_by_one else 64
@@ -123,10 +123,10 @@ async def _returning(folder: Path, options: argparse.Namespace) -> dict[str, Any
     return results
 
 
-async def _commits(folder: Path, options: argparse.Namespace) -> dict[str, Any]:
+async def _commits(directory: Path, options: argparse.Namespace) -> dict[str, Any]:
     ways = await commits.bench(
-        folder,
-        etcd.Etcd(folder) if etcd.is_there() else None,
+        directory,
+        etcd.Etcd(directory) if etcd.is_there() else None,
         outstanding=options.outstanding,
         seconds=options.seconds,
         rounds=options.rounds,
@@ -151,9 +151,9 @@ def _print_ways(ways: Sequence[commits.Way], ratios: Sequence[commits.Ratio]) ->
         print(f"  {ratio.way} beside {ratio.beside}: best rate {ratio.best_rate:.2f} times{p50}")
 
 
-def _made(folder: Path) -> Path:
-    folder.mkdir()
-    return folder
+def _made(directory: Path) -> Path:
+    directory.mkdir()
+    return directory
 
 
 def main() -> None:
@@ -181,11 +181,11 @@ def main() -> None:
         parser.error(f"no such part: {', '.join(sorted(unknown))}; there are {', '.join(PARTS)}")
     for text in missing():
         print(text, file=sys.stderr)
-    folder = Path(tempfile.mkdtemp(prefix="trimast-bench-", dir=options.dir))
+    directory = Path(tempfile.mkdtemp(prefix="trimast-bench-", dir=options.dir))
     try:
-        results = asyncio.run(bench(folder, options))
+        results = asyncio.run(bench(directory, options))
     finally:
-        shutil.rmtree(folder, ignore_errors=True)
+        shutil.rmtree(directory, ignore_errors=True)
     if options.json:
         print(json.dumps(results))
 

@@ -30,11 +30,11 @@ class Way:
 
 
 async def bench(
-    folder: Path, peer: Etcd | None, *, outstanding: Sequence[int], seconds: float, rounds: int
+    directory: Path, peer: Etcd | None, *, outstanding: Sequence[int], seconds: float, rounds: int
 ) -> list[Way]:
     """Both clusters run all the time and are loaded in turns, so that they have the same
     conditions."""
-    replicas = Replicas(folder)
+    replicas = Replicas(directory)
     async with (
         up(replicas),
         up(peer),
@@ -63,7 +63,12 @@ async def bench(
             async def native(number: int, seconds: float) -> Measured:
                 assert peer is not None
                 return await h2load.load(
-                    peer, theirs, folder, outstanding=number, seconds=seconds, size_bytes=SIZE_BYTES
+                    peer,
+                    theirs,
+                    directory,
+                    outstanding=number,
+                    seconds=seconds,
+                    size_bytes=SIZE_BYTES,
                 )
 
             async def put(number: int, seconds: float) -> Measured:

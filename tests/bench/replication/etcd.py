@@ -25,8 +25,8 @@ class Etcd:
     title = "etcd"
     put_method = "/etcdserverpb.KV/Put"
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
         ports = processes.free_ports(2 * len(NAMES))
         self._peer_ports = dict(zip(NAMES, ports[: len(NAMES)], strict=True))
         self._client_ports = dict(zip(NAMES, ports[len(NAMES) :], strict=True))
@@ -49,13 +49,13 @@ class Etcd:
     def start_one(self, name: str) -> None:
         client, peer = f"http://{self.address(name)}", self._peer_url(name)
         command = [
-            *("etcd", "--name", name, "--data-dir", str(self._folder / f"{name}.etcd")),
+            *("etcd", "--name", name, "--data-dir", str(self._directory / f"{name}.etcd")),
             *("--listen-client-urls", client, "--advertise-client-urls", client),
             *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
             *("--initial-cluster", ",".join(f"{n}={self._peer_url(n)}" for n in NAMES)),
             *("--initial-cluster-state", "new", "--log-level", "error"),
         ]
-        self._running[name] = processes.start(command, self._folder / f"{name}.etcd.log")
+        self._running[name] = processes.start(command, self._directory / f"{name}.etcd.log")
 
     async def leader(self) -> str | None:
         for name in NAMES:

@@ -18,13 +18,19 @@ def is_there() -> bool:
 
 
 async def load(
-    cluster: Cluster, name: str, folder: Path, *, outstanding: int, seconds: float, size_bytes: int
+    cluster: Cluster,
+    name: str,
+    directory: Path,
+    *,
+    outstanding: int,
+    seconds: float,
+    size_bytes: int,
 ) -> Measured:
     """One connection with this many concurrent calls."""
     body = cluster.put_request(b"x" * size_bytes)
-    framed = folder / "put.grpc"
+    framed = directory / "put.grpc"
     framed.write_bytes(b"\x00" + len(body).to_bytes(4, "big") + body)
-    log_file = folder / "h2load.log"
+    log_file = directory / "h2load.log"
     log_file.unlink(missing_ok=True)
     process = await asyncio.create_subprocess_exec(
         *("h2load", "-c", "1", "-m", str(outstanding), "-t", "1"),

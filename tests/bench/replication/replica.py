@@ -33,7 +33,7 @@ def end_at_once(fatal: Fatal) -> None:
 
 async def serve(
     replica_id: str,
-    folder: Path,
+    directory: Path,
     raft_ports: dict[str, int],
     grpc_port: int,
     settings: dict[str, Any],
@@ -45,7 +45,7 @@ async def serve(
     config = ReplicationConfig(
         cluster_id="bench",
         replica_id=replica_id,
-        data_directory=folder,
+        data_directory=directory,
         listen_port=raft_ports[replica_id],
         peers={
             name: PeerAddress("127.0.0.1", port)
@@ -74,7 +74,7 @@ def main() -> None:
         wrapper_class=structlog.make_filtering_bound_logger(30),
     )
     asked = json.loads(sys.argv[1])
-    asked["folder"] = Path(asked["folder"])
+    asked["directory"] = Path(asked["directory"])
     asyncio.run(serve(**asked))
 
 

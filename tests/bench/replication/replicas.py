@@ -27,13 +27,17 @@ class Replicas:
     stream_method = f"/{SERVICE}/Stream"
 
     def __init__(
-        self, folder: Path, settings: Mapping[str, int] | None = None, *, one_by_one: bool = False
+        self,
+        directory: Path,
+        settings: Mapping[str, int] | None = None,
+        *,
+        one_by_one: bool = False,
     ) -> None:
         """
         Args:
             one_by_one: each command gets its own entry.
         """
-        self._folder = folder
+        self._directory = directory
         self._one_by_one = one_by_one
         self._settings = dict(settings or {})
         ports = processes.free_ports(2 * len(NAMES))
@@ -58,14 +62,14 @@ class Replicas:
     def start_one(self, name: str) -> None:
         asked = {
             "replica_id": name,
-            "folder": str(self._folder / name),
+            "directory": str(self._directory / name),
             "raft_ports": self._raft_ports,
             "grpc_port": self._grpc_ports[name],
             "settings": self._settings,
             "one_by_one": self._one_by_one,
         }
         command = [sys.executable, "-m", "tests.bench.replication.replica", json.dumps(asked)]
-        self._running[name] = processes.start(command, self._folder / f"{name}.log")
+        self._running[name] = processes.start(command, self._directory / f"{name}.log")
 
     async def leader(self) -> str | None:
         for name in NAMES:

@@ -39,48 +39,48 @@ def _disturbed(options: argparse.Namespace) -> dict[str, Any]:
     return {"kill_every_s": options.kill_every, "busy": options.busy}
 
 
-async def _failover(folder: Path, options: argparse.Namespace) -> Results:
+async def _failover(directory: Path, options: argparse.Namespace) -> Results:
     sizes = _sizes(options, agents=1_000, frameworks=10, tasks=100_000, times=1)
-    async for result in failover(folder, **sizes, own_lookups=options.own_lookups):
+    async for result in failover(directory, **sizes, own_lookups=options.own_lookups):
         yield result
 
 
-async def _decline(folder: Path, options: argparse.Namespace) -> Results:
-    yield await decline(folder, **_sizes(options, agents=1_000, frameworks=100, seconds=60.0))
+async def _decline(directory: Path, options: argparse.Namespace) -> Results:
+    yield await decline(directory, **_sizes(options, agents=1_000, frameworks=100, seconds=60.0))
 
 
-async def _launches(folder: Path, options: argparse.Namespace) -> Results:
+async def _launches(directory: Path, options: argparse.Namespace) -> Results:
     sizes = _sizes(options, agents=1_000, tasks=20_000)
-    yield await launches(folder, **sizes, **_disturbed(options), is_burst=False)
+    yield await launches(directory, **sizes, **_disturbed(options), is_burst=False)
 
 
-async def _mesos(folder: Path, options: argparse.Namespace) -> Results:
+async def _mesos(directory: Path, options: argparse.Namespace) -> Results:
     sizes = _sizes(options, agents=1_000, tasks=3_000)
-    yield await mesos_launches(folder, **sizes, **_disturbed(options))
+    yield await mesos_launches(directory, **sizes, **_disturbed(options))
 
 
-async def _burst(folder: Path, options: argparse.Namespace) -> Results:
-    yield await launches(folder, **_sizes(options, agents=1_000, tasks=10_000), is_burst=True)
+async def _burst(directory: Path, options: argparse.Namespace) -> Results:
+    yield await launches(directory, **_sizes(options, agents=1_000, tasks=10_000), is_burst=True)
 
 
-async def _jobs(folder: Path, options: argparse.Namespace) -> Results:
-    yield await jobs(folder, **_sizes(options, agents=1_000, tasks=20_000))
+async def _jobs(directory: Path, options: argparse.Namespace) -> Results:
+    yield await jobs(directory, **_sizes(options, agents=1_000, tasks=20_000))
 
 
-async def _idle(folder: Path, options: argparse.Namespace) -> Results:
-    yield await idle(folder, **_sizes(options, agents=5_000, seconds=30.0))
+async def _idle(directory: Path, options: argparse.Namespace) -> Results:
+    yield await idle(directory, **_sizes(options, agents=5_000, seconds=30.0))
 
 
-async def _memory(folder: Path, options: argparse.Namespace) -> Results:
-    yield await memory(folder, **_sizes(options, agents=1_000, frameworks=10, tasks=100_000))
+async def _memory(directory: Path, options: argparse.Namespace) -> Results:
+    yield await memory(directory, **_sizes(options, agents=1_000, frameworks=10, tasks=100_000))
 
 
-async def _watching(folder: Path, options: argparse.Namespace) -> Results:
+async def _watching(directory: Path, options: argparse.Namespace) -> Results:
     sizes = _sizes(options, agents=1_000, tasks=5_000, watchers=50, times=3)
-    yield await watching(folder, **sizes)
+    yield await watching(directory, **sizes)
 
 
-async def _allocation(_folder: Path, _options: argparse.Namespace) -> Results:
+async def _allocation(_directory: Path, _options: argparse.Namespace) -> Results:
     for result in allocations():
         yield result
 
@@ -112,10 +112,10 @@ async def bench(options: argparse.Namespace) -> bool:
     # So that masters and simulators are always ended.
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, running.cancel)
     for phase in options.phases or PHASES:
-        folder = Path(tempfile.mkdtemp(prefix="trimast-scale-", dir=options.dir))
+        directory = Path(tempfile.mkdtemp(prefix="trimast-scale-", dir=options.dir))
         try:
             stalls.begin()
-            async for result in PHASES[phase](folder, options):
+            async for result in PHASES[phase](directory, options):
                 stalled_s = round(stalls.longest_s, 2)
                 print(json.dumps({"phase": phase, **result, "stalled_s": stalled_s}), flush=True)
                 stalls.begin()
@@ -124,7 +124,7 @@ async def bench(options: argparse.Namespace) -> bool:
             print(json.dumps({"phase": phase, "failed": str(error)}), flush=True)
             held = False
         finally:
-            shutil.rmtree(folder, ignore_errors=True)
+            shutil.rmtree(directory, ignore_errors=True)
     watching.cancel()
     return held
 

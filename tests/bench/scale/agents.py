@@ -118,7 +118,7 @@ class Agent:
     """
     Args:
         held: tasks that run already, with their fences.
-        finish_after_s: duration of each task; None for ever.
+        finish_after_s: duration of each task; None forever.
     """
 
     def __init__(

@@ -18,7 +18,7 @@ _POLL_S: Final = 0.1
 
 
 async def failover(
-    folder: Path,
+    directory: Path,
     *,
     agents: int,
     frameworks: int,
@@ -31,7 +31,7 @@ async def failover(
     tasks_an_agent = tasks // agents
     tasks = tasks_an_agent * agents
     masters = await start_masters(
-        folder, tasks=tasks, tasks_an_agent=tasks_an_agent, frameworks=frameworks
+        directory, tasks=tasks, tasks_an_agent=tasks_an_agent, frameworks=frameworks
     )
     async with AsyncExitStack() as stack:
         stack.push_async_callback(masters.stop)

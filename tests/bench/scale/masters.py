@@ -46,7 +46,7 @@ class Masters:
             return None
 
     def pid(self, master_id: str) -> int:
-        member = cluster_in(self.cluster.folder).member(master_id)
+        member = cluster_in(self.cluster.directory).member(master_id)
         assert member is not None
         assert member.process is not None
         return member.process.pid
@@ -63,14 +63,14 @@ class Masters:
         return self._memory_mib("VmHWM")
 
     def forget_peak_memory(self) -> None:
-        for master in cluster_in(self.cluster.folder).alive:
+        for master in cluster_in(self.cluster.directory).alive:
             Path(f"/proc/{self.pid(master.id)}/clear_refs").write_text("5")
 
     def kill(self, master_id: str) -> None:
-        kill_member(cluster_in(self.cluster.folder), master_id)
+        kill_member(cluster_in(self.cluster.directory), master_id)
 
     def start(self, master_id: str) -> None:
-        start_one(cluster_in(self.cluster.folder), master_id)
+        start_one(cluster_in(self.cluster.directory), master_id)
 
     async def until_all_follow(self) -> None:
         """Wait until a restarted master has caught up, since two of three must run."""
@@ -90,11 +90,11 @@ class Masters:
 
     async def stop(self) -> None:
         await self._finder.close()
-        await asyncio.to_thread(bring_down, self.cluster.folder)
+        await asyncio.to_thread(bring_down, self.cluster.directory)
 
     def _memory_mib(self, field: str) -> dict[str, float]:
         found = {}
-        for master in cluster_in(self.cluster.folder).alive:
+        for master in cluster_in(self.cluster.directory).alive:
             status = Path(f"/proc/{self.pid(master.id)}/status").read_text()
             line = re.search(rf"^{field}:\s+(\d+) kB$", status, re.M)
             assert line is not None
@@ -103,7 +103,7 @@ class Masters:
 
 
 async def start_masters(
-    folder: Path,
+    directory: Path,
     *,
     masters: int = 3,
     tasks: int = 0,
@@ -111,10 +111,10 @@ async def start_masters(
     frameworks: int = 0,
 ) -> Masters:
     """With `tasks`, the registry contains these with agents and frameworks; see crowded.py."""
-    cluster = await bring_up(folder / "cluster", masters=masters, agents=0)
+    cluster = await bring_up(directory / "cluster", masters=masters, agents=0)
     if tasks:
-        await asyncio.to_thread(bring_down, cluster.folder)
-        backup = folder / "crowded.backup"
+        await asyncio.to_thread(bring_down, cluster.directory)
+        backup = directory / "crowded.backup"
         # In a separate process, so that its memory is freed.
         arguments = f"{str(backup)!r}, {tasks}, {cluster.name!r}, {tasks_an_agent}, {frameworks}"
         make = (
@@ -126,5 +126,5 @@ async def start_masters(
         )
         await asyncio.to_thread(restore_all, cluster, backup)
         backup.unlink()
-        cluster = await bring_up(cluster.folder, timeout_s=_START_WITHIN_S)
+        cluster = await bring_up(cluster.directory, timeout_s=_START_WITHIN_S)
     return Masters(cluster)

@@ -15,8 +15,8 @@ TOO_LARGE: Final = {"command": ["true"], "cpus": 100_000}
 """Fits on no agent, so that all instances wait."""
 
 
-async def jobs(folder: Path, *, agents: int, tasks: int, patience_s: float) -> dict[str, Any]:
-    async with with_agents(folder, agents, patience_s) as (masters, linked):
+async def jobs(directory: Path, *, agents: int, tasks: int, patience_s: float) -> dict[str, Any]:
+    async with with_agents(directory, agents, patience_s) as (masters, linked):
         before = await masters.leader()
         assert before is not None
         async with JobClient(masters.cluster.master_addresses, patience_s) as client:

@@ -45,7 +45,7 @@ class _Side:
 
 
 async def watching(
-    folder: Path, *, agents: int, tasks: int, watchers: int, times: int, patience_s: float
+    directory: Path, *, agents: int, tasks: int, watchers: int, times: int, patience_s: float
 ) -> dict[str, Any]:
     """
     Args:
@@ -53,7 +53,7 @@ async def watching(
         times: pairs of rounds, one without watchers and one with them.
     """
     without, with_them = _Side(), _Side()
-    async with with_agents(folder, agents, patience_s) as (masters, linked):
+    async with with_agents(directory, agents, patience_s) as (masters, linked):
         before = await masters.leader()
         assert before is not None
         await _round(masters, before.master_id, tasks, 0, _Side(), patience_s)  # To warm up.

@@ -16,10 +16,10 @@ from tests.conformance.pymesos import installing
 
 
 async def decline(
-    folder: Path, *, agents: int, frameworks: int, seconds: float, patience_s: float
+    directory: Path, *, agents: int, frameworks: int, seconds: float, patience_s: float
 ) -> dict[str, Any]:
     """Frameworks that decline every offer for 5 s."""
-    async with with_agents(folder, agents, patience_s) as (masters, _):
+    async with with_agents(directory, agents, patience_s) as (masters, _):
         arguments = ("--masters", masters.addresses, "--frameworks", str(frameworks))
         async with Simulator("frameworks", *arguments) as declining:
             subscribed = await declining.until(lambda f: f["settled_s"] is not None, patience_s)
@@ -36,7 +36,7 @@ async def decline(
 
 
 async def launches(
-    folder: Path,
+    directory: Path,
     *,
     agents: int,
     tasks: int,
@@ -51,7 +51,7 @@ async def launches(
         kill_every_s: kill the leader so often; None: never.
         busy: processes that do nothing but use a core each.
     """
-    async with with_agents(folder, agents, patience_s) as (masters, linked), _busy(busy):
+    async with with_agents(directory, agents, patience_s) as (masters, linked), _busy(busy):
         before = await masters.leader()
         assert before is not None
         arguments = ("--masters", masters.addresses, "--frameworks", "1", "--tasks", str(tasks))
@@ -95,7 +95,7 @@ async def launches(
 
 
 async def mesos_launches(
-    folder: Path,
+    directory: Path,
     *,
     agents: int,
     tasks: int,
@@ -104,9 +104,9 @@ async def mesos_launches(
     busy: int = 0,
 ) -> dict[str, Any]:
     """A framework on pymesos launches until `tasks` were answered with 202; see `launches`."""
-    async with with_agents(folder, agents, patience_s) as (masters, linked), _busy(busy):
+    async with with_agents(directory, agents, patience_s) as (masters, linked), _busy(busy):
         arguments = ("--master", masters.cluster.masters[0].http, "--tasks", str(tasks))
-        environment = {"PYTHONPATH": str(installing.FOLDER)}
+        environment = {"PYTHONPATH": str(installing.DIRECTORY)}
         async with Simulator("mesos_client", *arguments, environment=environment) as client:
             killed = await _kill_until(
                 masters,
@@ -171,9 +171,11 @@ def _cpu_s(masters: Masters, leader_id: str, agents: Simulator) -> dict[str, flo
     }
 
 
-async def idle(folder: Path, *, agents: int, seconds: float, patience_s: float) -> dict[str, Any]:
+async def idle(
+    directory: Path, *, agents: int, seconds: float, patience_s: float
+) -> dict[str, Any]:
     """Agents that start at the same time and then have nothing to do."""
-    masters = await start_masters(folder)
+    masters = await start_masters(directory)
     try:
         begun_s = time.monotonic()
         arguments = ("--masters", masters.addresses, "--agents", str(agents))
@@ -193,12 +195,12 @@ async def idle(folder: Path, *, agents: int, seconds: float, patience_s: float) 
 
 
 async def memory(
-    folder: Path, *, agents: int, frameworks: int, tasks: int, patience_s: float
+    directory: Path, *, agents: int, frameworks: int, tasks: int, patience_s: float
 ) -> dict[str, Any]:
     """Additional memory of masters with `tasks` running, compared with one task per agent."""
     used_mib = []
     for tasks_an_agent in (1, tasks // agents):
-        restored = folder / str(tasks_an_agent)
+        restored = directory / str(tasks_an_agent)
         async with with_agents(
             restored, agents, patience_s, tasks_an_agent=tasks_an_agent, frameworks=frameworks
         ) as (masters, _):
@@ -233,11 +235,14 @@ async def _spent(masters: Masters, seconds: float) -> dict[str, Any]:
 
 @asynccontextmanager
 async def with_agents(
-    folder: Path, agents: int, patience_s: float, *, tasks_an_agent: int = 0, frameworks: int = 1
+    directory: Path, agents: int, patience_s: float, *, tasks_an_agent: int = 0, frameworks: int = 1
 ) -> AsyncIterator[tuple[Masters, Simulator]]:
     """Masters with all agents registered. Raises TimeoutError if that takes too long."""
     masters = await start_masters(
-        folder, tasks=agents * tasks_an_agent, tasks_an_agent=tasks_an_agent, frameworks=frameworks
+        directory,
+        tasks=agents * tasks_an_agent,
+        tasks_an_agent=tasks_an_agent,
+        frameworks=frameworks,
     )
     try:
         arguments = ("--masters", masters.addresses, "--agents", str(agents))

@@ -21,14 +21,14 @@ _INFO: Final[Mapping[str, Mapping[str, Any]]] = {
 _COUNTED: Final = ("slaves_", "tasks_unreachable", "tasks_running")
 
 
-def tell(side: Side, folder: Path) -> None:
+def tell(side: Side, directory: Path) -> None:
     """
     Args:
-        folder: for the reports of executors.
+        directory: for the reports of executors.
     """
     [agent] = side.ask(side.master, "/slaves").document["slaves"]
     named = {"agent_id": {"value": agent["id"]}}
-    drained = _with_a_task(side, folder, "drained", "aware")
+    drained = _with_a_task(side, directory, "drained", "aware")
     _order(side, "DRAIN_AGENT", named)
     drained.hear(drained="KILLED")
     _note_latest(side, drained, "drained")
@@ -36,7 +36,7 @@ def tell(side: Side, folder: Path) -> None:
     drained.call("TEARDOWN")
     side.wait("/slave(1)/state", lambda state: not state["frameworks"])
     _order(side, "REACTIVATE_AGENT", named)
-    aware, unaware = (_with_a_task(side, folder, name, name) for name in _INFO)
+    aware, unaware = (_with_a_task(side, directory, name, name) for name in _INFO)
     watch = side.subscribe(side.master, OPERATOR, {"type": "SUBSCRIBE"})
     watch.until("HEARTBEAT")
     side.kill_agent()
@@ -53,12 +53,12 @@ def _order(side: Side, kind: str, fields: Mapping[str, Any]) -> Answer:
     return side.ask(side.master, OPERATOR, {"type": kind, kind.lower(): fields})
 
 
-def _with_a_task(side: Side, folder: Path, name: str, kind: str) -> Framework:
+def _with_a_task(side: Side, directory: Path, name: str, kind: str) -> Framework:
     """Its executor ends with the agent."""
     framework = Framework(side, name, checkpoint=True, **_INFO[kind])
     offer = framework.offer()
     framework.call("SUPPRESS")
-    executor = an_executor(folder / name, framework.id)
+    executor = an_executor(directory / name, framework.id)
     framework.accept(offer, launch(a_task(name, offer, "", executor=executor)))
     framework.hear(**{name: "RUNNING"})
     framework.stream.seen.clear()

@@ -23,7 +23,7 @@ from typing import Final
 
 from trimast.local.lifecycle import free_ports
 
-FOLDER: Final = Path(os.environ.get("REAL_MESOS") or Path(sys.prefix) / "mesos")
+DIRECTORY: Final = Path(os.environ.get("REAL_MESOS") or Path(sys.prefix) / "mesos")
 """Holds the installation, 280 MB."""
 VERSION: Final = "1.11.0"
 ATTRIBUTES: Final = "rack:top;generation:3;slots:[1-2]"
@@ -42,7 +42,7 @@ _FROM_DEBIAN: Final = (
 
 def why_not() -> str:
     """Why this machine cannot run a real Mesos; "" if it can."""
-    if (FOLDER / "ready").exists():
+    if (DIRECTORY / "ready").exists():
         return ""
     if shutil.which("micromamba") is None:
         return "a real Mesos needs micromamba, which installs its old Python"
@@ -54,11 +54,11 @@ def why_not() -> str:
 
 def install() -> None:
     """Takes a minute. Installs nothing into the system."""
-    if (FOLDER / "ready").exists():
+    if (DIRECTORY / "ready").exists():
         return
-    shutil.rmtree(FOLDER, ignore_errors=True)
-    (FOLDER / "debian").mkdir(parents=True)
-    root, env = FOLDER / "mamba", FOLDER / "env"
+    shutil.rmtree(DIRECTORY, ignore_errors=True)
+    (DIRECTORY / "debian").mkdir(parents=True)
+    root, env = DIRECTORY / "mamba", DIRECTORY / "env"
     create = ("micromamba", "create", "-y", "-r", root, "-p", env, "-c", "conda-forge")
     _run(*create, *_FROM_CONDA)
     shutil.rmtree(root)
@@ -66,11 +66,11 @@ def install() -> None:
     _run(pip, "install", *_FROM_PYPI)
     for package in ("scheduler", "interface"):
         _unpack(pip, f"mesos.{package}==={VERSION}.linux-x86_64")
-    (FOLDER / "python" / "mesos" / "__init__.py").touch()
-    _run("apt-get", "download", *_FROM_DEBIAN, cwd=FOLDER / "debian")
-    for package_file in (FOLDER / "debian").glob("*.deb"):
-        _run("dpkg-deb", "-x", package_file, FOLDER / "debian")
-    (FOLDER / "ready").touch()
+    (DIRECTORY / "python" / "mesos" / "__init__.py").touch()
+    _run("apt-get", "download", *_FROM_DEBIAN, cwd=DIRECTORY / "debian")
+    for package_file in (DIRECTORY / "debian").glob("*.deb"):
+        _run("dpkg-deb", "-x", package_file, DIRECTORY / "debian")
+    (DIRECTORY / "ready").touch()
 
 
 @contextlib.contextmanager
@@ -82,10 +82,10 @@ def running(resources: str, log: Path) -> Iterator[tuple[str, Callable[[], None]
         log: receives the output of Mesos and of tasks.
     """
     [port] = free_ports(1, Random())
-    with TemporaryDirectory(prefix="mesos-") as folder, log.open("wb") as output:
+    with TemporaryDirectory(prefix="mesos-") as directory, log.open("wb") as output:
         process = subprocess.Popen(
-            [FOLDER / "env" / "bin" / "python", _INSIDE / "cluster.py"],
-            env=_environment(Path(folder), resources, port),
+            [DIRECTORY / "env" / "bin" / "python", _INSIDE / "cluster.py"],
+            env=_environment(Path(directory), resources, port),
             stdout=output,
             stderr=subprocess.STDOUT,
             start_new_session=True,
@@ -93,32 +93,32 @@ def running(resources: str, log: Path) -> Iterator[tuple[str, Callable[[], None]
         try:
             address = f"127.0.0.1:{port}"
             _wait_until_it_serves(process, address, log)
-            yield address, (Path(folder) / _AGENT_DIES_WITH).touch
+            yield address, (Path(directory) / _AGENT_DIES_WITH).touch
         finally:
             os.killpg(process.pid, signal.SIGKILL)
             process.wait()
 
 
-def _environment(folder: Path, resources: str, port: int) -> Mapping[str, str]:
-    programs = folder / "programs"
+def _environment(directory: Path, resources: str, port: int) -> Mapping[str, str]:
+    programs = directory / "programs"
     programs.mkdir()
     for name in ("containerizer", "executor"):
         program = programs / f"mesos-{name}"
         program.write_text(f"#!{sys.executable}\n" + (_INSIDE / f"{name}.py").read_text())
         program.chmod(0o755)
-    debian = FOLDER / "debian"
+    debian = DIRECTORY / "debian"
     libraries = (
-        FOLDER / "env/lib",
+        DIRECTORY / "env/lib",
         *(debian / part / "x86_64-linux-gnu" for part in ("usr/lib", "lib")),
     )
     return {
         "PATH": os.environ["PATH"],
-        "PYTHONPATH": str(FOLDER / "python"),
+        "PYTHONPATH": str(DIRECTORY / "python"),
         "LD_LIBRARY_PATH": ":".join(map(str, libraries)),
         "LIBPROCESS_IP": "127.0.0.1",
         "LIBPROCESS_PORT": str(port),
-        "MESOS_WORK_DIR": str(folder / "work"),
-        "AGENT_DIES_WITH": str(folder / _AGENT_DIES_WITH),
+        "MESOS_WORK_DIR": str(directory / "work"),
+        "AGENT_DIES_WITH": str(directory / _AGENT_DIES_WITH),
         "MESOS_AGENT_PING_TIMEOUT": "1secs",
         "MESOS_NUM_SLAVES": "1",
         "MESOS_RESOURCES": resources,
@@ -150,17 +150,17 @@ def _has_an_agent(address: str) -> bool:
 
 def _unpack(pip: Path, package: str) -> None:
     """The archives have no setup.py, so pip downloads and unpacks them, and then gives up."""
-    with TemporaryDirectory() as folder:
+    with TemporaryDirectory() as directory:
         options = ("--no-deps", "--no-clean", "--no-binary", ":all:")
         subprocess.run(
-            [str(pip), "download", *options, "-d", folder, package],
-            env={**os.environ, "TMPDIR": folder},
+            [str(pip), "download", *options, "-d", directory, package],
+            env={**os.environ, "TMPDIR": directory},
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
             check=False,
         )
-        for found in Path(folder).rglob("dist-packages/mesos"):
-            shutil.copytree(found, FOLDER / "python" / "mesos", dirs_exist_ok=True)
+        for found in Path(directory).rglob("dist-packages/mesos"):
+            shutil.copytree(found, DIRECTORY / "python" / "mesos", dirs_exist_ok=True)
 
 
 def _run(*command: str | Path, cwd: Path | None = None) -> None:

@@ -38,13 +38,13 @@ _INFO: Final[Mapping[str, Any]] = {
 }
 
 
-def tell(side: Side, folder: Path) -> None:
+def tell(side: Side, directory: Path) -> None:
     """
     Args:
-        folder: for the reports of executors.
+        directory: for the reports of executors.
     """
     careful = Framework(side, "careful", **_INFO)
-    offer = _launch(side, careful, folder)
+    offer = _launch(side, careful, directory)
     ask_about_tasks(side, "busy")
     read_files(side, f"/frameworks/{careful.id}/executors/keeper/runs/latest")
     _ask_about_nobody(side, careful, offer)
@@ -61,22 +61,22 @@ def tell(side: Side, folder: Path) -> None:
     events = [event for event in careful.stream.seen if event["type"] not in {"OFFERS", "FAILURE"}]
     side.note_events("careful scheduler", events)
     for name in ("detailed", "group"):
-        lines = [json.loads(line) for line in (folder / name).read_text().splitlines()]
+        lines = [json.loads(line) for line in (directory / name).read_text().splitlines()]
         side.note_events(f"{name} executor", [each for each in lines if each["type"] != "KILL"])
 
 
-def _launch(side: Side, careful: Framework, folder: Path) -> Mapping[str, Any]:
+def _launch(side: Side, careful: Framework, directory: Path) -> Mapping[str, Any]:
     """Returns the offer."""
     offer = careful.offer()
     careful.call("SUPPRESS")
     reserved = amounts(0.1, 32, reservations=_RESERVED)
     check = {"type": "TCP", "tcp": {"port": 80}, "delay_seconds": 500}
     keeper = a_task("keeper", offer, "echo hello > file; sleep 1000")
-    detailed = an_executor(folder / "detailed", careful.id)
+    detailed = an_executor(directory / "detailed", careful.id)
     detailed["command"] |= {"user": getpass.getuser()}
     detailed |= {"container": {"type": "MESOS"}, "shutdown_grace_period": {"nanoseconds": 10**9}}
     settings = {"check": check, "health_check": {**check, "grace_period_seconds": 900}}
-    group = an_executor(folder / "group", careful.id)
+    group = an_executor(directory / "group", careful.id)
     group["executor_id"] = {"value": "group"}
     group["resources"].append(_DISK)
     grouped = {"tasks": [a_task(name, offer, "sleep 1000") for name in ("first", "second")]}

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 TIMEOUT_S: Final = 30.0
 STORY_S_MAX: Final = 120.0
-"""Heartbeats would keep a reader waiting for ever for an event that does not come."""
+"""Heartbeats would keep a reader waiting forever for an event that does not come."""
 POLL_S: Final = 0.1
 JSON: Final = "application/json"
 

@@ -30,17 +30,17 @@ ENDED: Final = 6
 PORTS: Final = {"range": [{"begin": 31000, "end": 31001}]}
 
 
-def tell(side: Side, folder: Path) -> None:
+def tell(side: Side, directory: Path) -> None:
     """
     Args:
-        folder: for the reports of executors.
+        directory: for the reports of executors.
     """
     ask_everything(side, "new")
     watch = side.subscribe(side.master, OPERATOR, {"type": "SUBSCRIBE"})
     watch.until("HEARTBEAT")
-    modern = _modern_framework(side, folder / "modern")
+    modern = _modern_framework(side, directory / "modern")
     _end_offers(side, modern)
-    old = _old_framework(side, folder / "old")
+    old = _old_framework(side, directory / "old")
     side.wait("/state", lambda state: _ended(state) == ENDED)
     _end_offers(side, old)
     modern.call("REVIVE")
@@ -57,7 +57,7 @@ def tell(side: Side, folder: Path) -> None:
     side.wait("/slaves", lambda page: not page["slaves"][0]["used_resources"]["cpus"])
     side.wait("/slave(1)/state", lambda state: not state["frameworks"])
     ask_everything(side, "ended")
-    second_story.tell(side, folder)
+    second_story.tell(side, directory)
     watch.until("FRAMEWORK_ADDED")  # Tasks of removed frameworks have ended before this one.
     give_orders(side)
     send_invalid_calls(side)
@@ -65,7 +65,7 @@ def tell(side: Side, folder: Path) -> None:
     side.note_events("old scheduler", _with_one_offer(old.stream.seen))
     side.note_events("watch", [_without_later_state(event) for event in watch.seen])
     for name in ("modern", "old"):
-        lines = [json.loads(line) for line in (folder / name).read_text().splitlines()]
+        lines = [json.loads(line) for line in (directory / name).read_text().splitlines()]
         side.note_events(f"{name} executor", lines)
 
 

@@ -64,7 +64,7 @@ SETTINGS: Final[Mapping[str, Mapping[str, Any]]] = {
 }
 
 
-def try_settings(side: Side, _folder: Path) -> None:
+def try_settings(side: Side, _directory: Path) -> None:
     """What becomes of an accepted task depends on the machine, and is not compared."""
     framework = Framework(side, "demanding")
     offer = framework.offer()

@@ -22,7 +22,7 @@ from trimast.local.startup import SETTINGS_NAME
 SETTINGS: Final = f"""
 [master]
 agent_ping_ms = 1000
-agent_silence_max_ms = 8000
+agent_timeout_ms = 8000
 [agent]
 attributes = "{real_mesos.ATTRIBUTES}"
 executor_idle_ms = 3000
@@ -32,26 +32,26 @@ STORIES: Final[tuple[Story, ...]] = (story.tell, try_settings, third_story.tell,
 """Each begins with new clusters."""
 
 
-def heard(tell: Story, side: Side, folder: Path) -> Side:
+def heard(tell: Story, side: Side, directory: Path) -> Side:
     """With all that it has answered."""
-    folder.mkdir()
+    directory.mkdir()
     with closing(side):
-        tell(side, folder)
+        tell(side, directory)
     return side
 
 
-def differences_in(tell: Story, folder: Path) -> list[Difference]:
-    local = folder / "cluster"
+def differences_in(tell: Story, directory: Path) -> list[Difference]:
+    local = directory / "cluster"
     local.mkdir(parents=True)
-    with real_mesos.running(story.RESOURCES, folder / "mesos.log") as (address, kill_agent):
-        mesos = heard(tell, Side(address, address, kill_agent), folder / "mesos")
+    with real_mesos.running(story.RESOURCES, directory / "mesos.log") as (address, kill_agent):
+        mesos = heard(tell, Side(address, address, kill_agent), directory / "mesos")
     (local / SETTINGS_NAME).write_text(SETTINGS)
     cluster = asyncio.run(bring_up(local, masters=1, agents=1, resources=story.RESOURCES))
     try:
         [master], [agent] = cluster.masters, cluster.agents
         assert agent.process is not None
         kill_agent = partial(os.kill, agent.process.pid, signal.SIGKILL)
-        trimast = heard(tell, Side(master.http, agent.http, kill_agent), folder / "trimast")
+        trimast = heard(tell, Side(master.http, agent.http, kill_agent), directory / "trimast")
     finally:
         end_cluster(local)
     return compare(mesos, trimast)

@@ -33,17 +33,17 @@ _TALKERS: Final = ("addressed", "limited", "wordy", "restless")
 """See `an_executor.py`."""
 
 
-def tell(side: Side, folder: Path) -> None:
+def tell(side: Side, directory: Path) -> None:
     """
     Args:
-        folder: for the reports of executors.
+        directory: for the reports of executors.
     """
     watch = side.subscribe(side.master, OPERATOR, {"type": "SUBSCRIBE"})
     watch.until("HEARTBEAT")
     framework = Framework(side, "changing", **_INFO)
     offer = framework.offer()
     framework.call("SUPPRESS")
-    executor = an_executor(folder / "talking", framework.id)
+    executor = an_executor(directory / "talking", framework.id)
     tasks = [a_task(name, offer, "", executor=executor) for name in _TALKERS]
     tasks[0]["resources"].append(_VOLUME)
     refined = amounts(0.1, 32, reservations=[{"type": "DYNAMIC", "role": "eng"}])

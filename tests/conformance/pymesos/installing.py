@@ -1,4 +1,4 @@
-"""Installs pymesos into a separate folder: `python -m tests.conformance.pymesos.installing`.
+"""Installs pymesos into a separate directory: `python -m tests.conformance.pymesos.installing`.
 
 Neither Trimast nor other tests import it. The C extension of its HTTP parser does not compile with
 Python 3.11, so only the Python files of that package are installed. The parser falls back to them.
@@ -11,7 +11,7 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
-FOLDER: Final = Path(sys.prefix) / "pymesos"
+DIRECTORY: Final = Path(sys.prefix) / "pymesos"
 WHEELS: Final = ("pymesos==0.3.15", "addict==2.4.0", "kazoo==2.11.0", "six==1.16.0")
 PARSER: Final = "http-parser==0.9.0"
 
@@ -24,18 +24,18 @@ def pip(*arguments: str) -> None:
 
 
 def install() -> None:
-    pip("install", "--target", str(FOLDER), "--upgrade", *WHEELS)
-    with tempfile.TemporaryDirectory() as folder:
-        pip("download", "--no-binary", ":all:", "--dest", folder, PARSER)
-        (archive,) = Path(folder).glob("*.tar.gz")
+    pip("install", "--target", str(DIRECTORY), "--upgrade", *WHEELS)
+    with tempfile.TemporaryDirectory() as directory:
+        pip("download", "--no-binary", ":all:", "--dest", directory, PARSER)
+        (archive,) = Path(directory).glob("*.tar.gz")
         with tarfile.open(archive) as packed:
             for member in packed.getmembers():
                 path = Path(member.name)
                 if path.parts[1:-1] == ("http_parser",) and path.suffix == ".py":
                     content = packed.extractfile(member)
                     assert content is not None
-                    (FOLDER / "http_parser").mkdir(exist_ok=True)
-                    (FOLDER / "http_parser" / path.name).write_bytes(content.read())
+                    (DIRECTORY / "http_parser").mkdir(exist_ok=True)
+                    (DIRECTORY / "http_parser" / path.name).write_bytes(content.read())
 
 
 if __name__ == "__main__":

@@ -48,7 +48,7 @@ def test_a_pymesos_framework_survives_two_failovers(
     cluster = start_with_zookeeper_ports(start_cluster, tmp_path)
     ledger = tmp_path / "ledger"
     executor = shlex.join([sys.executable, str(HERE / "an_executor.py")])
-    executor = f"PYTHONPATH={shlex.quote(str(installing.FOLDER))} exec {executor}"
+    executor = f"PYTHONPATH={shlex.quote(str(installing.DIRECTORY))} exec {executor}"
     leader = asyncio.run(leader_of(cluster, LEADER_WITHIN_S))
     address = next(m for m in cluster.masters if m.id != leader.id).http
     if knows == "ZooKeeper":
@@ -61,7 +61,7 @@ def test_a_pymesos_framework_survives_two_failovers(
     deadline_s = time.monotonic() + DONE_WITHIN_S
     with subprocess.Popen(
         [*command, str(ledger), executor],
-        env={**os.environ, "PYTHONPATH": str(installing.FOLDER)},
+        env={**os.environ, "PYTHONPATH": str(installing.DIRECTORY)},
         stdout=subprocess.PIPE,
         text=True,
     ) as scheduler:
@@ -76,11 +76,11 @@ def test_a_pymesos_framework_survives_two_failovers(
             finished = sum("TASK_FINISHED" in told for told in states.values())
             if kills and finished >= kills[0]:
                 kills.pop(0)
-                kill_leader(cluster_in(cluster.folder))
+                kill_leader(cluster_in(cluster.directory))
                 if not kills:
                     # The first one was away until now. A majority has to be there, and so has the
                     # only address that pymesos knows.
-                    asyncio.run(revive(cluster.folder))
+                    asyncio.run(revive(cluster.directory))
     assert scheduler.returncode == 0
     assert kills == []
     assert len(ids) == 1

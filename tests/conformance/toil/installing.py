@@ -9,23 +9,23 @@ import sys
 from pathlib import Path
 from typing import Final
 
-FOLDER: Final = Path(sys.prefix) / "toil"
-PYTHON: Final = FOLDER / "bin" / "python"
+DIRECTORY: Final = Path(sys.prefix) / "toil"
+PYTHON: Final = DIRECTORY / "bin" / "python"
 PACKAGE: Final = "toil[mesos]==9.6.0"
 WHY_NOT: Final = "needs micromamba: python -m tests.conformance.toil.installing"
 
 
 def is_installed() -> bool:
-    return (FOLDER / "installed").exists()
+    return (DIRECTORY / "installed").exists()
 
 
 def install() -> None:
     """Raises CalledProcessError."""
-    shutil.rmtree(FOLDER, ignore_errors=True)
-    create = ("micromamba", "create", "-qy", "-p", FOLDER, "-c", "conda-forge")
+    shutil.rmtree(DIRECTORY, ignore_errors=True)
+    create = ("micromamba", "create", "-qy", "-p", DIRECTORY, "-c", "conda-forge")
     subprocess.run([*create, "python=3.10", "pip"], check=True)
     subprocess.run([PYTHON, "-m", "pip", "install", "-q", PACKAGE], check=True)
-    (FOLDER / "installed").touch()
+    (DIRECTORY / "installed").touch()
 
 
 if __name__ == "__main__":

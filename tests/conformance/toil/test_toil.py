@@ -48,7 +48,7 @@ def test_a_workflow_needs_one_address(
     (tmp_path / "workflow").mkdir()
     script = shutil.copy(HERE / "a_workflow.py", tmp_path / "workflow")
     # The executor is found where Toil is, if that is in an environment of its own.
-    environment = {**os.environ, "TOIL_CHECK_ENV": "True", "VIRTUAL_ENV": str(installing.FOLDER)}
+    environment = {**os.environ, "TOIL_CHECK_ENV": "True", "VIRTUAL_ENV": str(installing.DIRECTORY)}
     with (
         through(cluster) as address,
         killed_leaders(cluster, first_after_s=FIRST_KILL_S, away_s=AWAY_S, spare=address) as killed,

@@ -21,8 +21,8 @@ def main() -> None:
     parser.add_argument("--seed", type=int, default=random.randrange(10**6))
     parser.add_argument("--only", type=int, nargs="+", help="repeat these requests")
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder:
-        fuzzing = Fuzzing(Path(folder) / "cluster", options.seed)
+    with tempfile.TemporaryDirectory() as directory:
+        fuzzing = Fuzzing(Path(directory) / "cluster", options.seed)
         work = fuzzing.repeat(options.only) if options.only else fuzzing.run(options.seconds)
         sys.stdout.write(f"seed {options.seed}\n")
         asyncio.run(work)

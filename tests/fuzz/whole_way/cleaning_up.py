@@ -15,7 +15,7 @@ PAUSE_S: Final = 0.02
 _PROBE: Final = {"name": "probe", "command": ["true"], "cpus": 0.01, "memory": 1}
 
 
-async def fault_of_work(cluster: FuzzedCluster) -> str | None:
+async def validate_work(cluster: FuzzedCluster) -> str | None:
     """None if a new job runs, and all others and all tasks have ended."""
     work = _Work(cluster)
     try:
@@ -108,7 +108,7 @@ def _is_explained(job: Any) -> bool:
             return True
 
 
-async def fault_of_command(cluster: FuzzedCluster) -> str | None:
+async def validate_command(cluster: FuzzedCluster) -> str | None:
     """None if `trimast run` works."""
     await cluster.framework.pause()
     masters = ",".join(cluster.master_addresses)

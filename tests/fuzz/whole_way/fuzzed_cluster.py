@@ -34,7 +34,7 @@ class FuzzedCluster:
     """Runs within `async with`.
 
     Args:
-        folder: for its files; it must not exist.
+        directory: for its files; it must not exist.
 
     Attributes:
         framework: is subscribed all the time.
@@ -45,8 +45,8 @@ class FuzzedCluster:
     leader: grpc.aio.Channel
     logs: Logs
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
         self._running = AsyncExitStack()
 
     async def __aenter__(self) -> Self:
@@ -63,7 +63,9 @@ class FuzzedCluster:
 
     async def _start(self) -> None:
         async with AsyncExitStack() as running:
-            self._members = await bring_up(self._folder, masters=3, agents=1, resources=RESOURCES)
+            self._members = await bring_up(
+                self._directory, masters=3, agents=1, resources=RESOURCES
+            )
             running.push_async_callback(asyncio.to_thread, self._remove)
             leads = await _who_leads(self._members)
             self._epoch = leads.epoch
@@ -79,13 +81,13 @@ class FuzzedCluster:
             known = KnownIds(agent_id=agent.agent_id, task_id=LASTING, job=LASTING)
             self.framework = LiveFramework(leader.http, known)
             running.push_async_callback(self.framework.close)
-            self.logs = Logs(self._folder / "logs")
+            self.logs = Logs(self._directory / "logs")
             await self.ask("POST", "/jobs", {"name": LASTING, **_JOB})
             self._running = running.pop_all()
 
     def _remove(self) -> None:
-        bring_down(self._folder, grace_s=STOP_GRACE_S)
-        shutil.rmtree(self._folder)
+        bring_down(self._directory, grace_s=STOP_GRACE_S)
+        shutil.rmtree(self._directory)
 
     @property
     def master_addresses(self) -> list[str]:

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from tests.fuzz.whole_way.choosing import request_of
-from tests.fuzz.whole_way.cleaning_up import fault_of_command, fault_of_work
+from tests.fuzz.whole_way.cleaning_up import validate_command, validate_work
 from tests.fuzz.whole_way.findings import Findings, Outcome
 from tests.fuzz.whole_way.fuzzed_cluster import LEADER_CHANGED, FuzzedCluster
 from tests.fuzz.whole_way.sending import Answer
@@ -20,11 +20,11 @@ AT_ONCE: Final = 8
 class Fuzzing:
     """
     Args:
-        folder: for the cluster; it must not exist.
+        directory: for the cluster; it must not exist.
     """
 
-    def __init__(self, folder: Path, seed: int) -> None:
-        self._cluster = FuzzedCluster(folder)
+    def __init__(self, directory: Path, seed: int) -> None:
+        self._cluster = FuzzedCluster(directory)
         self._seed = seed
         self._left_out: set[tuple[str, str]] = set()
         """Calls with oddities that have done harm. Without them, a run finds more."""
@@ -38,7 +38,7 @@ class Fuzzing:
                 if time.monotonic() > end_s:
                     break
                 await self._try(range(batch * BATCH, (batch + 1) * BATCH))
-            if fault := await fault_of_command(self._cluster):
+            if fault := await validate_command(self._cluster):
                 self.findings.add(fault, fault)
 
     async def repeat(self, numbers: Iterable[int]) -> None:
@@ -50,7 +50,7 @@ class Fuzzing:
     async def _try(self, numbers: range) -> None:
         answers = await self._send_at_once(numbers)
         fault = await self._cluster.fault()
-        stuck = None if fault else await fault_of_work(self._cluster)
+        stuck = None if fault else await validate_work(self._cluster)
         tracebacks = self._cluster.logs.new_tracebacks()
         bad = [number for number in answers if answers[number].is_bad]
         if fault or stuck:
@@ -89,7 +89,7 @@ class Fuzzing:
         fault = await self._cluster.fault()
         took_s = self._cluster.leader_cpu_s() - begun_s
         if fault is None and with_work:
-            fault = await fault_of_work(self._cluster)
+            fault = await validate_work(self._cluster)
         tracebacks = self._cluster.logs.new_tracebacks()
         outcome = Outcome(request, answer, fault, took_s, tracebacks)
         if outcome.is_harmful:

@@ -26,7 +26,7 @@ def page_question(random: Random, known: KnownIds) -> PageQuestion:
         "tasks": {"skip": 1, "text": "t", "state": "running"},
         "task": {**task, "fence": 9},
         "file": {**task, "path": "stdout", "offset": 0},
-        "folder": {**task, "path": ""},
+        "directory": {**task, "path": ""},
         "launches": task,
         "usage": task,
         "reserved": {"agent_id": known.agent_id},

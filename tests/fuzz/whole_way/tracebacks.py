@@ -32,14 +32,14 @@ class Traceback:
 
 
 class Logs:
-    """Reads the log files of a folder, each part once."""
+    """Reads the log files of a directory, each part once."""
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
         self._positions: dict[Path, int] = {}
 
     def new_tracebacks(self) -> list[Traceback]:
-        paths = sorted(self._folder.glob("*.log"))
+        paths = sorted(self._directory.glob("*.log"))
         return [found for path in paths for found in tracebacks_in(self._new_text(path), path.stem)]
 
     def _new_text(self, path: Path) -> str:

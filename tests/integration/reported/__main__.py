@@ -16,8 +16,8 @@ def main(numbers: Sequence[str]) -> int:
     wrong = 0
     for number in [int(each) for each in numbers] or sorted(REPORTS):
         reported = REPORTS[number]
-        with tempfile.TemporaryDirectory() as folder:
-            found = shown(reported, Path(folder) / "cluster")
+        with tempfile.TemporaryDirectory() as directory:
+            found = shown(reported, Path(directory) / "cluster")
         is_right = found.seen == found.expected
         wrong += not is_right
         what = reported.show.__name__.replace("_", " ")

@@ -51,7 +51,7 @@ def last_is_the_newest_job(user: User) -> Seen:
 
 @report(7)
 def a_failed_health_check_is_retried(user: User) -> Seen:
-    file = user.cluster.folder / "unhealthy.toml"
+    file = user.cluster.directory / "unhealthy.toml"
     file.write_text("""
         name = "unhealthy"
         command = "sleep 300"

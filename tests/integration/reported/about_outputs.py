@@ -52,7 +52,7 @@ def a_job_without_a_client_is_cancelled(user: User) -> Seen:
 
 @report(10)
 def lines_end_only_at_line_breaks(user: User) -> Seen:
-    file = user.cluster.folder / "lines"
+    file = user.cluster.directory / "lines"
     file.write_bytes("a\fb\nc\u2028d\n".encode())
     user.trimast("submit", "--name", "each", "--each-line", str(file), "--", "true")
     return Seen(Job("each", tuple(user.cluster.master_addresses)).progress.count, 2)
@@ -60,7 +60,7 @@ def lines_end_only_at_line_breaks(user: User) -> Seen:
 
 @report(12)
 def an_option_adds_to_the_variables_of_the_file(user: User) -> Seen:
-    file = user.cluster.folder / "job.toml"
+    file = user.cluster.directory / "job.toml"
     file.write_text('command = "echo $A $B"\nenv = {A = "1", B = "2"}')
     user.trimast("submit", str(file), "--env", "B=3", "--wait")
     return Seen(user.trimast("job", "logs", "last"), "1 3\n")

@@ -56,7 +56,7 @@ def report(
 
 @dataclass(frozen=True, slots=True)
 class User:
-    """Somebody who types commands, and looks at what they print."""
+    """Someone who types commands, and looks at what they print."""
 
     cluster: ClusterFile
 
@@ -69,7 +69,7 @@ class User:
         """How this user would start `trimast`."""
         command = [sys.executable, "-m", "trimast.cli", *arguments]
         place = command.index("--") if "--" in command else len(command)
-        command[place:place] = ["--dir", str(self.cluster.folder)]
+        command[place:place] = ["--dir", str(self.cluster.directory)]
         return command
 
     def job(self, name: str) -> dict[str, Any]:
@@ -93,11 +93,11 @@ class User:
         return found
 
 
-def shown(reported: Report, folder: Path) -> Seen:
+def shown(reported: Report, directory: Path) -> Seen:
     """Show one report on a cluster of its own."""
-    up = bring_up(folder, masters=1, agents=reported.agents, resources=RESOURCES)
+    up = bring_up(directory, masters=1, agents=reported.agents, resources=RESOURCES)
     cluster = asyncio.run(up)
     try:
         return reported.show(User(cluster))
     finally:
-        bring_down(folder, grace_s=2)
+        bring_down(directory, grace_s=2)

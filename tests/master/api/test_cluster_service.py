@@ -10,7 +10,7 @@ import pytest
 from google.protobuf.message import Message
 
 from master.api import cluster_service
-from master.api.cluster_service import PORTION, ClusterService, LeaderWatch, TooManyWatchers
+from master.api.cluster_service import BATCH, ClusterService, LeaderWatch, TooManyWatchers
 from protos.trimast.v1 import cluster_pb2
 from tests.master.led_cluster import (
     AGENT,
@@ -54,8 +54,8 @@ def test_listings_have_the_applied_index() -> None:
         [task] = tasks.tasks
         assert (task.id, task.fence, task.HasField("exit_code")) == (TASK, fence, False)
         assert len(none.tasks) == 0
-        for portion in context.sent:
-            said = cast(Any, portion)
+        for batch in context.sent:
+            said = cast(Any, batch)
             assert (said.leading, said.applied_index) == (False, 9)
 
     asyncio.run(story())
@@ -97,17 +97,17 @@ def test_clients_with_an_older_epoch_are_answered_at_once() -> None:
     assert asyncio.run(Registry().watch.wait_for_epoch_after(2)) == 3
 
 
-def test_waiting_clients_are_notified_in_portions() -> None:
+def test_waiting_clients_are_notified_in_batches() -> None:
     async def story() -> None:
         registry = Registry()
-        tasks = await registry.watching(3 * PORTION)
+        tasks = await registry.watching(3 * BATCH)
         registry.begin(4)
         told: list[int] = []
         while not told or told[-1] < len(tasks):
             await asyncio.sleep(0)
             told.append(sum(task.done() for task in tasks))
         steps = [after - before for before, after in zip([0, *told], told, strict=False)]
-        assert max(steps) <= PORTION
+        assert max(steps) <= BATCH
         assert {task.result() for task in tasks} == {4}
 
     asyncio.run(asyncio.wait_for(story(), 10))
@@ -116,7 +116,7 @@ def test_waiting_clients_are_notified_in_portions() -> None:
 def test_an_epoch_that_begins_during_notification_is_reported() -> None:
     async def story() -> None:
         registry = Registry()
-        early = await registry.watching(2 * PORTION)
+        early = await registry.watching(2 * BATCH)
         registry.begin(4)
         await asyncio.sleep(0)
         late = await registry.watching(1, epoch=4)

@@ -37,14 +37,16 @@ class Cluster(cluster_pb2_grpc.ClusterServicer):
 
 
 @asynccontextmanager
-async def masters(folder: Path, count: int) -> AsyncIterator[tuple[dict[str, str], list[object]]]:
+async def masters(
+    directory: Path, count: int
+) -> AsyncIterator[tuple[dict[str, str], list[object]]]:
     """Masters with a store each; the first one leads. Returns their addresses and servers."""
     addresses: dict[str, str] = {}
     async with AsyncExitStack() as stack:
         servers = []
         for number in range(1, count + 1):
             server = grpc.aio.server()
-            store = ContentStore(folder / f"m{number}", 0)
+            store = ContentStore(directory / f"m{number}", 0)
             content_pb2_grpc.add_ContentServicer_to_server(
                 ContentService(store, CollectorRegistry()), server
             )

@@ -1,4 +1,4 @@
-"""Listings are consistent, sent in portions, and limited in number."""
+"""Listings are consistent, sent in batches, and limited in number."""
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable
@@ -13,8 +13,8 @@ import pytest
 from master.api import listings as api_listings
 from master.api.cluster_service import ClusterService
 from master.api.listings import (
+    BATCH_ROWS_MAX,
     LISTINGS_MAX,
-    PORTION_ROWS_MAX,
     READ_TIMEOUT_S,
     ListingSender,
     RowSource,
@@ -37,7 +37,7 @@ from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId, TaskKey
 from trimast.net.grpc_server import new_grpc_server, start_grpc_server
 from trimast.net.messages import BATCH_BYTES_MAX
 
-MANY = 3 * PORTION_ROWS_MAX + 1
+MANY = 3 * BATCH_ROWS_MAX + 1
 
 Context = FakeContext[cluster_pb2.ListTasksReply]
 MaybeRow = cluster_pb2.TaskRow | None
@@ -67,22 +67,22 @@ async def sent(context: Context, rows: Iterable[MaybeRow], listings: ListingSend
 
 
 def ids(context: Context) -> list[str]:
-    return [row.id for portion in context.sent for row in portion.tasks]
+    return [row.id for batch in context.sent for row in batch.tasks]
 
 
-def test_many_rows_are_sent_in_portions_with_the_same_header() -> None:
+def test_many_rows_are_sent_in_batches_with_the_same_header() -> None:
     async def story() -> None:
         context = Context()
         await sent(context, numbered(MANY), ListingSender())
         assert ids(context) == [str(number) for number in range(MANY)]
         assert len(context.sent) >= 4
-        assert {(portion.leading, portion.applied_index) for portion in context.sent} == {(True, 7)}
-        assert all(0 < len(portion.tasks) <= PORTION_ROWS_MAX for portion in context.sent)
+        assert {(batch.leading, batch.applied_index) for batch in context.sent} == {(True, 7)}
+        assert all(0 < len(batch.tasks) <= BATCH_ROWS_MAX for batch in context.sent)
 
     asyncio.run(story())
 
 
-@pytest.mark.parametrize("rows", [[], [None], [None] * (2 * PORTION_ROWS_MAX)])
+@pytest.mark.parametrize("rows", [[], [None], [None] * (2 * BATCH_ROWS_MAX)])
 def test_an_empty_listing_is_one_message(rows: list[MaybeRow]) -> None:
     async def story() -> None:
         context = Context()
@@ -98,18 +98,18 @@ def test_messages_stay_below_the_limit_of_grpc() -> None:
         rows = [cluster_pb2.TaskRow(message="x" * (BATCH_BYTES_MAX // 2)) for _ in range(20)]
         await sent(context, rows, ListingSender())
         assert len(ids(context)) == 20
-        assert max(portion.ByteSize() for portion in context.sent) <= BATCH_BYTES_MAX + 100
+        assert max(batch.ByteSize() for batch in context.sent) <= BATCH_BYTES_MAX + 100
 
     asyncio.run(story())
 
 
-def test_a_portion_ends_with_its_slice(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_batch_ends_with_its_slice(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(api_listings, "Slice", ShortSlice)
 
     async def story() -> None:
         context = Context()
         await sent(context, numbered(3), ListingSender())
-        assert [len(portion.tasks) for portion in context.sent] == [1, 1, 1]
+        assert [len(batch.tasks) for batch in context.sent] == [1, 1, 1]
 
     asyncio.run(story())
 
@@ -151,7 +151,7 @@ def test_concurrent_listings_take_turns(monkeypatch: pytest.MonkeyPatch) -> None
                 order.append(self._name)
                 await super().write(message)
 
-        rows = numbered(4 * PORTION_ROWS_MAX)
+        rows = numbered(4 * BATCH_ROWS_MAX)
         listings = ListingSender()
         await asyncio.gather(*(sent(Noted(name), rows, listings) for name in "ab"))
         assert sorted(order) == [*"aaaabbbb"]
@@ -239,7 +239,7 @@ _Context = grpc.aio.ServicerContext[Any, Any]
 
 
 class _Leader(cluster_pb2_grpc.ClusterServicer):
-    """Answers with two portions, and refuses listings of tasks."""
+    """Answers with two batches, and refuses listings of tasks."""
 
     async def ListAgents(  # noqa: N802 - gRPC's name
         self, request: cluster_pb2.ListAgentsRequest, context: _Context

@@ -103,9 +103,9 @@ def test_a_snapshot_of_another_master_leaves_a_gap(tmp_path: Path) -> None:
 class Launches:
     """Applies launches to a log, as a master does."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         self.turns: list[Callable[[], None]] = []
-        self.log = LaunchLog(folder, soon=self.turns.append)
+        self.log = LaunchLog(directory, soon=self.turns.append)
 
     def apply(self, index: int, *tasks: str, why_not: str = "") -> None:
         """
@@ -125,8 +125,8 @@ class Launches:
         self.turns.clear()
 
 
-def lines_in(folder: Path) -> list[dict[str, Any]]:
-    return [json.loads(line) for line in (folder / LAUNCHES).read_text().splitlines()]
+def lines_in(directory: Path) -> list[dict[str, Any]]:
+    return [json.loads(line) for line in (directory / LAUNCHES).read_text().splitlines()]
 
 
 def test_a_framework_has_one_line_for_each_entry_of_the_log(tmp_path: Path) -> None:

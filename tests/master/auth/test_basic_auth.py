@@ -132,8 +132,8 @@ def test_reachable_ports_without_authentication_are_logged(
     assert len(app.middlewares) == (0 if credentials is None else 1)
 
 
-def a_file(folder: Path, text: str | bytes, mode: int = 0o600) -> Path:
-    path = folder / "credentials"
+def a_file(directory: Path, text: str | bytes, mode: int = 0o600) -> Path:
+    path = directory / "credentials"
     path.write_bytes(text.encode() if isinstance(text, str) else text)
     path.chmod(mode)
     return path

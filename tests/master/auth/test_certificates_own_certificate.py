@@ -17,17 +17,17 @@ SEAL = Seal(b"k" * 32)
 M1 = Identity("blue", IdentityKind.MASTER, "m1")
 
 
-def a_master(folder: Path, authority: Authority, begins: datetime) -> OwnIdentity:
+def a_master(directory: Path, authority: Authority, begins: datetime) -> OwnIdentity:
     issued = authority.issue(M1, now=begins, days=90)
     write_identity(
-        folder,
+        directory,
         authorities_pem=authority.certificate_pem,
         certificate_pem=issued.certificate_pem,
         key_pem=issued.key_pem,
     )
     kept = authority_to_json(*sealed_authority(authority, SEAL))
-    (folder / AUTHORITY_FILE).write_bytes(kept)
-    return OwnIdentity(folder)
+    (directory / AUTHORITY_FILE).write_bytes(kept)
+    return OwnIdentity(directory)
 
 
 def test_a_certificate_that_has_expired_is_renewed_without_any_other_master(tmp_path: Path) -> None:

@@ -76,7 +76,7 @@ def a_role_at_its_limit_loses_an_agent() -> tuple[JobCluster, AgentId]:
     cluster.submit(role="eng", count=2, lost_after="1s")
     [lost] = {agent_id for agent_id, tasks in cluster.running.items() if tasks}
     cluster.disconnect(lost)
-    cluster.wait(cluster.settings.agent_silence_max_ms + 5_000)
+    cluster.wait(cluster.settings.agent_timeout_ms + 5_000)
     assert cluster.registry.agents[lost].state is AgentState.UNREACHABLE
     return cluster, lost
 

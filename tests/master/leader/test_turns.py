@@ -75,7 +75,7 @@ class TimedLeader(LedCluster):
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[TimedLeader]:
     registry = crowded_registry(TASKS, TASKS_AN_AGENT, FRAMEWORKS)
-    gc.disable()  # Masters collect garbage in portions of their own.
+    gc.disable()  # Masters collect garbage in batches of their own.
     yield TimedLeader(registry)
     gc.enable()
 

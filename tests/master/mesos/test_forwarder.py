@@ -163,7 +163,7 @@ def test_a_client_that_has_gone_is_not_subscribed(monkeypatch: pytest.MonkeyPatc
     assert asked == []
 
 
-def test_a_subscription_does_not_wait_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_subscription_does_not_wait_forever(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(subject, "ELECTION_MAX_S", 0)
     status, text, _ = asyncio.run(ask_follower("127.0.0.1:1", headers={}))
     assert (status, "cannot be reached" in text) == (503, True)

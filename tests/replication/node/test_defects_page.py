@@ -11,7 +11,7 @@ CODE = re.compile(r"(?<!noqa: )(?<!noqa: N80\d, )\b[SNR]\d{1,2}[a-g]?\b")
 
 def cited() -> dict[str, str]:
     """Each cited code, with a file that cites it."""
-    paths = [path for folder in CITING for path in (ROOT / folder).rglob("*.py")]
+    paths = [path for directory in CITING for path in (ROOT / directory).rglob("*.py")]
     return {
         code: str(path.relative_to(ROOT))
         for path in paths

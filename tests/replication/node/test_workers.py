@@ -74,8 +74,8 @@ def test_a_marker_is_written_after_the_last_flush(tmp_path: Path) -> None:
     assert kinds.count(RecordKind.ENTRY) > WRITES
 
 
-def kinds_in(folder: Path) -> list[int]:
-    data = next(folder.rglob("*.wal")).read_bytes()
+def kinds_in(directory: Path) -> list[int]:
+    data = next(directory.rglob("*.wal")).read_bytes()
     kinds: list[int] = []
     at = 0
     while (found := decode(data, at, at)) is not None:
@@ -187,7 +187,7 @@ def after(*durations_s: float) -> SyncPlacement:
 
 
 @pytest.mark.parametrize("size", [1, 3, 5])
-def test_a_disk_that_hangs_for_ever_costs_no_leader_its_quorum(size: int) -> None:
+def test_a_disk_that_hangs_forever_costs_no_leader_its_quorum(size: int) -> None:
     """For every leader and all connections: the replicas that may hang do not include the leader,
     and without them it still has a majority."""
     names = NAMES[:size]

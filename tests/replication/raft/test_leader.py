@@ -252,20 +252,20 @@ def test_a_follower_far_behind_is_not_flooded() -> None:
         assert max(in_flight) <= 7 * 1024 * 1024
 
 
-def test_a_follower_that_lacks_many_small_entries_gets_them_in_small_portions_one_by_one() -> None:
+def test_a_follower_that_lacks_many_small_entries_gets_them_in_small_batches_one_by_one() -> None:
     with simulated(4, inflight_entries_max=1_000) as world:
         a = world.elect("a")
         world.replicas["c"].crash(power=False)
         for number in range(3_000):
             world.propose(a, b"%d" % number)
             world.run(0.0002)
-        portions: list[int] = []
+        batches: list[int] = []
         in_flight: list[int] = []
 
         def note(sender: str, receiver: str, frame: bytes) -> None:
             body = envelope_of(frame).body
             if (sender, receiver) == ("a", "c") and isinstance(body, Append):
-                portions.append(len(body.entries))
+                batches.append(len(body.entries))
                 inflight = a.engine._instance.replicator._followers["c"].inflight
                 in_flight.append(len(inflight) * 500)
 
@@ -275,7 +275,7 @@ def test_a_follower_that_lacks_many_small_entries_gets_them_in_small_portions_on
         began_s = world.now_s
         assert world.run(20.0, until=lambda: len(c.state) == 3_000)
         assert world.now_s - began_s < 2.0
-        assert max(portions) == 500
+        assert max(batches) == 500
         assert max(in_flight) <= 1_500
 
 

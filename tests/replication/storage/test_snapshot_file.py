@@ -64,7 +64,7 @@ def test_other_chunks_have_another_checksum() -> None:
     assert written(CHUNKS)[1].checksum != written(CHUNKS[::-1])[1].checksum
 
 
-def test_a_large_snapshot_is_synced_in_portions(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_large_snapshot_is_synced_in_batches(monkeypatch: pytest.MonkeyPatch) -> None:
     disk = SimDisk(Random(0))
     file = disk.create("it")
     unsynced: list[int] = []

@@ -260,8 +260,8 @@ def test_garbage_instead_of_a_handshake_ends_only_that_connection(
     asyncio.run(main())
 
 
-async def dial_with(folder: Path, shown: Issued, port: int) -> Client:
-    tls_files = files(folder, shown)
+async def dial_with(directory: Path, shown: Issued, port: int) -> Client:
+    tls_files = files(directory, shown)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.load_verify_locations(cafile=tls_files.ca)

@@ -8,13 +8,13 @@ from replication.transport.tls_channel import TlsChannel, TlsFailed, TlsFailure,
 from tests.replication.certificates import good_tls, master
 
 
-def two_ends(folder: Path) -> tuple[TlsChannel, TlsChannel]:
-    dialling = good_tls(folder, "a").channel(is_client=True)
-    return dialling, good_tls(folder, "b").channel(is_client=False)
+def two_ends(directory: Path) -> tuple[TlsChannel, TlsChannel]:
+    dialling = good_tls(directory, "a").channel(is_client=True)
+    return dialling, good_tls(directory, "b").channel(is_client=False)
 
 
-def open_ends(folder: Path) -> tuple[TlsChannel, TlsChannel]:
-    dialling, accepting = two_ends(folder)
+def open_ends(directory: Path) -> tuple[TlsChannel, TlsChannel]:
+    dialling, accepting = two_ends(directory)
     dialling.begin()
     assert accepting.receive(dialling.to_send()) == b""
     assert dialling.receive(accepting.to_send()) == b""

@@ -23,9 +23,9 @@ from trimast.model.refusal import Refused
 SETTINGS = LeaderSettings(
     offer_timeout_ms=5_000,
     agent_ping_ms=500,
-    agent_silence_max_ms=2_000,
-    agent_return_ms=4_000,
-    framework_return_ms=60_000,
+    agent_timeout_ms=2_000,
+    agent_reregister_timeout_ms=4_000,
+    framework_reregister_timeout_ms=60_000,
     heartbeat_ms=500,
     report_retry_first_ms=1_000,
     report_retry_max_ms=4_000,

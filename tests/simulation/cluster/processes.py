@@ -23,7 +23,7 @@ class Processes:
         starts: how often each task was started, by key and fence, for the check of rule T2.
         running: running tasks with their resources.
         ends: tasks that have ended; never forgotten.
-        last_for_ever: tasks run until they are killed.
+        last_forever: tasks run until they are killed.
         exit_code_of: of a task that ends by itself; None for one that does not.
         most_ms_of: how long a task lasts at most.
         next_of: the order that waits for each launch.
@@ -36,7 +36,7 @@ class Processes:
     starts: dict[Launch, int] = field(default_factory=dict)
     running: dict[Launch, Resources] = field(default_factory=dict)
     ends: dict[Launch, ProcessExited] = field(default_factory=dict)
-    last_for_ever: bool = False
+    last_forever: bool = False
     exit_code_of: Callable[[StartProcess], int | None] = lambda order: 0
     most_ms_of: Callable[[StartProcess], int] = lambda order: TASK_MOST_MS
     next_of: dict[Launch, StartProcess] = field(default_factory=dict)
@@ -65,7 +65,7 @@ class Processes:
         self._pids[launch] = len(self._pids) + 1
         lasts_ms = self.world.random.randint(30, self.most_ms_of(order))
         exit_code = self.exit_code_of(order)
-        if not self.last_for_ever and exit_code is not None:
+        if not self.last_forever and exit_code is not None:
             self.world.after(lasts_ms, lambda: self.end(launch, exit_code=exit_code))
         self._watch(launch)
 

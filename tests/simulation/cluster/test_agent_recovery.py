@@ -23,7 +23,7 @@ class Stage(Story):
         self.framework.wanted = tasks
         self.framework.has_whims = False
         for agent in self.agents:
-            agent.processes.last_for_ever = True
+            agent.processes.last_forever = True
 
     def until(self, condition: Condition, within_ms: int = 20_000) -> None:
         end_ms = self.world.now_ms + within_ms

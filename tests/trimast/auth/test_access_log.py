@@ -27,9 +27,9 @@ class Clock:
         return self.now_s
 
 
-def an_access_log(folder: Path) -> tuple[AccessLog, Clock]:
+def an_access_log(directory: Path) -> tuple[AccessLog, Clock]:
     clock = Clock()
-    log = AccessLog(folder, now_ms=lambda: 1_700_000_000_123, now_s=clock)
+    log = AccessLog(directory, now_ms=lambda: 1_700_000_000_123, now_s=clock)
     log.begin_call("10.0.0.7")
     return log, clock
 

@@ -80,12 +80,12 @@ def test_only_the_right_key_opens_it() -> None:
 
 def test_the_key_is_in_a_file(tmp_path: Path) -> None:
     with pytest.raises(TlsFilesRefused, match="cannot be read"):
-        Seal.in_folder(tmp_path)
+        Seal.in_directory(tmp_path)
     (tmp_path / SEAL_FILE).write_bytes(b"short")
     with pytest.raises(TlsFilesRefused, match="is damaged"):
-        Seal.in_folder(tmp_path)
+        Seal.in_directory(tmp_path)
     (tmp_path / SEAL_FILE).write_bytes(SEAL.key)
-    assert Seal.in_folder(tmp_path).key == SEAL.key
+    assert Seal.in_directory(tmp_path).key == SEAL.key
 
 
 def test_a_copy_of_the_authority_is_kept_beside_the_certificate(tmp_path: Path) -> None:

@@ -36,11 +36,14 @@ def test_masters_and_clients_have_certificates_that_the_registry_will_know(tmp_p
 
 def test_clients_that_cannot_renew_have_certificates_for_as_long_as_asked(tmp_path: Path) -> None:
     for days, expected in ((None, 30), (400, 400)):
-        folder = tmp_path / str(days)
+        directory = tmp_path / str(days)
         bootstrap_identities(
-            "prod", {"m1": (folder / "m1", WHERE["m1"])}, {"a": (folder, Level.ADMIN)}, days=days
+            "prod",
+            {"m1": (directory / "m1", WHERE["m1"])},
+            {"a": (directory, Level.ADMIN)},
+            days=days,
         )
-        left = OwnIdentity(folder).facts.not_after - datetime.now(UTC)
+        left = OwnIdentity(directory).facts.not_after - datetime.now(UTC)
         assert timedelta(days=expected) - left < timedelta(minutes=5)
 
 

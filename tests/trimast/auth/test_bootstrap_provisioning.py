@@ -23,22 +23,22 @@ def provisioned(tmp_path: Path) -> Path:
     return path
 
 
-def test_a_master_fills_its_folder_once(provisioned: Path, tmp_path: Path) -> None:
-    folder = tmp_path / "identity"
-    unpack_identity(provisioned, folder)
-    assert str(OwnIdentity(folder).identity) == "trimast://prod/master/m1"
-    assert all(path.stat().st_mode & 0o77 == 0 for path in (folder, *folder.iterdir()))
-    (folder / CERTIFICATE_FILE).write_text("renewed")
-    unpack_identity(provisioned, folder)
-    assert (folder / CERTIFICATE_FILE).read_text() == "renewed"
+def test_a_master_fills_its_directory_once(provisioned: Path, tmp_path: Path) -> None:
+    directory = tmp_path / "identity"
+    unpack_identity(provisioned, directory)
+    assert str(OwnIdentity(directory).identity) == "trimast://prod/master/m1"
+    assert all(path.stat().st_mode & 0o77 == 0 for path in (directory, *directory.iterdir()))
+    (directory / CERTIFICATE_FILE).write_text("renewed")
+    unpack_identity(provisioned, directory)
+    assert (directory / CERTIFICATE_FILE).read_text() == "renewed"
 
 
 def test_an_interrupted_start_begins_again(provisioned: Path, tmp_path: Path) -> None:
-    folder = tmp_path / "identity"
-    folder.mkdir()
-    (folder / KEY_FILE).write_text("of the first try")
-    unpack_identity(provisioned, folder)
-    assert OwnIdentity(folder).identity.name == "m1"
+    directory = tmp_path / "identity"
+    directory.mkdir()
+    (directory / KEY_FILE).write_text("of the first try")
+    unpack_identity(provisioned, directory)
+    assert OwnIdentity(directory).identity.name == "m1"
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{}", '{"cert.pem": 1}', "trimast1-a-x@10.0.0.1"])

@@ -24,10 +24,10 @@ from trimast.net.http_server import HttpServer, json_error, new_application
 class Masters:
     """One master, which keeps what it is asked."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         certificate = issued(IdentityKind.MASTER, "m1")
         write_identity(
-            folder,
+            directory,
             authorities_pem=authority("blue").certificate_pem,
             certificate_pem=certificate.certificate_pem,
             key_pem=certificate.key_pem,
@@ -37,7 +37,7 @@ class Masters:
         app = new_application()
         app.router.add_get(AUTHORITY_PATH, self._authority)
         app.router.add_post(JOIN_PATH, self._join)
-        tls = OwnIdentity(folder).server_context()
+        tls = OwnIdentity(directory).server_context()
         self.server = HttpServer(app, host="127.0.0.1", port=0, tls=tls)
 
     async def _authority(self, _request: web.Request) -> web.Response:
@@ -93,9 +93,9 @@ def test_an_answer_has_all_that_a_machine_needs(tmp_path: Path) -> None:
 
 
 def test_the_key_of_the_first_try_is_kept(tmp_path: Path) -> None:
-    folder = tmp_path / "identity"
-    first = key_to_pem(load_or_create_key(folder))
-    assert key_to_pem(load_or_create_key(folder)) == first
-    assert (folder / KEY_FILE).stat().st_mode & 0o77 == 0
-    (folder / KEY_FILE).write_text("not a key")
-    assert key_to_pem(load_or_create_key(folder)) != first
+    directory = tmp_path / "identity"
+    first = key_to_pem(load_or_create_key(directory))
+    assert key_to_pem(load_or_create_key(directory)) == first
+    assert (directory / KEY_FILE).stat().st_mode & 0o77 == 0
+    (directory / KEY_FILE).write_text("not a key")
+    assert key_to_pem(load_or_create_key(directory)) != first

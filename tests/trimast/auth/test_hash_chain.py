@@ -14,8 +14,8 @@ from trimast.auth.hash_chain import ChainedFile
 NAME = "audit.jsonl"
 
 
-def written(folder: Path, count: int = 5, bytes_max: int = 1_000_000) -> ChainedFile:
-    file = ChainedFile(folder / NAME, bytes_max)
+def written(directory: Path, count: int = 5, bytes_max: int = 1_000_000) -> ChainedFile:
+    file = ChainedFile(directory / NAME, bytes_max)
     for number in range(count):
         file.append({"number": number})
     return file

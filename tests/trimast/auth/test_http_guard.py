@@ -45,20 +45,20 @@ Story = Callable[[Get, Known, HttpAccess], Awaitable[None]]
 
 
 def identity_of(
-    folder: Path, known: Known, kind: IdentityKind, name: str, level: Level | None = None
+    directory: Path, known: Known, kind: IdentityKind, name: str, level: Level | None = None
 ) -> OwnIdentity:
     issued = known.add(kind, name, None if level is None else Grant(level))
     write_identity(
-        folder / name,
+        directory / name,
         authorities_pem=authority("blue").certificate_pem,
         certificate_pem=issued.certificate_pem,
         key_pem=issued.key_pem,
     )
-    return OwnIdentity(folder / name)
+    return OwnIdentity(directory / name)
 
 
-def viewer(folder: Path, known: Known, name: str) -> ssl.SSLContext:
-    return identity_of(folder, known, IdentityKind.USER, name, Level.VIEWER).client_context()
+def viewer(directory: Path, known: Known, name: str) -> ssl.SSLContext:
+    return identity_of(directory, known, IdentityKind.USER, name, Level.VIEWER).client_context()
 
 
 def tell(tmp_path: Path, story: Story) -> None:

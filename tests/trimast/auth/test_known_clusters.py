@@ -1,4 +1,4 @@
-"""The clusters of a user are found in the user's folder."""
+"""The clusters of a user are found in the user's directory."""
 
 import os
 from pathlib import Path

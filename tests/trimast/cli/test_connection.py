@@ -15,8 +15,8 @@ from trimast.local.cluster_file import plan_cluster, save
 from trimast.local.processes import mark_of
 
 
-def a_cluster(folder: Path, *, runs: bool) -> None:
-    cluster = plan_cluster(folder, [1, 2, 3, 4], masters=1, agents=1, resources="")
+def a_cluster(directory: Path, *, runs: bool) -> None:
+    cluster = plan_cluster(directory, [1, 2, 3, 4], masters=1, agents=1, resources="")
     process = mark_of(os.getpid()) if runs else None
     save(cluster.replaced(dataclasses.replace(cluster.masters[0], process=process)))
 

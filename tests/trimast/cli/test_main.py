@@ -175,7 +175,7 @@ def test_flags_of_masters_and_agents_are_checked_by_them(process: str) -> None:
     assert "--ready-file" in result.out
 
 
-def test_a_folder_that_cannot_be_created_is_named(tmp_path: Path) -> None:
+def test_a_directory_that_cannot_be_created_is_named(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     where = ("--dir", str(tmp_path / "file" / "x"), "--address", "127.0.0.1")
     result = ended("init", *where, HOME=str(tmp_path))

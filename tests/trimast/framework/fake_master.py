@@ -254,7 +254,7 @@ class FakeCluster(cluster_pb2_grpc.ClusterServicer):
         await context.abort(grpc.StatusCode.UNIMPLEMENTED, "this fake cannot be watched")
         raise AssertionError("aborted")
 
-    # One row in each portion, so that clients must read all portions.
+    # One row in each batch, so that clients must read all batches.
     async def ListAgents(  # noqa: N802
         self, request: Any, _context: Any
     ) -> AsyncIterator[cluster_pb2.ListAgentsReply]:

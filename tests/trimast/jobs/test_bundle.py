@@ -20,7 +20,7 @@ def _some_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path / "here")
 
 
-def test_files_keep_their_place_in_the_current_folder() -> None:
+def test_files_keep_their_place_in_the_current_directory() -> None:
     with tarfile.open(fileobj=io.BytesIO(bundle(["run.py", "data/", "../other"]))) as tar:
         assert sorted(tar.getnames()) == ["data", "data/a", "other", "run.py"]
 

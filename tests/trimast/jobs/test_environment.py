@@ -8,23 +8,25 @@ from trimast.jobs.environment import inherit_environment
 
 
 @pytest.fixture(autouse=True)
-def _a_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def _a_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "my work").mkdir()
     monkeypatch.chdir(tmp_path / "my work")
     monkeypatch.setenv("PATH", "/my/bin")
     monkeypatch.setenv("MINE", "yes")
 
 
-def test_the_command_runs_in_the_current_folder(tmp_path: Path) -> None:
-    folder = f"{tmp_path}/my work"
+def test_the_command_runs_in_the_current_directory(tmp_path: Path) -> None:
+    directory = f"{tmp_path}/my work"
     assert inherit_environment({"command": ["./run", "1"]})["command"] == [
         "env",
         "-C",
-        folder,
+        directory,
         "./run",
         "1",
     ]
-    assert inherit_environment({"command": "./run"})["command"] == f"cd '{folder}' || exit\n./run"
+    assert (
+        inherit_environment({"command": "./run"})["command"] == f"cd '{directory}' || exit\n./run"
+    )
 
 
 def test_tasks_get_the_environment_but_nothing_of_the_terminal(

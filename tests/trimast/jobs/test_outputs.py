@@ -28,7 +28,7 @@ NOWHERE = HttpPeer("127.0.0.1:1")
 
 @contextmanager
 def an_agent(
-    folder: Path, files: dict[tuple[int, int], dict[str, str]], client: Principal = ANYBODY
+    directory: Path, files: dict[tuple[int, int], dict[str, str]], client: Principal = ANYBODY
 ) -> Iterator[HttpPeer]:
     """
     Args:
@@ -42,7 +42,7 @@ def an_agent(
             answer: web.StreamResponse = await handler(request)
             return answer
 
-    boxes = Sandboxes(folder, kept_max=9, age_max_ms=10**9)
+    boxes = Sandboxes(directory, kept_max=9, age_max_ms=10**9)
     for (number, attempt), contents in files.items():
         place = sandbox(boxes, number, attempt)
         for path, text in contents.items():
@@ -96,7 +96,7 @@ def test_the_files_of_others_are_refused_with_the_reason(tmp_path: Path) -> None
             fetch_files([agent], JobRow(name="job"), "*", tmp_path / "to")
 
 
-def test_files_are_copied_to_a_folder_for_each_instance(
+def test_files_are_copied_to_a_directory_for_each_instance(
     agents: list[HttpPeer], tmp_path: Path
 ) -> None:
     fetched = fetch_files([*agents, NOWHERE], JOB, "*", tmp_path / "to")

@@ -10,8 +10,8 @@ from trimast.local.cluster_file import BadClusterFile, ClusterFile, load, plan_c
 from trimast.local.processes import ProcessMark
 
 
-def a_cluster(folder: Path) -> ClusterFile:
-    cluster = plan_cluster(folder, range(1, 12), masters=3, agents=2, resources="cpus:1")
+def a_cluster(directory: Path) -> ClusterFile:
+    cluster = plan_cluster(directory, range(1, 12), masters=3, agents=2, resources="cpus:1")
     [first, *_] = cluster.agents
     started = dataclasses.replace(first, process=ProcessMark(7, 8), agent_id="S1")
     return dataclasses.replace(cluster.replaced(started), allow_users=("bob", "carol"))

@@ -28,8 +28,10 @@ from trimast.local.lifecycle import (
 from trimast.local.processes import ProcessMark, is_alive, mark_of
 
 
-def a_cluster(folder: Path, *, runs: bool) -> ClusterFile:
-    cluster = plan_cluster(folder, range(20_001, 20_005), masters=1, agents=1, resources="cpus:1")
+def a_cluster(directory: Path, *, runs: bool) -> ClusterFile:
+    cluster = plan_cluster(
+        directory, range(20_001, 20_005), masters=1, agents=1, resources="cpus:1"
+    )
     if runs:
         myself = dataclasses.replace(cluster.masters[0], process=mark_of(os.getpid()))
         cluster = cluster.replaced(myself)
@@ -66,16 +68,16 @@ def test_three_agents_do_not_offer_the_whole_machine_three_times(tmp_path: Path)
 
 
 def test_a_cluster_can_be_deleted_without_files_of_its_user(tmp_path: Path) -> None:
-    folder = tmp_path / "cluster"
-    asyncio.run(bring_up(folder, masters=1, agents=1))
-    settings = folder / "settings.toml"
+    directory = tmp_path / "cluster"
+    asyncio.run(bring_up(directory, masters=1, agents=1))
+    settings = directory / "settings.toml"
     settings.touch()
-    assert bring_down(folder, delete=True) == 2
-    assert list(folder.iterdir()) == [settings]
+    assert bring_down(directory, delete=True) == 2
+    assert list(directory.iterdir()) == [settings]
     settings.unlink()
-    a_cluster(folder, runs=False)
-    bring_down(folder, delete=True)
-    assert not folder.exists()
+    a_cluster(directory, runs=False)
+    bring_down(directory, delete=True)
+    assert not directory.exists()
 
 
 def test_what_a_killed_agent_has_left_is_released_once(tmp_path: Path) -> None:
@@ -130,7 +132,7 @@ def test_a_start_that_fails_leaves_nothing_running(
 
 
 def test_a_failed_start_is_reported_with_the_end_of_the_log(tmp_path: Path) -> None:
-    (tmp_path / "m1").write_text("a file where a folder should be", encoding="utf-8")
+    (tmp_path / "m1").write_text("a file where a directory should be", encoding="utf-8")
     with pytest.raises(StartFailed, match=r"(?s)m1 exited; the end of .*m1\.log:\n  .*m1"):
         asyncio.run(bring_up(tmp_path, masters=1, agents=0, timeout_s=20))
     assert cluster_in(tmp_path).alive == ()

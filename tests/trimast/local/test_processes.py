@@ -93,8 +93,8 @@ def test_tasks_are_found_by_their_sandbox(tmp_path: Path) -> None:
 
 
 def test_the_keeper_of_a_launcher_ends_with_it(tmp_path: Path) -> None:
-    folder = tmp_path / "a1" / "launcher"
-    keeper = start_detached(KEEPER_MODULE, [str(folder), "60"], tmp_path / "log")
+    directory = tmp_path / "a1" / "launcher"
+    keeper = start_detached(KEEPER_MODULE, [str(directory), "60"], tmp_path / "log")
     while not list(launchers_under(tmp_path)):
         assert is_alive(keeper)
     assert list(keepers_under(tmp_path)) == [keeper]
@@ -102,7 +102,7 @@ def test_the_keeper_of_a_launcher_ends_with_it(tmp_path: Path) -> None:
     assert wait_gone([keeper], 5) == []
 
 
-def test_launchers_are_found_by_the_folder_of_their_agent(tmp_path: Path) -> None:
+def test_launchers_are_found_by_the_directory_of_their_agent(tmp_path: Path) -> None:
     launcher = start_detached(
         LAUNCHER_MODULE, [str(tmp_path / "a1" / "launcher"), "60"], tmp_path / "log"
     )

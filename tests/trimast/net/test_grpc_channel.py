@@ -10,7 +10,7 @@ from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.trimast.net.cluster_of_fakes import master
 from tests.virtual_time_loop import run_in_virtual_time
 from trimast.cli.errors import Failed, cli_errors
-from trimast.net.grpc_channel import open_channel, portions
+from trimast.net.grpc_channel import batches, open_channel
 from trimast.process.clock import monotonic_ms
 
 
@@ -33,7 +33,7 @@ def test_a_channel_reconnects_soon_after_its_server_is_back() -> None:
 
 
 class FakeCall:
-    """Returns a portion every `every_s`, then ends or hangs."""
+    """Returns a batch every `every_s`, then ends or hangs."""
 
     def __init__(self, total: int, *, every_s: float, falls_silent: bool = False) -> None:
         self._replies = list(range(total))
@@ -53,17 +53,17 @@ class FakeCall:
 
 
 def read(call: FakeCall) -> AsyncIterator[int]:
-    return portions(cast(Any, call), idle_timeout_s=10)
+    return batches(cast(Any, call), idle_timeout_s=10)
 
 
-def test_a_long_listing_has_no_time_limit_while_portions_arrive() -> None:
+def test_a_long_listing_has_no_time_limit_while_batches_arrive() -> None:
     async def story() -> None:
         assert [each async for each in read(FakeCall(50, every_s=9))] == list(range(50))
 
     run_in_virtual_time(story())
 
 
-def test_a_listing_without_new_portions_times_out() -> None:
+def test_a_listing_without_new_batches_times_out() -> None:
     async def story() -> None:
         call = FakeCall(2, every_s=1, falls_silent=True)
         reading = read(call)

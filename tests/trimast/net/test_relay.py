@@ -14,7 +14,7 @@ async def fail() -> None:
     raise OSError("gone")
 
 
-async def wait_for_ever(ended: list[str]) -> None:
+async def wait_forever(ended: list[str]) -> None:
     try:
         await asyncio.Event().wait()
     finally:
@@ -23,7 +23,7 @@ async def wait_for_ever(ended: list[str]) -> None:
 
 def test_the_other_direction_is_cancelled() -> None:
     ended: list[str] = []
-    asyncio.run(run_until_first_done(wait_for_ever(ended), fail()))
+    asyncio.run(run_until_first_done(wait_forever(ended), fail()))
     assert ended == ["cancelled"]
 
 
@@ -32,7 +32,7 @@ def test_both_directions_end_with_their_caller() -> None:
 
     async def main() -> None:
         async with asyncio.timeout(0.01):
-            await run_until_first_done(wait_for_ever(ended), wait_for_ever(ended))
+            await run_until_first_done(wait_forever(ended), wait_forever(ended))
 
     with pytest.raises(TimeoutError):
         asyncio.run(main())

@@ -14,7 +14,7 @@ class Cycle:
 
 
 @contextmanager
-def small_portions(
+def small_batches(
     freeze_count_min: int, *, in_use: int = 0, may_take_long: bool = True
 ) -> Iterator[list[Callable[[], int]]]:
     """Yields the requested collections."""
@@ -34,7 +34,7 @@ def small_portions(
 
 def test_objects_that_survive_a_full_collection_are_frozen() -> None:
     kept = [[number] for number in range(50_000)]
-    with small_portions(10**9):
+    with small_batches(10**9):
         gc.collect()
         assert gc.get_freeze_count() > len(kept)
         assert len(gc.get_objects()) < len(kept)
@@ -43,7 +43,7 @@ def test_objects_that_survive_a_full_collection_are_frozen() -> None:
 
 def test_objects_from_the_start_are_frozen() -> None:
     gone = weakref.ref(Cycle())
-    with small_portions(10**9):
+    with small_batches(10**9):
         gc.collect()
         assert gone() is not None
     gc.collect()
@@ -51,7 +51,7 @@ def test_objects_from_the_start_are_frozen() -> None:
 
 
 def test_unfrozen_objects_are_collected_at_once() -> None:
-    with small_portions(0) as asked:
+    with small_batches(0) as asked:
         gc.collect()
         asked.clear()
         gc.collect()
@@ -59,7 +59,7 @@ def test_unfrozen_objects_are_collected_at_once() -> None:
 
 
 def test_new_garbage_is_still_found() -> None:
-    with small_portions(10**9):
+    with small_batches(10**9):
         gc.collect()
         gone = weakref.ref(Cycle())
         gc.collect()
@@ -76,7 +76,7 @@ def test_frozen_objects_are_not_visited_again_while_they_are_needed() -> None:
 
 def collections_until_found(in_use: int) -> int | None:
     """Number of collections until a frozen cycle is freed."""
-    with small_portions(0, in_use=in_use):
+    with small_batches(0, in_use=in_use):
         cycle = Cycle()
         gone = weakref.ref(cycle)
         gc.collect()
@@ -89,7 +89,7 @@ def collections_until_found(in_use: int) -> int | None:
 
 
 def test_a_full_collection_is_requested_long_before_python_would_start_one() -> None:
-    with small_portions(10**9) as asked:
+    with small_batches(10**9) as asked:
         gc.collect()
         kept = [[number] for number in range(80_000)]
         assert len(asked) == 1, "and once, until it was"
@@ -101,7 +101,7 @@ def test_a_full_collection_is_requested_long_before_python_would_start_one() -> 
 
 
 def test_frozen_objects_are_not_visited_while_a_pause_would_do_harm() -> None:
-    with small_portions(0, may_take_long=False):
+    with small_batches(0, may_take_long=False):
         for _ in range(4):
             gc.collect()
             assert gc.get_freeze_count() > 0

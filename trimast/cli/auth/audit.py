@@ -46,7 +46,7 @@ from trimast.net.grpc_channel import open_channel
 @json_option
 def audit(
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
     by: str,
     last: int,
@@ -64,7 +64,7 @@ def audit(
     """
     if attempts and launches:
         raise InvalidUsage("choose either --attempts or --launches")
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     if verify:
         verdict = run_async(lambda: check_audit(masters))
         for line in verdict.good:

@@ -24,9 +24,9 @@ NOTHING = "nothing"
 @click.command()
 @masters_options
 @json_option
-def access(master: str | None, folder: Path | None, timeout_s: float, as_json: bool) -> None:
+def access(master: str | None, directory: Path | None, timeout_s: float, as_json: bool) -> None:
     """List machines, users and tokens, with their permissions."""
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     reply = run_async(lambda: show_access(masters))
     grants = {each.client: each.grant for each in reply.grants}
     rows = [_identity_row(each, grants) for each in reply.identities]
@@ -65,7 +65,7 @@ def grant(
     users: str,
     priority_max: int,
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
 ) -> None:
     """Grant permissions to a user or a framework.
@@ -78,7 +78,7 @@ def grant(
     if level != NOTHING:
         wanted = Grant(Level(level), _split_list(roles), _split_list(users), priority_max)
     command = pb.AccessCommand(grant=client_grant_to_proto(client, wanted))
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     run_async(lambda: change_access(masters, command))
 
 

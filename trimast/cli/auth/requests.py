@@ -66,7 +66,7 @@ async def new_token(
         kind,
         _digest_of_authority(identity),
         secret or secrets.token_bytes(SECRET_BYTES),
-        tuple(each["http"] for each in masters_in(identity.folder).values()),
+        tuple(each["http"] for each in masters_in(identity.directory).values()),
     )
     record = pb.TokenRecord(
         digest=token.digest,

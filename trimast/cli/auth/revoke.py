@@ -35,7 +35,7 @@ from trimast.model.resources import Resources
 from trimast.net.http_peer import HttpPeer
 
 RETRY_S: Final = 0.5
-PORTION: Final = 100
+BATCH: Final = 100
 """Resources per call. A user can have very many, since each label creates a distinct resource."""
 _REFUSED: Final = {400, 409}
 """Status codes meaning that tasks still use the resources, or that their agent is disconnected."""
@@ -131,20 +131,20 @@ async def _release(
     agent = mesos_pb2.AgentID(value=reserved.agent_id)
     volumes, rest = only_volumes(reserved.unused), without_volumes(reserved.unused)
     if destroys and not volumes.is_empty:
-        for part in _portions(volumes):
+        for part in _batches(volumes):
             destroy = _Call.DestroyVolumes(agent_id=agent, volumes=part)
             call = _Call(type=_Call.DESTROY_VOLUMES, destroy_volumes=destroy)
             await _post(session, leader, call)
         rest += Operation(OperationKind.DESTROY, volumes).converted
-    for part in _portions(rest):
+    for part in _batches(rest):
         unreserve = _Call.UnreserveResources(agent_id=agent, resources=part)
         call = _Call(type=_Call.UNRESERVE_RESOURCES, unreserve_resources=unreserve)
         await _post(session, leader, call)
 
 
-def _portions(resources: Resources) -> list[Sequence[mesos_pb2.Resource]]:
+def _batches(resources: Resources) -> list[Sequence[mesos_pb2.Resource]]:
     messages = resources_to_proto(resources)
-    return [messages[begin : begin + PORTION] for begin in range(0, len(messages), PORTION)]
+    return [messages[begin : begin + BATCH] for begin in range(0, len(messages), BATCH)]
 
 
 async def _post(session: aiohttp.ClientSession, leader: HttpPeer, call: _Call) -> bytes:
@@ -181,7 +181,7 @@ def revoke(
     cancel: bool,
     destroy_volumes: bool,
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
 ) -> None:
     """Revoke an identity immediately on all its machines, and close its connections.
@@ -192,7 +192,7 @@ def revoke(
     """
     if destroy_volumes and not cancel:
         raise InvalidUsage("--destroy-volumes needs --cancel")
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     run_async(
         lambda: _revoke(masters, IdentityKind(kind), name, cancels=cancel, destroys=destroy_volumes)
     )
@@ -276,5 +276,5 @@ async def _frameworks_of(masters: Masters, client: str) -> list[str]:
             cluster_pb2.ListFrameworksRequest(), timeout=masters.timeout_s
         )
         return [
-            row.id async for portion in listing for row in portion.frameworks if row.owner == client
+            row.id async for batch in listing for row in batch.frameworks if row.owner == client
         ]

@@ -65,14 +65,14 @@ def provision(target: Path, cluster: str, masters: str, days: int) -> None:
 
 @tls.command("rotate")
 @masters_options
-def rotate(master: str | None, folder: Path | None, timeout_s: float) -> None:
+def rotate(master: str | None, directory: Path | None, timeout_s: float) -> None:
     """Replace the certificate authority of a running cluster, in three steps.
 
     Each invocation performs the next step. Wait at least two minutes between steps, so that running
     masters and agents can renew their certificates. Users renew theirs with their next command; a
     user who runs no command between the first and the last step must log in again.
     """
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     certificates = run_async(lambda: show_access(masters)).authorities_pem
     since = [x509.load_pem_x509_certificate(each).not_valid_before_utc for each in certificates]
     if len(since) == 1:

@@ -73,7 +73,7 @@ def _create(
 @click.option("--uses", type=click.IntRange(1), default=4, show_default=True)
 def for_masters(
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
     valid: str,
     secret_file: Path | None,
@@ -81,7 +81,7 @@ def for_masters(
 ) -> None:
     """Create a token with which new masters join: see trimast join."""
     secret = None if secret_file is None else read_secret(secret_file)
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     _create(masters, IdentityKind.MASTER, valid, uses=uses, secret=secret)
 
 
@@ -105,7 +105,7 @@ def for_masters(
 )
 def for_agents(
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
     valid: str,
     secret_file: Path | None,
@@ -124,7 +124,7 @@ def for_agents(
             )
         except ValueError as error:
             raise InvalidUsage(str(error)) from error
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     _create(masters, IdentityKind.AGENT, valid, uses=uses, secret=secret, trusted=trusted)
 
 
@@ -147,7 +147,7 @@ def for_agents(
 def for_user(
     name: str,
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
     valid: str,
     secret_file: Path | None,
@@ -158,7 +158,7 @@ def for_user(
     """Create a login token for a user or a framework; see trimast login."""
     if not is_name(name):
         raise InvalidUsage(f"{name!r} is not a valid name: use letters, digits, '.', '_' and '-'")
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     secret = None if secret_file is None else read_secret(secret_file)
     if level is None:
         click.echo(
@@ -179,10 +179,10 @@ def for_user(
 @token.command("end")
 @token_argument
 @masters_options
-def end(given: str, master: str | None, folder: Path | None, timeout_s: float) -> None:
+def end(given: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
     """Invalidate a token before it expires. It is read from standard input or a file."""
     digest = read_token(given).digest
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     run_async(lambda: change_access(masters, pb.AccessCommand(delete_token=digest)))
 
 

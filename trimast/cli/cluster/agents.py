@@ -14,7 +14,7 @@ from trimast.cli.leader import connect_to_leader_or_follower, job_client
 from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.strings import printable
 from trimast.model.units import duration_ms
-from trimast.net.grpc_channel import portions
+from trimast.net.grpc_channel import batches
 
 OPTIONAL_COLUMNS = ("gpus", "broken_gpus", "distrusted")
 COLUMNS = (
@@ -26,9 +26,9 @@ COLUMNS = (
 @click.command()
 @masters_options
 @json_option
-def agents(master: str | None, folder: Path | None, timeout_s: float, as_json: bool) -> None:
+def agents(master: str | None, directory: Path | None, timeout_s: float, as_json: bool) -> None:
     """List agents."""
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     rows = run_async(lambda: agent_rows(masters))
     distrusted = [row for row in rows if row["distrusted"]]
     empty_message = "no agents; start one: trimast agent --help"
@@ -51,8 +51,8 @@ async def agent_rows(masters: Masters, agent_id: str = "") -> list[Row]:
         call = leader.ListAgents(request)
         return [
             {name: getattr(row, name) for name in COLUMNS}
-            async for portion in portions(call, idle_timeout_s=masters.timeout_s)
-            for row in portion.agents
+            async for batch in batches(call, idle_timeout_s=masters.timeout_s)
+            for row in batch.agents
             if agent_id in ("", row.id)
         ]
 
@@ -77,7 +77,7 @@ def drain(
     deadline: str | None,
     waits: bool,
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
 ) -> None:
     """Stop scheduling tasks on an agent, and migrate its services to other agents.
@@ -89,7 +89,7 @@ def drain(
         deadline_ms = None if deadline is None else duration_ms(deadline)
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--deadline") from None
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     agent_id = _drain(masters, agent, activate=False, deadline_ms=deadline_ms)
     click.echo(f"{agent_id} accepts no new tasks; see: trimast agents", err=True)
     while waits and (tasks := _count_tasks(masters, agent_id)):
@@ -100,9 +100,9 @@ def drain(
 @agent_commands.command()
 @click.argument("agent", shell_complete=complete_agent)
 @masters_options
-def activate(agent: str, master: str | None, folder: Path | None, timeout_s: float) -> None:
+def activate(agent: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
     """Let a drained agent accept tasks again."""
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     agent_id = _drain(masters, agent, activate=True, deadline_ms=None)
     click.echo(f"{agent_id} accepts tasks", err=True)
 
@@ -110,12 +110,12 @@ def activate(agent: str, master: str | None, folder: Path | None, timeout_s: flo
 @agent_commands.command()
 @click.argument("agent_id", shell_complete=complete_agent)
 @masters_options
-def remove(agent_id: str, master: str | None, folder: Path | None, timeout_s: float) -> None:
+def remove(agent_id: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
     """Remove an unreachable agent permanently.
 
     Its tasks are reported as gone, and job instances are rescheduled on other agents.
     """
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
 
     async def ask() -> None:
         async with job_client(masters) as client:
@@ -137,7 +137,7 @@ def trust(
     resources: str,
     attributes: str,
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
 ) -> None:
     """Accept the resources and attributes that an agent now claims, such as after an upgrade.
@@ -145,7 +145,7 @@ def trust(
     An agent with a certificate is limited to the values of its first registration. With --resources
     or --attributes, only the given values change, regardless of what the agent claims.
     """
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
 
     async def ask() -> jobs_pb2.TrustAgentReply:
         async with job_client(masters) as client:

@@ -53,7 +53,7 @@ class BackupSummary:
 )
 def backup(
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
     out: Path | None,
     force: bool,
@@ -83,7 +83,7 @@ def backup(
         raise InvalidUsage(
             f"{out} already exists; choose another name, or pass --force to overwrite it"
         )
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     written = run_async(lambda: _fetch(masters, out, any_master=any_master))
     head = written.head
     current = "current" if head.leading else "possibly stale"
@@ -102,7 +102,7 @@ async def _fetch(masters: Masters, out: Path, *, any_master: bool) -> BackupSumm
         async with asked as stub:
             written = await _receive(stub, draft, any_master=any_master)
         draft.rename(out)
-        _sync_folder(out.parent)
+        _sync_directory(out.parent)
     except OSError as error:
         raise Failed(f"{error.filename or draft}: {error.strerror}") from error
     finally:
@@ -182,8 +182,8 @@ def _clear_progress() -> None:
         click.echo("\r\033[K", err=True, nl=False)
 
 
-def _sync_folder(folder: Path) -> None:
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+def _sync_directory(directory: Path) -> None:
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)
     finally:

@@ -38,14 +38,14 @@ Event = Mapping[str, Any]
 @click.option("--json", "as_json", is_flag=True, help="Print each event as a line of JSON.")
 def events(
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
     first: int | None,
     follow: bool,
     as_json: bool,
 ) -> None:
     """Stream cluster events, one per line, each with its log index."""
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     after = None if first is None else max(0, first - 1)
     run_async(lambda: _print_events(masters, after, follow=follow, as_json=as_json))
 

@@ -11,7 +11,7 @@ from trimast.cli.errors import Failed, run_async
 from trimast.cli.leader import connect_to_leader_or_follower, send_to_leader
 from trimast.cli.output import Row, completed_option, format_empty_listing, json_option, print_rows
 from trimast.net.failover import Outcome
-from trimast.net.grpc_channel import portions
+from trimast.net.grpc_channel import batches
 
 COLUMNS = ("id", "state", "name", "user", "tasks", "used", "failover_timeout_ms")
 
@@ -21,10 +21,10 @@ COLUMNS = ("id", "state", "name", "user", "tasks", "used", "failover_timeout_ms"
 @completed_option
 @json_option
 def frameworks(
-    master: str | None, folder: Path | None, timeout_s: float, completed: bool, as_json: bool
+    master: str | None, directory: Path | None, timeout_s: float, completed: bool, as_json: bool
 ) -> None:
     """List frameworks."""
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     rows = run_async(lambda: framework_rows(masters, completed))
     print_rows(
         rows,
@@ -40,8 +40,8 @@ async def framework_rows(masters: Masters, completed: bool) -> list[Row]:
         call = leader.ListFrameworks(request)
         return [
             {name: getattr(row, name) for name in COLUMNS}
-            async for portion in portions(call, idle_timeout_s=masters.timeout_s)
-            for row in portion.frameworks
+            async for batch in batches(call, idle_timeout_s=masters.timeout_s)
+            for row in batch.frameworks
         ]
 
 
@@ -53,9 +53,11 @@ def framework() -> None:
 @framework.command("teardown")
 @click.argument("framework_id")
 @masters_options
-def teardown(framework_id: str, master: str | None, folder: Path | None, timeout_s: float) -> None:
+def teardown(
+    framework_id: str, master: str | None, directory: Path | None, timeout_s: float
+) -> None:
     """Remove a framework and kill its tasks. The framework cannot subscribe again."""
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     run_async(lambda: tear_down(masters, framework_id))
     click.echo(f"{framework_id} has been removed", err=True)
 
@@ -67,7 +69,7 @@ async def tear_down(masters: Masters, framework_id: str) -> None:
         listing = cluster_pb2_grpc.ClusterStub(channel).ListFrameworks(
             cluster_pb2.ListFrameworksRequest()
         )
-        left = {row.id async for portion in listing for row in portion.frameworks}
+        left = {row.id async for batch in listing for row in batch.frameworks}
         return Outcome.NOTHING_DONE if framework_id in left else cluster_pb2.TeardownReply()
 
     try:
@@ -90,9 +92,9 @@ OFFER_COLUMNS = ("id", "state", "framework_id", "agent_id", "resources")
 @click.command()
 @masters_options
 @json_option
-def offers(master: str | None, folder: Path | None, timeout_s: float, as_json: bool) -> None:
+def offers(master: str | None, directory: Path | None, timeout_s: float, as_json: bool) -> None:
     """List offers that have been neither accepted nor declined."""
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     rows = run_async(lambda: offer_rows(masters))
     print_rows(rows, OFFER_COLUMNS, as_json=as_json, empty_message="no outstanding offers")
 

@@ -32,9 +32,9 @@ RESPONSE_TIMEOUT_S: Final = 1.0
 @click.command()
 @masters_options
 @json_option
-def masters(master: str | None, folder: Path | None, timeout_s: float, as_json: bool) -> None:
+def masters(master: str | None, directory: Path | None, timeout_s: float, as_json: bool) -> None:
     """List all masters, including unreachable ones."""
-    chosen = resolve_masters(master, folder, timeout_s)
+    chosen = resolve_masters(master, directory, timeout_s)
     rows = run_async(lambda: master_rows(chosen))
     print_rows(rows, COLUMNS, as_json=as_json, empty_message="no masters")
     if all(row["state"] == "unreachable" for row in rows):

@@ -41,9 +41,11 @@ members.add_command(transfer_leader, "transfer")
 @members.command("list")
 @masters_options
 @json_option
-def list_members(master: str | None, folder: Path | None, timeout_s: float, as_json: bool) -> None:
+def list_members(
+    master: str | None, directory: Path | None, timeout_s: float, as_json: bool
+) -> None:
     """List the masters, including those that are still catching up."""
-    chosen = resolve_masters(master, folder, timeout_s)
+    chosen = resolve_masters(master, directory, timeout_s)
     rows = run_async(lambda: _rows(chosen))
     print_rows(rows, COLUMNS, as_json=as_json, empty_message="no masters")
 
@@ -56,7 +58,7 @@ def list_members(master: str | None, folder: Path | None, timeout_s: float, as_j
 def add(
     new: tuple[str, ...],
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
     patience_s: float,
     as_json: bool,
@@ -67,7 +69,7 @@ def add(
     listing the new and the existing masters. It becomes a voter when it has caught up.
     """
     request = cluster_pb2.ChangeMembersRequest(add=[_parse_member(text) for text in new])
-    _change(request, resolve_masters(master, folder, timeout_s), patience_s, as_json=as_json)
+    _change(request, resolve_masters(master, directory, timeout_s), patience_s, as_json=as_json)
 
 
 @members.command()
@@ -78,7 +80,7 @@ def add(
 def remove(
     gone: tuple[str, ...],
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
     patience_s: float,
     as_json: bool,
@@ -88,7 +90,7 @@ def remove(
     Masters that have joined and are waiting for an odd number of voters are promoted now.
     """
     request = cluster_pb2.ChangeMembersRequest(remove=gone)
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     _change(request, masters, patience_s, as_json=as_json)
     run_async(lambda: admit_waiting(masters))
 
@@ -103,7 +105,7 @@ def replace(
     gone: str,
     new: str,
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
     patience_s: float,
     as_json: bool,
@@ -115,7 +117,7 @@ def replace(
     member = _parse_member(new)
     removed = [] if member.id == gone else [gone]
     request = cluster_pb2.ChangeMembersRequest(add=[member], remove=removed)
-    _change(request, resolve_masters(master, folder, timeout_s), patience_s, as_json=as_json)
+    _change(request, resolve_masters(master, directory, timeout_s), patience_s, as_json=as_json)
 
 
 def _parse_member(text: str) -> cluster_pb2.Member:

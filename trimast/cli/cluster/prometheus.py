@@ -21,13 +21,13 @@ _JOB: Final = "trimast"
 
 @click.command()
 @masters_options
-def prometheus(master: str | None, folder: Path | None, timeout_s: float) -> None:
+def prometheus(master: str | None, directory: Path | None, timeout_s: float) -> None:
     """Print a Prometheus configuration that scrapes all masters and agents.
 
     Run this on the Prometheus host, logged in as a dedicated user with the viewer level. Run it
     again after machines have joined.
     """
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     print(json.dumps(run_async(lambda: _configuration(masters)), indent=2))
 
 
@@ -55,9 +55,9 @@ def _job(masters: Masters, kind: IdentityKind, addresses: list[str]) -> dict[str
     if identity is not None:
         job["scheme"] = "https"
         job["tls_config"] = {
-            "ca_file": str(identity.folder / CA_FILE),
-            "cert_file": str(identity.folder / CERTIFICATE_FILE),
-            "key_file": str(identity.folder / KEY_FILE),
+            "ca_file": str(identity.directory / CA_FILE),
+            "cert_file": str(identity.directory / CERTIFICATE_FILE),
+            "key_file": str(identity.directory / KEY_FILE),
             "server_name": host_name_of(kind),
         }
     return job

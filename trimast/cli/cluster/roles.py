@@ -16,7 +16,7 @@ from trimast.model.framework import ROLE_SETTINGS
 from trimast.model.resource_syntax import NO_QUANTITIES
 from trimast.model.resources import NOTHING
 from trimast.model.units import duration_ms
-from trimast.net.grpc_channel import portions
+from trimast.net.grpc_channel import batches
 
 COLUMNS: Final = (
     *("name", "weight", "limit", "guarantee", "used", "offered", "reserved", "frameworks"),
@@ -38,12 +38,12 @@ def role() -> None:
 @role.command("list")
 @masters_options
 @json_option
-def list_roles(master: str | None, folder: Path | None, timeout_s: float, as_json: bool) -> None:
+def list_roles(master: str | None, directory: Path | None, timeout_s: float, as_json: bool) -> None:
     """List roles with their settings and current usage.
 
     The numbers of a role include those of its descendants.
     """
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     rows = run_async(lambda: _role_rows(masters))
     columns: Sequence[str] = COLUMNS
     if not as_json:
@@ -72,20 +72,20 @@ def set_role(
     guarantee: str | None,
     force: bool,
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
 ) -> None:
     """Set the weight or quota of a role. Omitted settings are unchanged."""
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     _change(masters, name, {"weight": weight, "limit": limit, "guarantee": guarantee}, force)
 
 
 @role.command()
 @click.argument("name", shell_complete=complete_role)
 @masters_options
-def remove(name: str, master: str | None, folder: Path | None, timeout_s: float) -> None:
+def remove(name: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
     """Remove all settings of a role. Its frameworks and jobs keep running."""
-    _change(resolve_masters(master, folder, timeout_s), name, ROLE_SETTINGS, force=False)
+    _change(resolve_masters(master, directory, timeout_s), name, ROLE_SETTINGS, force=False)
     click.echo(f"{name} has no settings", err=True)
 
 
@@ -121,7 +121,7 @@ USAGE_COLUMNS = ("name", "cpu_hours", "mem_gib_hours", "gpu_hours")
 @masters_options
 @json_option
 def usage(
-    since: str, by: str, master: str | None, folder: Path | None, timeout_s: float, as_json: bool
+    since: str, by: str, master: str | None, directory: Path | None, timeout_s: float, as_json: bool
 ) -> None:
     """Print CPU, memory and GPU hours by role, user or job.
 
@@ -131,7 +131,7 @@ def usage(
         since_ms = duration_ms(since)
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--since") from None
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     rows = run_async(lambda: usage_rows(masters, since_ms, by))
     print_rows(
         rows, USAGE_COLUMNS, as_json=as_json, empty_message=f"nothing was used in the last {since}"
@@ -144,6 +144,6 @@ async def usage_rows(masters: Masters, since_ms: int, by: str) -> list[Row]:
         call = leader.ListUsage(request)
         return [
             {name: getattr(row, name) for name in USAGE_COLUMNS}
-            async for portion in portions(call, idle_timeout_s=masters.timeout_s)
-            for row in portion.usage
+            async for batch in batches(call, idle_timeout_s=masters.timeout_s)
+            for row in batch.usage
         ]

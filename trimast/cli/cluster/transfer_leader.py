@@ -18,9 +18,9 @@ from trimast.cli.leader import connect_to_leader
     metavar="ID",
     help="Id of the next leader.  [default: the most up-to-date master]",
 )
-def transfer_leader(master: str | None, folder: Path | None, timeout_s: float, to: str) -> None:
+def transfer_leader(master: str | None, directory: Path | None, timeout_s: float, to: str) -> None:
     """Transfer leadership to another master and wait for it. No request is lost."""
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     leader_id = run_async(lambda: _transfer(masters, to))
     click.echo(f"{leader_id} leads", err=True)
 

@@ -35,11 +35,11 @@ def job() -> None:
 
 def _call_client(
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
     request: Callable[[JobClient], Awaitable[_Result]],
 ) -> _Result:
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
 
     async def run() -> _Result:
         async with job_client(masters) as client:
@@ -56,13 +56,13 @@ def _call_client(
 def show(
     name: str,
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
     addresses: bool,
     as_json: bool,
 ) -> None:
     """Show the progress of a job, its active instances and its failures."""
-    shown = _call_client(master, folder, timeout_s, lambda client: client.show(name))
+    shown = _call_client(master, directory, timeout_s, lambda client: client.show(name))
     if addresses:
         print("".join(f"{address}\n" for address in shown.addresses), end="")
         return
@@ -75,9 +75,9 @@ def show(
 @job.command()
 @click.argument("name", shell_complete=complete_job)
 @masters_options
-def wait(name: str, master: str | None, folder: Path | None, timeout_s: float) -> None:
+def wait(name: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
     """Wait for a job to finish, and exit with its exit code."""
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     with cli_errors(), HttpJobClient(masters) as client:
         sys.exit(JobWatch(masters, client, name).wait())
 
@@ -94,7 +94,7 @@ def wait(name: str, master: str | None, folder: Path | None, timeout_s: float) -
 def logs(
     name: str,
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
     is_stderr: bool,
     out: Path | None,
@@ -105,7 +105,7 @@ def logs(
     """
     job_name, number = _parse_instance(name)
     shown, agents = _call_client(
-        master, folder, timeout_s, partial(_locate, name=job_name, number=number)
+        master, directory, timeout_s, partial(_locate, name=job_name, number=number)
     )
     row, failures = shown.job, shown.failures
     found = row.name
@@ -149,14 +149,14 @@ def fetch(
     target: Path | None,
     pattern: str,
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
 ) -> None:
     """Copy the files that instances have written to DIR/NUMBER/.
 
     DIR is the name of the job by default.
     """
-    shown, agents = _call_client(master, folder, timeout_s, partial(_locate, name=name))
+    shown, agents = _call_client(master, directory, timeout_s, partial(_locate, name=name))
     found = shown.job
     try:
         fetched = fetch_files(agents, found, pattern, target or Path(found.name))
@@ -178,12 +178,12 @@ async def _locate(
 @job.command()
 @click.argument("instance", metavar="NAME.NUMBER")
 @masters_options
-def move(instance: str, master: str | None, folder: Path | None, timeout_s: float) -> None:
+def move(instance: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
     """Restart one instance on another agent."""
     name, number = _parse_instance(instance)
     if number is None:
         raise click.BadParameter(f"{instance!r} should look like web.3")
-    _call_client(master, folder, timeout_s, lambda client: client.move(name, [number]))
+    _call_client(master, directory, timeout_s, lambda client: client.move(name, [number]))
     click.echo(f"{instance} is moving to another agent", err=True)
 
 
@@ -198,8 +198,10 @@ def _add_action(order: str, help_text: str, confirmation: str) -> None:
     @job.command(order, help=help_text)
     @click.argument("name", shell_complete=complete_job)
     @masters_options
-    def command(name: str, master: str | None, folder: Path | None, timeout_s: float) -> None:
-        job_name = _call_client(master, folder, timeout_s, lambda client: client.order(name, order))
+    def command(name: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
+        job_name = _call_client(
+            master, directory, timeout_s, lambda client: client.order(name, order)
+        )
         click.echo(f"{job_name} {confirmation}", err=True)
 
 

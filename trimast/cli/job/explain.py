@@ -20,9 +20,9 @@ def explain() -> None:
 @explain.command("job")
 @click.argument("name", shell_complete=complete_job)
 @masters_options
-def explain_job(name: str, master: str | None, folder: Path | None, timeout_s: float) -> None:
+def explain_job(name: str, master: str | None, directory: Path | None, timeout_s: float) -> None:
     """Explain why instances of a job are waiting."""
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
 
     async def ask() -> list[str]:
         async with job_client(masters) as client:
@@ -35,10 +35,10 @@ def explain_job(name: str, master: str | None, folder: Path | None, timeout_s: f
 @click.argument("framework_id")
 @masters_options
 def explain_framework(
-    framework_id: str, master: str | None, folder: Path | None, timeout_s: float
+    framework_id: str, master: str | None, directory: Path | None, timeout_s: float
 ) -> None:
     """Explain why a framework gets no offers, or which it will get."""
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     request = cluster_pb2.ExplainFrameworkRequest(framework_id=framework_id)
 
     async def ask() -> list[str]:

@@ -39,14 +39,14 @@ _PIECE_BYTES: Final = 64 * 1024
 )
 @masters_options
 def forward(
-    name: str, port: int, master: str | None, folder: Path | None, timeout_s: float
+    name: str, port: int, master: str | None, directory: Path | None, timeout_s: float
 ) -> None:
     """Forward a port on 127.0.0.1 to a service, until interrupted.
 
     Each connection goes to a healthy instance. Only processes of this Unix user and of root can use
     the port. The agents must be reachable from this machine.
     """
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
 
     async def run() -> None:
         async with job_client(masters) as client:

@@ -137,9 +137,9 @@ class _LeaderConnection:
     def __init__(self, masters: Masters) -> None:
         self._masters = masters
         self._known = masters.http
-        if folder := masters.certificate_folder():
+        if directory := masters.certificate_directory():
             # `JobClient` keeps certificates and addresses up to date, so it has to run sometimes.
-            known = masters_in(folder) if are_fresh(folder) else {}
+            known = masters_in(directory) if are_fresh(directory) else {}
             self._known = {name: master["http"] for name, master in known.items()}
         self._connection: ShortConnection | None = None
         self._at = ""

@@ -32,10 +32,10 @@ EXPLAINED_MAX: Final = 20
 @completed_option
 @json_option
 def jobs(
-    master: str | None, folder: Path | None, timeout_s: float, completed: bool, as_json: bool
+    master: str | None, directory: Path | None, timeout_s: float, completed: bool, as_json: bool
 ) -> None:
     """List jobs."""
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     rows = job_rows(masters, completed=completed, explains=not as_json)
     columns: Sequence[str] = JSON_COLUMNS if as_json else TABLE_COLUMNS
     if not as_json and not any(row["unreachable"] for row in rows):

@@ -65,7 +65,7 @@ def build_job_fields(command: Sequence[str], options: Mapping[str, Any]) -> dict
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED, metavar="-- CMD ...")
 def submit(
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
     each_line: BinaryIO | None,
     waits: bool,
@@ -86,7 +86,7 @@ def submit(
         fields["items"] = _read_lines(each_line)
     if waits and "cron" in fields:
         raise InvalidUsage("a cron job never finishes: submit it without --wait")
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     with cli_errors(), HttpJobClient(masters) as client:
         name = _submit(client, fields)
         if not waits:
@@ -158,7 +158,7 @@ def _from_file(path: Path, options: Mapping[str, Any]) -> dict[str, Any]:
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED, metavar="-- CMD ...")
 def run(
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
     as_json: bool,
     command: tuple[str, ...],
@@ -171,7 +171,7 @@ def run(
     terminal or the output pipe closes.
     """
     fields = build_job_fields(command, options)
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     if options["name"]:  # Each run is a separate job, even under the same name.
         fields["name"] = new_name([options["name"]])
     with cli_errors(), interrupt_on_signals(), HttpJobClient(masters) as client:

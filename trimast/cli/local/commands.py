@@ -21,7 +21,7 @@ from trimast.local.lifecycle import (
     bring_down,
     bring_up,
     cluster_in,
-    default_folder,
+    default_directory,
     kill_member,
     revive,
     start_one,
@@ -32,12 +32,12 @@ from trimast.process.settings import StringList
 MASTERS_MAX = 7
 AGENTS_MAX = 100
 
-folder_option = click.option(
+directory_option = click.option(
     "--dir",
-    "folder",
+    "directory",
     type=click.Path(path_type=Path, file_okay=False),
-    default=default_folder,
-    help=f"Directory for the cluster's data and logs.  [default: {default_folder()}]",
+    default=default_directory,
+    help=f"Directory for the cluster's data and logs.  [default: {default_directory()}]",
 )
 json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 timeout_option = click.option(
@@ -96,7 +96,7 @@ def _check_resources(_ctx: click.Context, _option: click.Parameter, text: str | 
     help="Other Unix users who may use the cluster.  [default: none]",
 )
 @click.option("--browse", is_flag=True, help="Open the web UI in your browser.")
-@folder_option
+@directory_option
 @timeout_option
 @json_option
 def up(
@@ -105,7 +105,7 @@ def up(
     resources: str | None,
     allow_users: tuple[str, ...] | None,
     browse: bool,
-    folder: Path,
+    directory: Path,
     timeout_s: float,
     as_json: bool,
 ) -> None:
@@ -117,7 +117,7 @@ def up(
     with local_cluster_errors():
         cluster = run_async(
             lambda: bring_up(
-                folder,
+                directory,
                 masters=masters,
                 agents=agents,
                 resources=resources,
@@ -134,7 +134,7 @@ def up(
 
 
 @click.command()
-@folder_option
+@directory_option
 @click.option(
     "--grace",
     "grace_s",
@@ -145,16 +145,16 @@ def up(
     help="Time from SIGTERM to SIGKILL.",
 )
 @click.option("--delete", is_flag=True, help="Also delete its data and logs.")
-def down(folder: Path, grace_s: float, delete: bool) -> None:
+def down(directory: Path, grace_s: float, delete: bool) -> None:
     """Stop a local cluster and its tasks. Its data is kept for the next `up`."""
     with local_cluster_errors():
-        ended = bring_down(folder, grace_s=grace_s, delete=delete)
-    data = f"data and logs {'deleted from' if delete else 'are in'} {folder}"
+        ended = bring_down(directory, grace_s=grace_s, delete=delete)
+    data = f"data and logs {'deleted from' if delete else 'are in'} {directory}"
     click.echo(f"{ended} processes stopped; {data}", err=True)
 
 
 @click.command("kill-leader")
-@folder_option
+@directory_option
 @click.option(
     "--timeout",
     "timeout_s",
@@ -165,10 +165,10 @@ def down(folder: Path, grace_s: float, delete: bool) -> None:
     help="How long to wait for a leader.",
 )
 @json_option
-def kill_leader(folder: Path, timeout_s: float, as_json: bool) -> None:
+def kill_leader(directory: Path, timeout_s: float, as_json: bool) -> None:
     """Kill the leading master of a local cluster (kill -9) and print its id."""
     with local_cluster_errors():
-        cluster = cluster_in(folder)
+        cluster = cluster_in(directory)
         leader = run_async(lambda: leader_of(cluster, timeout_s))
         killed = kill_member(cluster, leader.id)
     assert killed.process is not None
@@ -179,12 +179,12 @@ def kill_leader(folder: Path, timeout_s: float, as_json: bool) -> None:
 
 
 @click.command("start-master")
-@folder_option
+@directory_option
 @click.argument("master_id")
-def start_master(folder: Path, master_id: str) -> None:
+def start_master(directory: Path, master_id: str) -> None:
     """Restart a stopped master of a local cluster, such as m1. Does not wait until it is ready."""
     with local_cluster_errors():
-        cluster = cluster_in(folder)
+        cluster = cluster_in(directory)
         if not isinstance(cluster.member(master_id), Master | None):
             raise WrongState(f"{master_id} is not a master; to restart all: trimast revive")
         started = start_one(cluster, master_id).member(master_id)
@@ -194,12 +194,12 @@ def start_master(folder: Path, master_id: str) -> None:
 
 
 @click.command("revive")
-@folder_option
+@directory_option
 @timeout_option
-def revive_dead(folder: Path, timeout_s: float) -> None:
+def revive_dead(directory: Path, timeout_s: float) -> None:
     """Restart all stopped processes of a local cluster, and wait until it is ready."""
     with local_cluster_errors():
-        started = run_async(lambda: revive(folder, timeout_s=timeout_s))
+        started = run_async(lambda: revive(directory, timeout_s=timeout_s))
     names = ", ".join(member.id for member in started)
     click.echo(f"restarted: {names}" if started else "all processes are already running", err=True)
 
@@ -207,11 +207,12 @@ def revive_dead(folder: Path, timeout_s: float) -> None:
 def _describe(cluster: ClusterFile) -> None:
     masters, agents = len(cluster.masters), len(cluster.agents)
     print(
-        f"{masters} masters and {agents} agents are running; data and logs are in {cluster.folder}"
+        f"{masters} masters and {agents} agents are running; data and logs are in "
+        f"{cluster.directory}"
     )
     page, *others = (f"http://{master.http}" for master in cluster.masters)
     print(f"  web page: {page}" + (f"; if m1 dies: {' or '.join(others)}" if others else ""))
-    is_default = cluster.folder == default_folder()
-    where = "" if is_default else f" --dir {cluster.folder}"
+    is_default = cluster.directory == default_directory()
+    where = "" if is_default else f" --dir {cluster.directory}"
     print(f"  trimast run{where} -- echo hello      trimast tasks{where} --completed")
     print(f"  trimast down{where}")

@@ -31,40 +31,40 @@ from trimast.local.lifecycle import bring_up
 @click.command()
 @click.option(
     "--keep",
-    "folder",
+    "directory",
     type=click.Path(path_type=Path, file_okay=False),
     help="Keep data and logs in this directory.  [default: a temporary directory]",
 )
-def demo(folder: Path | None) -> None:
+def demo(directory: Path | None) -> None:
     """Show a failover in less than a minute.
 
     Starts three masters and three agents, and submits a job that counts the words of Python's
     standard library, with one task for each package. Kills the leading master halfway, and compares
     the sum with a count made without the cluster. Stops the cluster at the end.
     """
-    own = Path(tempfile.mkdtemp(prefix="trimast-demo-")) if folder is None else folder
+    own = Path(tempfile.mkdtemp(prefix="trimast-demo-")) if directory is None else directory
     try:
         with local_cluster_errors():
-            run_async(lambda: _run_demo(own, is_kept=folder is not None))
+            run_async(lambda: _run_demo(own, is_kept=directory is not None))
     finally:
-        if folder is None:
+        if directory is None:
             shutil.rmtree(own, ignore_errors=True)
 
 
-async def _run_demo(folder: Path, *, is_kept: bool) -> None:
+async def _run_demo(directory: Path, *, is_kept: bool) -> None:
     from rich.console import Console
 
     from trimast.local.lifecycle import bring_down
 
     console = Console(highlight=False)
     try:
-        result = await run_demo(folder, console)
+        result = await run_demo(directory, console)
     except TimeoutError:
-        raise Failed(f"the word count did not finish in time; see {folder / 'logs'}") from None
+        raise Failed(f"the word count did not finish in time; see {directory / 'logs'}") from None
     finally:
-        if (folder / "cluster.json").exists():
-            await asyncio.to_thread(bring_down, folder)
-    print_result(result, console, logs=folder / "logs" if is_kept else None)
+        if (directory / "cluster.json").exists():
+            await asyncio.to_thread(bring_down, directory)
+    print_result(result, console, logs=directory / "logs" if is_kept else None)
     if not result.is_right:
         raise Failed("the result is wrong")
 
@@ -159,14 +159,14 @@ class Result:
         )
 
 
-async def run_demo(folder: Path, console: Console) -> Result:
+async def run_demo(directory: Path, console: Console) -> Result:
     """Run the demo and return its result. The caller must stop the cluster."""
     console.print("starting [b]3 masters[/b] and [b]3 agents[/b] ...")
-    cluster = await bring_up(folder, masters=3, agents=3, resources=AGENT_RESOURCES)
+    cluster = await bring_up(directory, masters=3, agents=3, resources=AGENT_RESOURCES)
     leader = await leader_of(cluster, WAIT_S)
     console.print(f"ready; [b]{leader.id}[/b] leads: http://{leader.http}/metrics")
     packages = packages_of_standard_library()
-    ledger = folder / "words.ledger"
+    ledger = directory / "words.ledger"
     began_s = time.monotonic()
     async with JobClient(cluster.master_addresses, WAIT_S) as client:
         await client.submit(word_count(packages, ledger))

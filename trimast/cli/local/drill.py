@@ -23,7 +23,7 @@ from trimast.cli.local.drill_runner import (
     summary_of,
 )
 from trimast.local.cluster_file import ClusterFile, load
-from trimast.local.lifecycle import bring_down, bring_up, cluster_in, default_folder
+from trimast.local.lifecycle import bring_down, bring_up, cluster_in, default_directory
 
 TASKS_DEFAULT = 6
 TrialT = TypeVar("TrialT", Trial, AgentTrial)
@@ -35,9 +35,9 @@ def drill() -> None:
     """Kill processes of a local cluster and measure the recovery."""
 
 
-folder_option = click.option(
+directory_option = click.option(
     "--dir",
-    "folder",
+    "directory",
     type=click.Path(path_type=Path, file_okay=False),
     help="Directory of a running local cluster.  [default: the default cluster if it is "
     "running, else a temporary one]",
@@ -54,11 +54,11 @@ json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON."
 
 
 @drill.command("kill-leader")
-@folder_option
+@directory_option
 @times_option
 @tasks_option
 @json_option
-def kill_leader(folder: Path | None, times: int, tasks: int, as_json: bool) -> None:
+def kill_leader(directory: Path | None, times: int, tasks: int, as_json: bool) -> None:
     """Kill the leading master (kill -9) repeatedly.
 
     Measures the time from each kill until a new leader is elected, until it commits a write, and
@@ -67,13 +67,13 @@ def kill_leader(folder: Path | None, times: int, tasks: int, as_json: bool) -> N
     """
     with local_cluster_errors():
         trials = run_async(
-            lambda: _with_cluster(folder, times, tasks, Drill.trial, _line, masters_min=3)
+            lambda: _with_cluster(directory, times, tasks, Drill.trial, _line, masters_min=3)
         )
     _report(trials, summary_of(trials), _print_summary, as_json=as_json)
 
 
 @drill.command("kill-agent")
-@folder_option
+@directory_option
 @times_option
 @tasks_option
 @click.option(
@@ -83,7 +83,7 @@ def kill_leader(folder: Path | None, times: int, tasks: int, as_json: bool) -> N
 )
 @json_option
 def kill_agent(
-    folder: Path | None, times: int, tasks: int, with_launcher: bool, as_json: bool
+    directory: Path | None, times: int, tasks: int, with_launcher: bool, as_json: bool
 ) -> None:
     """Kill a random agent (kill -9) and restart it, repeatedly.
 
@@ -96,7 +96,7 @@ def kill_agent(
 
     with local_cluster_errors():
         trials = run_async(
-            lambda: _with_cluster(folder, times, tasks, trial, _agent_line, masters_min=1)
+            lambda: _with_cluster(directory, times, tasks, trial, _agent_line, masters_min=1)
         )
     _report(trials, agent_summary_of(trials), _print_agent_summary, as_json=as_json)
 
@@ -124,7 +124,7 @@ def _report(
 
 
 async def _with_cluster(
-    folder: Path | None,
+    directory: Path | None,
     times: int,
     tasks: int,
     trial: Callable[[Drill], Awaitable[TrialT]],
@@ -132,10 +132,14 @@ async def _with_cluster(
     *,
     masters_min: int,
 ) -> list[TrialT]:
-    known = load((folder or default_folder()).absolute())
-    if folder is not None or (known is not None and known.alive):
+    known = load((directory or default_directory()).absolute())
+    if directory is not None or (known is not None and known.alive):
         return await _drill(
-            _require_running(folder or default_folder(), masters_min), times, tasks, trial, line
+            _require_running(directory or default_directory(), masters_min),
+            times,
+            tasks,
+            trial,
+            line,
         )
     own = Path(tempfile.mkdtemp(prefix="trimast-drill-"))
     try:
@@ -147,12 +151,12 @@ async def _with_cluster(
         await asyncio.to_thread(shutil.rmtree, own, True)
 
 
-def _require_running(folder: Path, masters_min: int) -> ClusterFile:
+def _require_running(directory: Path, masters_min: int) -> ClusterFile:
     with local_cluster_errors():
-        cluster = cluster_in(folder)
+        cluster = cluster_in(directory)
     dead = [member.id for member in cluster.members if member not in cluster.alive]
     if not cluster.alive:
-        raise InvalidUsage(f"the cluster in {folder} is stopped; start it: trimast up")
+        raise InvalidUsage(f"the cluster in {directory} is stopped; start it: trimast up")
     if dead:
         raise InvalidUsage(f"{', '.join(dead)} not running; start them: trimast revive")
     if len(cluster.masters) < masters_min:

@@ -157,7 +157,7 @@ class Drill:
     def __init__(self, cluster: ClusterFile, count: int, *, show: Callable[[str], None]) -> None:
         self._cluster = cluster
         self._show = show
-        self._ledger = cluster.folder / f"drill-{uuid.uuid4().hex[:8]}.ledger"
+        self._ledger = cluster.directory / f"drill-{uuid.uuid4().hex[:8]}.ledger"
         self._holder = DrillScheduler(count, self._ledger)
         self._driver = SchedulerDriver(self._holder, "drill", cluster.master_addresses)
         self._first: dict[str, ProcessMark] = {}
@@ -232,7 +232,7 @@ class Drill:
         killed_s = time.monotonic()
         kill_member(self._cluster, agent.id)
         if with_launcher:
-            for launcher in launchers_under(self._cluster.folder / agent.id):
+            for launcher in launchers_under(self._cluster.directory / agent.id):
                 send(launcher, signal.SIGKILL)
         try:
             self._cluster = start_one(self._cluster, agent.id)

@@ -19,9 +19,9 @@ AGENT_PORT: Final = 5051
 GRPC_PORT: Final = 5052
 RAFT_PORT: Final = 5053
 
-folder_option = click.option(
+directory_option = click.option(
     "--dir",
-    "folder",
+    "directory",
     type=click.Path(path_type=Path, file_okay=False),
     help="Directory for data, certificates and settings.  [default: /var/lib/trimast, or "
     "~/.local/share/trimast for users other than root]",
@@ -41,33 +41,33 @@ class Machine:
     """The files of one process on this machine.
 
     Attributes:
-        folder: the directory of the process, chosen by `machine`.
+        directory: the directory of the process, chosen by `machine`.
         kind: "master" or "agent". A machine may run both.
     """
 
-    folder: Path
+    directory: Path
     kind: str
 
     @property
     def identity(self) -> Path:
         """The identity directory. It is outside the data, so that a wiped master can rejoin."""
-        return self.folder / "identity"
+        return self.directory / "identity"
 
     @property
     def data(self) -> Path:
-        return self.folder / "data"
+        return self.directory / "data"
 
     @property
     def settings(self) -> Path:
-        return self.folder / "settings.toml"
+        return self.directory / "settings.toml"
 
     @property
     def log(self) -> Path:
-        return self.folder / "log"
+        return self.directory / "log"
 
     @property
     def ready_file(self) -> Path:
-        return self.folder / "ready"
+        return self.directory / "ready"
 
     def write_settings(self, settings: Mapping[str, str | int | Sequence[str]]) -> None:
         """Write the settings file. Raises OSError."""
@@ -97,12 +97,12 @@ def addresses_at(host: str) -> dict[str, str]:
     return {name: f"{host}:{port}" for name, port in ports.items()}
 
 
-def machine(folder: Path | None, kind: str) -> Machine:
+def machine(directory: Path | None, kind: str) -> Machine:
     """Return the layout of a process, below the directory of all processes on this machine."""
-    if folder is None:
+    if directory is None:
         is_root = os.geteuid() == 0
-        folder = Path("/var/lib/trimast" if is_root else Path.home() / ".local/share/trimast")
-    return Machine(folder.absolute() / kind, kind)
+        directory = Path("/var/lib/trimast" if is_root else Path.home() / ".local/share/trimast")
+    return Machine(directory.absolute() / kind, kind)
 
 
 def detect_address(towards: str | None = None) -> str:

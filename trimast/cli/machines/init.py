@@ -10,7 +10,7 @@ import click
 
 from trimast.auth.bootstrap import bootstrap_identities
 from trimast.auth.identity_directory import CERTIFICATE_FILE
-from trimast.auth.known_clusters import clusters_folder
+from trimast.auth.known_clusters import clusters_directory
 from trimast.cli.auth.requests import new_token, show_access
 from trimast.cli.connection import TIMEOUT_DEFAULT_S, Masters
 from trimast.cli.errors import InvalidUsage, run_async
@@ -18,7 +18,7 @@ from trimast.cli.machines.directories import (
     address_option,
     addresses_at,
     detect_address,
-    folder_option,
+    directory_option,
     machine,
 )
 from trimast.cli.machines.startup import start, start_command
@@ -33,8 +33,8 @@ POLL_S: Final = 0.05
 @click.command()
 @click.option("--cluster", default="trimast", show_default=True, help="Name of the cluster.")
 @address_option
-@folder_option
-def init(cluster: str, address: str | None, folder: Path | None) -> None:
+@directory_option
+def init(cluster: str, address: str | None, directory: Path | None) -> None:
     """Create a cluster with this machine as its first master, and you as its administrator.
 
     It prints the commands with which other machines join.
@@ -43,7 +43,7 @@ def init(cluster: str, address: str | None, folder: Path | None) -> None:
         raise InvalidUsage(
             f"{cluster!r} is not a valid name: use letters, digits, '.', '_' and '-'"
         )
-    here = machine(folder, "master")
+    here = machine(directory, "master")
     if (here.identity / CERTIFICATE_FILE).exists():
         raise InvalidUsage(f"this machine has a master already; start it: {start_command(here)}")
     host = address or detect_address()
@@ -53,7 +53,7 @@ def init(cluster: str, address: str | None, folder: Path | None) -> None:
     bootstrap_identities(
         cluster,
         {FIRST_MASTER: (here.identity, where)},
-        {own_name(): (clusters_folder() / cluster, Level.ADMIN)},
+        {own_name(): (clusters_directory() / cluster, Level.ADMIN)},
     )
     here.write_master_settings(cluster, FIRST_MASTER, {FIRST_MASTER: where})
     start(here)

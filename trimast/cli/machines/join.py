@@ -22,7 +22,7 @@ from trimast.cli.machines.directories import (
     address_option,
     addresses_at,
     detect_address,
-    folder_option,
+    directory_option,
     machine,
     start_option,
 )
@@ -39,7 +39,7 @@ SANDBOX_BYTES_MAX: Final = 10 * 1024**3
 @click.command()
 @token_argument
 @address_option
-@folder_option
+@directory_option
 @start_option
 @click.option(
     "--replace",
@@ -48,7 +48,9 @@ SANDBOX_BYTES_MAX: Final = 10 * 1024**3
     default="",
     help="Replace a master whose machine or disk is lost, such as m3.",
 )
-def join(given: str, address: str | None, folder: Path | None, starts: bool, replaced: str) -> None:
+def join(
+    given: str, address: str | None, directory: Path | None, starts: bool, replaced: str
+) -> None:
     """Add this machine to a cluster as a master or an agent, depending on the token.
 
     The token is read from standard input or a file. On a terminal, you are prompted for it.
@@ -60,7 +62,7 @@ def join(given: str, address: str | None, folder: Path | None, starts: bool, rep
         raise InvalidUsage(
             "--replace needs a token for masters, and cannot be used with --no-start"
         )
-    here = machine(folder, token.kind)
+    here = machine(directory, token.kind)
     host = address or detect_address(token.addresses[0].rpartition(":")[0].strip("[]"))
     if not (here.identity / CERTIFICATE_FILE).exists():
         _enroll(here, token, host)

@@ -6,7 +6,7 @@ from trimast.auth.authority import key_to_pem, new_key
 from trimast.auth.enrollment import CannotEnroll
 from trimast.auth.enrollment import join as enroll
 from trimast.auth.identity_directory import write_identity
-from trimast.auth.known_clusters import clusters_folder
+from trimast.auth.known_clusters import clusters_directory
 from trimast.auth.own_identity import identity_in
 from trimast.cli.errors import Failed, InvalidUsage, run_async
 from trimast.cli.machines.token_input import read_token, token_argument
@@ -31,7 +31,7 @@ def login(given: str) -> None:
         raise Failed(f"cannot log in: {error}") from error
     identity = identity_in(enrolled.certificate_pem)
     write_identity(
-        clusters_folder() / identity.cluster,
+        clusters_directory() / identity.cluster,
         authorities_pem=enrolled.authorities_pem,
         certificate_pem=enrolled.certificate_pem,
         key_pem=key_to_pem(key),

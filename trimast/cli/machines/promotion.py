@@ -28,7 +28,7 @@ async def admit_masters(own: OwnIdentity, replaced: str = "") -> None:
     Args:
         replaced: the id of a lost master, which is removed and whose certificate is revoked.
     """
-    addresses = tuple(master["grpc"] for master in masters_in(own.folder).values())
+    addresses = tuple(master["grpc"] for master in masters_in(own.directory).values())
     masters = Masters(addresses, TIMEOUT_DEFAULT_S, own)
     voting, waiting = await _voting_and_waiting(masters)
     name = own.identity.name

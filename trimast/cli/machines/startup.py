@@ -71,7 +71,7 @@ def _chown_to_unit_user(unit: str, machine: Machine) -> None:
     )
     user = shown.stdout.strip()
     if user:
-        for path in (machine.folder, *machine.folder.rglob("*")):
+        for path in (machine.directory, *machine.directory.rglob("*")):
             shutil.chown(path, user, user)
 
 

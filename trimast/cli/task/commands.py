@@ -61,7 +61,7 @@ task.add_command(attach)
 def logs(
     task_id: str,
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
     framework_id: str,
     is_stderr: bool,
@@ -72,7 +72,7 @@ def logs(
 
     With --follow, wait for a job instance that has not started yet.
     """
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     name = "stderr" if is_stderr else "stdout"
     try:
         row, output = _open_output(masters, task_id, framework_id, name, waits=follow)
@@ -106,13 +106,13 @@ def logs(
 def kill(
     task_id: str,
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
     framework_id: str,
     grace_s: float | None,
 ) -> None:
     """Kill a task, without waiting for it to exit."""
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     row = _find_active_task(masters, task_id, framework_id)
     run_async(lambda: _kill(masters, row, grace_s))
     click.echo(f"asked {task_id} to stop", err=True)
@@ -131,7 +131,7 @@ async def _kill(masters: Masters, row: Row, grace_s: float | None) -> None:
         listing = cluster_pb2_grpc.ClusterStub(channel).ListTasks(
             cluster_pb2.ListTasksRequest(framework_id=request.framework_id, task_id=request.task_id)
         )
-        alive = {row.id async for portion in listing for row in portion.tasks}
+        alive = {row.id async for batch in listing for row in batch.tasks}
         has_ended = request.task_id not in alive
         return cluster_pb2.OperatorKillTaskReply() if has_ended else Outcome.UNKNOWN
 
@@ -147,10 +147,10 @@ async def _kill(masters: Masters, row: Row, grace_s: float | None) -> None:
 @masters_options
 @framework_option
 def pause(
-    task_id: str, master: str | None, folder: Path | None, timeout_s: float, framework_id: str
+    task_id: str, master: str | None, directory: Path | None, timeout_s: float, framework_id: str
 ) -> None:
     """Pause a running task. It keeps its resources until it is resumed or killed."""
-    _pause(resolve_masters(master, folder, timeout_s), task_id, framework_id, paused=True)
+    _pause(resolve_masters(master, directory, timeout_s), task_id, framework_id, paused=True)
 
 
 @task.command("resume")
@@ -158,10 +158,10 @@ def pause(
 @masters_options
 @framework_option
 def resume(
-    task_id: str, master: str | None, folder: Path | None, timeout_s: float, framework_id: str
+    task_id: str, master: str | None, directory: Path | None, timeout_s: float, framework_id: str
 ) -> None:
     """Resume a paused task."""
-    _pause(resolve_masters(master, folder, timeout_s), task_id, framework_id, paused=False)
+    _pause(resolve_masters(master, directory, timeout_s), task_id, framework_id, paused=False)
 
 
 def _pause(masters: Masters, task_id: str, framework_id: str, *, paused: bool) -> None:

@@ -39,7 +39,7 @@ CONNECT_TIMEOUT_S: Final = 10.0
 def execute(
     task_id: str,
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
     framework_id: str,
     has_stdin: bool,
@@ -55,7 +55,7 @@ def execute(
     """
     with cli_errors():
         check_description({"command": command})
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     row, agent = locate_task(masters, task_id, framework_id)
     path = f"/exec/{quote(row['framework_id'], safe='')}/{quote(row['id'], safe='')}"
     try:
@@ -129,14 +129,14 @@ async def _detail(response: aiohttp.ClientResponse) -> str:
 @masters_options
 @framework_option
 def attach(
-    task_id: str, master: str | None, folder: Path | None, timeout_s: float, framework_id: str
+    task_id: str, master: str | None, directory: Path | None, timeout_s: float, framework_id: str
 ) -> None:
     """Connect to the terminal of a running task. Ctrl-P Ctrl-Q detaches.
 
     The task must have been started with a terminal (`tty_info`). For other tasks, use `trimast task
     logs`, or open a shell with `trimast task exec --tty`.
     """
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     row, agent = locate_task(masters, task_id, framework_id)
     path = f"/attach/{quote(row['framework_id'], safe='')}/{quote(row['id'], safe='')}"
     run_async(lambda: use_terminal(agent, path))

@@ -36,7 +36,7 @@ def files(
     task_id: str,
     path: str,
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
     framework_id: str,
     as_json: bool,
@@ -46,7 +46,7 @@ def files(
 
     PATH is relative to the sandbox; default: the sandbox itself.
     """
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     row, agent = locate_task(masters, task_id, framework_id)
     sandbox = f"/frameworks/{row['framework_id']}/executors/{row['id']}/latest"
     full_path = f"{sandbox}/{path}" if path else sandbox

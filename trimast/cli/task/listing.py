@@ -9,7 +9,7 @@ from trimast.cli.connection import Masters, masters_options, resolve_masters
 from trimast.cli.errors import run_async
 from trimast.cli.leader import connect_to_leader_or_follower
 from trimast.cli.output import Row, completed_option, format_empty_listing, json_option, print_rows
-from trimast.net.grpc_channel import portions
+from trimast.net.grpc_channel import batches
 
 COLUMNS = (
     "id",
@@ -38,14 +38,14 @@ TABLE_COLUMNS = (*COLUMNS[:6], "gpus", *COLUMNS[6:8])
 @json_option
 def tasks(
     master: str | None,
-    folder: Path | None,
+    directory: Path | None,
     timeout_s: float,
     framework_id: str,
     completed: bool,
     as_json: bool,
 ) -> None:
     """List tasks."""
-    masters = resolve_masters(master, folder, timeout_s)
+    masters = resolve_masters(master, directory, timeout_s)
     rows = run_async(lambda: task_rows(masters, framework_id, completed))
     columns = COLUMNS if as_json else TABLE_COLUMNS
     if not as_json:
@@ -69,8 +69,8 @@ async def task_rows(
         call = leader.ListTasks(request)
         return [
             _row(row)
-            async for portion in portions(call, idle_timeout_s=masters.timeout_s)
-            for row in portion.tasks
+            async for batch in batches(call, idle_timeout_s=masters.timeout_s)
+            for row in batch.tasks
             if task_id in ("", row.id)
         ]
 

@@ -26,7 +26,7 @@ TIMEOUT_MIN_MS: Final = 4_000
 TIMEOUT_MAX_MS: Final = 40_000
 """A client chooses its session timeout within these limits."""
 LOG_EVERY_MS: Final = 10_000
-PORTION: Final = 50
+BATCH: Final = 50
 """How many clients are notified in one event loop iteration."""
 
 
@@ -86,8 +86,8 @@ class ZooKeeperServer:
         before, self._nodes = self._nodes, nodes
         self._is_open = True
         sessions = list(self._sessions.items())
-        for start in range(0, len(sessions), PORTION):
-            for writer, session in sessions[start : start + PORTION]:
+        for start in range(0, len(sessions), BATCH):
+            for writer, session in sessions[start : start + BATCH]:
                 for event in session.changed(before, nodes):
                     writer.write(wire.message(event))
                 if writer.transport.get_write_buffer_size() > UNREAD_BYTES_MAX:

@@ -84,7 +84,7 @@ class JobInfo(Value):
         retries: how often an instance is started again after a failure; None is without limit.
         max_failed: with more failed instances than this, the job is cancelled.
         lost_after_ms: how long an agent may be unreachable before its instances are replaced;
-            None: for ever.
+            None: forever.
         priority: higher ones are served first.
         constraints: constraints on agents; all of them must hold.
         max_per_agent: how many instances may run on one agent; None is without limit.

@@ -1,4 +1,4 @@
-// The sandbox of a task: its folders, and a part of a text file at a time.
+// The sandbox of a task: its directories, and a part of a text file at a time.
 
 import { h } from "./dom.js";
 import { failed } from "./jobs.js";
@@ -39,28 +39,28 @@ function parts(route, { begin, bytes }) {
 
 export function files(state) {
   const { route, answers, now } = state;
-  const { answer, error } = answers.folder ?? {};
-  const folder = route.query.folder ?? "";
-  const inside = (name) => (folder ? `${folder}/${name}` : name);
-  return panel("Files", { wide: true, aside: path(route, folder) }, failed(error), !answer && !error && "Loading", answer && !error && [
+  const { answer, error } = answers.directory ?? {};
+  const directory = route.query.directory ?? "";
+  const inside = (name) => (directory ? `${directory}/${name}` : name);
+  return panel("Files", { wide: true, aside: path(route, directory) }, failed(error), !answer && !error && "Loading", answer && !error && [
     table([
       ["Name", ({ name, kind }) => {
-        if (kind === "d") return h("a", { href: place(route, { folder: inside(name) }) }, `${name}/`);
+        if (kind === "d") return h("a", { href: place(route, { directory: inside(name) }) }, `${name}/`);
         return kind === "-" ? h("a", { href: place(route, { file: inside(name), at: "" }) }, name) : `${name} (${KINDS[kind] ?? "device"})`;
       }],
       ["Size", ({ kind, bytes }) => (kind === "-" ? size(bytes) : ""), true],
       ["Changed", ({ changed_at_ms }) => ago(changed_at_ms, now)],
       ["Whole file", ({ name, kind }) => kind === "-" && download(state, inside(name), "download", `Download ${name}`)],
-    ], answer.entries, { key: ({ name }) => name, empty: "This folder is empty." }),
+    ], answer.entries, { key: ({ name }) => name, empty: "This directory is empty." }),
     answer.left_off > 0 && h("p", { class: "quiet sum" }, `${count(answer.left_off, "more entry", "more entries")}: trimast task files lists all.`),
   ]);
 }
 
-function path(route, folder) {
-  const names = folder ? folder.split("/") : [];
+function path(route, directory) {
+  const names = directory ? directory.split("/") : [];
   const steps = ["sandbox", ...names].map((name, depth) => [name, names.slice(0, depth).join("/")]);
-  return h("nav", { class: "path", "aria-label": "folder" }, steps.map(([name, to]) =>
-    h("a", { key: to, href: place(route, { folder: to }), "aria-current": to === folder && "page" }, name)));
+  return h("nav", { class: "path", "aria-label": "directory" }, steps.map(([name, to]) =>
+    h("a", { key: to, href: place(route, { directory: to }), "aria-current": to === directory && "page" }, name)));
 }
 
 function place({ view, id, query }, changes) {

@@ -7,7 +7,7 @@ export const PIECE_BYTES = 64 * 1024;
 
 export const START = {
   cluster: "",
-  localDir: "", // folder of a cluster made by `trimast up`
+  localDir: "", // directory of a cluster made by `trimast up`
   masters: {}, // by id: address, own status, and whether this page has a connection
   stream: null, // id of the master whose events the page receives
   address: "", // its host and port, as this browser sees them
@@ -124,7 +124,7 @@ export function questions(state) {
       return [
         { ask: "task", about },
         { ask: "file", about: { ...about, agent_id, path: fileOf(state.route), ...part } },
-        { ask: "folder", about: { ...about, agent_id, path: query.folder ?? "" } },
+        { ask: "directory", about: { ...about, agent_id, path: query.directory ?? "" } },
         { ask: "launches", about: { ...about, agent_id } },
         { ask: "usage", about: { ...about, agent_id } },
       ];

@@ -1,4 +1,4 @@
-"""Imitates the kernel's cgroup v2 in a folder, as far as the launcher uses it."""
+"""Imitates the kernel's cgroup v2 in a directory, as far as the launcher uses it."""
 
 import os
 import shutil
@@ -46,14 +46,20 @@ class FakeCgroup2:
         self.mount = mount
         mount.mkdir()
         self._fill(mount)
-        for name in ("write", "make_folder", "make_folders", "remove_folder", "read_numbers"):
+        for name in (
+            "write",
+            "make_directory",
+            "make_directories",
+            "remove_directory",
+            "read_numbers",
+        ):
             monkeypatch.setattr(v2, name, getattr(self, name))
         monkeypatch.setattr(v2, "read_counters", self.read_table)
 
-    def make_folder(self, parent: int, name: str) -> None:
-        self.make_folders(str(_place(parent) / name))
+    def make_directory(self, parent: int, name: str) -> None:
+        self.make_directories(str(_place(parent) / name))
 
-    def make_folders(self, path: str) -> None:
+    def make_directories(self, path: str) -> None:
         place = self.mount
         for part in Path(path).relative_to(self.mount).parts:
             place /= part
@@ -61,7 +67,7 @@ class FakeCgroup2:
                 place.mkdir()
                 self._fill(place)
 
-    def remove_folder(self, parent: int, name: str) -> bool:
+    def remove_directory(self, parent: int, name: str) -> bool:
         place = _place(parent) / name
         if not place.exists():
             return True
@@ -107,5 +113,5 @@ class FakeCgroup2:
             (place / name).write_text(text)
 
 
-def _place(folder: int) -> Path:
-    return Path(os.readlink(f"/proc/self/fd/{folder}"))
+def _place(directory: int) -> Path:
+    return Path(os.readlink(f"/proc/self/fd/{directory}"))

@@ -50,10 +50,10 @@ def test_without_a_root_no_cgroups_are_used() -> None:
 
 def a_launcher(place: Path, name: str, *, pid: str = "", task_pid: str = "") -> None:
     for group, inside in (("launcher", pid), ("task", task_pid)):
-        folder = place / name / group
-        folder.mkdir(parents=True)
+        directory = place / name / group
+        directory.mkdir(parents=True)
         if inside:
-            (folder / "cgroup.procs").write_text(inside)
+            (directory / "cgroup.procs").write_text(inside)
 
 
 @pytest.fixture
@@ -87,7 +87,7 @@ def test_cgroups_with_processes_are_kept(places: list[Path]) -> None:
 
 def test_cgroups_of_other_programs_are_kept(places: list[Path]) -> None:
     for place in places:
-        (place / "somebody" / "else").mkdir(parents=True)
+        (place / "someone" / "else").mkdir(parents=True)
     assert drop(places) == []
 
 

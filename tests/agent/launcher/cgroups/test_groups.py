@@ -215,9 +215,9 @@ def test_cpu_limits_can_be_set_later(groups: Groups, sleeper: Process) -> None:
 
 
 def cpu_files(groups: Groups, name: str = "g") -> list[str]:
-    folder = groups._path if isinstance(groups, V2Groups) else groups._paths["cpu"]  # type: ignore[attr-defined]
+    directory = groups._path if isinstance(groups, V2Groups) else groups._paths["cpu"]  # type: ignore[attr-defined]
     files = ("cpu.weight", "cpu.max", "cpu.shares", "cpu.cfs_quota_us")
-    return [path.read_text() for file in files if (path := Path(folder, name, file)).exists()]
+    return [path.read_text() for file in files if (path := Path(directory, name, file)).exists()]
 
 
 def test_creating_a_cgroup_twice_keeps_its_processes(groups: Groups, sleeper: Process) -> None:
@@ -235,11 +235,11 @@ def test_nested_cgroups_of_a_task_are_removed_with_it(
     if has_none(groups) or is_simulated(groups, tmp_path):
         return
     groups.make("g", BOUNDS)
-    folders = [groups._path] if isinstance(groups, V2Groups) else list(groups._by_path)  # type: ignore[attr-defined]
-    for folder in folders:
-        if Path(folder, "g").exists():
-            Path(folder, "g/own").mkdir()
-            Path(folder, "g/own/cgroup.procs").write_text(str(sleeper.pid))
+    directories = [groups._path] if isinstance(groups, V2Groups) else list(groups._by_path)  # type: ignore[attr-defined]
+    for directory in directories:
+        if Path(directory, "g").exists():
+            Path(directory, "g/own").mkdir()
+            Path(directory, "g/own/cgroup.procs").write_text(str(sleeper.pid))
     assert not groups.remove("g")
     await_that(lambda: groups.kill_all("g"))
     assert sleeper.wait(10) == -9

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.launcher.cgroups.files import open_folder
+from agent.launcher.cgroups.files import open_directory
 from agent.launcher.cgroups.interface import Bounds
 from agent.launcher.cgroups.v2 import V2Groups, close_devices, weight_of
 from tests.agent.launcher.cgroups.fake_cgroup2 import FakeCgroup2
@@ -96,7 +96,7 @@ def test_the_launchers_own_cgroup_is_not_listed(mount: Path) -> None:
 
 
 def test_a_filter_that_cannot_be_attached_raises_an_error_and_leaks_no_file(tmp_path: Path) -> None:
-    no_cgroup = open_folder(str(tmp_path))
+    no_cgroup = open_directory(str(tmp_path))
     try:
         before = programs_open()
         with pytest.raises(OSError, match="Errno"):

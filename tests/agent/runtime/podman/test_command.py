@@ -151,8 +151,8 @@ def test_persistent_volumes_are_mounted(tmp_path: Path) -> None:
 
 def test_volumes_are_in_the_sandbox_or_below_an_allowed_directory(tmp_path: Path) -> None:
     sandbox, allowed = tmp_path / "box", tmp_path / "allowed"
-    for folder in (sandbox, allowed / "data"):
-        folder.mkdir(parents=True)
+    for directory in (sandbox, allowed / "data"):
+        directory.mkdir(parents=True)
     (allowed / "out").symlink_to("/etc")
     rules = PodmanRules(volume_roots=(str(allowed),))
     image = ImageInfo(
@@ -208,7 +208,7 @@ def test_the_user_must_exist_on_the_machine(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("path", ["link", "link/new", "./link//new"])
 def test_a_link_in_the_sandbox_leads_to_no_volume(tmp_path: Path, path: str) -> None:
-    """Otherwise a task could mount any folder of the machine."""
+    """Otherwise a task could mount any directory of the machine."""
     (tmp_path / "box").mkdir()
     (tmp_path / "other").mkdir()
     (tmp_path / "box" / "link").symlink_to(tmp_path / "other")

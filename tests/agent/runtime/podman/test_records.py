@@ -49,4 +49,4 @@ def test_the_error_is_the_last_line_of_the_output(tmp_path: Path) -> None:
     assert read_last_error(str(said)) == "no such thing"
     assert read_last_error(str(tmp_path / "none")) == ""
     (tmp_path / "link").symlink_to(said)
-    assert read_last_error(str(tmp_path / "link")) == "", "it is the task's folder"
+    assert read_last_error(str(tmp_path / "link")) == "", "it is the task's directory"

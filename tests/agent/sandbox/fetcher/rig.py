@@ -69,12 +69,12 @@ class Rig:
     def __init__(self, root: Path, server: Server, **rules: Any) -> None:
         self.registry = CollectorRegistry()
         self.server = server
-        self.folder = root / "fetch"
+        self.directory = root / "fetch"
         self.box = root / "box"
         self.box.mkdir()
         self.content: dict[str, bytes] = {}
         self.fetcher = Fetcher(
-            self.folder, replace(RULES, **rules), FetchMetrics(self.registry), self._read
+            self.directory, replace(RULES, **rules), FetchMetrics(self.registry), self._read
         )
         self.fetcher.open()
 

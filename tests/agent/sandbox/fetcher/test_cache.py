@@ -35,7 +35,7 @@ class Rig:
             return opened.read()
 
     def kept(self) -> list[str]:
-        return sorted(path.read_text() for path in self.cache.folder.iterdir())
+        return sorted(path.read_text() for path in self.cache.directory.iterdir())
 
 
 def tell(root: Path, story: Callable[[Rig], Awaitable[None]]) -> None:
@@ -134,7 +134,7 @@ def test_a_file_can_be_removed_while_it_is_read(tmp_path: Path) -> None:
 def test_the_cache_is_empty_after_a_restart(tmp_path: Path) -> None:
     async def story(rig: Rig) -> None:
         await rig.get("a", "a")
-        again = FetchCache(rig.cache.folder, 10, rig.cache.metrics)
+        again = FetchCache(rig.cache.directory, 10, rig.cache.metrics)
         again.open()
         assert rig.kept() == []
         with pytest.raises(OSError, match="broken"):

@@ -241,13 +241,13 @@ def test_servers_are_verified_with_the_authorities_of_the_machine(
     tell(tmp_path, story)
 
 
-def a_server_context(folder: Path) -> ssl.SSLContext:
+def a_server_context(directory: Path) -> ssl.SSLContext:
     """Its authority is in the file `authority`."""
     now = datetime.now(UTC)
     authority = Authority.create("c", now=now, days=1)
     issued = authority.issue(Identity("c", IdentityKind.AGENT, "a"), now=now, days=1)
-    (folder / "authority").write_bytes(authority.certificate_pem)
-    (folder / "both").write_bytes(issued.certificate_pem + issued.key_pem)
+    (directory / "authority").write_bytes(authority.certificate_pem)
+    (directory / "both").write_bytes(issued.certificate_pem + issued.key_pem)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(folder / "both")
+    context.load_cert_chain(directory / "both")
     return context

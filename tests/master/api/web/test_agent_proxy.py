@@ -107,10 +107,10 @@ def test_a_file_is_read_in_parts_from_its_end(monkeypatch: pytest.MonkeyPatch) -
     with_agent({"/files/read": read}, test)
 
 
-def test_a_folder_is_listed() -> None:
+def test_a_directory_is_listed() -> None:
     async def test(agents: AgentProxy, _client: Client) -> None:
         entry = {"name": "sub", "bytes": 4096, "changed_at_ms": 5000, "kind": "d"}
-        assert await agents.folder(TASK) == {"entries": [entry], "left_off": 7}
+        assert await agents.directory(TASK) == {"entries": [entry], "left_off": 7}
 
     with_agent({"/files/browse": browse}, test)
 
@@ -124,7 +124,7 @@ def test_a_launch_is_chosen_by_its_fence() -> None:
         return web.json_response({"fences": [60, 52]})
 
     async def test(agents: AgentProxy, _client: Client) -> None:
-        assert (await agents.folder({**TASK, "fence": 52}))["left_off"] == 7
+        assert (await agents.directory({**TASK, "fence": 52}))["left_off"] == 7
         assert await agents.launches(TASK) == {"fences": [60, 52]}
 
     with_agent({"/files/browse": of_52, "/sandbox/f/t": launches}, test)
@@ -133,7 +133,7 @@ def test_a_launch_is_chosen_by_its_fence() -> None:
 def test_errors_are_passed_on_to_the_browser() -> None:
     async def test(agents: AgentProxy, client: Client) -> None:
         with pytest.raises(AgentUnavailable, match="agent reported: no such file"):
-            await agents.folder(TASK)
+            await agents.directory(TASK)
         with pytest.raises(AgentUnavailable, match="agent reported: "):
             await agents.usage(TASK)
         with pytest.raises(AgentUnavailable, match="no longer registered"):
@@ -180,10 +180,10 @@ def test_files_are_only_for_clients_with_the_permission_to_read_them() -> None:
 
     async def test(agents: AgentProxy, _client: Client) -> None:
         with acting_for(developer), pytest.raises(AgentUnavailable, match="permission logs only"):
-            await agents.folder(TASK)
+            await agents.directory(TASK)
         agents._registry.frameworks[FRAMEWORK] = owned_by("bob")
         with acting_for(developer):
-            assert (await agents.folder(TASK))["left_off"] == 7
+            assert (await agents.directory(TASK))["left_off"] == 7
 
     with_agent({"/files/browse": browse}, test)
 
@@ -201,7 +201,7 @@ def test_agents_learn_for_whom_a_master_asks(tmp_path: Path) -> None:
         operator = Principal(IdentityKind.USER, "olga", Grant(Level.OPERATOR))
         for principal in (operator, replace(operator, has_password=True)):
             with acting_for(principal):
-                await agents.folder(TASK)
+                await agents.directory(TASK)
 
     with_agent({"/files/browse": note}, test)
     assert asked == [("olga", "10.0.0.7"), (None, None)]

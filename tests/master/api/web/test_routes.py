@@ -13,8 +13,8 @@ from master.server.peers import Directory, MasterAddress
 from replication.membership import Configuration
 from trimast.model.ids import MasterId
 
-FOLDER = Path(routes.__file__).parent / "page"
-FILES = sorted(FOLDER.iterdir())
+DIRECTORY = Path(routes.__file__).parent / "page"
+FILES = sorted(DIRECTORY.iterdir())
 LINES_MAX = 200
 
 
@@ -28,7 +28,7 @@ def directory(**http: str) -> Directory:
 def test_wheels_contain_the_page() -> None:
     project = tomllib.loads(Path("pyproject.toml").read_text(encoding="utf-8"))
     patterns = project["tool"]["setuptools"]["package-data"]["*"]
-    packaged = {path for pattern in patterns for path in FOLDER.parent.glob(pattern)}
+    packaged = {path for pattern in patterns for path in DIRECTORY.parent.glob(pattern)}
     assert packaged == set(FILES)
 
 

@@ -55,7 +55,7 @@ def test_an_agent_is_pinged_and_keeps_its_link_as_long_as_it_answers() -> None:
 def test_a_silent_agent_is_disconnected_and_then_unreachable() -> None:
     cluster = a_cluster_with_agent_and_framework()
     cluster.running_task()
-    effects = cluster.wait(cluster.settings.agent_silence_max_ms + 3_000)
+    effects = cluster.wait(cluster.settings.agent_timeout_ms + 3_000)
     assert [e.link_id for e in effects if isinstance(e, fx.CloseAgentLink)] == [LINK]
     assert fx.AnnounceAgentFailure(STREAM, AGENT) in effects
     told = [u for u in updates_in(effects) if u.state is TaskState.UNREACHABLE]
@@ -73,14 +73,14 @@ def test_lost_agents_are_logged_when_disconnected_and_when_unreachable() -> None
     ended = fx.LogAgentLoss(AGENT, host, 1, "its connection was closed")
     assert ended in cluster.feed(AgentDisconnected(LINK))
     gone = fx.LogAgentLoss(AGENT, host, 1, "it has not reconnected in time", is_unreachable=True)
-    seen = cluster.wait(cluster.settings.agent_silence_max_ms + 3_000)
+    seen = cluster.wait(cluster.settings.agent_timeout_ms + 3_000)
     assert [effect for effect in seen if isinstance(effect, fx.LogAgentLoss)] == [gone]
 
 
 def test_silent_agents_are_logged() -> None:
     cluster = LedCluster()
     cluster.agent_connects()
-    seen = cluster.wait(cluster.settings.agent_silence_max_ms + 3_000)
+    seen = cluster.wait(cluster.settings.agent_timeout_ms + 3_000)
     [silent, _] = [effect for effect in seen if isinstance(effect, fx.LogAgentLoss)]
     assert silent.why.startswith("no message for ")
     assert not silent.is_unreachable
@@ -113,7 +113,7 @@ def test_lost_agents_with_many_tasks_are_marked_one_by_one(monkeypatch: pytest.M
     cluster.agent_connects(AgentId("other"), link_id=LinkId(2))
     for link_id in (LINK, LinkId(2)):
         cluster.feed(AgentDisconnected(link_id))
-    cluster.wait(cluster.settings.agent_silence_max_ms - 1)
+    cluster.wait(cluster.settings.agent_timeout_ms - 1)
     cluster.holds_log = True
     while not cluster.held_back:
         cluster.wait(1)
@@ -164,7 +164,7 @@ def test_an_agent_that_returns_while_being_marked_becomes_active() -> None:
 def test_a_new_leader_waits_for_agents_before_it_marks_them() -> None:
     cluster = a_cluster_with_agent_and_framework()
     cluster.elect("m2")
-    cluster.wait(cluster.settings.agent_return_ms - 2_000)
+    cluster.wait(cluster.settings.agent_reregister_timeout_ms - 2_000)
     assert cluster.registry.agents[AGENT].state is AgentState.ACTIVE
     cluster.wait(4_000)
     assert cluster.registry.agents[AGENT].state is AgentState.UNREACHABLE

@@ -179,7 +179,7 @@ def test_frameworks_learn_when_unreachable_tasks_return() -> None:
     cluster = a_cluster_with_agent_and_framework()
     fence = cluster.running_task()
     cluster.feed(AgentDisconnected(LINK))
-    cluster.wait(cluster.settings.agent_silence_max_ms + 2_000)
+    cluster.wait(cluster.settings.agent_timeout_ms + 2_000)
     assert cluster.registry.agents[AGENT].state is AgentState.UNREACHABLE
     effects = cluster.agent_connects(link_id=AGAIN, holding=[HeldTask(FRAMEWORK, TASK, fence)])
     [welcome, announced] = effects

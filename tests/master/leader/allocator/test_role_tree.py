@@ -68,7 +68,7 @@ def test_a_framework_and_the_jobs_of_its_role_share_equally() -> None:
 
 
 def test_of_many_roles_with_equal_shares_each_has_its_turn() -> None:
-    """Otherwise somebody could invent roles, and keep the resources from all newer ones."""
+    """Otherwise someone could invent roles, and keep the resources from all newer ones."""
     tree, takers = a_tree(cpus=1), in_roles("a", "b", "c")
     served: list[Participant] = []
     for taker in takers:

@@ -161,7 +161,7 @@ def test_a_refused_launch_gives_its_resources_back() -> None:
     assert (account.free, account.promised) == (TWO_CORES, NOTHING)
 
 
-def test_many_launches_are_proposed_in_portions(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_many_launches_are_proposed_in_batches(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(accept_steps, "LAUNCHES_MAX", 2)
     cluster = a_cluster_with_agent_and_framework()
     offer = cluster.next_offer()
@@ -227,7 +227,7 @@ MIB = 1024 * 1024
 
 
 def a_cluster(level: Level = Level.DEVELOPER, *, is_enrolled: bool = True) -> LedCluster:
-    cluster = LedCluster(settings=LeaderSettings(client_task_bytes_max=MIB))
+    cluster = LedCluster(settings=LeaderSettings(user_task_bytes_max=MIB))
     cluster.feed(CommandRequested(1, FOUND))
     cluster.feed(CommandRequested(1, GrantAccess("c2", Grant(level))))
     cluster.agent_connects()

@@ -102,7 +102,7 @@ def test_a_launch_is_reported_if_its_agent_does_not_return() -> None:
     offer_id = cluster.next_offer().offer_id
     cluster.feed(AgentDisconnected(LINK))
     assert updates_in(cluster.accept(a_task(), offers=[offer_id])) == []
-    updates = updates_in(cluster.wait(SETTINGS.agent_silence_max_ms + 2_000))
+    updates = updates_in(cluster.wait(SETTINGS.agent_timeout_ms + 2_000))
     assert [(u.task_id, u.state) for u in updates] == [(TASK, TaskState.UNREACHABLE)]
 
 

@@ -188,7 +188,7 @@ def faults_of_reserving(
     holds_log: bool = False,
 ) -> list[str]:
     """Another framework of the client reserves on each of two agents, which have 2 CPUs each."""
-    cluster = LedCluster(settings=LeaderSettings(client_reserved_percent_max=percent))
+    cluster = LedCluster(settings=LeaderSettings(user_reserved_percent_max=percent))
     cluster.feed(CommandRequested(1, FOUND))
     cluster.feed(CommandRequested(1, GrantAccess("c2", Grant(level))))
     info = replace(FRAMEWORK_INFO, roles=("greedy",), principal="c2")

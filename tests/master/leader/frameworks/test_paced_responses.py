@@ -1,4 +1,4 @@
-"""Long answers are sent in portions, as fast as the framework reads."""
+"""Long answers are sent in batches, as fast as the framework reads."""
 
 import pytest
 
@@ -31,17 +31,17 @@ def a_cluster_with_five_tasks() -> LedCluster:
 
 
 @pytest.fixture(autouse=True)
-def short_portions(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(paced_responses, "PORTION_EFFECTS_MAX", 2)
+def short_batches(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(paced_responses, "BATCH_EFFECTS_MAX", 2)
 
 
-def test_the_next_portion_is_sent_when_the_last_one_was_read() -> None:
+def test_the_next_batch_is_sent_when_the_last_one_was_read() -> None:
     cluster = a_cluster_with_five_tasks()
     told = [cluster.leader.handle(ReconciliationRequested(STREAM, ()), cluster.now_ms)]
     while told[-1][-1] == NotifyWhenDrained(STREAM):
         told.append(cluster.leader.handle(StreamDrained(STREAM), cluster.now_ms))
-    assert [len(updates_in(portion)) for portion in told] == [2, 2, 1]
-    assert [update.task_id for portion in told for update in updates_in(portion)] == TASKS
+    assert [len(updates_in(batch)) for batch in told] == [2, 2, 1]
+    assert [update.task_id for batch in told for update in updates_in(batch)] == TASKS
 
 
 def test_answers_are_sent_one_after_another() -> None:

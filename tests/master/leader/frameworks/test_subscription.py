@@ -147,7 +147,7 @@ def test_a_new_leader_waits_for_frameworks_without_a_failover_timeout() -> None:
     cluster = LedCluster()
     cluster.framework_subscribes(info=replace(FRAMEWORK_INFO, failover_timeout_ms=0))
     cluster.elect("m2")
-    cluster.wait(cluster.settings.framework_return_ms - 1_000)
+    cluster.wait(cluster.settings.framework_reregister_timeout_ms - 1_000)
     assert FRAMEWORK in cluster.registry.frameworks
     cluster.wait(2_500)
     assert FRAMEWORK not in cluster.registry.frameworks
@@ -215,7 +215,7 @@ def subscribe_as(
 
 @pytest.mark.parametrize("holds_log", [False, True])
 def test_a_client_may_have_a_limited_number_of_frameworks(holds_log: bool) -> None:
-    cluster = LedCluster(settings=LeaderSettings(client_frameworks_max=2))
+    cluster = LedCluster(settings=LeaderSettings(user_frameworks_max=2))
     cluster.feed(CommandRequested(1, FOUND))
     for name, level in (("ann", Level.DEVELOPER), ("olga", Level.OPERATOR)):
         cluster.feed(CommandRequested(1, GrantAccess(name, Grant(level))))

@@ -20,7 +20,7 @@ TICK_MS = 1_000
 
 def a_cluster(agents: int = 1) -> LedCluster:
     """With agents that need no pings for an hour."""
-    cluster = LedCluster(settings=LeaderSettings(agent_silence_max_ms=4_000_000))
+    cluster = LedCluster(settings=LeaderSettings(agent_timeout_ms=4_000_000))
     for number in range(1, agents + 1):
         cluster.agent_connects(AgentId(f"a{number}"), link_id=LinkId(number))
     cluster.framework_subscribes()

@@ -209,13 +209,13 @@ def test_a_schedule_in_a_zone_that_this_master_does_not_know_does_no_harm(
 
 
 def a_cluster() -> JobCluster:
-    limits = LeaderSettings(jobs_max=20, job_bytes_max=2_000, client_jobs_max=2)
+    limits = LeaderSettings(jobs_max=20, job_bytes_max=2_000, user_jobs_max=2)
     return JobCluster(settings=limits)
 
 
 def test_a_part_is_left_to_operators() -> None:
     state = a_cluster().leader.state
-    per_client = state.settings.client_job_bytes_max
+    per_client = state.settings.user_job_bytes_max
     for grant in (None, Grant(Level.DEVELOPER)):
         assert budget_for(state, grant) == JobBudget(2, per_client, 18, 1_800)
     for grant in (FULL_ACCESS, Grant(Level.OPERATOR)):

@@ -108,7 +108,7 @@ def test_the_loss_of_an_agent_starts_all_of_them_again() -> None:
     cluster.connect("a3", an_agent(cpus=2))
     cluster.connect("a4", an_agent(cpus=2))
     cluster.disconnect(lost)
-    cluster.wait(SETTINGS.agent_silence_max_ms + 70_000)
+    cluster.wait(SETTINGS.agent_timeout_ms + 70_000)
     assert len(cluster.killed) == 2, "those on the other agent"
     cluster.end(*cluster.killed, state=TaskState.KILLED, wait_ms=TICK_MS)
     running = [t for agent, tasks in cluster.running.items() if agent != lost for t in tasks]

@@ -23,8 +23,8 @@ def replies(data: list[bytes], *, end: bool = True) -> list[cluster_pb2.BackupRe
     ]
 
 
-def names_in(folder: Path) -> list[str]:
-    return [path.name for path in folder.iterdir()]
+def names_in(directory: Path) -> list[str]:
+    return [path.name for path in directory.iterdir()]
 
 
 def test_the_file_has_the_data_that_the_leader_sent(tmp_path: Path) -> None:

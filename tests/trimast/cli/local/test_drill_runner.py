@@ -55,8 +55,8 @@ def test_a_percentile_is_one_of_the_values(part: float, value: int) -> None:
 class Tasks:
     """Real processes, without a cluster."""
 
-    def __init__(self, folder: Path) -> None:
-        self.path = folder / "ledger"
+    def __init__(self, directory: Path) -> None:
+        self.path = directory / "ledger"
         self._processes: list[subprocess.Popen[bytes]] = []
 
     def start(self, name: str) -> ProcessMark:

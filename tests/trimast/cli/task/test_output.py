@@ -166,7 +166,7 @@ def test_the_last_lines_are_returned(agent: Agent, data: bytes, lines: int, last
 
 
 def test_the_output_is_that_of_one_launch(agent: Agent) -> None:
-    """Ids are used again, also while somebody reads."""
+    """Ids are used again, also while someone reads."""
     output().read()
     assert agent.asked_for == {}
     TaskOutput(HttpPeer("host:1"), "f", "t", "stdout", fence=52).read()

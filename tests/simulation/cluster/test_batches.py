@@ -1,6 +1,6 @@
-"""The cluster stories also hold if everything that is done in portions is done one by one.
+"""The cluster stories also hold if everything that is done in batches is done one by one.
 
-With the real limits, a run is too short to have a second portion of anything.
+With the real limits, a run is too short to have a second batch of anything.
 """
 
 from collections.abc import Iterator
@@ -18,7 +18,7 @@ SEEDS = range(1_000, 1_015)
 
 @pytest.fixture(autouse=True)
 def one_by_one(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    monkeypatch.setattr(paced_responses, "PORTION_EFFECTS_MAX", 1)
+    monkeypatch.setattr(paced_responses, "BATCH_EFFECTS_MAX", 1)
     monkeypatch.setattr(accept_steps, "LAUNCHES_MAX", 1)
     monkeypatch.setattr(subscription, "RETIRED_MAX", 1)
     told.cache_clear()
@@ -27,5 +27,5 @@ def one_by_one(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_every_launch_ends_once_with_the_smallest_portions(seed: int) -> None:
+def test_every_launch_ends_once_with_the_smallest_batches(seed: int) -> None:
     story_holds(seed)
