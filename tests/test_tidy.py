@@ -18,6 +18,8 @@ PURE = ("agent/core", "master/leader", "master/registry", "master/views", "trima
 """The cores and their values. They use no clock, randomness or I/O."""
 
 _MODEL = {"trimast.model"}
+_LAUNCHER_VALUES = ("agent.launcher.cgroups.interface", "agent.launcher.json_codec")
+"""Pure modules that the agent's core shares with the launcher."""
 _SHARED = {"protos", *(f"trimast.{name}" for name in ("model", "process", "net", "auth", "mesos"))}
 _STORAGE = _SHARED | {
     f"replication.{name}"
@@ -32,8 +34,13 @@ _RECONFIGURATION = _RAFT | {"replication.reconfiguration"}
 
 MAY_IMPORT = {
     "agent": _SHARED | {"agent"},
-    "agent/core": _MODEL | {"agent.core"},
-    "agent/launcher": {"agent.launcher", "trimast.process.system_calls", "trimast.model.value"},
+    "agent/core": _MODEL | {"agent.core", *_LAUNCHER_VALUES},
+    "agent/launcher": {
+        "agent.launcher",
+        "trimast.process.system_calls",
+        "trimast.model.ids",
+        "trimast.model.value",
+    },
     "master": _SHARED | {"master", "replication"},
     "master/registry": _MODEL | {"master.registry"},
     "master/leader": _MODEL | {"master.registry", "master.leader"},
@@ -84,11 +91,11 @@ MAY_RUN_CODE = {("trimast", "jobs", "calls"), ("trimast", "jobs", "joblib.py")}
 
 RETIRED_WORDS = re.compile(
     r"\b(reigns?|doorkeepers?|doors?|happenings|succession|pretended|heard of|on the line)\b"
-    r"|\bsigns? of life\b",
+    r"|\bsigns? of life\b|\b(folders?|portions?|misfits?)\b",
     re.IGNORECASE,
 )
 """Private words for what the field calls leadership, leader check, endpoint, events, retry order,
-simulated, connected and heartbeat."""
+simulated, connected, heartbeat, directory, batch and unschedulable."""
 OPENS_WITH_A_QUESTION = re.compile(
     r'"""(What|Who|Whom|Whose|How|Whether|Where|When|Whatever|Whoever)\b'
 )
@@ -122,11 +129,15 @@ def imported_modules(path: Path) -> Iterator[str]:
             yield from (alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom) and node.module is not None:
             assert node.level == 0, f"{path}: write the import in full"
-            yield node.module
+            is_top = node.module in OWN  # As in `from replication import pinned`.
+            yield from (
+                f"{node.module}.{each.name}" if is_top else node.module for each in node.names
+            )
 
 
 def is_pure(path: Path) -> bool:
-    return any(path.is_relative_to(ROOT / directory) for directory in PURE)
+    is_shared = name_of(path).removesuffix(".py").replace("/", ".") in _LAUNCHER_VALUES
+    return is_shared or any(path.is_relative_to(ROOT / directory) for directory in PURE)
 
 
 def allowed_for(path: Path) -> set[str]:
@@ -139,13 +150,13 @@ def is_allowed(module: str, allowed: set[str]) -> bool:
     return any(module == name or module.startswith(f"{name}.") for name in allowed)
 
 
-def faults_in(paths: list[Path], faults_of: Callable[[Path], Iterator[str]]) -> list[str]:
+def problems_in(paths: list[Path], problems_of: Callable[[Path], Iterator[str]]) -> list[str]:
     """One test checks all files: a test for each takes ten times as long."""
-    return [f"{name_of(path)}: {fault}" for path in paths for fault in faults_of(path)]
+    return [f"{name_of(path)}: {problem}" for path in paths for problem in problems_of(path)]
 
 
 def test_a_file_has_one_subject_and_says_so() -> None:
-    def faults_of(path: Path) -> Iterator[str]:
+    def problems_of(path: Path) -> Iterator[str]:
         lines = path.read_text(encoding="utf-8").splitlines()
         if len(lines) > LINES_MAX:
             yield "one file, one subject; split it"
@@ -155,18 +166,18 @@ def test_a_file_has_one_subject_and_says_so() -> None:
         if not says_so and not path.stem.startswith("test_"):
             yield "say in one line what it is for"
 
-    assert faults_in([*sources(), *test_sources()], faults_of) == []
+    assert problems_in([*sources(), *test_sources()], problems_of) == []
 
 
 def test_a_docstring_opens_with_what_the_code_does() -> None:
     """STYLE.md, Words: "Counts votes", never "What comes of votes"."""
 
-    def faults_of(path: Path) -> Iterator[str]:
+    def problems_of(path: Path) -> Iterator[str]:
         text = path.read_text(encoding="utf-8")
         if OPENS_WITH_A_QUESTION.match(text) or SAYS_NOT_WHAT_IT_IS.search(text):
             yield "see STYLE.md, Words"
 
-    assert faults_in([*sources(), *test_sources()], faults_of) == []
+    assert problems_in([*sources(), *test_sources()], problems_of) == []
 
 
 def test_retired_words_do_not_return() -> None:
@@ -184,7 +195,7 @@ def test_retired_words_do_not_return() -> None:
 
 
 def test_a_file_imports_only_what_its_place_allows() -> None:
-    def faults_of(path: Path) -> Iterator[str]:
+    def problems_of(path: Path) -> Iterator[str]:
         modules = set(imported_modules(path))
         ours = {m for m in modules if m.partition(".")[0] in OWN}
         if strangers := {m for m in ours if not is_allowed(m, allowed_for(path))}:
@@ -201,19 +212,19 @@ def test_a_file_imports_only_what_its_place_allows() -> None:
         if leaks and is_pure(path):
             yield f"{sorted(leaks)} may not be imported by a core"
 
-    assert faults_in(sources(), faults_of) == []
+    assert problems_in(sources(), problems_of) == []
 
 
 def test_packages_that_the_wheel_moves_are_imported_with_from() -> None:
     """The wheel would have `import trimast.master.x`, which does not bind `master`."""
 
-    def faults_of(path: Path) -> Iterator[str]:
+    def problems_of(path: Path) -> Iterator[str]:
         for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
             for alias in node.names if isinstance(node, ast.Import) else ():
                 if alias.name.partition(".")[0] in OWN - {"trimast"}:
                     yield f"replace `import {alias.name}` with `from ... import ...`"
 
-    assert faults_in(sources(), faults_of) == []
+    assert problems_in(sources(), problems_of) == []
 
 
 def test_no_imports_run_in_a_circle() -> None:

@@ -1,1 +1,1 @@
-../../trimast/cli/alerts.yml
+../../trimast/cli/cluster/alerts.yml

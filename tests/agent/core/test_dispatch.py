@@ -112,11 +112,11 @@ class World:
             case fx.FindProcess():
                 self.finding.append(effect)
             case agent_link.StatusReports():
-                for report in effect.reports:
-                    assert StatusReported(report) in self.disk
-                    launch = (TaskKey(report.framework_id, report.task_id), report.fence)
-                    self.sent.setdefault(launch, []).append((report.sequence, report.state))
-                    self.unacknowledged.append(report.uuid)
+                for sent in effect.reports:
+                    assert StatusReported(sent) in self.disk
+                    launch = (TaskKey(sent.framework_id, sent.task_id), sent.fence)
+                    self.sent.setdefault(launch, []).append((sent.sequence, sent.state))
+                    self.unacknowledged.append(sent.uuid)
             case fx.OpenLink():
                 self.is_dialling = True
             case fx.CloseLink():

@@ -8,7 +8,7 @@ LOG = """\
 18:59:50.452Z info     job_submitted job=j
 18:59:50.453Z critical core_failed what=DecisionRequested
     | Traceback (most recent call last):
-    |   File "/opt/trimast/master/edge/leadership.py", line 243, in _propose
+    |   File "/opt/trimast/master/server/leadership.py", line 243, in _propose
     |     data = command_to_bytes(effect.command)
     |   File "/usr/lib/python3.11/json/decoder.py", line 353, in raw_decode
     |     obj, end = self.scan_once(s, idx)

@@ -54,5 +54,5 @@ def test_an_unreadable_cluster_file_is_named(tmp_path: Path) -> None:
 
 def test_commands_start_without_the_code_for_certificates() -> None:
     """Importing it takes 50 ms."""
-    check = "import sys, trimast.cli.connecting; sys.exit('cryptography' in sys.modules)"
+    check = "import sys, trimast.cli.connection; sys.exit('cryptography' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", check], cwd=ROOT, check=False).returncode == 0
