@@ -88,7 +88,7 @@ async def run_agent(config: AgentConfig) -> int:
         TlsFilesRefused,
         OSError,
     ) as error:
-        log.error("agent_cannot_start", why=str(error))
+        log.error("agent_cannot_start", reason=str(error))
         return CANNOT_START
     exit_code = await agent.ended
     await agent.close()
@@ -296,7 +296,7 @@ class RunningAgent:
             tasks_held=len(self._state.tasks),
         )
         if self._containerizer.no_isolation_reason:
-            log.warning("tasks_not_isolated", why=self._containerizer.no_isolation_reason)
+            log.warning("tasks_not_isolated", reason=self._containerizer.no_isolation_reason)
         if self._config.recover == CLEANUP:
             self.submit(ev.StopRequested(end_tasks=True))
         self._write_ready_file()

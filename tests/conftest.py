@@ -90,7 +90,7 @@ def _isolation() -> str:
     code = (
         "from agent.launcher.cgroups.detection import find_groups;"
         "groups = find_groups('trimast-test/probe'); groups.close();"
-        "print(groups.kind if groups.kind != 'process' else 'nothing, because ' + groups.why)"
+        "print(groups.kind if groups.kind != 'process' else 'nothing, because ' + groups.reason)"
     )
     found = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True)
     return found.stdout.strip() or "unknown"

@@ -49,7 +49,7 @@ async def _join(token: JoinToken, key: EllipticCurvePrivateKey, name: str) -> En
         try:
             return await join(token, key, name=name)
         except CannotEnroll as error:
-            log.warning("waiting_to_join", why=str(error))
+            log.warning("waiting_to_join", reason=str(error))
             await asyncio.sleep(RETRY_S)
 
 

@@ -86,9 +86,9 @@ def on_master_timeout(state: AgentState, now_ms: int) -> list[fx.AgentEffect]:
     return close_link(state, f"the master has been silent for {idle_ms} ms")
 
 
-def close_link(state: AgentState, why: str) -> list[fx.AgentEffect]:
+def close_link(state: AgentState, reason: str) -> list[fx.AgentEffect]:
     assert state.link is not None
-    return [fx.CloseLink(state.link.link_id, why), *_reconnect(state)]
+    return [fx.CloseLink(state.link.link_id, reason), *_reconnect(state)]
 
 
 def inventory(state: AgentState) -> tuple[HeldTask, ...]:
@@ -112,12 +112,14 @@ GIVE_UP_AFTER_MS = 5_000
 def on_stop_requested(
     state: AgentState, event: StopRequested, stamps: Stamps, now_ms: int
 ) -> list[AgentEffect]:
-    why = "asked to stop and to end its tasks" if event.end_tasks else "asked to stop"
-    return begin_stopping(state, stamps, now_ms, exit_code=0, why=why, end_tasks=event.end_tasks)
+    reason = "asked to stop and to end its tasks" if event.end_tasks else "asked to stop"
+    return begin_stopping(
+        state, stamps, now_ms, exit_code=0, reason=reason, end_tasks=event.end_tasks
+    )
 
 
 def begin_stopping(
-    state: AgentState, stamps: Stamps, now_ms: int, *, exit_code: int, why: str, end_tasks: bool
+    state: AgentState, stamps: Stamps, now_ms: int, *, exit_code: int, reason: str, end_tasks: bool
 ) -> list[AgentEffect]:
     """Begin a graceful shutdown.
 
@@ -128,7 +130,7 @@ def begin_stopping(
         return []
     grace_ms = state.rules.kill_grace_ms
     give_up_ms = now_ms + grace_ms + state.rules.stop_flush_ms + GIVE_UP_AFTER_MS
-    state.stopping = Stopping(exit_code, why, end_tasks, give_up_ms)
+    state.stopping = Stopping(exit_code, reason, end_tasks, give_up_ms)
     state.timers.set(Timer(TimerKind.STOP), give_up_ms)
     effects: list[AgentEffect] = []
     for executor in list(state.executors.values()):
@@ -166,7 +168,7 @@ def continue_stopping(state: AgentState, now_ms: int) -> list[AgentEffect]:
             return []
     stopping.is_done = True
     state.timers.cancel(Timer(TimerKind.STOP))
-    return [ExitAgent(stopping.exit_code, stopping.why)]
+    return [ExitAgent(stopping.exit_code, stopping.reason)]
 
 
 def _is_awaited(stopping: Stopping, task: Task) -> bool:

@@ -289,9 +289,9 @@ def on_order_received(
     if link is None or link.link_id != event.link_id:
         return []  # Received after the link was closed.
     if event.epoch < state.epoch_seen:
-        why = f"the master leads epoch {event.epoch}, but epoch {state.epoch_seen} has begun"
+        reason = f"the master leads epoch {event.epoch}, but epoch {state.epoch_seen} has begun"
         refusal = RefuseOrder(OrderRefusal.STALE_EPOCH, event.epoch)
-        return [refusal, *close_link(state, why)]
+        return [refusal, *close_link(state, reason)]
 
     link.last_message_ms = now_ms
     effects: list[fx.AgentEffect] = []
@@ -381,8 +381,10 @@ def _execute_remainder(
 def _on_rejected(
     state: AgentState, order: AgentRejected, stamps: Stamps, now_ms: int
 ) -> list[fx.AgentEffect]:
-    why = f"rejected by the master: {order.reason}"
-    effects = close_link(state, why)
+    reason = f"rejected by the master: {order.reason}"
+    effects = close_link(state, reason)
     if order.is_permanent:
-        effects += begin_stopping(state, stamps, now_ms, exit_code=1, why=why, end_tasks=False)
+        effects += begin_stopping(
+            state, stamps, now_ms, exit_code=1, reason=reason, end_tasks=False
+        )
     return effects

@@ -34,7 +34,7 @@ class OpenLink(Value):
 
 class CloseLink(Value):
     link_id: LinkId
-    why: str
+    reason: str
 
 
 class WriteRecords(Value):
@@ -132,7 +132,7 @@ class ReleaseSandbox(Value):
 
 class ExitAgent(Value):
     exit_code: int
-    why: str
+    reason: str
 
 
 class SaveAccessRules(Value):

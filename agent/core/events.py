@@ -21,7 +21,7 @@ class LinkOpened(Value):
 
 class LinkClosed(Value):
     link_id: LinkId
-    why: str
+    reason: str
 
 
 class RunTasks(Value):
@@ -117,7 +117,7 @@ class StartFailed(Value):
 
     key: TaskKey
     fence: int
-    why: str
+    reason: str
     is_revoked: bool = False
 
 
@@ -161,7 +161,7 @@ class ProcessVanished(Value):
 
     key: TaskKey
     fence: int
-    why: VanishReason
+    reason: VanishReason
 
 
 class ProcessMissing(Value):

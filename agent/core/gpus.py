@@ -52,8 +52,8 @@ def choose_gpus(state: AgentState, needed: Resources) -> tuple[str, ...]:
     unavailable = gpus_in_use(state).union(each.gpu for each in state.broken_gpus)
     free = [gpu for gpu in state.rules.gpus if gpu not in unavailable]
     if len(free) < number:
-        why = f"{number} GPUs are needed, and the agent has {len(free)} free ones"
-        raise TooFewGpus(f"{why} that work" if state.broken_gpus else why)
+        reason = f"{number} GPUs are needed, and the agent has {len(free)} free ones"
+        raise TooFewGpus(f"{reason} that work" if state.broken_gpus else reason)
     return nearest(free, number, state.gpu_places)
 
 

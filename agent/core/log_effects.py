@@ -78,4 +78,4 @@ class LogExecutorEvent(Value):
     key: ExecutorKey
     fence: int
     what: str
-    why: str = ""
+    reason: str = ""

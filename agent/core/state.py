@@ -78,7 +78,7 @@ class Stopping:
     """
 
     exit_code: int
-    why: str
+    reason: str
     end_tasks: bool
     give_up_ms: int
     flush_until_ms: int | None = None

@@ -44,7 +44,7 @@ def main(directory: str, idle_s: str, root: str = "") -> int:
             pid=os.getpid(),
             launches=len(journal.launches),
             isolation=groups.kind,
-            why=groups.why,
+            reason=groups.reason,
         )
         for place in journal.damage:
             log("record_damaged", where=place)

@@ -100,8 +100,8 @@ def call_plugin(
         os.close(stdout)
     response: dict[str, Any] = json.loads(text) if text.strip().startswith("{") else {}
     if status:
-        why = response.get("msg") or text[:500] or f"status {os.waitstatus_to_exitcode(status)}"
-        raise OSError(f"network bridge: the CNI plugin {name} has failed: {why}")
+        reason = response.get("msg") or text[:500] or f"status {os.waitstatus_to_exitcode(status)}"
+        raise OSError(f"network bridge: the CNI plugin {name} has failed: {reason}")
     return response
 
 

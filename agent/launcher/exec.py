@@ -79,8 +79,8 @@ def _check_unchanged(found: ProcessContext, sandbox: str) -> None:
     """Raise OSError if a task no longer runs as the user that owns its sandbox."""
     assert found.user is not None
     if os.stat(sandbox).st_uid not in {0, found.user[0]}:
-        why = "the task has changed its user, and the launcher that knew its rights has ended"
-        raise OSError(errno.EPERM, why)
+        reason = "the task has changed its user, and the launcher that knew its rights has ended"
+        raise OSError(errno.EPERM, reason)
 
 
 def context_of(pid: int) -> ProcessContext:
@@ -196,7 +196,7 @@ def _limit(text: str) -> int | None:
 
 
 ERROR_BYTES_MAX: Final = 4096
-_WHY_CHARS_MAX: Final = ERROR_BYTES_MAX // 16
+_REASON_CHARS_MAX: Final = ERROR_BYTES_MAX // 16
 """In JSON, a character becomes up to 12 bytes."""
 _FAILED: Final = 127
 _SET_DEATH_SIGNAL: Final = 1
@@ -253,7 +253,9 @@ class ExecProcesses:
         """
         number = order.number
         if launch is None or not _is_running(launch) or number in self._running:
-            self._send_failed(number, {"why": "the task does not run", "errno": 3, "at": "start"})
+            self._send_failed(
+                number, {"reason": "the task does not run", "errno": 3, "at": "start"}
+            )
             return
         try:
             self._running[number] = self._fork(order, launch, agent_pid)
@@ -393,7 +395,7 @@ def _user_of(order: StartExec, context: ProcessContext) -> User | None:
 
 def _failure(error: Exception, at: str) -> Failure:
     number = error.errno if isinstance(error, OSError) else None
-    return {"why": str(error)[:_WHY_CHARS_MAX], "errno": number or 0, "at": at}
+    return {"reason": str(error)[:_REASON_CHARS_MAX], "errno": number or 0, "at": at}
 
 
 def _die_with_parent() -> None:

@@ -134,8 +134,8 @@ class Spawner:
             except FileNotFoundError as error:
                 if not own_tmp or not order.program.startswith(_TMP):
                     raise
-                why = "the task has a /tmp of its own, so keep the program in another directory"
-                raise OSError(f"{error}: {why}") from None
+                reason = "the task has a /tmp of its own, so keep the program in another directory"
+                raise OSError(f"{error}: {reason}") from None
         except Exception as error:
             os.write(errors, str(error)[:1000].encode("utf-8", "replace"))
         finally:

@@ -43,7 +43,7 @@ class LaunchEnded(Value, tag=True):
     phase: LaunchPhase
     exit_code: int | None
     signal: int | None
-    why: str
+    reason: str
     memory: tuple[int | None, ...]
 
     def __post_init__(self) -> None:
@@ -80,7 +80,7 @@ def marked_record(launch: Launch) -> Record:
 
 def ended_record(launch: Launch) -> Record:
     status = (launch.exit_code, launch.signal)
-    return LaunchEnded(launch.name, launch.phase, *status, launch.why, launch.memory)
+    return LaunchEnded(launch.name, launch.phase, *status, launch.reason, launch.memory)
 
 
 class Journal:
@@ -204,7 +204,7 @@ def _replay_record(launches: dict[LaunchId, Launch], record: Record) -> None:
                 launches[record.launch].mark = record.mark
         case LaunchEnded():
             launch = launches.setdefault(record.launch, Launch(record.launch))
-            launch.phase, launch.why, launch.memory = record.phase, record.why, record.memory
+            launch.phase, launch.reason, launch.memory = record.phase, record.reason, record.memory
             launch.exit_code, launch.signal = record.exit_code, record.signal
         case LaunchForgotten():
             launches.pop(record.launch, None)

@@ -22,7 +22,7 @@ class Launch:
         pid, start_ticks, boot_id: Identify the task's main process.
         directory: The task's sandbox. Its processes have this path in their environment.
         exit_code, signal: One of them is set in phase ENDED.
-        why: An error message in phase FAILED, or one of the constants above in phase VANISHED.
+        reason: An error message in phase FAILED, or one of the constants above in phase VANISHED.
         cgroup: The name of its cgroup, or "" for none.
         launcher: The launcher that was about to start it, if no pid was recorded.
         memory: Limit, usage and peak in bytes after an OOM kill, otherwise empty.
@@ -43,7 +43,7 @@ class Launch:
     directory: str = ""
     exit_code: int | None = None
     signal: int | None = None
-    why: str = ""
+    reason: str = ""
     mark: str = ""
     cgroup: str = ""
     launcher: str = ""
@@ -87,7 +87,7 @@ def report_of(launch: Launch) -> TaskReport:
         launch.boot_id,
         launch.exit_code,
         launch.signal,
-        launch.why,
+        launch.reason,
         launch.mark,
         launch.memory,
         launch.is_paused,

@@ -244,7 +244,7 @@ class Greeting(Value, tag=True):
     Attributes:
         damage: The copies of damaged journals, each with the offset of the damage.
         isolation: How tasks are limited: one of the kinds in `agent/launcher/cgroups/interface.py`.
-        isolation_why: Why cgroups are unavailable, if `isolation` is PROCESS.
+        isolation_reason: Why cgroups are unavailable, if `isolation` is PROCESS.
         can_close_devices: True if the launcher can deny tasks access to devices.
     """
 
@@ -252,7 +252,7 @@ class Greeting(Value, tag=True):
     pid: int
     damage: tuple[str, ...] = ()
     isolation: str = PROCESS
-    isolation_why: str = ""
+    isolation_reason: str = ""
     can_close_devices: bool = False
 
 
@@ -266,7 +266,7 @@ class TaskReport(Value, tag=True):
     boot_id: str
     exit_code: int | None
     signal: int | None
-    why: str
+    reason: str
     mark: str
     memory: tuple[int | None, ...] = ()
     paused: bool = False
@@ -285,7 +285,7 @@ class ExecReport(Value, tag=True):
     phase: LaunchPhase
     pid: int = 0
     code: int = 0
-    why: str = ""
+    reason: str = ""
     errno: int = 0
     at: str = ""
 

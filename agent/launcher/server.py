@@ -44,9 +44,9 @@ class Launcher:
         self._listener = listener
         self._journal = journal
         self._cgroups = cgroups
-        if why := cgroups.probe_device_filter():
-            log("devices_stay_open", why=why)
-        self._can_close_devices = not why
+        if reason := cgroups.probe_device_filter():
+            log("devices_stay_open", reason=reason)
+        self._can_close_devices = not reason
         self._idle_s = idle_s
         self._selector = selectors.DefaultSelector()
         self._supervisor = Supervisor(journal, cgroups, self._selector, self._send)
@@ -142,9 +142,9 @@ class Launcher:
         for order in orders:
             self._execute(order)
 
-    def _disconnect(self, why: str) -> None:
+    def _disconnect(self, reason: str) -> None:
         assert self._agent is not None
-        log("agent_disconnected", why=why)
+        log("agent_disconnected", reason=reason)
         self._selector.unregister(self._agent.connection)
         self._agent.close()
         self._agent = None
@@ -221,7 +221,7 @@ class Launcher:
         self._agent.is_greeted = True
         self._outbox = Outbox()  # The agent expects the greeting first, then queries its tasks.
         damage = tuple(self._journal.damage)
-        isolation = (self._cgroups.kind, self._cgroups.why)
+        isolation = (self._cgroups.kind, self._cgroups.reason)
         self._send(
             msg.Greeting(msg.VERSION, os.getpid(), damage, *isolation, self._can_close_devices)
         )
@@ -294,7 +294,7 @@ class Launcher:
             return
         if self._journal.damage:
             # The damaged record may have been the one of this task.
-            launch = Launch(order.launch, msg.LaunchPhase.VANISHED, why=RECORDS_DAMAGED)
+            launch = Launch(order.launch, msg.LaunchPhase.VANISHED, reason=RECORDS_DAMAGED)
         else:
             launch = Launch(order.launch, msg.LaunchPhase.UNKNOWN)
         self._send(report_of(launch))

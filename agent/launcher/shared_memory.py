@@ -75,17 +75,17 @@ def try_in_child(action: Callable[[], None]) -> str | None:
     read_end, write_end = os.pipe()
     child = os.fork()
     if child == 0:
-        why = "the test failed unexpectedly"
+        reason = "the test failed unexpectedly"
         try:
             action()
-            why = ""
+            reason = ""
         except OSError as error:
-            why = str(error)
+            reason = str(error)
         finally:
-            os.write(write_end, why.encode())
+            os.write(write_end, reason.encode())
             os._exit(0)
     os.close(write_end)
     os.waitpid(child, 0)
-    why = os.read(read_end, 4096).decode()
+    reason = os.read(read_end, 4096).decode()
     os.close(read_end)
-    return why or None
+    return reason or None

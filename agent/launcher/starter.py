@@ -34,11 +34,11 @@ class Starter:
         self._boot_id = boot_id()
         self._mark = mark_of(os.getpid())
         if (own_shm := PrivateShm()).error:
-            log("shm_not_isolated", why=own_shm.error)
+            log("shm_not_isolated", reason=own_shm.error)
         self.slots = Slots(cgroups, own_shm)
         hide_error = try_in_child(hide_others)
         if hide_error:
-            log("other_users_visible", why=hide_error)
+            log("other_users_visible", reason=hide_error)
         self._spawner = Spawner(
             self._boot_id,
             enter=cgroups.enter,
@@ -70,10 +70,10 @@ class Starter:
         except CannotFork as error:
             failed |= {order.launch: str(error) for order in to_fork}
         self._cgroups.discard(order for order in to_vfork + to_fork if order.launch in failed)
-        for name, why in failed.items():
-            log("start_failed", launch=name, why=why)
+        for name, reason in failed.items():
+            log("start_failed", launch=name, reason=reason)
             self.slots.give_up(name)
-            launches.append(Launch(name, LaunchPhase.FAILED, why=why))
+            launches.append(Launch(name, LaunchPhase.FAILED, reason=reason))
         return launches
 
     def _note_starting(self, order: StartTask) -> None:
@@ -89,7 +89,7 @@ class Starter:
             self._cgroups.limit_cpu(order)
         except OSError as error:
             # Without its limits it could take the CPU from other tasks.
-            launch.why = f"its CPU cannot be limited: {error}"
+            launch.reason = f"its CPU cannot be limited: {error}"
             launch.is_reported = False
             self.slots.give_up(launch.name)
             self._cgroups.signal(launch, signal.SIGKILL)

@@ -136,12 +136,12 @@ class Supervisor:
         if handle is None:
             handle = self._recognise(launch)
         if handle is None and not is_same_boot:
-            launch.why = MACHINE_RESTARTED
+            launch.reason = MACHINE_RESTARTED
             self._exited.append(launch)
             return
         if handle is None:
             # Its main process exited while there was no launcher; others may remain.
-            launch.why = LAUNCHER_DIED
+            launch.reason = LAUNCHER_DIED
             launch.is_reported = False
             self.live += 1
             self._exiting.append(launch)
@@ -288,8 +288,8 @@ class Supervisor:
         os.close(launch.errors)
         launch.errors = -1
         if failure:
-            launch.why = failure.decode("utf-8", "replace")
-        if launch.why:
+            launch.reason = failure.decode("utf-8", "replace")
+        if launch.reason:
             return  # The process exits by itself, and is then reported as FAILED.
         launch.is_reported = True
         self._send(report_of(launch))
@@ -354,9 +354,9 @@ def has_succeeded(pid: int) -> bool:
 
 
 def collect_exit_status(launch: Launch) -> None:
-    """Store the exit status of a child in its launch. A failed start has already set `why`."""
+    """Store the exit status of a child in its launch. A failed start has already set `reason`."""
     status = _exit_status(launch.pid)
-    if launch.why:
+    if launch.reason:
         launch.phase = LaunchPhase.FAILED
         return
     launch.phase = LaunchPhase.ENDED
@@ -369,9 +369,9 @@ def collect_exit_status(launch: Launch) -> None:
 def set_exit_code(launch: Launch, code: int | None) -> None:
     """Store the exit status that the keeper recorded, or None if the keeper was killed too."""
     if code is None:
-        launch.phase, launch.why = LaunchPhase.VANISHED, launch.why or LAUNCHER_DIED
+        launch.phase, launch.reason = LaunchPhase.VANISHED, launch.reason or LAUNCHER_DIED
         return
-    launch.phase, launch.why = LaunchPhase.ENDED, ""
+    launch.phase, launch.reason = LaunchPhase.ENDED, ""
     if code < 0:
         launch.signal = -code
     else:

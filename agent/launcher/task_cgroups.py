@@ -29,7 +29,7 @@ class TaskCgroups:
 
     @property
     def why(self) -> str:
-        return self._groups.why
+        return self._groups.reason
 
     def probe_device_filter(self) -> str | None:
         """Test whether devices can be denied, and return the error or None.

@@ -90,9 +90,9 @@ def _mode(text: str) -> int:
 
 
 def _refusal(error: OSError) -> Refusal:
-    why = (error.strerror or "").lower()
+    reason = (error.strerror or "").lower()
     if error.errno in _NOT_FOUND:
-        return Refusal(404, why)
+        return Refusal(404, reason)
     if error.errno in _FORBIDDEN:
-        return Refusal(403, why)
-    return Refusal(400 if error.errno in _BAD_REQUEST else 500, why)
+        return Refusal(403, reason)
+    return Refusal(400 if error.errno in _BAD_REQUEST else 500, reason)

@@ -86,12 +86,12 @@ class NestedCalls:
         named = _body_of(call).container_id
         container = named.parent.value or named.value or "(not named yet)"
         action = f"{name_of(call)} for container {container}"
-        why = None if self._is_allowed else NOT_ALLOWED
-        if why is None and "Origin" in request.headers:
-            why = "Not allowed for web pages"
-        if why is not None:
-            note_refused(action, why)
-            raise Refusal(403, why)
+        reason = None if self._is_allowed else NOT_ALLOWED
+        if reason is None and "Origin" in request.headers:
+            reason = "Not allowed for web pages"
+        if reason is not None:
+            note_refused(action, reason)
+            raise Refusal(403, reason)
         require(Verb.EXEC, action)
 
     async def attach_input(self, request: web.Request) -> web.StreamResponse:

@@ -152,7 +152,7 @@ class Bridges:
             self._drop(name)  # Its write was interrupted, so the task never started.
         except OSError as error:
             remedy = "the agent retries when it restarts"
-            log.error("address_not_released", name=name, why=str(error), remedy=remedy)
+            log.error("address_not_released", name=name, reason=str(error), remedy=remedy)
         if end is not None:
             self._on_event(end)
 
@@ -248,9 +248,9 @@ class BridgeNetwork:
             for rule in _RULES:
                 table, rule_spec = rule.format(subnet=self._subnet, name=INTERFACE).split(" ", 1)
                 if _iptables(table, "-C", rule_spec):
-                    why = _iptables(table, "-I", rule_spec)
-                    if why:
-                        raise OSError(f"network bridge: iptables failed: {why}")
+                    reason = _iptables(table, "-I", rule_spec)
+                    if reason:
+                        raise OSError(f"network bridge: iptables failed: {reason}")
 
 
 def plugin_directory(directories: Iterable[str] = DIRECTORIES) -> str:

@@ -24,8 +24,8 @@ class ExecFailed(Exception):
         is_program: True if only this program cannot be run; False if no command can.
     """
 
-    def __init__(self, why: str, errno: int = 0, *, is_program: bool = False) -> None:
-        super().__init__(why)
+    def __init__(self, reason: str, errno: int = 0, *, is_program: bool = False) -> None:
+        super().__init__(reason)
         self.errno = errno
         self.is_program = is_program
 
@@ -129,7 +129,7 @@ class ExecProcesses:
                     process.started.set_result(None)
             case msg.LaunchPhase.FAILED:
                 is_program = report.at == "program"
-                _fail(process, ExecFailed(report.why, report.errno, is_program=is_program))
+                _fail(process, ExecFailed(report.reason, report.errno, is_program=is_program))
             case _:
                 process.ended.set_result(report.code)
 

@@ -187,11 +187,11 @@ class GpuWatch:
             errors = dict.fromkeys(self._gpus, "its driver is unresponsive")
         for gpu in self._gpus:
             if gpu in errors and errors[gpu] != self._errors.get(gpu):
-                log.error("gpu_broken", gpu=gpu, why=errors[gpu])
+                log.error("gpu_broken", gpu=gpu, reason=errors[gpu])
             elif gpu in self._errors and gpu not in errors:
                 log.info("gpu_recovered", gpu=gpu)
         self._errors = errors
-        broken = tuple(BrokenGpu(gpu, why) for gpu, why in errors.items())
+        broken = tuple(BrokenGpu(gpu, reason) for gpu, reason in errors.items())
         self._on_checked(GpusChecked(broken, tuple(self._topology.items())))
 
     def _start_query(self) -> asyncio.Task[dict[str, str]]:

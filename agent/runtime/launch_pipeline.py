@@ -88,8 +88,8 @@ class LaunchPreparerPool:
             except (CannotStart, VolumeMissing, OSError, ValueError) as error:
                 outcomes.append(start_failed(LaunchId(order.key, order.fence), str(error)))
             except Exception as error:
-                why = report_internal_error(order.key, order.fence, error)
-                outcomes.append(start_failed(LaunchId(order.key, order.fence), why))
+                reason = report_internal_error(order.key, order.fence, error)
+                outcomes.append(start_failed(LaunchId(order.key, order.fence), reason))
         return outcomes
 
 
@@ -166,11 +166,11 @@ def termination_event(run: LaunchId, report: TaskReport) -> ContainerEvent:
         case LaunchPhase.ENDED:
             return ev.ProcessExited(*run, report.exit_code, report.signal, _memory_exceeded(report))
         case LaunchPhase.FAILED:
-            return start_failed(run, report.why)
+            return start_failed(run, report.reason)
         case LaunchPhase.REVOKED:
             return revoked_event(run)
         case LaunchPhase.VANISHED:
-            return ev.ProcessVanished(*run, ev.VanishReason(report.why))
+            return ev.ProcessVanished(*run, ev.VanishReason(report.reason))
         case _:
             assert report.phase is LaunchPhase.UNKNOWN, report
             return ev.ProcessMissing(*run)
@@ -187,5 +187,5 @@ def revoked_event(run: LaunchId) -> ev.StartFailed:
     return ev.StartFailed(*run, "Revoked before it was started", is_revoked=True)
 
 
-def start_failed(run: LaunchId, why: str) -> ev.StartFailed:
-    return ev.StartFailed(*run, f"Cannot start the task: {why}"[:1000])
+def start_failed(run: LaunchId, reason: str) -> ev.StartFailed:
+    return ev.StartFailed(*run, f"Cannot start the task: {reason}"[:1000])

@@ -151,12 +151,12 @@ class LauncherContainerizer:
         """The reason why resource limits are not enforced, or "" if they are."""
         if self._isolation.mode is Isolation.PROCESS:
             return "it is disabled by --isolation process"
-        return self.link.isolation_why if self.link.isolation == PROCESS else ""
+        return self.link.isolation_reason if self.link.isolation == PROCESS else ""
 
     def isolation(self) -> dict[str, str]:
         """Return the kind of isolation, with a human-readable reason if there is none."""
-        why = self.no_isolation_reason
-        return {"kind": PROCESS, "why": why} if why else {"kind": self.link.isolation}
+        reason = self.no_isolation_reason
+        return {"kind": PROCESS, "why": reason} if reason else {"kind": self.link.isolation}
 
     async def open(self) -> None:
         self._containers.open()
@@ -166,7 +166,7 @@ class LauncherContainerizer:
             # The next attempt needs a new launcher, so let this one exit.
             await self.link.close(msg.Detach())
             raise LauncherUnusable(
-                f"--isolation cgroup needs cgroups, and there are none: {self.link.isolation_why};"
+                f"--isolation cgroup needs cgroups, but has none: {self.link.isolation_reason};"
                 " --isolation auto runs without them"
             )
 

@@ -53,7 +53,7 @@ class LauncherLink:
         starts: The number of launchers started since the agent started.
         isolation: How the launcher limits tasks; one of the kinds in
             `agent/launcher/cgroups/interface.py`.
-        isolation_why: The reason why `isolation` is only PROCESS, if it is.
+        isolation_reason: The reason why `isolation` is only PROCESS, if it is.
         can_close_devices: Whether the launcher can deny tasks access to devices.
     """
 
@@ -67,7 +67,7 @@ class LauncherLink:
         cgroups_root: str = "",
     ) -> None:
         self.isolation = PROCESS
-        self.isolation_why = ""
+        self.isolation_reason = ""
         self.can_close_devices = False
         self._cgroups_root = cgroups_root
         self.pid = 0
@@ -124,12 +124,12 @@ class LauncherLink:
         loop = asyncio.get_running_loop()
         while True:
             begin_s = loop.time()
-            why = await self._listen(reader, messages)
+            reason = await self._listen(reader, messages)
             self.pid = 0
             self._disconnect()
             if self._running is None:
                 return  # The launcher has exited at our request.
-            log.warning("launcher_lost", why=why)
+            log.warning("launcher_lost", reason=reason)
             # If an order kills the launcher, repeating it kills the next one, too.
             was_short = loop.time() - begin_s < SHORT_CONNECTION_S
             reader, messages = await self._reconnect(SHORT_CONNECTION_S if was_short else 0.0)
@@ -154,23 +154,23 @@ class LauncherLink:
             try:
                 return await self._connect()
             except LauncherUnusable as error:
-                log.error("launcher_unusable", why=str(error))
+                log.error("launcher_unusable", reason=str(error))
                 wait_s = min(BACKOFF_MAX_S, 2 * wait_s + 0.1)
 
     async def _connect(self) -> tuple[asyncio.StreamReader, FrameReader[msg.Report]]:
         """Connect to the launcher, starting one if there is none. Raises LauncherUnusable."""
-        why = ""
+        reason = ""
         for _ in range(ATTEMPTS):
             try:
                 return await self._dial()
             except (OSError, msg.BadMessage, TimeoutError) as error:
-                why = str(error) or type(error).__name__
+                reason = str(error) or type(error).__name__
             try:
                 self._reap_on_exit(await asyncio.to_thread(self._start))
             except OSError as error:
-                why = str(error)
+                reason = str(error)
         log_path = self._directory / LOG_NAME
-        raise LauncherUnusable(f"no launcher can be reached: {why}; its log is {log_path}")
+        raise LauncherUnusable(f"no launcher can be reached: {reason}; its log is {log_path}")
 
     async def _dial(self) -> tuple[asyncio.StreamReader, FrameReader[msg.Report]]:
         # A socket path is limited to 107 bytes, but a directory path to 4095.
@@ -208,7 +208,7 @@ class LauncherLink:
             )
         self.pid = greeting.pid
         self.isolation = greeting.isolation
-        self.isolation_why = greeting.isolation_why
+        self.isolation_reason = greeting.isolation_reason
         self.can_close_devices = greeting.can_close_devices
         for place in greeting.damage:
             log.error("launcher_record_damaged", kept=place)

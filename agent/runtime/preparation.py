@@ -179,7 +179,7 @@ class LaunchPreparer:
             return machine.restrict(start, order.gpus, close=True)
         if reason not in self._warned:
             self._warned.add(reason)
-            log.warning("gpus_stay_open", why=reason)
+            log.warning("gpus_stay_open", reason=reason)
         return machine.restrict(start, order.gpus, close=False)
 
     def _restrictions(

@@ -90,10 +90,10 @@ class Prober:
         self._count(order.probe.kind.name.lower(), order.of, result)
         self._submit(ended)
 
-    def _failed(self, order: RunProbe, why: str) -> ProbeCompleted:
+    def _failed(self, order: RunProbe, reason: str) -> ProbeCompleted:
         kind = order.probe.kind
         result = CheckResult(kind, succeeded=False if kind is ProbeKind.TCP else None)
-        detail = f"{kind.name} check failed: {why}"[:1000]
+        detail = f"{kind.name} check failed: {reason}"[:1000]
         return ProbeCompleted(order.key, order.fence, order.of, order.number, result, False, detail)
 
     async def _probe(self, order: RunProbe) -> CheckResult:

@@ -87,7 +87,7 @@ class DiskSpaceMonitor:
         log.error(
             "disk_space_low",
             path=str(self._path),
-            why=shortage,
+            reason=shortage,
             remedy="free some space there, or lower --disk-reserve-bytes",
         )
         self._on_change(DiskSpaceChanged(shortage))

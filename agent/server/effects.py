@@ -135,7 +135,7 @@ class Performer:
                 self._executors.perform(effect)
             case LogExecutorEvent():
                 self._metrics.executors.labels(effect.what).inc()
-                log.info(f"executor_{effect.what}", **_log_fields(effect), why=effect.why)
+                log.info(f"executor_{effect.what}", **_log_fields(effect), reason=effect.reason)
             case LogTaskRecovered():
                 log.info("task_found", **_log_fields(effect), pid=effect.pid)
                 self._metrics.found.inc()
@@ -158,7 +158,7 @@ class Performer:
             case fx.OpenLink():
                 self._link.open(effect.epoch_min)
             case fx.CloseLink():
-                self._link.close(effect.link_id, effect.why)
+                self._link.close(effect.link_id, effect.reason)
             case LogRegistered():
                 log.info(
                     "agent_registered",
@@ -171,7 +171,7 @@ class Performer:
                     log.warning("claims_not_trusted", claims=effect.distrusted, remedy=remedy)
                 self._on_admitted()
             case fx.ExitAgent():
-                log.info("agent_exiting", why=effect.why, exit_code=effect.exit_code)
+                log.info("agent_exiting", reason=effect.reason, exit_code=effect.exit_code)
                 self._on_end(effect.exit_code)
             case _:
                 assert_never(effect)

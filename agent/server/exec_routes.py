@@ -38,8 +38,8 @@ from trimast.net.relay import run_until_first_done
 class ExecRefused(Exception):
     """An exec or attach request is refused. The message gives the reason and any remedy."""
 
-    def __init__(self, status: int, why: str) -> None:
-        super().__init__(why)
+    def __init__(self, status: int, reason: str) -> None:
+        super().__init__(reason)
         self.status = status
 
 
@@ -66,14 +66,14 @@ class ExecChecks:
 
     def require_running_task(self, request: web.Request) -> tuple[Task, Path]:
         """Return the task that the request path names, and its sandbox. Raises ExecRefused."""
-        why = None
+        reason = None
         if not self._is_allowed:
-            why = "this agent's --allow-exec does not permit commands in tasks"
+            reason = "this agent's --allow-exec does not permit commands in tasks"
         elif "Origin" in request.headers:
-            why = "web pages must not run commands in tasks"
-        if why is not None:
-            note_refused(f"{request.method} {request.path}", why)
-            raise ExecRefused(403, why)
+            reason = "web pages must not run commands in tasks"
+        if reason is not None:
+            note_refused(f"{request.method} {request.path}", reason)
+            raise ExecRefused(403, reason)
         names = request.match_info
         key = TaskKey(FrameworkId(names["framework_id"]), TaskId(names["task_id"]))
         task, sandbox = self._state.tasks.get(key), self._sandboxes.find(key)
@@ -85,13 +85,13 @@ class ExecChecks:
         """Like `require_running_task`, but also require that commands can run in the task."""
         task, sandbox = self.require_running_task(request)
         if self._in_container(task.key, task.fence):
-            why = "the task runs in a container: use podman exec on its machine"
-            raise ExecRefused(409, why)
+            reason = "the task runs in a container: use podman exec on its machine"
+            raise ExecRefused(409, reason)
         if task.metadata.executor_id is not None:
-            why = (
+            reason = (
                 f"the task has no process of its own: executor {task.metadata.executor_id} runs it"
             )
-            raise ExecRefused(409, why)
+            raise ExecRefused(409, reason)
         if task.is_paused:
             raise ExecRefused(409, "the task is paused, and the command would be paused, too")
         return task, sandbox
@@ -342,8 +342,8 @@ class TerminalHandler:
             self._attached += 1
             try:
                 if self._attached > usable_limit(current_principal(), ATTACHED_MAX):
-                    why = f"the limit of {ATTACHED_MAX} open terminals is reached"
-                    raise ExecRefused(503, why)
+                    reason = f"the limit of {ATTACHED_MAX} open terminals is reached"
+                    raise ExecRefused(503, reason)
                 with self._clients.counting(current_principal()):
                     last = await serve(request, client)
             except (ExecRefused, TooManyCalls) as error:
@@ -401,8 +401,8 @@ class TerminalHandler:
             process = await self._exec_processes.start(order)
         except ExecFailed as failure:
             self._count("not_run")
-            why = os.strerror(failure.errno) if failure.is_program else str(failure)
-            raise ExecRefused(503, f"{order.program}: {why}") from None
+            reason = os.strerror(failure.errno) if failure.is_program else str(failure)
+            raise ExecRefused(503, f"{order.program}: {reason}") from None
         self._count("ran")
         log.info("command_run", **task.key._asdict(), program=order.program, pid=process.pid)
         assert process.pipes is not None

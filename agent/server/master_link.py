@@ -102,9 +102,9 @@ class MasterLink:
         self._drop()
         self._task = start_critical_task(self._run_link(epoch_min))
 
-    def close(self, link_id: LinkId, why: str) -> None:
+    def close(self, link_id: LinkId, reason: str) -> None:
         if link_id == self._link_id and self._outbox is not None:
-            log.warning("link_closed", link_id=link_id, why=why)
+            log.warning("link_closed", link_id=link_id, reason=reason)
             self._drop()
 
     def send(self, message: AgentMessage) -> None:
@@ -129,10 +129,10 @@ class MasterLink:
             self._task.cancel()
         self._task = None
 
-    def _on_lost(self, link_id: LinkId, why: str) -> None:
-        log.warning("link_lost", link_id=link_id, why=why)
+    def _on_lost(self, link_id: LinkId, reason: str) -> None:
+        log.warning("link_lost", link_id=link_id, reason=reason)
         self._drop()
-        self._submit(LinkClosed(link_id, why))
+        self._submit(LinkClosed(link_id, reason))
 
     async def _run_link(self, epoch_min: int) -> None:
         if self._failures:
@@ -157,21 +157,21 @@ class MasterLink:
         writer = start_critical_task(_write_all(call, outbox))
         watcher = start_critical_task(self._watch_for_new_leader(link_id, heartbeats, leader))
         try:
-            why = await self._read_all(call, link_id, heartbeats, leader.grpc)
+            reason = await self._read_all(call, link_id, heartbeats, leader.grpc)
         finally:
             call.cancel()
             writer.cancel()
             watcher.cancel()
         # Do not await after this point: `_on_lost` cancels the task that runs this code.
         if self._outbox is outbox:
-            self._on_lost(link_id, why)
+            self._on_lost(link_id, reason)
 
     async def _find(self, epoch_min: int) -> LeaderAddress:
         while True:
             try:
                 return await self._finder.find(NO_LEADER_LOG_INTERVAL_S, epoch_min=epoch_min)
             except NoLeader as error:
-                log.warning("no_leader_found", why=str(error))
+                log.warning("no_leader_found", reason=str(error))
 
     async def _watch_for_new_leader(
         self, link_id: LinkId, heartbeats: Heartbeats, leader: LeaderAddress
@@ -191,9 +191,9 @@ class MasterLink:
             async for message in messages:
                 if not epoch:
                     # Now that the peer has sent data, the kernel knows who owns the connection.
-                    why = self._finder.validate_port_owner(address, is_connected=True)
-                    if why is not None:
-                        return f"{address} {why}"
+                    reason = self._finder.validate_port_owner(address, is_connected=True)
+                    if reason is not None:
+                        return f"{address} {reason}"
                 heartbeats.received()
                 if message is not None:
                     _record_next_heartbeat(message, heartbeats)

@@ -75,7 +75,7 @@ def add_routes(
             "not_authenticated",
             server="HTTP",
             host=config.http_host,
-            why="every client that reaches this port can read the files of all tasks",
+            reason="every client that reaches this port can read the files of all tasks",
             remedy="use a trusted network, or http_host 127.0.0.1",
         )
     names = HostNames(config.http_host, (config.hostname, *config.host_names))

@@ -75,7 +75,7 @@ class AccessLog:
         finally:
             _current.reset(token)
 
-    def refused(self, by: str, peer: str, action: str, why: str) -> None:
+    def refused(self, by: str, peer: str, action: str, reason: str) -> None:
         """Log a denied request. After 20, log one per second and user, and count the rest."""
         if self._refused.wait_s(by):
             self._omitted[by] += 1
@@ -83,7 +83,7 @@ class AccessLog:
         self._refused.note(by)
         omitted = self._omitted.pop(by, 0)
         more = {"omitted": omitted} if omitted else {}
-        self._write(by, peer, action, {"refused": why[:TEXT_MAX], **more})
+        self._write(by, peer, action, {"refused": reason[:TEXT_MAX], **more})
 
     def read(self, by: str, peer: str, what: str) -> None:
         key, now_s = (by, peer, what), self._now_s()
@@ -119,10 +119,10 @@ def set_forwarded_peer(peer: str) -> None:
         _current.set((current[0], peer))
 
 
-def note_refused(action: str, why: str) -> None:
+def note_refused(action: str, reason: str) -> None:
     """Log that the current client was denied this action."""
     if (current := _current.get()) is not None:
-        current[0].refused(current_principal().by, current[1], action, why)
+        current[0].refused(current_principal().by, current[1], action, reason)
 
 
 def note_read(what: str, owner: str | None = None) -> None:

@@ -170,7 +170,7 @@ def unpack_identity(provisioned: Path, directory: Path) -> None:
         # Write the certificate last, so that an interrupted start is repeated.
         write_private(directory / CERTIFICATE_FILE, certificate)
     except (KeyError, ValueError, AttributeError, TypeError) as error:
-        why = "this file was not written by `trimast tls provision`"
-        raise TlsFilesRefused(f"{provisioned}: {why}") from error
+        reason = "this file was not written by `trimast tls provision`"
+        raise TlsFilesRefused(f"{provisioned}: {reason}") from error
     except OSError as error:
         raise TlsFilesRefused(f"{error.filename}: {error.strerror}") from error

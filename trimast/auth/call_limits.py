@@ -54,9 +54,9 @@ class ClientCalls:
         try:
             with self.counting(current_principal()):
                 return await handler(request)
-        except TooManyCalls as why:
-            note_refused(f"{request.method} {request.path}", str(why))
-            return json_error(429, str(why))
+        except TooManyCalls as reason:
+            note_refused(f"{request.method} {request.path}", str(reason))
+            return json_error(429, str(reason))
 
     def limiting(self, handler: _Handler) -> _Handler:
         """Wrap the handler of a single route with the per-user limit."""

@@ -188,4 +188,4 @@ def _failed(failures: Mapping[str, str]) -> CannotEnroll:
     reasons = set(failures.values())
     if len(reasons) == 1:
         return CannotEnroll(f"{', '.join(failures)}: {reasons.pop()}")
-    return CannotEnroll("; ".join(f"{address}: {why}" for address, why in failures.items()))
+    return CannotEnroll("; ".join(f"{address}: {reason}" for address, reason in failures.items()))

@@ -100,8 +100,8 @@ class HttpAccess:
             return await handler(request)
         try:
             principal = self._principal(request)
-        except Unidentified as why:
-            return _unidentified(str(why))
+        except Unidentified as reason:
+            return _unidentified(str(reason))
         owner = self._owner_of(request)
         error = (
             principal.validate_any_permission(verb)
@@ -158,8 +158,8 @@ def _subject_of(request: web.Request) -> str:
     return f"{request.path}{' ' * bool(path)}{path}"
 
 
-def _unidentified(why: str) -> web.Response:
-    response = json_error(401, why)
+def _unidentified(reason: str) -> web.Response:
+    response = json_error(401, reason)
     response.headers["WWW-Authenticate"] = 'Basic realm="mesos-master-readwrite"'
     return response
 
@@ -186,8 +186,8 @@ def restrict_to_local_users(
         if principal is None:
             try:
                 principal = users.principal_on("http", request.transport)
-            except Unidentified as why:
-                return json_error(403, str(why))
+            except Unidentified as reason:
+                return json_error(403, str(reason))
             served[request.protocol] = principal
         with acting_for(principal):
             return await handler(request)

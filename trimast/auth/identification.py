@@ -67,8 +67,8 @@ class Identifier:
         """
         try:
             now = self.principal(certificate)
-        except Unidentified as why:
-            return str(why)
+        except Unidentified as reason:
+            return str(reason)
         return None if now == before else f"the permissions of {now.name} have changed"
 
     def client(self, name: str) -> Principal:

@@ -53,16 +53,16 @@ class LocalUsers:
         """Return why the client's Unix user is rejected, or None."""
         try:
             self.principal(port, theirs, ours)
-        except Unidentified as why:
-            return str(why)
+        except Unidentified as reason:
+            return str(reason)
         return None
 
     def refusal_on(self, port: str, transport: asyncio.BaseTransport | None) -> str | None:
         """Return the `refusal` for an asyncio transport. Closed connections are rejected."""
         try:
             self.principal_on(port, transport)
-        except Unidentified as why:
-            return str(why)
+        except Unidentified as reason:
+            return str(reason)
         return None
 
     def principal(self, port: str, theirs: SocketAddress, ours: SocketAddress) -> Principal:

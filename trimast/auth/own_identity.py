@@ -80,7 +80,7 @@ class OwnIdentity:
             self._server_context = self._new_server_context()
             self._client_context = self._new_client_context()
         except TlsFilesRefused as error:
-            log.error("certificate_kept_old", why=str(error))
+            log.error("certificate_kept_old", reason=str(error))
             return
         self.version += 1
         self._new_for_server = self._for_server()

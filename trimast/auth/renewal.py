@@ -39,7 +39,7 @@ async def renew_now(own: OwnIdentity) -> None:
         )
     except (CannotEnroll, OSError) as error:
         emit = log.warning if own.is_valid() else log.error
-        emit("certificate_not_renewed", identity=str(own.identity), why=str(error))
+        emit("certificate_not_renewed", identity=str(own.identity), reason=str(error))
         return
     own.refresh()
 

@@ -36,7 +36,7 @@ class StreamClosed:
 class LeaderMissing:
     """No leader has been found for `DriverSettings.leader_missing_ms`."""
 
-    why: str
+    reason: str
 
 
 Notice = EventReceived | StreamClosed | LeaderMissing | StatusUpdate | OperationUpdate
@@ -77,8 +77,8 @@ class Delivery:
                 await self._on_event(stream, event)
             case StreamClosed(stream):
                 await self._on_stream_closed(stream)
-            case LeaderMissing(why):
-                await maybe_await(self._scheduler.not_subscribed(self._driver, why))
+            case LeaderMissing(reason):
+                await maybe_await(self._scheduler.not_subscribed(self._driver, reason))
             case StatusUpdate():
                 await self._on_update(0, notice)
             case OperationUpdate():

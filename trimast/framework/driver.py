@@ -332,8 +332,8 @@ class SchedulerDriver:
             )
             await asyncio.sleep(delay_ms / 1000)
 
-    def _leader_missing(self, why: str) -> None:
-        self._inbox.put_own(LeaderMissing(why))
+    def _leader_missing(self, reason: str) -> None:
+        self._inbox.put_own(LeaderMissing(reason))
 
     async def _follow(self, finder: LeaderFinder, leader: LeaderAddress) -> bool:
         """Serve one stream until it closes. Return False if no event was received."""

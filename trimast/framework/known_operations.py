@@ -60,11 +60,13 @@ class KnownOperations:
 
 
 def make_dropped_updates(
-    framework_id: FrameworkId, agent_id: AgentId, operations: Iterable[Operation], why: str
+    framework_id: FrameworkId, agent_id: AgentId, operations: Iterable[Operation], reason: str
 ) -> list[OperationUpdate]:
     """Return DROPPED updates for operations that no leader has received."""
     return [
-        OperationUpdate(framework_id, operation.operation_id, agent_id, OperationState.DROPPED, why)
+        OperationUpdate(
+            framework_id, operation.operation_id, agent_id, OperationState.DROPPED, reason
+        )
         for operation in operations
         if operation.operation_id is not None
     ]

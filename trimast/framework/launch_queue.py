@@ -125,16 +125,18 @@ class LaunchSender:
         launch, _ = self._waiting.pop(number)
         self._drop(launch, f"no master has led for {self._settings.launch_wait_ms / 1000:g} s")
 
-    def _drop(self, launch: Launch, why: str) -> None:
+    def _drop(self, launch: Launch, message: str) -> None:
         state = TaskState.DROPPED if self._framework.is_partition_aware else TaskState.LOST
         reason = StatusReason.MASTER_DISCONNECTED
         for task in self._without_killed(launch).tasks:
-            self._report(self._terminal_update(task, state, reason, f"Task not launched: {why}"))
+            self._report(
+                self._terminal_update(task, state, reason, f"Task not launched: {message}")
+            )
         for update in make_dropped_updates(
             self._state.framework_id,
             launch.agent_id,
             launch.operations,
-            f"Operation not applied: {why}",
+            f"Operation not applied: {message}",
         ):
             self._report(update)
 
@@ -148,10 +150,10 @@ class LaunchSender:
             return launch
         if launch.group is not None:
             killed = {task.task_id for task in launch.tasks}
-        reason, why = StatusReason.TASK_KILLED_DURING_LAUNCH, "Killed before it was launched"
+        reason, message = StatusReason.TASK_KILLED_DURING_LAUNCH, "Killed before it was launched"
         for task in launch.tasks:
             if task.task_id in killed:
-                self._report(self._terminal_update(task, TaskState.KILLED, reason, why))
+                self._report(self._terminal_update(task, TaskState.KILLED, reason, message))
         return replace(launch, tasks=tuple(t for t in launch.tasks if t.task_id not in killed))
 
     def _terminal_update(

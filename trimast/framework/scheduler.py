@@ -29,15 +29,15 @@ class Scheduler:
         """Called when the framework is registered. Offers follow."""
         return None
 
-    def not_subscribed(self, driver: SchedulerDriver, why: str) -> Done:
+    def not_subscribed(self, driver: SchedulerDriver, reason: str) -> Done:
         """Called when no leader was found for some time, or it refused the subscription.
 
         The default implementation logs a warning. The driver retries.
 
         Args:
-            why: the reason, such as `RESOURCE_EXHAUSTED: m1 serves at most …`.
+            reason: the reason, such as `RESOURCE_EXHAUSTED: m1 serves at most …`.
         """
-        log.warning("not subscribed, trying again: %s", why)
+        log.warning("not subscribed, trying again: %s", reason)
         return None
 
     def resubscribed(self, driver: SchedulerDriver) -> Done:

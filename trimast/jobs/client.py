@@ -129,10 +129,10 @@ class JobClient:
         request = jobs_pb2.ExplainJobRequest(name=name)
         return (await self._read(lambda jobs: jobs.Explain(request))).lines
 
-    async def order(self, name: str, order: str, why: str = "") -> str:
+    async def order(self, name: str, order: str, reason: str = "") -> str:
         """Apply an action such as "cancel" to a job, and return its name with `last` resolved."""
         name = await self._resolve_name(name)
-        request = jobs_pb2.OrderJobRequest(name=name, order=order, why=why)
+        request = jobs_pb2.OrderJobRequest(name=name, order=order, why=reason)
 
         async def find_outcome(jobs: jobs_pb2_grpc.JobsStub) -> jobs_pb2.OrderJobReply | Outcome:
             shown = await _find_job(jobs, name)

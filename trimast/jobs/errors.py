@@ -29,8 +29,8 @@ class NeverStarts(UserWarning):
 def warn_about(submission: "SubmitJobReply") -> None:
     """Warn the caller of the calling function if the job cannot start."""
     if submission.warnings:
-        why = "; ".join(submission.warnings)
-        warnings.warn(f"{submission.name}: {why}", NeverStarts, stacklevel=3)
+        reason = "; ".join(submission.warnings)
+        warnings.warn(f"{submission.name}: {reason}", NeverStarts, stacklevel=3)
 
 
 def remedy_for(message: str, exit_code: int) -> str:

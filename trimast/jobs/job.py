@@ -78,8 +78,8 @@ class Job:
         if shown.job.state != "done":
             failures = [f"{row.task_id}: {row.message}" for row in shown.failures[-3:]]
             remedies = {remedy_for(row.message, row.exit_code) for row in shown.failures}
-            why = "; ".join(filter(None, (shown.job.why, *failures, *remedies)))
-            raise JobFailed(f"{shown.job.name} {shown.job.state}: {why}")
+            reason = "; ".join(filter(None, (shown.job.why, *failures, *remedies)))
+            raise JobFailed(f"{shown.job.name} {shown.job.state}: {reason}")
 
     @property
     def progress(self) -> Progress:

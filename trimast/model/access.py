@@ -154,8 +154,8 @@ def validate_run(client: str, grant: Grant | None, role: str, users: Iterable[st
     """Return an error if the user may not run work in this role as these Unix users, or None."""
     if grant is None:
         return validate_permission(client, grant, Verb.RUN)
-    why = grant.validate_run(role, users)
-    return None if why is None else f"{client}: {why}"
+    reason = grant.validate_run(role, users)
+    return None if reason is None else f"{client}: {reason}"
 
 
 class KnownIdentity(Value):

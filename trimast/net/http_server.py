@@ -183,8 +183,8 @@ class HttpServer:
     async def start(self) -> None:
         """Start listening, or raise CannotListen."""
         if self.port in REFUSED_BY_BROWSERS:
-            why = "browsers refuse to open pages from this port (ERR_UNSAFE_PORT)"
-            log.warning("http_port_unsafe", port=self.port, why=why)
+            reason = "browsers refuse to open pages from this port (ERR_UNSAFE_PORT)"
+            log.warning("http_port_unsafe", port=self.port, reason=reason)
         await self._runner.setup()
         try:
             port = await self._listen()

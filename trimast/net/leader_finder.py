@@ -280,9 +280,9 @@ class LeaderFinder:
         return max(leaders, key=lambda leader: leader.epoch, default=None)
 
     async def _query(self, address: str, timeout_s: float) -> cluster_pb2.GetLeaderReply | None:
-        why = self.validate_port_owner(address, is_connected=False)
-        if why is not None:
-            self._answers[address] = MasterResponse(ResponseKind.FAILS, why)
+        reason = self.validate_port_owner(address, is_connected=False)
+        if reason is not None:
+            self._answers[address] = MasterResponse(ResponseKind.FAILS, reason)
             return None
         stub = self.stub(address)
         request = cluster_pb2.GetLeaderRequest(

@@ -157,7 +157,7 @@ def _terminal_state(
         return TaskState.DROPPED, StatusReason.AGENT_RESTARTED
     is_stop = executor.ending is not None and not executor.ending.by_order
     is_restart = (
-        isinstance(event, ev.ProcessVanished) and event.why is ev.VanishReason.MACHINE_RESTARTED
+        isinstance(event, ev.ProcessVanished) and event.reason is ev.VanishReason.MACHINE_RESTARTED
     )
     if is_stop or is_restart or isinstance(event, ev.ProcessMissing):
         return TaskState.LOST, StatusReason.AGENT_RESTARTED
@@ -176,7 +176,7 @@ def _limitation(event: ProcessOutcome, reason: StatusReason | None) -> Resources
 def _describe_exit(event: ProcessOutcome) -> str:
     match event:
         case ev.StartFailed():
-            return event.why
+            return event.reason
         case ev.ProcessMissing():
             return "Executor terminated: the agent was restarted before it had started the executor"
         case ev.ProcessVanished():

@@ -60,11 +60,11 @@ def on_process_vanished(
         task_state, reason = TaskState.KILLED, None
     elif task.kill is not None and task.kill.verdict is not None:
         task_state, reason = TaskState.FAILED, task.kill.verdict
-    elif task.kill is not None or event.why is VanishReason.MACHINE_RESTARTED:
+    elif task.kill is not None or event.reason is VanishReason.MACHINE_RESTARTED:
         task_state, reason = TaskState.LOST, StatusReason.AGENT_RESTARTED
     else:
         task_state, reason = TaskState.FAILED, StatusReason.EXECUTOR_TERMINATED
-    return end_by_agent(state, stamps, task, task_state, reason, _VANISH_MESSAGES[event.why])
+    return end_by_agent(state, stamps, task, task_state, reason, _VANISH_MESSAGES[event.reason])
 
 
 def on_process_missing(

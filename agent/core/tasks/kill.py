@@ -68,8 +68,8 @@ def revoke(state: AgentState, task: Task, stamps: Stamps) -> list[fx.AgentEffect
     if task.phase is not Phase.ACCEPTED:
         task.is_revoked = True
         return [fx.CancelStart(task.key, task.fence)]
-    reason, why = StatusReason.TASK_KILLED_DURING_LAUNCH, "Revoked before it was started"
-    return end_by_agent(state, stamps, task, TaskState.DROPPED, reason, why)
+    reason, message = StatusReason.TASK_KILLED_DURING_LAUNCH, "Revoked before it was started"
+    return end_by_agent(state, stamps, task, TaskState.DROPPED, reason, message)
 
 
 def terminate_started(state: AgentState, task: Task, now_ms: int) -> list[fx.AgentEffect]:

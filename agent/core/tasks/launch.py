@@ -79,10 +79,12 @@ def on_run_tasks(
                 consequences.append(ReportsWritten(key, run.fence, 1))
         else:
             # Its executor reports when it starts.
-            more, why = assign_executor(state, run, task, stamps)
+            more, reason = assign_executor(state, run, task, stamps)
             records += more
-            if why:
-                refused.append((task, (TaskState.DROPPED, StatusReason.EXECUTOR_TERMINATED, why)))
+            if reason:
+                refused.append(
+                    (task, (TaskState.DROPPED, StatusReason.EXECUTOR_TERMINATED, reason))
+                )
     if records:
         effects.append(write(state, records, consequences))
     # This comes last because batches must be written in the order in which they were created.
@@ -161,15 +163,15 @@ def on_start_failed(state: AgentState, event: StartFailed, stamps: Stamps) -> li
     task = state.tasks[event.key]
     assert task.fence == event.fence
     assert task.phase in {Phase.STARTING, Phase.RECOVERING}
-    why = event.why
+    message = event.reason
     if task.kill is not None:
         task_state, reason = TaskState.KILLED, StatusReason.TASK_KILLED_DURING_LAUNCH
-        why = "Killed before it was started" if event.is_revoked else why
+        message = "Killed before it was started" if event.is_revoked else message
     elif event.is_revoked or task.is_revoked:
         task_state, reason = TaskState.DROPPED, StatusReason.TASK_KILLED_DURING_LAUNCH
     else:
         task_state, reason = TaskState.FAILED, StatusReason.CONTAINER_LAUNCH_FAILED
-    return end_by_agent(state, stamps, task, task_state, reason, why)
+    return end_by_agent(state, stamps, task, task_state, reason, message)
 
 
 def _is_custom(run: RunTask) -> bool:

@@ -36,17 +36,17 @@ def find_groups(root: str) -> Groups:
         unified, mounts = cgroup_mounts(file.read())
     if not unified and not mounts:
         return NoGroups("no cgroups are mounted on this machine")
-    why = ""
+    reason = ""
     for make in (_find_v2, _find_v1):
         try:
             found = make(unified, mounts, root)
         except OSError as error:
-            why = f"cgroups cannot be created: {error.strerror or error}: {error.filename}"
+            reason = f"cgroups cannot be created: {error.strerror or error}: {error.filename}"
             continue
         if not isinstance(found, str):
             return found
-        why = why or found
-    return NoGroups(why)
+        reason = reason or found
+    return NoGroups(reason)
 
 
 def _find_v2(unified: str, mounts: dict[str, str], root: str) -> Groups | str:
@@ -181,11 +181,11 @@ def _is_abandoned(parents: list[int], name: str) -> bool:
 
 
 class NoGroups:
-    """The implementation of `Groups` without cgroups. `why` explains why they are unavailable."""
+    """The implementation of `Groups` without cgroups. `reason` says why they are unavailable."""
 
-    def __init__(self, why: str) -> None:
+    def __init__(self, reason: str) -> None:
         self.kind = PROCESS
-        self.why = why
+        self.reason = reason
 
     def make(self, name: str, bounds: Bounds, *, with_cpu: bool = True) -> None:
         self._refuse()
@@ -239,4 +239,4 @@ class NoGroups:
         pass
 
     def _refuse(self) -> NoReturn:
-        raise OSError(95, f"{os.strerror(95)}: {self.why}")
+        raise OSError(95, f"{os.strerror(95)}: {self.reason}")

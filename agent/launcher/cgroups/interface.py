@@ -86,11 +86,11 @@ class Groups(Protocol):
 
     Attributes:
         kind: CGROUP_1, CGROUP_2 or PROCESS.
-        why: Why cgroups are unavailable, if `kind` is PROCESS.
+        reason: Why cgroups are unavailable, if `kind` is PROCESS.
     """
 
     kind: str
-    why: str
+    reason: str
 
     def make(self, name: str, bounds: Bounds, *, with_cpu: bool = True) -> None:
         """Create a cgroup, or set the limits of an existing one.

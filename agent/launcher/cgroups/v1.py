@@ -60,7 +60,7 @@ class V1Groups:
         hierarchies: Iterable[str] = (),
     ) -> None:
         self.kind = CGROUP_1
-        self.why = ""
+        self.reason = ""
         self._paths: dict[str, str] = {}
         self._directories: dict[str, int] = {}
         self._by_path: dict[str, int] = {}
@@ -109,8 +109,8 @@ class V1Groups:
 
     def _close_devices(self, name: str, bounds: Bounds) -> None:
         if "devices" not in self._directories:
-            why = "the agent may use only certain devices, or cannot create cgroups for them"
-            raise OSError(errno.ENOTSUP, why)
+            reason = "the agent may use only certain devices, or cannot create cgroups for them"
+            raise OSError(errno.ENOTSUP, reason)
         directory = self._make_in("devices", name)
         if read(directory, f"{name}/devices.list").strip() != _ALL_DEVICES:
             # The kernel would accept a deny rule but ignore it if the list has an entry like

@@ -54,7 +54,7 @@ class V2Groups:
 
     def __init__(self, mount: str, root: str) -> None:
         self.kind = CGROUP_2
-        self.why = ""
+        self.reason = ""
         self._mount = mount
         self._path = os.path.join(mount, root)
         make_directories(self._path)

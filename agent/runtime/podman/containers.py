@@ -291,7 +291,7 @@ class Containers:
         try:
             return await self._podman.inspect(name)
         except PodmanFailed as error:
-            log.warning("container_not_inspected", name=name, why=str(error))
+            log.warning("container_not_inspected", name=name, reason=str(error))
             return None
 
     async def _remove(
@@ -312,8 +312,8 @@ class Containers:
                 break
             except PodmanFailed as error:
                 if tries > 1:  # The first attempt may fail while podman itself still cleans up.
-                    why = str(error)
-                    log.error("container_not_removed", name=record.name, tries=tries, why=why)
+                    reason = str(error)
+                    log.error("container_not_removed", name=record.name, tries=tries, reason=reason)
             if tries == tries_max:
                 return False
             await asyncio.sleep(wait_s)
@@ -346,7 +346,7 @@ class Containers:
                 log.warning("unknown_container_removed", name=name)
                 await self._podman.remove(name)
         except PodmanFailed as error:
-            log.warning("containers_not_listed", why=str(error))
+            log.warning("containers_not_listed", reason=str(error))
 
     # Pausing.
 
@@ -357,7 +357,7 @@ class Containers:
         try:
             await self._podman.pause(container.record.name, paused=paused)
         except PodmanFailed as error:
-            log.warning("container_not_paused", name=container.record.name, why=str(error))
+            log.warning("container_not_paused", name=container.record.name, reason=str(error))
             return
         # The task may have terminated in the meantime.
         if run in self._containers and container.is_paused is not paused:
@@ -367,7 +367,7 @@ class Containers:
         try:
             await signalling
         except PodmanFailed as error:
-            log.warning("container_not_signalled", name=self._name(run), why=str(error))
+            log.warning("container_not_signalled", name=self._name(run), reason=str(error))
 
     def _name(self, run: LaunchId) -> str:
         container = self._containers.get(run)
@@ -441,12 +441,12 @@ def outcome(
     match event:
         case ev.ProcessExited():
             if not has_begun and unreported is not None:
-                why = last_error or f"it exited with status {event.exit_code}"
-                return [ev.StartFailed(event.key, event.fence, (NOT_RUN + why)[:1000])]
+                reason = last_error or f"it exited with status {event.exit_code}"
+                return [ev.StartFailed(event.key, event.fence, (NOT_RUN + reason)[:1000])]
             memory = _memory(state, mem_bytes)
             exited = ev.ProcessExited(event.key, event.fence, event.exit_code, event.signal, memory)
             return [exited] if unreported is None else [unreported, exited]
-        case ev.ProcessVanished(why=ev.VanishReason.LAUNCHER_DIED) if _has_exit_code(
+        case ev.ProcessVanished(reason=ev.VanishReason.LAUNCHER_DIED) if _has_exit_code(
             state, has_begun
         ):
             assert state is not None

@@ -94,8 +94,8 @@ class Fetcher:
         except FetchFailed as error:
             raise FetchFailed(f"cannot fetch {redact_uri(uri.value)}: {error}") from None
         except TimeoutError:
-            why = f"fetching all URIs took longer than {self._rules.timeout_ms} ms"
-            raise FetchFailed(f"cannot fetch {redact_uri(uri.value)}: {why}") from None
+            reason = f"fetching all URIs took longer than {self._rules.timeout_ms} ms"
+            raise FetchFailed(f"cannot fetch {redact_uri(uri.value)}: {reason}") from None
         except OSError as error:
             raise FetchFailed(f"cannot fetch {redact_uri(uri.value)}: {error.strerror}") from None
         finally:
@@ -208,8 +208,8 @@ def open_local(source: str, roots: Iterable[Path]) -> int:
     try:
         return _open_regular(root, path)
     except OSError as error:
-        why = os.strerror(error.errno or 0).lower()
-        raise FetchFailed(f"{why}; symlinks are not followed") from None
+        reason = os.strerror(error.errno or 0).lower()
+        raise FetchFailed(f"{reason}; symlinks are not followed") from None
 
 
 def _open_regular(root: Path, path: Path) -> int:

@@ -167,7 +167,7 @@ def test_a_command_ends_when_its_launcher_is_killed(held: Rig) -> None:
 
 def test_a_command_that_cannot_run_reports_the_reason(held: Rig) -> None:
     news = begin(held, "true")
-    assert (news["phase"], news["why"]) == ("failed", "the task does not run")
+    assert (news["phase"], news["reason"]) == ("failed", "the task does not run")
     start(held)
     news = begin(held, "true", program="/no/such")
     assert (news["phase"], news["errno"], news["at"]) == ("failed", 2, "program")
@@ -210,7 +210,7 @@ def test_a_command_gets_no_rights_that_the_task_has_gained_since_its_start(kept:
     kept.begin()
     news = begin(kept, "true")
     assert news["phase"] == "failed"
-    assert "the task has changed its user" in news["why"]
+    assert "the task has changed its user" in news["reason"]
 
 
 def test_a_command_has_the_environment_that_the_task_has_overwritten(held: Rig) -> None:
@@ -266,7 +266,7 @@ def test_root_runs_no_command_among_the_mounts_of_another_user(kept: KeptRig) ->
     start_in_own_mounts(kept, "setpriv --reuid=65534", "true")
     news = begin(kept, "true")
     assert news["phase"] == "failed"
-    assert "namespaces that another user has made" in news["why"]
+    assert "namespaces that another user has made" in news["reason"]
 
 
 def test_a_command_does_not_inherit_the_protection_from_the_oom_killer(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ def test_a_failed_start_is_reported(rig: Rig) -> None:
     rig.start("t", "", program="/no/such/program")
     failed = rig.next()
     assert (failed["phase"], failed["launch"]) == ("failed", "t")
-    assert "No such file or directory: '/no/such/program'" in failed["why"]
+    assert "No such file or directory: '/no/such/program'" in failed["reason"]
 
 
 def test_a_task_has_default_limits_and_signals(rig: Rig) -> None:

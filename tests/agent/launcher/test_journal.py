@@ -37,7 +37,7 @@ def written(directory: Path) -> bytes:
     journal.append(
         [
             ended_record(end(FIRST, exit_code=3)),
-            ended_record(Launch(launch_id("third"), LaunchPhase.FAILED, why="no such")),
+            ended_record(Launch(launch_id("third"), LaunchPhase.FAILED, reason="no such")),
         ]
     )
     journal.append([LaunchForgotten(launch_id("third"))])
@@ -67,7 +67,7 @@ def test_the_journal_is_compacted(tmp_path: Path) -> None:
         journal.append(
             [
                 ended_record(
-                    Launch(launch_id(f"n{number}"), LaunchPhase.VANISHED, why="launcher_died")
+                    Launch(launch_id(f"n{number}"), LaunchPhase.VANISHED, reason="launcher_died")
                 )
             ]
         )

@@ -91,13 +91,13 @@ def test_a_program_that_only_the_machine_has_in_its_tmp_is_explained(
     outputs = {"stdout": "/dev/null", "stderr": "/dev/null"}
     program = {"program": "/tmp/venv/bin/python", "arguments": ("python",)}
     rig.start("t", "", **{**task_of(ANN, own_tmp=str(own)), **outputs, **program})
-    assert "the task has a /tmp of its own" in ended(rig)["why"]
+    assert "the task has a /tmp of its own" in ended(rig)["reason"]
 
 
 def test_a_link_cannot_make_another_directory_the_tmp_of_a_task(rig: Rig, tmp_path: Path) -> None:
     (tmp_path / "own").symlink_to("/root")
     rig.start("t", "true", **task_of(ANN, own_tmp=str(tmp_path / "own")))
-    assert "Not a directory" in ended(rig)["why"]
+    assert "Not a directory" in ended(rig)["reason"]
 
 
 def test_tasks_share_no_session_keyring(rig: Rig) -> None:

@@ -34,7 +34,7 @@ def why_not(rig: Rig, box: dict[str, Any]) -> str:
     news = rig.next()
     assert news["phase"] == "failed"
     assert not (rig.boxes / "ran").exists()
-    return str(news["why"])
+    return str(news["reason"])
 
 
 def test_no_new_privs_is_set(rig: Rig) -> None:
@@ -120,7 +120,7 @@ def test_a_failed_start_in_a_pid_namespace_is_reported(rig: Rig) -> None:
     rig.start("t", "", program="/no/such", restrictions={"namespaces": ["pid"]})
     news = rig.next()
     assert news["phase"] == "failed"
-    assert "No such file or directory: '/no/such'" in news["why"]
+    assert "No such file or directory: '/no/such'" in news["reason"]
 
 
 def test_signals_reach_a_task_in_a_pid_namespace(rig: Rig) -> None:

@@ -42,7 +42,7 @@ def test_the_greeting_has_version_and_pid(rig: Rig) -> None:
         "can_close_devices": False,
         "damage": [],
         "isolation": "process",
-        "isolation_why": "cgroups are not wanted",
+        "isolation_reason": "cgroups are not wanted",
     }
 
 
@@ -159,7 +159,7 @@ def test_a_task_outlives_its_launcher_and_is_watched_by_the_next(rig: Rig) -> No
     assert rig.watch("t") == running
     (rig.boxes / "go").touch()
     vanished = rig.next()
-    assert (vanished["phase"], vanished["why"]) == ("vanished", "launcher_died")
+    assert (vanished["phase"], vanished["reason"]) == ("vanished", "launcher_died")
 
 
 def test_a_task_that_ended_between_two_launchers_has_vanished(rig: Rig) -> None:
@@ -170,7 +170,7 @@ def test_a_task_that_ended_between_two_launchers_has_vanished(rig: Rig) -> None:
     rig.run()
     rig.connect()
     vanished = rig.watch("t")
-    assert (vanished["phase"], vanished["why"]) == ("vanished", "launcher_died")
+    assert (vanished["phase"], vanished["reason"]) == ("vanished", "launcher_died")
 
 
 def test_processes_of_another_boot_are_not_touched(rig: Rig) -> None:
@@ -178,9 +178,9 @@ def test_processes_of_another_boot_are_not_touched(rig: Rig) -> None:
     running = rig.next()
     place = (running["pid"], running["start_ticks"])
     vanished = rig.watch("u", *place, "another boot", "/another/box")
-    assert (vanished["phase"], vanished["why"]) == ("vanished", "machine_restarted")
+    assert (vanished["phase"], vanished["reason"]) == ("vanished", "machine_restarted")
     reused = rig.watch("v", place[0], place[1] - 1, running["boot_id"], "/another/box")
-    assert (reused["phase"], reused["why"]) == ("vanished", "launcher_died")
+    assert (reused["phase"], reused["reason"]) == ("vanished", "launcher_died")
     rig.say(type="SignalTask", launch="u", number=9, mark="")
     rig.say(type="SignalTask", launch="v", number=9, mark="")
     assert rig.watch("t") == running
@@ -301,7 +301,7 @@ def test_with_a_damaged_journal_unknown_tasks_have_vanished(rig: Rig) -> None:
     assert damage.startswith(f"{journal}.damaged-1 at byte 0")
     assert rig.watch("u") == ended
     unsure = rig.watch("v")
-    assert (unsure["phase"], unsure["why"]) == ("vanished", "records_damaged")
+    assert (unsure["phase"], unsure["reason"]) == ("vanished", "records_damaged")
 
 
 def test_an_agent_that_does_not_read_does_not_block_the_launcher(rig: Rig) -> None:

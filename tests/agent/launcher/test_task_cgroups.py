@@ -262,14 +262,14 @@ def test_invalid_limits_fail_only_their_own_task(held: Rig) -> None:
     kind = kind_of(held)
     if kind == PROCESS:
         held.start("t", "true", cgroup="g-t", bounds=BOUNDS)
-        assert "cgroup" in ended(held)["why"]
+        assert "cgroup" in ended(held)["reason"]
         return
     held.start("t", "touch ran", bounds={"cpu_shares": -1})
     news = held.next()
     assert news["phase"] == "failed"
-    assert "cpu_shares must not be negative" in news["why"]
+    assert "cpu_shares must not be negative" in news["reason"]
     held.start("u", "touch ran", cgroup="../g")
-    assert "invalid cgroup name '../g'" in held.next()["why"]
+    assert "invalid cgroup name '../g'" in held.next()["reason"]
     assert not (held.boxes / "ran").exists()
     held.start("v", "true")
     assert ended(held)["exit_code"] == 0

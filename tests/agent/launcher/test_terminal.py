@@ -112,7 +112,7 @@ def test_an_agent_that_does_not_read_does_not_delay_the_task(held: Rig) -> None:
 def test_a_missing_program_is_reported(held: Rig) -> None:
     failed = start(held, "", program="/no/such/program")
     assert failed["phase"] == "failed"
-    assert "No such file or directory: '/no/such/program'" in failed["why"]
+    assert "No such file or directory: '/no/such/program'" in failed["reason"]
 
 
 @pytest.mark.parametrize("namespaces", [[], ["pid"]])

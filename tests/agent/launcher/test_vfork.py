@@ -108,12 +108,12 @@ def test_a_failed_start_is_reported_and_leaves_nothing(held: Rig) -> None:
     held.start("t", "", program="no-such-program", environment={"PATH": "/usr/bin:/bin"})
     failed = held.next()
     assert (failed["phase"], failed["launch"]) == ("failed", "t")
-    assert "No such file or directory" in failed["why"]
-    assert "no-such-program" in failed["why"]
+    assert "No such file or directory" in failed["reason"]
+    assert "no-such-program" in failed["reason"]
     held.start("u", "true", stdout=str(held.boxes / "missing" / "stdout"))
-    assert "missing/stdout" in held.next()["why"]
+    assert "missing/stdout" in held.next()["reason"]
     held.start("v", "true", directory=str(held.boxes / "nowhere"))
-    assert "nowhere" in held.next()["why"]
+    assert "nowhere" in held.next()["reason"]
     held.start("w", "true")
     assert ended(held)["exit_code"] == 0
     assert groups_of(held) == []
@@ -177,7 +177,7 @@ def test_a_task_whose_launcher_died_while_starting_it_is_killed(held: Rig) -> No
     held.connect()
     for name in ("t", "u"):
         news = held.watch(name)
-        assert (news["phase"], news["why"], news["pid"]) == ("vanished", "launcher_died", 0)
+        assert (news["phase"], news["reason"], news["pid"]) == ("vanished", "launcher_died", 0)
     assert is_alive(pid) == (kind == PROCESS)
     if is_alive(pid):
         os.kill(pid, 9)

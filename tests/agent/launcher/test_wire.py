@@ -51,7 +51,7 @@ MESSAGES: list[Message] = [
     msg.Shutdown(),
     msg.Greeting(1, 5, ("journal at byte 0",), "process", "no cgroups", True),
     msg.TaskReport(LAUNCH, msg.LaunchPhase.ENDED, 7, 8, "boot", None, 9, "", "by_order", (1, 2, 3)),
-    msg.ExecReport(1, msg.LaunchPhase.FAILED, why="no", errno=2, at="program"),
+    msg.ExecReport(1, msg.LaunchPhase.FAILED, reason="no", errno=2, at="program"),
     msg.TaskList((LAUNCH,), ()),
     msg.UsageReport(5.0, ((LAUNCH, Usage(1.5, 0.5, 0.25, 100, None, 200, 300, 3)),)),
     msg.TerminalInput(b"\0\xff"),

@@ -50,7 +50,7 @@ class Launcher:
             return
         number = message.number
         if self.fails:
-            report = ExecReport(number, LaunchPhase.FAILED, why="no such", errno=2, at="program")
+            report = ExecReport(number, LaunchPhase.FAILED, reason="no such", errno=2, at="program")
         else:
             # Opened again, as the launcher does.
             self.outputs[number] = os.open(f"/proc/self/fd/{message.files[1]}", os.O_WRONLY)

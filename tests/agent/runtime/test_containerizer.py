@@ -144,7 +144,7 @@ def test_a_failed_start_is_the_only_event(tell: Teller) -> None:
         watched.start("missing")
         failed = await watched.next(ev.StartFailed)
         assert isinstance(failed, ev.StartFailed)
-        assert failed.why.startswith("Cannot start the task: ")
+        assert failed.reason.startswith("Cannot start the task: ")
         watched.start("true", OTHER)
         await watched.next(ev.ProcessExited, OTHER)
         assert [type(event) for event in watched.events if event.key == KEY] == [ev.StartFailed]

@@ -37,7 +37,7 @@ def test_a_failed_start_raises_the_reason() -> None:
         starting = asyncio.create_task(exec_processes.start(ORDER))
         await until(lambda: bool(sent))
         exec_processes.on_report(
-            ExecReport(1, LaunchPhase.FAILED, why="no such", errno=2, at="program")
+            ExecReport(1, LaunchPhase.FAILED, reason="no such", errno=2, at="program")
         )
         with pytest.raises(ExecFailed, match="no such") as failure:
             await starting

@@ -51,7 +51,7 @@ def test_a_task_that_cannot_be_prepared_fails_alone(error: Exception, why: str) 
             failed, prepared = await outcomes.get(), await outcomes.get()
         await threads.close()
         assert isinstance(failed, StartFailed)
-        assert failed.why.startswith(why)
+        assert failed.reason.startswith(why)
         assert prepared == "prepared"
 
     asyncio.run(main())
@@ -128,7 +128,7 @@ def test_a_task_fails_if_a_uri_cannot_be_fetched(tmp_path: Path) -> None:
         failed = await node.event()
         assert isinstance(failed, StartFailed)
         uri = f"http://{node.server.address}/missing"
-        assert f"cannot fetch '{uri}': 127.0.0.1 returned HTTP 404" in failed.why
+        assert f"cannot fetch '{uri}': 127.0.0.1 returned HTTP 404" in failed.reason
 
     tell(tmp_path, story)
 
@@ -145,7 +145,7 @@ def test_a_bug_in_the_fetcher_fails_only_its_task(
         node.start("true", node.server.uri("/x"))
         failed = await node.event()
         assert isinstance(failed, StartFailed)
-        assert "an internal error of the agent, see its log: KeyError: 'a bug'" in failed.why
+        assert "an internal error of the agent, see its log: KeyError: 'a bug'" in failed.reason
 
     tell(tmp_path, story)
 
@@ -157,7 +157,7 @@ def test_a_task_killed_while_fetching_never_starts(tmp_path: Path) -> None:
         node.processes.cancel_start(KEY, 7)
         failed = await node.event()
         assert isinstance(failed, StartFailed)
-        assert "killed while its URIs were being fetched" in failed.why
+        assert "killed while its URIs were being fetched" in failed.reason
 
     tell(tmp_path, story)
 

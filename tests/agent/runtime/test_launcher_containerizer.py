@@ -308,7 +308,7 @@ def test_the_reason_of_a_failed_start_is_reported(
         node.start(line, **more)
         failed = await node.event()
         assert isinstance(failed, StartFailed)
-        assert why in failed.why
+        assert why in failed.reason
 
     run(story)
 
@@ -318,7 +318,7 @@ def test_an_id_too_long_for_a_directory_fails_its_own_task_only(run: Run) -> Non
         node.start("true", key=TaskKey(FRAMEWORK, TaskId("ü" * 200)))
         failed = await node.event()
         assert isinstance(failed, StartFailed)
-        assert "File name too long" in failed.why
+        assert "File name too long" in failed.reason
         assert await node.output("echo on") == "on\n"
 
     run(story)

@@ -97,7 +97,7 @@ def test_a_master_of_another_user_is_not_trusted(monkeypatch: pytest.MonkeyPatch
 
     async def story(master: FakeMaster, agent: Agent) -> None:
         closed = await agent.until_closed(1)
-        assert closed.why == f"{master.address} belongs to bob"
+        assert closed.reason == f"{master.address} belongs to bob"
         assert agent.events == [LinkOpened(LinkId(1)), closed]
 
     tell(story)
@@ -156,7 +156,7 @@ def test_a_message_without_an_epoch_closes_the_link() -> None:
         await agent.until_welcome(1)
         master.send(agent_link_pb2.MasterMessage())
         closed = await agent.until_closed(1)
-        assert closed.why.startswith("invalid message from the master: ")
+        assert closed.reason.startswith("invalid message from the master: ")
 
     tell(story)
 

@@ -154,7 +154,7 @@ class AgentActor:
             case fx.OpenLink():
                 self.dial(self, effect.epoch_min)
             case fx.CloseLink():
-                self._feed_later(ev.LinkClosed(effect.link_id, effect.why))
+                self._feed_later(ev.LinkClosed(effect.link_id, effect.reason))
             case Hello() | Inventory() | StatusReports() | Pong():
                 for message in message_to_protos(effect):
                     self._send(message)

@@ -41,8 +41,8 @@ def test_a_framework_logs_why_it_has_no_leader_unless_it_handles_that_itself(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     class Patient(Scheduler):
-        def not_subscribed(self, driver: SchedulerDriver, why: str) -> None:
-            super().not_subscribed(driver, why)
+        def not_subscribed(self, driver: SchedulerDriver, reason: str) -> None:
+            super().not_subscribed(driver, reason)
             driver.stop()
 
     async def story() -> None:

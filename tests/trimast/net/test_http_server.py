@@ -148,7 +148,7 @@ def test_a_port_that_browsers_refuse_is_named_in_a_warning() -> None:
             await server.stop()
         assert [entry["event"] for entry in logs] == ["http_port_unsafe"]
         assert logs[0]["port"] == 6697
-        assert "ERR_UNSAFE_PORT" in logs[0]["why"]
+        assert "ERR_UNSAFE_PORT" in logs[0]["reason"]
 
     asyncio.run(main())
 

@@ -99,7 +99,7 @@ async def _print_attempts(
     )
     _write(found[-request.last :], as_json)
     errors = [f"{name}: no response" for name, lines in replies.items() if lines is None]
-    errors += (f"agent {agent_id}: {why}" for agent_id, why in of_agents.errors.items())
+    errors += (f"agent {agent_id}: {reason}" for agent_id, reason in of_agents.errors.items())
     if errors:
         raise Failed("\n".join(errors))
 
@@ -280,7 +280,9 @@ def verdict_of_agents(results: AgentReplies[tuple[int, tuple[str, ...]]]) -> Ver
         for agent_id, (_, faults) in sorted(results.replies.items())
         for fault in faults
     ]
-    bad += (f"agent {agent_id}: NOT CHECKED: {why}" for agent_id, why in results.errors.items())
+    bad += (
+        f"agent {agent_id}: NOT CHECKED: {reason}" for agent_id, reason in results.errors.items()
+    )
     unchanged = [entries for entries, faults in results.replies.values() if not faults]
     good = f"agents: {len(unchanged)} complete and unchanged, {sum(unchanged)} entries"
     return Verdict((good,) if unchanged else (), tuple(bad))

@@ -157,8 +157,8 @@ async def _post(session: aiohttp.ClientSession, leader: HttpPeer, call: _Call) -
         raise Failed(f"the leader at {leader} cannot be reached over HTTP: {error}") from error
     is_refused = response.status in _REFUSED and call.type != _Call.GET_AGENTS
     if response.status >= 300 and not is_refused:
-        why = content[:1_000].decode(errors="replace")
-        raise Failed(f"the leader returned {response.status}: {why}")
+        reason = content[:1_000].decode(errors="replace")
+        raise Failed(f"the leader returned {response.status}: {reason}")
     return content
 
 
@@ -259,8 +259,8 @@ def _print_released(
         _print_summary("left", "volumes", client, volumes)
         click.echo(f"destroy them with their data: {again} --destroy-volumes", err=True)
     else:
-        why = "tasks use them, or their agents are not connected"
-        click.echo(f"{why}; try again later: {again}", err=True)
+        reason = "tasks use them, or their agents are not connected"
+        click.echo(f"{reason}; try again later: {again}", err=True)
 
 
 async def _is_known(masters: Masters, client: str) -> bool:

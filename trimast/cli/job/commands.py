@@ -115,8 +115,8 @@ def logs(
         raise Failed(outputs.refused)
     if number is not None and number not in outputs.by_number and not outputs.missing:
         raise Failed(f"no agent has output of {found}.{number}; see: trimast job show {found}")
-    for address, why in outputs.missing.items():
-        click.echo(f"trimast: cannot get output from the agent at {address}: {why}", err=True)
+    for address, reason in outputs.missing.items():
+        click.echo(f"trimast: cannot get output from the agent at {address}: {reason}", err=True)
     for at, data in outputs.by_number.items():
         if out is None:
             sys.stdout.buffer.write(data)
@@ -232,9 +232,9 @@ def _print(shown: jobs_pb2.ShowJobReply) -> None:
     for instance in shown.instances:
         ports = f"  ports {' '.join(map(str, instance.ports))}" if instance.ports else ""
         gpus = f"  gpus {instance.gpus}" if instance.gpus else ""
-        why = f": {printable(instance.message)}" if instance.state == "unhealthy" else ""
+        reason = f": {printable(instance.message)}" if instance.state == "unhealthy" else ""
         where = f"{instance.agent_id}{ports}{gpus}"
-        print(f"  {instance.task_id}  {instance.state}{why}  {where}")
+        print(f"  {instance.task_id}  {instance.state}{reason}  {where}")
     for failure in shown.failures:
-        why = printable(failure.message)
-        print(f"  {failure.task_id}  failed on {failure.agent_id}: {why}")
+        reason = printable(failure.message)
+        print(f"  {failure.task_id}  failed on {failure.agent_id}: {reason}")

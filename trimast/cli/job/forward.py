@@ -77,8 +77,8 @@ class ServicePort:
         try:
             server = await asyncio.start_server(self._accept, LOOPBACK, port)
         except OSError as error:
-            why = f"cannot listen on {LOOPBACK}:{port}: {reason_of(error)}"
-            raise Failed(f"{why}; choose another --port") from error
+            reason = f"cannot listen on {LOOPBACK}:{port}: {reason_of(error)}"
+            raise Failed(f"{reason}; choose another --port") from error
         port = server.sockets[0].getsockname()[1]
         click.echo(f"{self._name} is at {LOOPBACK}:{port}; stop with Ctrl-C", err=True)
         await server.serve_forever()

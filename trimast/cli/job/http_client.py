@@ -92,8 +92,8 @@ class HttpJobClient:
         reply = self._read(f"/jobs/{quote(name, safe='')}/explain")
         return reply["lines"] if reply else self._fall_back(lambda client: client.explain(name))
 
-    def cancel(self, name: str, why: str) -> None:
-        self._fall_back(lambda client: client.order(name, "cancel", why))
+    def cancel(self, name: str, reason: str) -> None:
+        self._fall_back(lambda client: client.order(name, "cancel", reason))
 
     def _read(self, path: str, timeout_s: float = RESPONSE_TIMEOUT_S) -> Any:
         """GET a path, or return None if the request must fall back to `JobClient`."""

@@ -117,13 +117,13 @@ class Receiver:
         if file.path.endswith(LAST):
             del self._received[number]
 
-    def _fail(self, job: JobRow, number: int, why: str, found: list[Call]) -> None:
+    def _fail(self, job: JobRow, number: int, reason: str, found: list[Call]) -> None:
         """Record the failure of a process that exited without the outcomes of its last calls."""
         shown = self._cluster.call(lambda client: client.show(self._job, number))
         agents = self._cluster.call(lambda client: client.agents_of(shown))
         written = collect_outputs(agents, job, "stderr", {number}).by_number.get(number, b"")
         end = written.decode(errors="replace")[-STDERR_CHARS:].strip()
-        error = JobFailed("\n".join(filter(None, (f"{self._job}.{number}: {why}", end))))
+        error = JobFailed("\n".join(filter(None, (f"{self._job}.{number}: {reason}", end))))
         found.append(Call(number, self._received.pop(number), error))
 
 

@@ -58,7 +58,9 @@ class CallQueue:
         """Queue a call, and return a future for the leader's response."""
         response: asyncio.Future[CallResponse] = asyncio.get_running_loop().create_future()
         if len(self._waiting) >= CALLS_MAX:
-            log.warning("call_lost", call=Call.Type.Name(call.type), why="no leader for too long")
+            log.warning(
+                "call_lost", call=Call.Type.Name(call.type), reason="no leader for too long"
+            )
             response.set_result(
                 CallResponse(503, "There is no leader, and too many calls wait for one")
             )
@@ -127,7 +129,7 @@ async def _send(stream: LeaderStream, call: Call) -> CallResponse:
     try:
         return CallResponse(await stream.send(call))
     except CallRefused as refused:
-        log.warning("call_refused", call=Call.Type.Name(call.type), why=str(refused))
+        log.warning("call_refused", call=Call.Type.Name(call.type), reason=str(refused))
         return CallResponse(refused.status, str(refused))
 
 

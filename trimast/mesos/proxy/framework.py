@@ -93,7 +93,7 @@ class Framework:
                 stream = None
                 if self._calls.has_ended:
                     return  # The leader has removed the framework.
-                log.info("leader_lost", why=str(lost))
+                log.info("leader_lost", reason=str(lost))
                 await asyncio.sleep(RETRY_S)
             except CallRefused as refused:
                 self._is_over = True
@@ -144,7 +144,7 @@ class Framework:
             try:
                 await self._client.send_event(event)
             except ClientGone as gone:
-                log.info("client_gone", client=self._client.name, why=str(gone))
+                log.info("client_gone", client=self._client.name, reason=str(gone))
                 self._is_client_gone = True
 
 

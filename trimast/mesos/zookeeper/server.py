@@ -143,13 +143,13 @@ class ZooKeeperServer:
             for message in session.answer(request, self._nodes):
                 writer.write(wire.message(message))
 
-    def _refuse(self, reason: str, peer: object, why: str) -> None:
+    def _refuse(self, reason: str, peer: object, message: str) -> None:
         """Count it, and log it at most every ten seconds."""
         self._refused.labels(reason).inc()
         now_ms = monotonic_ms()
         if now_ms - self._logged_ms >= LOG_EVERY_MS:
             self._logged_ms = now_ms
-            log.warning("zookeeper_client_refused", peer=peer, why=why)
+            log.warning("zookeeper_client_refused", peer=peer, reason=message)
 
 
 async def _next_request(reader: asyncio.StreamReader) -> bytes:

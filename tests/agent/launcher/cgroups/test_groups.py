@@ -58,7 +58,7 @@ def has_none(groups: Groups) -> bool:
     """Whether there are no cgroups. Also checks the rest of the contract in this case."""
     if groups.kind != PROCESS:
         return False
-    assert groups.why
+    assert groups.reason
     assert groups.names() == []
     assert groups.members("g") == []
     assert groups.kill_all("g")

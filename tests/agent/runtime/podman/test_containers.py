@@ -293,11 +293,11 @@ def test_a_container_that_cannot_start_has_never_run(tell_fake: Tell) -> None:
     async def story(node: ContainerNode) -> None:
         node.start("true", image="bad")
         failed = await node.next(ev.StartFailed)
-        assert failed.why == "Cannot start the task: podman run: this image cannot be run"
+        assert failed.reason == "Cannot start the task: podman run: this image cannot be run"
         assert not node.has_container()
         node.start("true", key=OTHER, image="nowhere")
         failed = await node.next(ev.StartFailed, OTHER)
-        assert "podman pull nowhere: nowhere: no such image anywhere" in failed.why
+        assert "podman pull nowhere: nowhere: no such image anywhere" in failed.reason
         assert len(node.events) == 2
 
     tell_fake(story)
@@ -308,7 +308,7 @@ def test_a_hanging_start_can_be_cancelled(tell_fake: Tell) -> None:
         node.start("true", image="deaf")
         await until(node.has_container)
         node.processes.cancel_start(KEY, 7)
-        assert (await node.next(ev.StartFailed)).why.startswith(
+        assert (await node.next(ev.StartFailed)).reason.startswith(
             "Cannot start the task: podman run:"
         )
         assert not node.has_container()
@@ -348,8 +348,8 @@ def test_without_podman_a_task_with_an_image_fails(tmp_path: Path) -> None:
     async def story(node: ContainerNode) -> None:
         node.start("true")
         failed = await node.next(ev.StartFailed)
-        assert "no-such-podman is not installed on this machine" in failed.why
-        assert "--podman" in failed.why
+        assert "no-such-podman is not installed on this machine" in failed.reason
+        assert "--podman" in failed.reason
         assert not any(isinstance(event, ev.ProcessVanished) for event in node.events)
 
     play(tmp_path, PodmanRules("no-such-podman"), Isolation.PROCESS, FAKE_IMAGE, story)
@@ -360,7 +360,7 @@ def test_with_a_broken_podman_a_task_with_an_image_fails(tell_fake: Tell, tmp_pa
         (tmp_path / "home/podman/broken").touch()
         node.start("true")
         failed = await node.next(ev.StartFailed)
-        assert failed.why == "Cannot start the task: podman info: podman is broken"
+        assert failed.reason == "Cannot start the task: podman info: podman is broken"
         (tmp_path / "home/podman/broken").unlink()
         node.start("true", key=OTHER)
         assert await node.exit_code(OTHER) == 0
