@@ -32,7 +32,7 @@ main = settings_command(
     AgentConfig,
     run,
     name="agent",
-    about="Runs tasks on this machine for the masters of a cluster.",
+    about="Run tasks on this machine for the masters of a cluster.",
 )
 
 if __name__ == "__main__":

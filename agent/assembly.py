@@ -40,7 +40,7 @@ from agent.server.journal import CheckpointFiles, CheckpointsUnusable
 from agent.server.master_link import LinkEvent, MasterLink
 from agent.server.metrics import AgentMetrics, LauncherMetrics, UsageMetrics
 from agent.server.routes import add_routes
-from agent.server.startup import RealStamps, Reconfigured, restore
+from agent.server.startup import RealStamps, ReconfigurationRefused, restore
 from agent.server.work_dir import WorkDir, WorkDirUnusable, open_work_dir
 from trimast.auth.identity_directory import TlsFilesRefused
 from trimast.net.content import read_content
@@ -82,7 +82,7 @@ async def run_agent(config: AgentConfig) -> int:
     except (
         WorkDirUnusable,
         CheckpointsUnusable,
-        Reconfigured,
+        ReconfigurationRefused,
         LauncherUnusable,
         CannotListen,
         TlsFilesRefused,

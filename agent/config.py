@@ -120,7 +120,7 @@ class AgentConfig:
 
     It doubles with each attempt.
     """
-    resend_most_ms: int = 600_000
+    resend_max_ms: int = 600_000
     """Longest time between two attempts to send a report, in milliseconds."""
     stop_flush_ms: int = 2_000
     """How long a stopping agent waits for a master to acknowledge its last reports, in
@@ -130,7 +130,7 @@ class AgentConfig:
 
     On a busy machine, a Python program may need minutes to start.
     """
-    executor_return_ms: int = 60_000
+    executor_reregistration_ms: int = 60_000
     """Time within which executors must subscribe again after a restart of the agent, in
     milliseconds."""
     executor_shutdown_grace_ms: int = 5_000
@@ -378,10 +378,10 @@ class AgentConfig:
             ("kill_grace_ms", 0),
             ("link_timeout_ms", 100),
             ("resend_first_ms", 1),
-            ("resend_most_ms", self.resend_first_ms),
+            ("resend_max_ms", self.resend_first_ms),
             ("stop_flush_ms", 0),
             ("executor_registration_ms", 1),
-            ("executor_return_ms", 1),
+            ("executor_reregistration_ms", 1),
             ("executor_shutdown_grace_ms", 0),
             ("executor_idle_ms", 0),
             ("ended_max", 1),

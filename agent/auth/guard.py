@@ -1,4 +1,4 @@
-"""Decides who may use the agent's HTTP port, also while no master leads."""
+"""Controls access to the agent's HTTP port, even without a leader, and serves its access log."""
 
 import asyncio
 from collections.abc import Iterable
@@ -91,7 +91,7 @@ class AgentAccess:
     def record_owners(self, runs: Iterable[RunTask]) -> None:
         """Record the owners of tasks that a master has ordered to run."""
         if self.identity is not None:
-            self._ordered.note(runs)
+            self._ordered.record(runs)
 
     def owner_of_launch(self, fence: int) -> str:
         """Return the user who started a launch's framework or job; "" if owners are not tracked."""
@@ -118,11 +118,6 @@ AGENT_ROUTES: Final = Routes(
     ]
 )
 
-
-# Serves the agent's access log at `GET /audit`, and verifies it at `GET /audit/check`.
-#
-# `by` selects the entries of one user, and `last` the newest ones. The response has one JSON object
-# per line.
 
 LINES_PER_CHUNK: Final = 1_000
 

@@ -23,7 +23,7 @@ class OrderedLaunches:
     def __init__(self) -> None:
         self._owners: dict[int, str] = {}
 
-    def note(self, runs: Iterable[RunTask]) -> None:
+    def record(self, runs: Iterable[RunTask]) -> None:
         for run in runs:
             if run.owner:
                 self._owners[run.fence] = run.owner

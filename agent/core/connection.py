@@ -6,8 +6,8 @@ from agent.core.events import LinkClosed, LinkOpened, StopRequested
 from agent.core.executors.shutdown import shut_down
 from agent.core.log_effects import LogRegistered
 from agent.core.records import AgentRegistered
-from agent.core.state import AgentState, IdWritten, Link, Stamps, Stopping
-from agent.core.tasks.kill import end_task, revoke
+from agent.core.state import AgentState, IdWritten, Link, PendingStop, Stamps
+from agent.core.tasks.kill import kill_task, revoke
 from agent.core.tasks.reports import resend_all, write_everything
 from agent.core.tasks.task import Phase, Task
 from agent.core.timers import Timer, TimerKind
@@ -20,7 +20,7 @@ from trimast.model.agent_link import Welcome
 def on_link_opened(state: AgentState, event: LinkOpened, now_ms: int) -> list[fx.AgentEffect]:
     link_timeout_ms = state.rules.link_timeout_ms
     state.link = Link(event.link_id, last_message_ms=now_ms, link_timeout_ms=link_timeout_ms)
-    state.timers.set(Timer(TimerKind.SILENCE), now_ms + link_timeout_ms)
+    state.timers.set(Timer(TimerKind.MASTER_TIMEOUT), now_ms + link_timeout_ms)
     digest = inventory_digest(inventory(state))
     is_short = bool(state.disk_shortage)
     return [
@@ -57,7 +57,7 @@ def on_welcome(state: AgentState, order: Welcome, epoch: int, now_ms: int) -> li
         effects.append(write(state, [AgentRegistered(order.agent_id)], then))
     link.master_id = order.master_id
     link.link_timeout_ms = order.link_timeout_ms
-    state.timers.set(Timer(TimerKind.SILENCE), now_ms + order.link_timeout_ms)
+    state.timers.set(Timer(TimerKind.MASTER_TIMEOUT), now_ms + order.link_timeout_ms)
     effects.append(LogRegistered(order.agent_id, order.master_id, epoch, order.distrusted))
     if order.send_inventory and not is_new:
         effects.append(agent_link.Inventory(link.link_id, inventory(state)))
@@ -81,9 +81,11 @@ def on_master_timeout(state: AgentState, now_ms: int) -> list[fx.AgentEffect]:
         return []
     idle_ms = now_ms - link.last_message_ms
     if idle_ms < link.link_timeout_ms:
-        state.timers.set(Timer(TimerKind.SILENCE), link.last_message_ms + link.link_timeout_ms)
+        state.timers.set(
+            Timer(TimerKind.MASTER_TIMEOUT), link.last_message_ms + link.link_timeout_ms
+        )
         return []
-    return close_link(state, f"the master has been silent for {idle_ms} ms")
+    return close_link(state, f"the master has been unresponsive for {idle_ms} ms")
 
 
 def close_link(state: AgentState, reason: str) -> list[fx.AgentEffect]:
@@ -101,7 +103,7 @@ def inventory(state: AgentState) -> tuple[HeldTask, ...]:
 def _reconnect(state: AgentState) -> list[fx.AgentEffect]:
     state.link = None
     state.held_orders.clear()
-    state.timers.cancel(Timer(TimerKind.SILENCE))
+    state.timers.cancel(Timer(TimerKind.MASTER_TIMEOUT))
     return [fx.OpenLink(epoch_min=state.epoch_seen)]
 
 
@@ -112,7 +114,7 @@ GIVE_UP_AFTER_MS = 5_000
 def on_stop_requested(
     state: AgentState, event: StopRequested, stamps: Stamps, now_ms: int
 ) -> list[AgentEffect]:
-    reason = "asked to stop and to end its tasks" if event.end_tasks else "asked to stop"
+    reason = "asked to stop and to terminate its tasks" if event.end_tasks else "asked to stop"
     return begin_stopping(
         state, stamps, now_ms, exit_code=0, reason=reason, end_tasks=event.end_tasks
     )
@@ -130,7 +132,7 @@ def begin_stopping(
         return []
     grace_ms = state.rules.kill_grace_ms
     give_up_ms = now_ms + grace_ms + state.rules.stop_flush_ms + GIVE_UP_AFTER_MS
-    state.stopping = Stopping(exit_code, reason, end_tasks, give_up_ms)
+    state.stopping = PendingStop(exit_code, reason, end_tasks, give_up_ms)
     state.timers.set(Timer(TimerKind.STOP), give_up_ms)
     effects: list[AgentEffect] = []
     for executor in list(state.executors.values()):
@@ -140,7 +142,7 @@ def begin_stopping(
         if task.metadata.executor_id is not None and task.phase is not Phase.ACCEPTED:
             continue  # The task terminates with its executor.
         if task.is_live and (end_tasks or task.metadata.ends_with_agent):
-            effects += end_task(state, task, grace_ms, stamps, now_ms, by_order=False)
+            effects += kill_task(state, task, grace_ms, stamps, now_ms, by_order=False)
         elif task.is_live and task.predecessor is not None:
             effects += revoke(state, task, stamps)
     return effects
@@ -171,7 +173,7 @@ def continue_stopping(state: AgentState, now_ms: int) -> list[AgentEffect]:
     return [ExitAgent(stopping.exit_code, stopping.reason)]
 
 
-def _is_awaited(stopping: Stopping, task: Task) -> bool:
+def _is_awaited(stopping: PendingStop, task: Task) -> bool:
     """Return whether the shutdown must wait for this task.
 
     It waits for tasks that are about to start, because a restarted agent would drop them.

@@ -1,4 +1,8 @@
-"""Dispatches events, timers and the leader's orders to their handlers."""
+"""Dispatches events, timers and the leader's orders to their handlers.
+
+Every order carries its leader's epoch. The highest epoch seen is on disk before an order of that
+epoch is executed, so the agent refuses the orders of a deposed leader even after a restart.
+"""
 
 from dataclasses import dataclass
 from typing import assert_never
@@ -61,7 +65,7 @@ from agent.core.tasks.checks import on_probe_completed, on_probe_due, on_time_up
 from agent.core.tasks.exceeded_limits import on_disk_exceeded
 from agent.core.tasks.exits import on_process_exited, on_process_missing, on_process_vanished
 from agent.core.tasks.kill import (
-    end_broken_groups,
+    kill_broken_groups,
     on_kill_due,
     on_kill_tasks,
     on_pause_tasks,
@@ -117,7 +121,7 @@ class Agent:
 
     def handle(self, event: ev.AgentEvent, now_ms: int) -> list[AgentEffect]:
         effects = self._react(event, now_ms)
-        effects += end_broken_groups(self.state, self.stamps, now_ms)
+        effects += kill_broken_groups(self.state, self.stamps, now_ms)
         effects += watch_idle_executors(self.state, now_ms)
         effects += resize_executors(self.state)
         effects += continue_stopping(self.state, now_ms)
@@ -218,7 +222,7 @@ def _on_deadline_passed(state: AgentState, stamps: Stamps, now_ms: int) -> list[
     slow_to_start: list[Task] = []
     for timer in state.timers.pop_due(now_ms):
         match timer.kind:
-            case TimerKind.SILENCE:
+            case TimerKind.MASTER_TIMEOUT:
                 effects += on_master_timeout(state, now_ms)
             case TimerKind.KILL:
                 assert isinstance(timer.key, TaskKey)
@@ -240,7 +244,7 @@ def _on_deadline_passed(state: AgentState, stamps: Stamps, now_ms: int) -> list[
                 assert isinstance(timer.key, TaskKey)
                 of = ProbePurpose.CHECK if timer.kind is TimerKind.CHECK else ProbePurpose.HEALTH
                 effects += on_probe_due(state, state.tasks[timer.key], of, now_ms)
-            case TimerKind.EXECUTOR_SILENT:
+            case TimerKind.EXECUTOR_SUBSCRIPTION:
                 assert isinstance(timer.key, ExecutorKey)
                 effects += on_subscription_timeout(state.executors[timer.key], now_ms)
             case TimerKind.EXECUTOR_KILL:
@@ -276,10 +280,7 @@ def on_volumes_gone(state: AgentState, event: VolumesGone) -> list[AgentEffect]:
     return [VolumesDestroyed(state.link.link_id, event.volumes)]
 
 
-# Checks the epoch of each order of a master, then calls the handler of the order.
-#
-# The highest epoch seen is on disk before an order of that epoch is executed. So even after a
-# restart, the agent refuses orders of a deposed leader.
+# Orders from the leader.
 
 
 def on_order_received(
@@ -289,7 +290,7 @@ def on_order_received(
     if link is None or link.link_id != event.link_id:
         return []  # Received after the link was closed.
     if event.epoch < state.epoch_seen:
-        reason = f"the master leads epoch {event.epoch}, but epoch {state.epoch_seen} has begun"
+        reason = f"the master's epoch {event.epoch} is older than epoch {state.epoch_seen}"
         refusal = RefuseOrder(OrderRefusal.STALE_EPOCH, event.epoch)
         return [refusal, *close_link(state, reason)]
 
@@ -349,7 +350,7 @@ def _execute(
         case AccessRules() as order:
             return [fx.SaveAccessRules(order)]
         case agent_link.FrameworkChanged() as order:
-            state.note_framework(order.framework_id, order.framework)
+            state.record_framework(order.framework_id, order.framework)
             return []
         case ExecutorMessage() as order:
             return on_forward_to_executor(state, order)
@@ -371,7 +372,7 @@ def _execute_remainder(
     The link stays open, because the master would resend the order after a reconnect.
     """
     refusals: list[fx.AgentEffect] = [
-        RefuseOrder(OrderRefusal.UNREADABLE, event.epoch, detail=error) for error in order.faults
+        RefuseOrder(OrderRefusal.UNREADABLE, event.epoch, detail=error) for error in order.errors
     ]
     if order.rest is None:
         return refusals

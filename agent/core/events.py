@@ -40,11 +40,11 @@ class UnreadableOrder(Value):
     """An order that this version cannot decode, in whole or in part.
 
     Attributes:
-        faults: An error message for each part that was skipped.
+        errors: An error message for each part that was skipped.
         rest: The decodable remainder, or None if there is none.
     """
 
-    faults: tuple[str, ...]
+    errors: tuple[str, ...]
     rest: "Order | None" = None
 
 
@@ -198,7 +198,7 @@ class GpusChecked(Value):
     """
 
     broken: tuple[BrokenGpu, ...]
-    places: tuple[tuple[str, tuple[str, ...]], ...] = ()
+    topology: tuple[tuple[str, tuple[str, ...]], ...] = ()
 
 
 class VolumesGone(Value):
@@ -211,12 +211,12 @@ class VolumesLinked(Value):
     """The volumes of a task were linked into the sandbox of its executor.
 
     Attributes:
-        why_not: The error message if linking failed, otherwise "".
+        error: The error message if linking failed, otherwise None.
     """
 
     key: TaskKey
     fence: int
-    why_not: str = ""
+    error: str | None = None
 
 
 class StopRequested(Value):

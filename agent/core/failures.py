@@ -13,7 +13,7 @@ from agent.core import events as ev
 from agent.core.effects import AgentEffect, FindProcess
 from agent.core.records import TaskAccepted
 from agent.core.state import AgentState, Stamps
-from agent.core.tasks.reports import end_by_agent
+from agent.core.tasks.reports import finish_task
 from agent.core.tasks.task import Phase, Task
 from agent.core.write_ahead import write
 from trimast.model.ids import LaunchId, TaskKey
@@ -21,7 +21,7 @@ from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 
 CRASH_MESSAGE: Final = (
-    "refused: the agent has failed at this task because of a bug: see core_failed in its log"
+    "refused: this task triggered a bug in the agent; see core_failed in the agent's log"
 )
 
 
@@ -86,7 +86,7 @@ def give_up(
         if task.fence == fence and task.is_live and task.metadata.executor_id is None:
             given_up.add((key, fence))
             reason = StatusReason.TASK_INVALID
-            ends += end_by_agent(state, stamps, task, TaskState.ERROR, reason, CRASH_MESSAGE)
+            ends += finish_task(state, stamps, task, TaskState.ERROR, reason, CRASH_MESSAGE)
     others = [
         effect
         for effect in first_effects

@@ -32,7 +32,7 @@ def on_gpus_checked(state: AgentState, event: GpusChecked) -> list[AgentEffect]:
 
     Tasks on a broken GPU keep running: they may no longer need it, or may save their work.
     """
-    state.gpu_places = dict(event.places)
+    state.gpu_topology = dict(event.topology)
     if event.broken == state.broken_gpus:
         return []
     state.broken_gpus = event.broken
@@ -52,9 +52,9 @@ def choose_gpus(state: AgentState, needed: Resources) -> tuple[str, ...]:
     unavailable = gpus_in_use(state).union(each.gpu for each in state.broken_gpus)
     free = [gpu for gpu in state.rules.gpus if gpu not in unavailable]
     if len(free) < number:
-        reason = f"{number} GPUs are needed, and the agent has {len(free)} free ones"
-        raise TooFewGpus(f"{reason} that work" if state.broken_gpus else reason)
-    return nearest(free, number, state.gpu_places)
+        reason = f"the task needs {number} GPUs, but only {len(free)} are free"
+        raise TooFewGpus(f"{reason} and healthy" if state.broken_gpus else reason)
+    return nearest(free, number, state.gpu_topology)
 
 
 def gpus_in_use(state: AgentState) -> set[str]:
@@ -92,31 +92,32 @@ def gpu_labels(gpus: tuple[str, ...]) -> tuple[tuple[str, str], ...]:
     return ((GPUS_LABEL, ",".join(gpus)),) if gpus else ()
 
 
-# Chooses GPUs that are close in the machine's topology, since they exchange data fastest.
-#
-# A GPU's place is its topology path: its NUMA node, followed by each PCI bridge. The longer the
-# common prefix of two paths, the closer the GPUs are.
+# GPUs that are close in the machine's topology exchange data fastest. A GPU's topology path is its
+# NUMA node, followed by each PCI bridge. The longer the common prefix of two paths, the closer the
+# GPUs are.
 
-Place = tuple[str, ...]
+TopologyPath = tuple[str, ...]
 
 
-def nearest(free: Sequence[str], number: int, places: Mapping[str, Place]) -> tuple[str, ...]:
+def nearest(
+    free: Sequence[str], number: int, topology: Mapping[str, TopologyPath]
+) -> tuple[str, ...]:
     """Return the `number` closest free GPUs, or the first ones if the topology is unknown.
 
     `free` must contain at least `number` GPUs. Among equally close groups, the one with the fewest
     free GPUs around it wins, so that small tasks leave whole switches and nodes to large tasks.
     """
-    by_prefix: dict[Place, list[str]] = {}
+    by_prefix: dict[TopologyPath, list[str]] = {}
     for gpu in free:
-        place = places.get(gpu, ())
-        for length in range(len(place) + 1):
-            by_prefix.setdefault(place[:length], []).append(gpu)
+        path = topology.get(gpu, ())
+        for length in range(len(path) + 1):
+            by_prefix.setdefault(path[:length], []).append(gpu)
 
-    def rank(prefix: Place) -> tuple[int, list[int]]:
+    def rank(prefix: TopologyPath) -> tuple[int, list[int]]:
         return -len(prefix), [
             len(by_prefix[prefix[:length]]) for length in range(len(prefix), 0, -1)
         ]
 
     best = min((prefix for prefix, gpus in by_prefix.items() if len(gpus) >= number), key=rank)
-    chosen = sorted(by_prefix[best], key=lambda gpu: places.get(gpu, ()))[:number]
+    chosen = sorted(by_prefix[best], key=lambda gpu: topology.get(gpu, ()))[:number]
     return tuple(gpu for gpu in free if gpu in chosen)

@@ -20,7 +20,7 @@ _MIB: Final = 1024 * 1024
 
 @dataclass(frozen=True, slots=True)
 class BoundsRules:
-    """The settings that affect cgroup limits; see `config.py`.
+    """The settings that affect cgroup limits; see `agent/config.py`.
 
     Attributes:
         pids_max: The process limit, or 0 for no limit.

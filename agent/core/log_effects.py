@@ -15,7 +15,7 @@ class OrderRefusal(StrEnum):
     FENCE_DIFFERS = "fence_differs"
     ALREADY_HELD = "already_held"
     ALREADY_ENDED = "already_ended"
-    ANOTHER_AGENTS = "another_agents"
+    WRONG_AGENT = "wrong_agent"
     TASK_UNKNOWN = "task_unknown"
     NOT_RUNNING = "not_running"
     UNREADABLE = "unreadable"

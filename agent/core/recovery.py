@@ -170,6 +170,6 @@ def _replay_acknowledged(state: AgentState, uuid: bytes) -> None:
     task = state.tasks[key]
     update = task.stream.take(uuid)
     if task.metadata.executor_id is not None:
-        task.note_acknowledged(uuid)
+        task.record_acknowledged(uuid)
     if update is not None and update.state.is_terminal:
         forget(state, task, update)

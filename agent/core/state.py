@@ -33,17 +33,17 @@ class Stamps(Protocol):
 
 
 class AgentRules(Value):
-    """The settings that the core needs; see `config.py`."""
+    """The settings that the core needs; see `agent/config.py`."""
 
     kill_grace_ms: int = 3_000
     link_timeout_ms: int = 10_000
     resend_first_ms: int = 10_000
-    resend_most_ms: int = 600_000
+    resend_max_ms: int = 600_000
     stop_flush_ms: int = 2_000
     ended_max: int = 10_000
     held_orders_max: int = 1_000
     executor_registration_ms: int = 300_000
-    executor_return_ms: int = 60_000
+    executor_reregistration_ms: int = 60_000
     executor_shutdown_grace_ms: int = 5_000
     executor_idle_ms: int = 60_000
     task_users: TaskUsers = EVERY_USER
@@ -69,7 +69,7 @@ class Link:
 
 
 @dataclass(slots=True)
-class Stopping:
+class PendingStop:
     """The progress of a graceful shutdown.
 
     Attributes:
@@ -146,7 +146,7 @@ class AgentState:
         frameworks: The frameworks that sent tasks since the agent started, newest last.
         disk_shortage: Why new tasks are rejected, or "" if the disk has enough space.
         broken_gpus: The GPUs that get no new tasks.
-        gpu_places: The topology path of each GPU, where known.
+        gpu_topology: The topology path of each GPU, where known.
         endpoint: The `ip:port` at which executors reach the agent, or "" until it listens.
         address: The address at which other machines reach this one, or "" if unknown.
         broken_groups: Groups with a failed or killed task, whose other tasks must be killed.
@@ -173,7 +173,7 @@ class AgentState:
     frameworks: dict[FrameworkId, FrameworkInfo] = field(default_factory=dict, compare=False)
     disk_shortage: str = ""
     broken_gpus: tuple[BrokenGpu, ...] = ()
-    gpu_places: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    gpu_topology: dict[str, tuple[str, ...]] = field(default_factory=dict)
     endpoint: str = ""
     address: str = ""
     broken_groups: list[GroupName] = field(default_factory=list)
@@ -187,14 +187,14 @@ class AgentState:
     terminal_written_ms: int = -1_000_000
     deferred: list[Record] = field(default_factory=list)
     timers: Timers = field(default_factory=Timers)
-    stopping: Stopping | None = None
+    stopping: PendingStop | None = None
 
     @property
     def is_registered(self) -> bool:
         """The agent is connected to a leader that has registered it."""
         return self.link is not None and self.link.master_id is not None
 
-    def note_framework(self, framework_id: FrameworkId, info: FrameworkInfo) -> None:
+    def record_framework(self, framework_id: FrameworkId, info: FrameworkInfo) -> None:
         self.frameworks.pop(framework_id, None)
         self.frameworks[framework_id] = info
         if len(self.frameworks) > KNOWN_FRAMEWORKS_MAX:

@@ -9,7 +9,7 @@ from trimast.model.ids import ExecutorKey, TaskKey
 
 
 class TimerKind(StrEnum):
-    SILENCE = "silence"
+    MASTER_TIMEOUT = "silence"
     RESEND = "resend"
     KILL = "kill"
     STOP = "stop"
@@ -19,7 +19,7 @@ class TimerKind(StrEnum):
     COMPLETION = "completion"
     HEALTH_CHECK = "health_check"
     CHECK = "check"
-    EXECUTOR_SILENT = "executor_silent"
+    EXECUTOR_SUBSCRIPTION = "executor_silent"
     EXECUTOR_KILL = "executor_kill"
     EXECUTOR_IDLE = "executor_idle"
 

@@ -46,8 +46,8 @@ def main(directory: str, idle_s: str, root: str = "") -> int:
             isolation=groups.kind,
             reason=groups.reason,
         )
-        for place in journal.damage:
-            log("record_damaged", where=place)
+        for damage in journal.damage:
+            log("record_damaged", where=damage)
         _report_ready()
         Launcher(listener, journal, TaskCgroups(groups), idle_s=float(idle_s)).serve()
     except AnotherLauncher:

@@ -2,6 +2,10 @@
 
 An exec process shares the task's cgroup, user, limits and namespaces. Its usage is charged to the
 task, and it never outlives the task, the agent or the launcher. Nothing about it is recorded.
+
+A task can change what /proc says about it: servers overwrite their environment with a title, and a
+setuid program or a user namespace shows more privileges than the task was given. The order that
+started the task therefore takes precedence over /proc, as long as the launcher has it.
 """
 
 import ctypes
@@ -34,12 +38,6 @@ from agent.launcher.proc_stat import (
 from agent.launcher.processes import process_facts
 from trimast.model.ids import LaunchId
 from trimast.process.system_calls import pidfd_open
-
-# Finds the environment, user and limits of a task, for exec processes.
-#
-# A task can change what /proc says about it: servers overwrite their environment with a title, and
-# a setuid program or a user namespace shows more privileges than the task was given. The order that
-# started the task therefore takes precedence, as long as the launcher has it.
 
 LOADING_MAX_S: Final = 5.0
 _RETRY_S: Final = 0.001
@@ -79,7 +77,9 @@ def _check_unchanged(found: ProcessContext, sandbox: str) -> None:
     """Raise OSError if a task no longer runs as the user that owns its sandbox."""
     assert found.user is not None
     if os.stat(sandbox).st_uid not in {0, found.user[0]}:
-        reason = "the task has changed its user, and the launcher that knew its rights has ended"
+        reason = (
+            "the task has changed its user, and the launcher that knew its privileges has exited"
+        )
         raise OSError(errno.EPERM, reason)
 
 
@@ -123,7 +123,7 @@ def _has_no_variables(pid: int) -> bool:
     """
     stat = stat_of(pid)
     if stat is None or stat[STATE] in GONE:
-        raise ProcessLookupError(errno.ESRCH, "the task has just ended")
+        raise ProcessLookupError(errno.ESRCH, "the task has just exited")
     return stat[CODE_START] != b"0" and stat[ENVIRONMENT_START] == stat[ENVIRONMENT_END]
 
 
@@ -149,7 +149,7 @@ def _first_task_inside(pid: int) -> int:
         for second in _children_of({first}):
             if _status_of(second).get("NSpid", "").split()[-1:] == [_TASK_PID]:
                 return second
-    raise ProcessLookupError(errno.ESRCH, "the task has just ended")
+    raise ProcessLookupError(errno.ESRCH, "the task has just exited")
 
 
 def _is_launcher_fork(pid: int) -> bool:

@@ -1,4 +1,4 @@
-"""The launcher's event loop: executes the agent's orders and reports their results."""
+"""The launcher's event loop and socket: executes the agent's orders and reports their results."""
 
 import errno
 import fcntl
@@ -156,7 +156,7 @@ class Launcher:
         if agent is None:
             return
         if not agent.flush():
-            self._disconnect("the agent has gone, or reads too slowly")
+            self._disconnect("the agent has disconnected, or reads too slowly")
             return
         wanted = selectors.EVENT_READ | (selectors.EVENT_WRITE if agent.has_unsent else 0)
         self._selector.modify(agent.connection, wanted, agent)
@@ -257,7 +257,7 @@ class Launcher:
         due, revoked = self._prefetched.take_next(ended)
         for order in due:
             assert order.predecessor is not None
-            self._outbox.note_successor(order.predecessor, order.launch)
+            self._outbox.record_successor(order.predecessor, order.launch)
         # Record first: a reused cgroup must not have two live launches in the journal.
         self._supervisor.record_exits()
         self._supervisor.start_next(due)
@@ -384,11 +384,10 @@ class AgentConnection:
         self.connection.close()
 
 
-# Delays non-urgent reports, so that many share one fsync and one wakeup of the agent.
-#
-# A report is not urgent if a prefetched task has already taken over, because no core is idle
-# meanwhile. If such a task exits quickly, its exit report replaces its start report. All other
-# reports are sent immediately.
+# Non-urgent reports are delayed, so that many share one fsync and one wakeup of the agent. A report
+# is not urgent if a prefetched task has already taken over, because no core is idle meanwhile. If
+# such a task exits quickly, its exit report replaces its start report. All other reports are sent
+# immediately.
 
 DELAY_S: Final = 0.02
 
@@ -403,8 +402,8 @@ class Outbox:
         self._may_wait: set[tuple[LaunchId, LaunchPhase]] = set()
         self._due_s = 0.0
 
-    def note_successor(self, ended: LaunchId, successor: LaunchId) -> None:
-        """Note that `successor` is about to replace `ended`, so their reports may be delayed."""
+    def record_successor(self, ended: LaunchId, successor: LaunchId) -> None:
+        """Record that `successor` is about to replace `ended`, so their reports may be delayed."""
         self._may_wait |= {(ended, LaunchPhase.ENDED), (successor, LaunchPhase.RUNNING)}
 
     def add(self, report: Report, now_s: float) -> None:

@@ -46,7 +46,7 @@ class Starter:
             can_hide=not hide_error,
         )
         vfork = (self._boot_id, self._spawner.limits, cgroups.enter, cgroups.leave)
-        notes = (self._note_starting, self._note_started)
+        notes = (self._record_starting, self._record_started)
         self._vforker = Vforker(*vfork, self._limit_cpu, own_shm, *notes)
 
     def start_all(self, orders: list[StartTask]) -> list[Launch]:
@@ -76,12 +76,12 @@ class Starter:
             launches.append(Launch(name, LaunchPhase.FAILED, reason=reason))
         return launches
 
-    def _note_starting(self, order: StartTask) -> None:
+    def _record_starting(self, order: StartTask) -> None:
         """Record one start at a time, so that a crash leaves at most one task in doubt."""
         record = starting_record(order.launch, self._boot_id, order.cgroup, self._mark)
         self._journal.append([record])
 
-    def _note_started(self, launch: Launch) -> None:
+    def _record_started(self, launch: Launch) -> None:
         self._journal.append([started_record(launch)])
 
     def _limit_cpu(self, launch: Launch, order: StartTask) -> None:
@@ -112,11 +112,10 @@ class CannotFork(Exception):
     """No task of a batch runs, and none will."""
 
 
-# Reuses the cgroup and /dev/shm of a task for its prefetched successor.
-#
-# Creating and removing them takes the kernel as long as running a short program. They are reused
-# only after a successful task that left nothing behind, and only by a task with the same user and
-# limits. See docs/decisions/0041-short-tasks-share-a-slot.md.
+# Slots. A prefetched task reuses the cgroup and /dev/shm of its predecessor, because creating and
+# removing them takes the kernel as long as running a short program. They are reused only after a
+# successful task that left nothing behind, and only by a task with the same user and limits. See
+# docs/decisions/0041-short-tasks-share-a-slot.md.
 
 AGE_MAX_S: Final = 5.0
 """The age after which a slot is not reused.

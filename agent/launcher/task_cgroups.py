@@ -217,6 +217,6 @@ def _check_name(name: str) -> None:
 def _bounds_of(order: StartTask) -> Bounds:
     """Return the order's validated bounds, or raise ValueError."""
     if order.bounds is None:
-        raise ValueError("the order names no bounds for it")
+        raise ValueError("the order has no resource limits for it")
     order.bounds.check()
     return order.bounds

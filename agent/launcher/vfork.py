@@ -24,10 +24,8 @@ from agent.launcher.shared_memory import PrivateShm
 from trimast.model.ids import LaunchId
 from trimast.process.system_calls import spawn_session
 
-# A thread that runs one job at a time while the caller waits.
-#
-# The kernel keeps some state for each thread, such as its cgroups in v1. A job can change that
-# without affecting the caller.
+# The kernel keeps some state for each thread, such as its cgroups in v1. A job in a worker thread
+# can change that state without affecting the caller, which waits for the job.
 
 
 class WorkerThread:

@@ -34,7 +34,7 @@ from protos.mesos.v1.executor import executor_pb2
 from trimast.auth.connection_owner import ConnectionOwners
 from trimast.mesos.calls import JSON, Refusal, accepted_type, encoded, read_call
 from trimast.mesos.codecs.agents import agent_info_to_proto
-from trimast.mesos.codecs.resources import check_few, resources_from_proto
+from trimast.mesos.codecs.resources import check_resource_count, resources_from_proto
 from trimast.mesos.codecs.statuses import (
     EXIT_CODE_LABEL,
     SIGNAL_LABEL,
@@ -369,7 +369,7 @@ def _check_status(call: executor_pb2.Call, status: mesos_pb2.TaskStatus) -> None
             f"a status must not have more than {STATUS_BYTES_MAX} bytes, and the last one of a task"
             f" not more than {LAST_STATUS_BYTES_MAX}"
         )
-    check_few(status.limitation.resources)
+    check_resource_count(status.limitation.resources)
     resources_from_proto(status.limitation.resources)
 
 

@@ -29,7 +29,7 @@ from agent.runtime.exec import ExecFailed, ExecOrder
 from agent.runtime.terminals import AttachedTerminal, Terminals
 from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.agent import agent_pb2
-from trimast.auth.access_log import note_read, note_refused, note_run
+from trimast.auth.access_log import record_read, record_refused, record_run
 from trimast.mesos.calls import Refusal, encoded, require
 from trimast.mesos.codecs.commands import command_from_proto
 from trimast.mesos.operator_calls import name_of
@@ -90,7 +90,7 @@ class NestedCalls:
         if reason is None and "Origin" in request.headers:
             reason = "Not allowed for web pages"
         if reason is not None:
-            note_refused(action, reason)
+            record_refused(action, reason)
             raise Refusal(403, reason)
         require(Verb.EXEC, action)
 
@@ -164,7 +164,7 @@ class NestedCalls:
         except BadMessage as error:
             raise Refusal(400, str(error)) from None
         order = _with_terminal(self._parents.order(parent, command), body.container)
-        note_run(f"run {shlex.join(order.arguments)} in container {name[0]}")
+        record_run(f"run {shlex.join(order.arguments)} in container {name[0]}")
         try:
             return await self._nested.launch(name, order)
         except TooManyContainers as error:
@@ -179,7 +179,7 @@ class NestedCalls:
     ) -> web.StreamResponse:
         response_format = negotiate_format(request, is_stream=True)
         container_id = call.attach_container_output.container_id
-        note_read(f"the output of container {container_id.parent.value or container_id.value}")
+        record_read(f"the output of container {container_id.parent.value or container_id.value}")
         output: Output
         if container_id.HasField("parent"):
             output = self._find(container_id).listen()
@@ -193,7 +193,7 @@ class NestedCalls:
         self, container_id: mesos_pb2.ContainerID, calls: AsyncIterator[agent_pb2.Call]
     ) -> None:
         """Forward input to a task's terminal. Raises Refusal."""
-        note_run(f"type into the terminal of container {container_id.value}")
+        record_run(f"type into the terminal of container {container_id.value}")
         terminal = await self._terminal(container_id)
         ended = asyncio.create_task(_drain(terminal))
         try:
@@ -235,7 +235,7 @@ class NestedCalls:
         if number not in set(signal.Signals):
             raise Refusal(400, f"Unknown signal {number}")
         nested = self._find(body.container_id)
-        note_run(f"send signal {number} to container {'.'.join(_name_of(body.container_id))}")
+        record_run(f"send signal {number} to container {'.'.join(_name_of(body.container_id))}")
         self._nested.kill(nested, number)
         return web.Response(status=200)
 

@@ -22,7 +22,7 @@ from agent.runtime.command_line import CannotStart, environment, program_and_arg
 from agent.runtime.exec import ExecOrder, ExecProcess, ExecProcesses
 from agent.runtime.pipes import Pipes, read_some
 from agent.sandbox.sandboxes import Sandboxes
-from trimast.auth.access_log import note_refused
+from trimast.auth.access_log import record_refused
 from trimast.mesos.calls import Refusal
 from trimast.model.command import CommandInfo
 from trimast.model.ids import LaunchId, TaskKey
@@ -248,7 +248,7 @@ class Parents:
         as_task = StartProcess(agent_id, key, parent.fence, task, "")
         denial = self._state.rules.task_users.validate_user(command.user)
         if denial:
-            note_refused(f"run a command in task {key.task_id} of {key.framework_id}", denial)
+            record_refused(f"run a command in task {key.task_id} of {key.framework_id}", denial)
             raise Refusal(403, denial)
         try:
             user = user_of(as_task)

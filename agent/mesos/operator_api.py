@@ -28,7 +28,7 @@ from agent.mesos.nested_containers import NestedContainer, NestedContainers
 from agent.runtime.usage import TaskUsage
 from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.agent import agent_pb2
-from trimast.auth.access_log import note_read
+from trimast.auth.access_log import record_read
 from trimast.mesos.calls import Refusal, Steps, encoded, in_slices, read_call, require
 from trimast.mesos.codecs.agents import agent_info_to_proto
 from trimast.mesos.codecs.containers import container_status_to_proto
@@ -175,11 +175,11 @@ class OperatorApi:
                 pass  # Masters carry out all operations, and agents have no providers.
             case _Call.LIST_FILES:
                 require(Verb.LOGS, f"read {call.list_files.path}")
-                note_read(call.list_files.path)
+                record_read(call.list_files.path)
                 await self._files.list(call.list_files, message.list_files)
             case _Call.READ_FILE:
                 require(Verb.LOGS, f"read {call.read_file.path}")
-                note_read(call.read_file.path)
+                record_read(call.read_file.path)
                 await self._files.read(call.read_file, message.read_file)
             case _:
                 name = name_of(call)
@@ -199,9 +199,8 @@ async def _read_call(request: web.Request) -> agent_pb2.Call:
     return call
 
 
-# Builds the operator API's listings of tasks, executors and containers, in small steps.
-#
-# The set of listed objects is fixed in the first step. Their properties are read in later steps.
+# Listings are built in small steps. The set of listed objects is fixed in the first step, and their
+# properties are read in later steps.
 
 _Response = agent_pb2.Response
 

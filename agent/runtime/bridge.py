@@ -173,10 +173,9 @@ class Bridges:
         task.add_done_callback(self._releasing.discard)
 
 
-# The bridge network for tasks with their own IP address: plugins, subnet and firewall rules.
-#
-# The CNI plugins could add one set of rules per task. But they can remove the rules only while the
-# task's network namespace exists, and it disappears with the task's last process.
+# The firewall rules cover the whole subnet. The CNI plugins could add rules for each task, but they
+# can remove them only while the task's network namespace exists, and the namespace disappears with
+# the task's last process.
 
 DIRECTORIES: Final = ("/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni")
 """The directories where Debian, upstream and Fedora install the CNI plugins."""
@@ -273,8 +272,8 @@ def validate_bridge_support() -> str | None:
     return None
 
 
-def _iptables(table: str, action: str, rule_spec: str) -> str:
-    """Run iptables, and return its error message, or "" on success."""
+def _iptables(table: str, action: str, rule_spec: str) -> str | None:
+    """Run iptables, and return its error message, or None on success."""
     command = ["iptables", "--wait", LOCK_MAX_S, "-t", table, action, *shlex.split(rule_spec)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
-    return "" if done.returncode == 0 else done.stderr.strip() or f"status {done.returncode}"
+    return None if done.returncode == 0 else done.stderr.strip() or f"status {done.returncode}"

@@ -305,7 +305,7 @@ class LauncherContainerizer:
             else:
                 self._send_start(start)
 
-        self._containers.provide(run, container, on_ready)
+        self._containers.prepare(run, container, on_ready)
 
     def _send_start(self, start: msg.StartTask) -> None:
         if self._prefetch_queue.must_wait(start):
@@ -409,9 +409,8 @@ class LauncherContainerizer:
                 self.link.send(msg.SignalTask(run, signal.SIGKILL, ""))
 
 
-# Holds back the start order of a prefetched task until that of its predecessor has been sent.
-#
 # Tasks are prepared concurrently, but the launcher can only wait for a predecessor that it knows.
+# The start order of a prefetched task is therefore sent after that of its predecessor.
 
 
 class PrefetchQueue:

@@ -210,8 +210,8 @@ class LauncherLink:
         self.isolation = greeting.isolation
         self.isolation_reason = greeting.isolation_reason
         self.can_close_devices = greeting.can_close_devices
-        for place in greeting.damage:
-            log.error("launcher_record_damaged", kept=place)
+        for damage in greeting.damage:
+            log.error("launcher_record_damaged", kept=damage)
 
     def _start(self) -> int:
         """Start a launcher, and return the pid of its keeper. Raises OSError.

@@ -245,7 +245,7 @@ def _make_tmp(sandbox: Path, user: User) -> str:
 
     Return "" if the sandbox itself is below /tmp, where the mount would hide it from the task.
     """
-    if any(sandbox.resolve().is_relative_to(place) for place in _TMP):
+    if any(sandbox.resolve().is_relative_to(tmp) for tmp in _TMP):
         return ""
     directory = sandbox / TMP
     directory.mkdir(PRIVATE)

@@ -152,11 +152,13 @@ async def _can_connect(port: int, host: str) -> bool:
 async def _run_command(order: RunProbe, directory: Path, exec_processes: ExecProcesses) -> int:
     """Run the command in the task, with its sandbox, environment and user; discard the output.
 
-    Returns the exit code, or the negative number of a signal.
+    All processes of the command have exited or been killed when this returns or raises.
 
-    All processes of the command have ended or been killed when this returns or raises.
+    Returns:
+        The exit code, or the negated number of a signal.
 
-    Raises ExecFailed, ValueError if the command cannot be started.
+    Raises:
+        ExecFailed, ValueError: The command cannot be started.
     """
     command = order.probe.command
     assert command is not None

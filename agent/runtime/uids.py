@@ -16,10 +16,9 @@ from agent.core.users import CLIENT
 from agent.launcher.json_codec import DecodeError, Decoder, encode
 from trimast.auth.identity_directory import write_private
 
-# Prevents agents on one machine from allocating the same uid to different users.
-#
-# An agent claims a uid with a symlink from a machine-wide directory to its own directory. Creating
-# a symlink is atomic, and fails if it already exists.
+# Agents on one machine must not allocate the same uid to different users. An agent claims a uid
+# with a symlink from a machine-wide directory to its own directory. Creating a symlink is atomic,
+# and fails if it already exists.
 
 log = structlog.get_logger()
 

@@ -57,7 +57,7 @@ class FilesApi:
     """
 
     def __init__(self, places: PathLookup, rotation: threading.Lock) -> None:
-        self._places = places
+        self._paths = places
         self._rotation = rotation
 
     def mount(self, app: web.Application) -> None:
@@ -70,7 +70,7 @@ class FilesApi:
         add_endpoint(app, AGENT, "/files/debug", self._debug)
 
     async def _debug(self, request: web.Request) -> web.StreamResponse:
-        return await json_response(request, await asyncio.to_thread(self._places.places))
+        return await json_response(request, await asyncio.to_thread(self._paths.places))
 
     def _checked(self, handler: Handler) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
         async def checked(request: web.Request) -> web.StreamResponse:
@@ -78,7 +78,7 @@ class FilesApi:
             if not path:
                 return json_error(400, "Expecting 'path=value' in query")
             try:
-                resolved = self._places.find(
+                resolved = self._paths.find(
                     path, max(0, _number(request, "fence", OFFSET_MAX)) or None
                 )
                 if resolved is None:

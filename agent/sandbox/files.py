@@ -1,4 +1,8 @@
-"""Resolves, lists and opens files in sandboxes, whose contents are untrusted."""
+"""Resolves, lists and opens files in sandboxes, whose contents are untrusted.
+
+The ids in a path of the files API are looked up among the known sandboxes, and never become part of
+a file name, so a forged path resolves to nothing.
+"""
 
 import errno
 import grp
@@ -14,11 +18,6 @@ from agent.core.container_ids import fence_of
 from agent.sandbox.open_beneath import open_beneath
 from agent.sandbox.sandboxes import Sandboxes, validate_read_access
 from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey
-
-# Resolves the paths of the files API to a sandbox and a path in it.
-#
-# Ids in a path are looked up among the known sandboxes, and never become a part of a file name. So
-# a forged path leads nowhere.
 
 PATH_CHARS_MAX: Final = 8192
 

@@ -29,7 +29,7 @@ from aiohttp import web
 from agent.sandbox.log_rotation import NAMES, dropped_bytes
 from agent.sandbox.open_beneath import open_beneath
 from agent.sandbox.sandboxes import TMP, Sandboxes, owner_of, validate_read_access
-from trimast.auth.access_log import note_read, note_refused
+from trimast.auth.access_log import record_read, record_refused
 from trimast.auth.principal import current_principal
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JOBS, InstanceId
@@ -85,11 +85,11 @@ def add_job_files_route(
         pattern = request.query.get("pattern", "*")
         what = f"{pattern} in the sandboxes of job {job}"
         if denial and not found:
-            note_refused(f"read {what}", denial)
+            record_refused(f"read {what}", denial)
             return json_error(403, denial)
         if current_principal().kind is not None:  # Without certificates, no owner is known.
             for owner in sorted({owner_of(run.sandbox) for run in found.values()}):
-                note_read(what, owner)
+                record_read(what, owner)
         parts = _response_parts(found, pattern, rotation, is_listing="list" in request.query)
         response = web.StreamResponse()
         response.content_type = "application/octet-stream"

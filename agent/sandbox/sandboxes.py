@@ -321,8 +321,7 @@ def _log_failure(_function: object, path: str, info: tuple[type, BaseException, 
         log.warning("sandbox_not_removed", path=path, error=str(info[1]))
 
 
-# Stores the owner of a launch in a file next to its sandbox, for as long as the sandbox exists.
-#
+# The owner of a launch is stored in a file next to its sandbox, for as long as the sandbox exists.
 # The names of tasks, jobs and frameworks can be reused, even by other users, so ownership depends
 # on the launch and not on a name. Tasks cannot write to this file's directory, unless they run as
 # the agent's Unix user.

@@ -129,8 +129,8 @@ class Performer:
             case RunProbe():
                 self._prober.start(effect)
             case LinkVolumes():
-                place = (effect.agent_id, effect.executor.process_key, effect.executor_fence)
-                self._volumes.link_soon(self._sandboxes.path(*place), effect)
+                sandbox_key = (effect.agent_id, effect.executor.process_key, effect.executor_fence)
+                self._volumes.link_soon(self._sandboxes.path(*sandbox_key), effect)
             case SendToExecutor() | CloseExecutorStream():
                 self._executors.perform(effect)
             case LogExecutorEvent():

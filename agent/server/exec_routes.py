@@ -27,7 +27,7 @@ from agent.core.tasks.task import Phase, Task
 from agent.runtime.exec import ExecFailed, ExecOrder, ExecProcess, ExecProcesses
 from agent.runtime.terminals import Terminals
 from agent.sandbox.sandboxes import Sandboxes
-from trimast.auth.access_log import note_refused, note_run
+from trimast.auth.access_log import record_refused, record_run
 from trimast.auth.call_limits import ClientCalls, TooManyCalls, usable_limit
 from trimast.auth.principal import current_principal
 from trimast.model.ids import FrameworkId, LaunchId, TaskId, TaskKey
@@ -72,7 +72,7 @@ class ExecChecks:
         elif "Origin" in request.headers:
             reason = "web pages must not run commands in tasks"
         if reason is not None:
-            note_refused(f"{request.method} {request.path}", reason)
+            record_refused(f"{request.method} {request.path}", reason)
             raise ExecRefused(403, reason)
         names = request.match_info
         key = TaskKey(FrameworkId(names["framework_id"]), TaskId(names["task_id"]))
@@ -154,7 +154,7 @@ class ExecHandler:
         self, request: web.Request, task: Task, command: list[str], sandbox: Path
     ) -> web.StreamResponse:
         """Run the command and stream its output. Raises BadCommand."""
-        note_run(describe_command(task, command))
+        record_run(describe_command(task, command))
         launch = LaunchId(task.key, task.fence)
         order = ExecOrder(launch, command[0], command, sandbox, has_pipes=True)
         try:
@@ -360,7 +360,7 @@ class TerminalHandler:
     async def _attach(self, request: web.Request, client: web.WebSocketResponse) -> LastMessage:
         """Attach the client to the task's terminal. Raises ExecRefused."""
         task, _ = self._checks.require_running_task(request)
-        note_run(f"attach to the terminal of task {task.key.task_id} of {task.key.framework_id}")
+        record_run(f"attach to the terminal of task {task.key.task_id} of {task.key.framework_id}")
         terminal = await self._terminals.attach(LaunchId(task.key, task.fence))
         if terminal is None:
             raise ExecRefused(409, NO_TERMINAL)
@@ -396,7 +396,7 @@ class TerminalHandler:
         self, client: web.WebSocketResponse, task: Task, order: ExecOrder
     ) -> LastMessage:
         """Run a command and return its exit status. Raises ExecRefused."""
-        note_run(describe_command(task, order.arguments))
+        record_run(describe_command(task, order.arguments))
         try:
             process = await self._exec_processes.start(order)
         except ExecFailed as failure:

@@ -29,14 +29,14 @@ from trimast.process import clock
 from trimast.process.gpus import detect_gpus
 
 
-class Reconfigured(Exception):
+class ReconfigurationRefused(Exception):
     """The settings have changed in a way that running tasks do not allow."""
 
     def __init__(self, changes: str) -> None:
         super().__init__(
-            f"the settings have changed while tasks run: {changes}. The tasks keep running. Start"
-            " the agent with the former settings or with --reconfiguration any, or end the tasks"
-            " with --recover cleanup"
+            f"the settings have changed while tasks are running: {changes}. The tasks "
+            "keep running. Start the agent with the previous settings or with "
+            "--reconfiguration any, or terminate the tasks with --recover cleanup"
         )
 
 
@@ -58,7 +58,7 @@ def restore(
     allowed = Reconfiguration.ANY if config.recover == CLEANUP else config.reconfiguration
     changes = forbidden_changes(state, Reconfiguration(allowed))
     if changes:
-        raise Reconfigured(changes)
+        raise ReconfigurationRefused(changes)
     return state, [*describe(state), *give_up(state, failed, found, stamps)]
 
 
@@ -89,11 +89,11 @@ def rules_of(config: AgentConfig) -> AgentRules:
         kill_grace_ms=config.kill_grace_ms,
         link_timeout_ms=config.link_timeout_ms,
         resend_first_ms=config.resend_first_ms,
-        resend_most_ms=config.resend_most_ms,
+        resend_max_ms=config.resend_max_ms,
         stop_flush_ms=config.stop_flush_ms,
         ended_max=config.ended_max,
         executor_registration_ms=config.executor_registration_ms,
-        executor_return_ms=config.executor_return_ms,
+        executor_reregistration_ms=config.executor_reregistration_ms,
         executor_shutdown_grace_ms=config.executor_shutdown_grace_ms,
         executor_idle_ms=config.executor_idle_ms,
         task_users=task_users(config, os.geteuid()),

@@ -110,17 +110,16 @@ def _statistics(entry: ExecutorEntry, used: TaskUsage) -> dict[str, Any]:
     }
 
 
-# `GET /usage/<framework>/<task>`: serves the resource usage and requests of one task.
-#
-# The tasks of an executor share its processes, so each reports the usage of the whole executor.
-
-
 def add_task_usage_route(
     app: web.Application,
     state: AgentState,
     sandboxes: Sandboxes,
     usage: Callable[[], Awaitable[Usage]],
 ) -> None:
+    """Serve the resource usage and requests of one task at `GET /usage/<framework>/<task>`.
+
+    The tasks of an executor share its processes, so each reports the usage of the whole executor.
+    """
     sizes = SandboxSizes()
 
     async def show(request: web.Request) -> web.Response:

@@ -30,7 +30,7 @@ from master.views.rows import agent_rows, framework_rows, offer_rows, task_rows
 from master.views.usage import UsageBy, usage_rows
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from replication.replicated_log import TransferOutcome
-from trimast.auth.access_log import note_read
+from trimast.auth.access_log import record_read
 from trimast.auth.principal import current_principal
 from trimast.model.ids import AgentId, FrameworkId, TaskId
 from trimast.model.refusal import Refused
@@ -315,7 +315,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
     ) -> None:
         leading = False
         if request.any_master:
-            note_read("the whole registry of this master, for a backup")
+            record_read("the whole registry of this master, for a backup")
         else:
             leader = await self._leader_check.leader_or_redirect(context)
             await self._record(leader, "back up the registry", context)

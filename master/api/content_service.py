@@ -13,7 +13,7 @@ from master.api.content_store import ContentStore, NoSpace, budget_for, find_ref
 from master.registry.jobs.records import JobRecord
 from master.server.peers import Directory
 from protos.trimast.v1 import content_pb2, content_pb2_grpc
-from trimast.auth.access_log import note_refused
+from trimast.auth.access_log import record_refused
 from trimast.auth.principal import current_principal
 from trimast.model.ids import JobName
 from trimast.net.content import ContentMissing, read_content
@@ -40,7 +40,7 @@ class ContentService(content_pb2_grpc.ContentServicer):
                 (chunk.data async for chunk in request_iterator), budget_for(current_principal())
             )
         except NoSpace as error:
-            note_refused("files of a job", str(error))
+            record_refused("files of a job", str(error))
             await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, str(error))
         except OSError as error:
             await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, str(error.strerror))

@@ -198,7 +198,7 @@ class Authentication:
             return Principal(IdentityKind.USER, given[0], _OPERATOR, has_password=True)
         self._attempts.labels("missing" if given is None else "wrong").inc()
         if given is not None:
-            self._failed_attempts.note(request.remote)
+            self._failed_attempts.record(request.remote)
             log.warning("authentication_failed", peer=request.remote, principal=given[0][:80])
         return None
 

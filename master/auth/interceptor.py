@@ -25,7 +25,7 @@ from master.auth.grpc_users import describe_call, ip_address_of
 from master.auth.permissions import validate_method_access
 from master.server.grpc_status import abort
 from master.server.streams import IdleStreams
-from trimast.auth.access_log import note_refused
+from trimast.auth.access_log import record_refused
 from trimast.auth.call_limits import ClientCalls, TooManyCalls, usable_limit
 from trimast.auth.principal import (
     ANYBODY,
@@ -195,7 +195,7 @@ class CallLimits(grpc.aio.ServerInterceptor):
             set_current_principal(principal)
             self._begin_access_log(ip_address_of(context.peer()))
             if error is not None:
-                note_refused(await describe_call(method, request), error)
+                record_refused(await describe_call(method, request), error)
         if error is not None:
             await _refuse(context, request, grpc.StatusCode.PERMISSION_DENIED, error)
 
@@ -217,7 +217,7 @@ class CallLimits(grpc.aio.ServerInterceptor):
                 finally:
                     self._open[caller] -= 1
         except TooManyCalls as too_many:
-            note_refused(await describe_call(method, request), str(too_many))
+            record_refused(await describe_call(method, request), str(too_many))
             self._count_refusal(caller, context.peer())
             await _refuse(context, request, grpc.StatusCode.RESOURCE_EXHAUSTED, str(too_many))
 

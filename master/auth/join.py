@@ -108,11 +108,11 @@ class JoinRoutes:
                 return self._certificate(kind, name, signing)
             except _Refusal as refusal:
                 if refusal.status in _CLIENT_ERRORS:
-                    self._failed.note(request.remote)
+                    self._failed.record(request.remote)
                 log.warning("enrollment_refused", peer=request.remote, reason=str(refusal))
                 return json_error(refusal.status, str(refusal))
             except BadSigningRequest as error:
-                self._failed.note(request.remote)
+                self._failed.record(request.remote)
                 return json_error(400, str(error))
             except LeadershipLost as lost:
                 return json_error(503, str(lost))

@@ -22,7 +22,7 @@ from master.registry.state import RegistryState
 from master.registry.tasks import RequestKill
 from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.scheduler import scheduler_pb2
-from trimast.auth.access_log import note_refused
+from trimast.auth.access_log import record_refused
 from trimast.auth.http_guard import Routes
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
 from trimast.auth.principal import Principal, current_principal
@@ -215,13 +215,13 @@ def check_framework(principal: Principal, call: scheduler_pb2.Call) -> None:
 def note_refused_call(call: scheduler_pb2.Call, error: str) -> None:
     """Record in the access log that the current user may not make this call."""
     framework = call.framework_id.value or _info(call).name
-    note_refused(f"{_Call.Type.Name(call.type)} of framework {framework}", error)
+    record_refused(f"{_Call.Type.Name(call.type)} of framework {framework}", error)
 
 
 def note_if_refused(closing: CloseFrameworkStream) -> None:
     """Record in the access log that the leader closed a stream, if the cause was a refusal."""
     if closing.is_refusal:
-        note_refused("run a framework", closing.error)
+        record_refused("run a framework", closing.error)
 
 
 def attach_owner(event: LeaderEvent | None) -> LeaderEvent | None:

@@ -52,10 +52,10 @@ class LiveStream:
         except NotRead:
             raise SlowReader from None
 
-    async def send_record(self, record: bytes, *, taken_within_s: float | None = None) -> None:
+    async def send_record(self, record: bytes, *, timeout_s: float | None = None) -> None:
         """Like `send`, for an encoded record."""
         try:
-            await self._records.write_record(record, taken_within_s=taken_within_s)
+            await self._records.write_record(record, timeout_s=timeout_s)
         except NotRead:
             raise SlowReader from None
 

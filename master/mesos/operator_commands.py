@@ -23,9 +23,9 @@ from master.views.roles import validate_guarantees
 from protos.mesos.v1 import mesos_pb2
 from protos.mesos.v1.maintenance import maintenance_pb2
 from protos.mesos.v1.master import master_pb2
-from trimast.auth.access_log import note_refused
+from trimast.auth.access_log import record_refused
 from trimast.mesos.calls import Refusal
-from trimast.mesos.codecs.resources import check_few, resources_from_proto, scalar_milli
+from trimast.mesos.codecs.resources import check_resource_count, resources_from_proto, scalar_milli
 from trimast.model.addresses import address_in
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import AgentId, FrameworkId
@@ -169,7 +169,7 @@ def role_command(registry: RegistryState, call: _Call) -> SetRoles:
 
 def _update_quota(registry: RegistryState, call: _Call) -> SetRoles:
     """Replace quotas. A resource that a configuration omits loses its limit and guarantee."""
-    check_few(call.update_quota.quota_configs)
+    check_resource_count(call.update_quota.quota_configs)
     changes = []
     for config in call.update_quota.quota_configs:
         check_role(config.role)
@@ -186,7 +186,7 @@ def _set_quota(registry: RegistryState, call: _Call) -> SetRoles:
     """Set a quota whose guarantee is also its limit."""
     request = call.set_quota.quota_request
     check_role(request.role)
-    check_few(request.guarantee)
+    check_resource_count(request.guarantee)
     if _has_quota(registry, request.role):
         raise Refusal(400, f"Cannot set quota for role '{request.role}' which already has quota")
     amounts = resources_from_proto(request.guarantee)
@@ -213,7 +213,7 @@ def _remove_quota(registry: RegistryState, call: _Call) -> SetRoles:
 
 
 def _update_weights(_registry: RegistryState, call: _Call) -> SetRoles:
-    check_few(call.update_weights.weight_infos)
+    check_resource_count(call.update_weights.weight_infos)
     changes = []
     for info in call.update_weights.weight_infos:
         check_role(info.role)
@@ -333,7 +333,7 @@ def _operation(call: master_pb2.Call) -> tuple[AgentId, Operation]:
     kind = _KINDS[call.type]
     agent, resources = _agent_and_resources(call)
     try:
-        check_few(resources)
+        check_resource_count(resources)
         operation = Operation(kind, resources_from_proto(resources))
     except BadMessage as error:
         raise Refusal(400, f"Invalid {kind.name} operation: {error}") from None
@@ -363,5 +363,5 @@ def _check_principal(operation: Operation, principal: str) -> None:
                 f"Invalid RESERVE operation: it is made by principal '{principal}', and reserves"
                 f" in the name of '{kind.principal}'"
             )
-            note_refused(f"{operation.kind} {operation.resources}", why)
+            record_refused(f"{operation.kind} {operation.resources}", why)
             raise Refusal(400, why)

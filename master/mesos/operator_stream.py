@@ -56,7 +56,7 @@ class OperatorStream:
                 # Many clients may wait for the same state; other work runs between them.
                 await self._throttle.acquire()
                 await stream.begin()
-                await stream.send_record(to_record(state), taken_within_s=STATE_READ_TIMEOUT_S)
+                await stream.send_record(to_record(state), timeout_s=STATE_READ_TIMEOUT_S)
             await self._send_events(stream, watcher)
         except ConnectionError:
             pass  # The client has disconnected.

@@ -22,7 +22,7 @@ from trimast.mesos.codecs.offers import (
     operation_update_to_proto,
     resources_of,
 )
-from trimast.mesos.codecs.resources import check_few
+from trimast.mesos.codecs.resources import check_resource_count
 from trimast.mesos.codecs.statuses import UUID_BYTES, status_to_proto, task_state_from_number
 from trimast.mesos.codecs.tasks import (
     COMMAND_OR_EXECUTOR,
@@ -288,7 +288,7 @@ def _launch(task: mesos_pb2.TaskInfo) -> TaskInfo | InvalidTask:
     if task.HasField("command") and task.HasField("executor"):
         return InvalidTask(TaskId(task.task_id.value), COMMAND_OR_EXECUTOR)
     try:
-        check_few(task.resources)
+        check_resource_count(task.resources)
         check_task_size(task)
         info = task_info_from_proto(task)
     except BadMessage as error:
@@ -395,7 +395,7 @@ def decode_operation(message: _Operation) -> Operation | InvalidOperation:
         UnsupportedOperation: Trimast does not implement this type of operation.
     """
     try:
-        check_few(resources_of(message))
+        check_resource_count(resources_of(message))
         return operation_from_proto(message)
     except UnsupportedOperation:
         raise

@@ -29,7 +29,7 @@ from trimast.mesos.codecs.agents import (
     held_volume_from_proto,
 )
 from trimast.mesos.codecs.frameworks import framework_info_from_proto, framework_info_to_proto
-from trimast.mesos.codecs.resources import check_few
+from trimast.mesos.codecs.resources import check_resource_count
 from trimast.mesos.codecs.statuses import UUID_BYTES, status_report_from_proto
 from trimast.mesos.codecs.tasks import task_info_from_proto, task_info_to_proto
 from trimast.model import agent_link
@@ -188,7 +188,7 @@ _RUN: Final = MessageMap(
         TaskInfo: Converter(task_info_to_proto, task_info_from_proto),
         FrameworkInfo: Converter(framework_info_to_proto, framework_info_from_proto),
     },
-    besides=("decode_error",),
+    exclude=("decode_error",),
 )
 _FIELD_OF: Final = {codec.value_type: name for name, codec in SINGLE_ORDERS.items()}
 _MERGEABLE: Final = (RunTask, KillTask, PauseTask, ReportsTaken)
@@ -324,8 +324,8 @@ def _report_from_proto(message: pb.StatusReport) -> StatusUpdate:
 
 def _hello_from_proto(link_id: LinkId, hello: pb.Hello, ip_address: str) -> agent_link.Hello:
     check_text(hello)
-    check_few(hello.info.attributes)
-    check_few(hello.info.resources)
+    check_resource_count(hello.info.attributes)
+    check_resource_count(hello.info.resources)
     error = validate_id(hello.agent_id) if hello.agent_id else None
     if error is not None:
         raise BadMessage(f"agent id: {error}")

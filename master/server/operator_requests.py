@@ -10,7 +10,7 @@ from master.leader.effects import AnswerOperator
 from master.leader.events import CommandRequested, ConversionRequested, LeaderEvent, PauseRequested
 from master.registry.auth import RecordAction
 from master.server.leadership import ActiveLeader
-from trimast.auth.access_log import note_refused
+from trimast.auth.access_log import record_refused
 from trimast.auth.principal import Principal, current_principal
 from trimast.model.refusal import RefusalReason, Refused
 
@@ -50,7 +50,7 @@ class OperatorRequests:
             # name.
             error = _validate_permission(principal, request, leader)
         if error is not None:
-            note_refused(_describe(request), error)
+            record_refused(_describe(request), error)
             return AnswerOperator(number, Refused(RefusalReason.NOT_ALLOWED, error), 0)
         if isinstance(request, CommandRequested) and not request.by:
             request = replace(request, by=principal.by, is_enrolled=principal.is_enrolled)

@@ -27,7 +27,7 @@ CONFIG = AgentConfig(masters=("127.0.0.1:5052",), work_dir=Path("w"))
         ({"attributes": "rack"}, "attributes: attribute 'rack' should look like"),
         ({"kill_grace_ms": -1}, "kill_grace_ms must be at least 0, not -1"),
         ({"link_timeout_ms": 99}, "link_timeout_ms must be at least 100"),
-        ({"resend_most_ms": 5}, "resend_most_ms must be at least 10000, not 5"),
+        ({"resend_max_ms": 5}, "resend_max_ms must be at least 10000, not 5"),
         ({"reconfiguration": "less"}, "reconfiguration must be one of equal, additive, any"),
         ({"recover": "no"}, "recover must be reconnect or cleanup, not 'no'"),
         ({"log_level": "loud"}, "log_level must be one of debug, info"),

@@ -39,7 +39,7 @@ from trimast.framework import SchedulerDriver
 from trimast.local import startup
 from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.lifecycle import bring_down, bring_up, cluster_in, kill_member
-from trimast.local.processes import ProcessMark, start_detached
+from trimast.local.processes import ProcessIdentity, start_detached
 
 RESOURCES: Final = "cpus:2;mem:4096;disk:1024"
 SNAPSHOT_AFTER_BYTES: Final = 100_000
@@ -236,7 +236,7 @@ def list_tasks(cluster: ClusterFile) -> None:
 def _time_turns(directory: Path) -> None:
     os.environ[DIRECTORY_VARIABLE] = str(directory)
 
-    def start(module: str, arguments: Sequence[str], log: Path) -> ProcessMark:
+    def start(module: str, arguments: Sequence[str], log: Path) -> ProcessIdentity:
         return start_detached("tests.bench.turns" if module == "master" else module, arguments, log)
 
     patch.object(startup, "start_detached", start).start()

@@ -43,12 +43,12 @@ def test_reservations_of_a_client_are_ended_and_volumes_only_on_request(served: 
         await leave_reservations(client, served.leader, "c3")
         [found] = await reservations_of(leader, "c2")
         assert str(found) == f"cpus:0.5;disk:64 for greedy on {agent_id}"
-        [left] = await release_reservations(leader, "c2", destroys=False, patience_s=5)
+        [left] = await release_reservations(leader, "c2", destroys=False, timeout_s=5)
         assert str(left) == f"disk:64 for greedy on {agent_id}"
         assert left.volumes == [f"c2 of greedy on {agent_id}"]
-        assert await release_reservations(leader, "c2", destroys=True, patience_s=5) == []
+        assert await release_reservations(leader, "c2", destroys=True, timeout_s=5) == []
         [others] = await reservations_of(leader, "c3")
         assert str(others) == str(found)
-        assert await release_reservations(leader, "c3", destroys=True, patience_s=5) == []
+        assert await release_reservations(leader, "c3", destroys=True, timeout_s=5) == []
 
     served.run(story)

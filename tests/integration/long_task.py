@@ -7,7 +7,7 @@ from pathlib import Path
 from trimast.cli.local.drill_runner import DrillScheduler, read_ledger
 from trimast.framework import Offer, SchedulerDriver, StatusUpdate
 from trimast.local.cluster_file import ClusterFile
-from trimast.local.processes import ProcessMark, is_alive
+from trimast.local.processes import ProcessIdentity, is_alive
 
 
 class WatchedHolder(DrillScheduler):
@@ -32,10 +32,10 @@ class WatchedHolder(DrillScheduler):
         self.updates.append(update)
         super().status_update(driver, update)
 
-    def processes(self) -> dict[str, list[ProcessMark]]:
+    def processes(self) -> dict[str, list[ProcessIdentity]]:
         return read_ledger(self.ledger)
 
-    def assert_untouched(self, since: dict[str, list[ProcessMark]]) -> None:
+    def assert_untouched(self, since: dict[str, list[ProcessIdentity]]) -> None:
         """Asserts that each task was started once, still runs in the same process, and was not
         reported as ended."""
         assert self.processes() == since
@@ -43,7 +43,7 @@ class WatchedHolder(DrillScheduler):
         assert self.ended == {}
 
 
-async def all_started(holder: WatchedHolder) -> dict[str, list[ProcessMark]]:
+async def all_started(holder: WatchedHolder) -> dict[str, list[ProcessIdentity]]:
     await holder.all_running()
     while len(holder.processes()) < len(holder.names):  # noqa: ASYNC110 - tasks write that file
         await asyncio.sleep(0.02)

@@ -15,7 +15,7 @@ from tests.integration.conftest import StartCluster
 from tests.integration.long_task import WatchedHolder, all_started, driver_for
 from trimast.local.cluster_file import ClusterFile, save
 from trimast.local.lifecycle import cluster_in, kill_member, revive
-from trimast.local.processes import ProcessMark, is_alive
+from trimast.local.processes import ProcessIdentity, is_alive
 
 pytestmark = pytest.mark.long
 
@@ -47,7 +47,7 @@ def recover(data_dir: Path, plan: Path) -> None:
     trimast("recover", "apply", "--data-dir", str(data_dir), "--plan", str(plan), "--yes")
 
 
-async def all_gone(processes: dict[str, list[ProcessMark]]) -> None:
+async def all_gone(processes: dict[str, list[ProcessIdentity]]) -> None:
     while any(is_alive(m) for marks in processes.values() for m in marks):  # noqa: ASYNC110
         await asyncio.sleep(0.05)
 

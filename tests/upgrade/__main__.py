@@ -29,7 +29,7 @@ from tests.upgrade.builds import ROOT, Build, earlier_build, this_build
 from trimast.cli.local.drill_runner import SCRIPT, read_ledger
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, cluster_in
-from trimast.local.processes import ProcessMark, is_alive, stop
+from trimast.local.processes import ProcessIdentity, is_alive, stop
 
 MASTERS: Final = ("m1", "m2", "m3")
 AGENTS: Final = ("a1", "a2", "a3")
@@ -67,7 +67,7 @@ class Update:
     def service_ledger(self) -> Path:
         return self.directory / "service.ledger"
 
-    def serving(self) -> list[ProcessMark]:
+    def serving(self) -> list[ProcessIdentity]:
         """Running processes of the service."""
         starts = itertools.chain.from_iterable(read_ledger(self.service_ledger).values())
         return [process for process in starts if is_alive(process)]

@@ -80,7 +80,7 @@ class AccessLog:
         if self._refused.wait_s(by):
             self._omitted[by] += 1
             return
-        self._refused.note(by)
+        self._refused.record(by)
         omitted = self._omitted.pop(by, 0)
         more = {"omitted": omitted} if omitted else {}
         self._write(by, peer, action, {"refused": reason[:TEXT_MAX], **more})
@@ -119,20 +119,20 @@ def set_forwarded_peer(peer: str) -> None:
         _current.set((current[0], peer))
 
 
-def note_refused(action: str, reason: str) -> None:
+def record_refused(action: str, reason: str) -> None:
     """Log that the current client was denied this action."""
     if (current := _current.get()) is not None:
         current[0].refused(current_principal().by, current[1], action, reason)
 
 
-def note_read(what: str, owner: str | None = None) -> None:
+def record_read(what: str, owner: str | None = None) -> None:
     """Log that the current client reads the output of a task, unless it is the task's `owner`."""
     by = current_principal().by
     if (current := _current.get()) is not None and owner != by:
         current[0].read(by, current[1], what)
 
 
-def note_run(action: str) -> None:
+def record_run(action: str) -> None:
     """Log that the current client runs a command in a task, or attaches to one."""
     if (current := _current.get()) is not None:
         current[0].ran(current_principal().by, current[1], action)
@@ -163,7 +163,7 @@ class FailedAttempts:
         free_at_s = self._free_at_s.get(_network(address), 0.0)
         return max(0.0, free_at_s - self._now_s() - (BURST_MAX - 1) * EVERY_S)
 
-    def note(self, address: str | None) -> None:
+    def record(self, address: str | None) -> None:
         """Record a failed attempt."""
         network, now_s = _network(address), self._now_s()
         free_at_s = max(now_s, self._free_at_s.pop(network, 0.0)) + EVERY_S

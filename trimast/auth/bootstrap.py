@@ -1,6 +1,6 @@
-"""Creates the authority of a new cluster, and provisions identities ahead of time.
+"""Creates the certificate authority and the first identities of a new cluster.
 
-One of the masters has the registry accept them when it leads for the first time: see FOUNDING_FILE.
+The first leader stores them in the registry; see FOUNDING_FILE.
 """
 
 import json
@@ -112,9 +112,7 @@ def _key_digest(certificate_pem: bytes) -> bytes:
     return key_digest(x509.load_pem_x509_certificate(certificate_pem).public_key())
 
 
-# Offline provisioning: the identities of a new cluster, as one file per machine.
-#
-# The authority is the same as that of `trimast init`. The first leader stores it in the registry.
+# Offline provisioning writes one file per machine, with the same authority as `trimast init`.
 
 
 def provision_cluster(

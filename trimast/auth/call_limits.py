@@ -6,7 +6,7 @@ from contextlib import contextmanager
 
 from aiohttp import web
 
-from trimast.auth.access_log import note_refused
+from trimast.auth.access_log import record_refused
 from trimast.auth.principal import Principal, current_principal
 from trimast.model.access import OPERATOR_RESERVE_DIVISOR
 from trimast.net.http_server import json_error
@@ -55,7 +55,7 @@ class ClientCalls:
             with self.counting(current_principal()):
                 return await handler(request)
         except TooManyCalls as reason:
-            note_refused(f"{request.method} {request.path}", str(reason))
+            record_refused(f"{request.method} {request.path}", str(reason))
             return json_error(429, str(reason))
 
     def limiting(self, handler: _Handler) -> _Handler:

@@ -1,4 +1,4 @@
-"""Permissions and identities <-> their messages."""
+"""Converts permissions and identities to and from protobuf."""
 
 from typing import Final
 

@@ -33,7 +33,7 @@ _CHAINED: Final = re.compile(rb'(\{.*), "previous": "([0-9a-f]{64}|)"\}\n', re.D
 
 
 @dataclass(frozen=True, slots=True)
-class Checked:
+class VerificationResult:
     """The result of verifying a file.
 
     Attributes:
@@ -158,7 +158,9 @@ class ChainedFile:
             finally:
                 os.close(descriptor)
 
-    def check(self, on_line: Callable[[bytes], None] = lambda _line: None) -> Callable[[], Checked]:
+    def check(
+        self, on_line: Callable[[bytes], None] = lambda _line: None
+    ) -> Callable[[], VerificationResult]:
         """Return a function that checks what is in the file now, to be called in another thread.
 
         Args:
@@ -183,7 +185,7 @@ def _check(
     newest: str | None,
     bytes_max: int,
     on_line: Callable[[bytes], None],
-) -> Checked:
+) -> VerificationResult:
     """Verify the hash chain.
 
     Args:
@@ -217,7 +219,7 @@ def _check(
                 before = _digest(line)
     if newest is not None and newest != (before or ""):
         faults.append(f"{name}: the newest line was changed, or lines after it were removed")
-    return Checked(count, tuple(faults[:PROBLEMS_MAX]))
+    return VerificationResult(count, tuple(faults[:PROBLEMS_MAX]))
 
 
 def _by(line: bytes) -> str:

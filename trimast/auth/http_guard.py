@@ -7,7 +7,7 @@ from weakref import WeakKeyDictionary
 
 from aiohttp import web
 
-from trimast.auth.access_log import current_peer, note_read, note_refused, set_forwarded_peer
+from trimast.auth.access_log import current_peer, record_read, record_refused, set_forwarded_peer
 from trimast.auth.local_users import LocalUsers
 from trimast.auth.principal import Principal, Unidentified, acting_for
 from trimast.model.access import Verb
@@ -112,10 +112,10 @@ class HttpAccess:
             if error is not None:
                 if principal.validate_any_permission(verb) is None and self._is_missing(request):
                     return json_error(404, "this agent has no files of such a task")
-                note_refused(f"{request.method} {_subject_of(request)}", error)
+                record_refused(f"{request.method} {_subject_of(request)}", error)
                 return json_error(403, error)
             if verb is Verb.LOGS and owner is not None:
-                note_read(_subject_of(request), owner)
+                record_read(_subject_of(request), owner)
             return await handler(request)
 
     def _principal(self, request: web.Request) -> Principal:

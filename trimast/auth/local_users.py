@@ -66,14 +66,14 @@ class LocalUsers:
         return None
 
     def principal(self, port: str, theirs: SocketAddress, ours: SocketAddress) -> Principal:
-        """The client's user. Refusals are counted and logged.
+        """Return the client's Unix user. Refusals are counted and logged.
 
         Args:
-            port: for log and metric: "grpc", "http" or "raft".
-            theirs, ours: the two ends of the connection.
+            port: The label for logs and metrics: "grpc", "http" or "raft".
+            theirs, ours: The two ends of the connection.
 
         Raises:
-            Unidentified: this user is not served.
+            Unidentified: This user is not allowed.
         """
         if not is_over_loopback(theirs):
             return ANYBODY

@@ -1,1 +1,1 @@
-"""The `trimast` command, with one file for each subcommand."""
+"""The `trimast` command, with its subcommands grouped by subject."""

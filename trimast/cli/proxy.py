@@ -18,7 +18,7 @@ from trimast.auth.local_users import LocalUsers
 from trimast.cli.cluster.masters import master_rows
 from trimast.cli.connection import Masters, masters_options, resolve_masters
 from trimast.cli.errors import Failed, LeaderMissing, run_async
-from trimast.mesos.proxy.driver_api import DriverApi, serve_detectors
+from trimast.mesos.proxy.driver_api import DriverApi, serve_zookeeper
 from trimast.mesos.proxy.liveness import MasterUnresponsive, await_while_responsive
 from trimast.mesos.proxy.v1_api import V1Api
 from trimast.mesos.zookeeper.server import ZooKeeperServer
@@ -127,7 +127,7 @@ async def _serve(
         url = f"http://{served[0]}"
         click.echo(f"serving {', '.join(known)} at {url}; stop with Ctrl-C", err=True)
         if zookeeper_port is not None:
-            detection = await serve_detectors(host, servers[0].port, zookeeper_port)
+            detection = await serve_zookeeper(host, servers[0].port, zookeeper_port)
         if opens:
             click.launch(url)
         await refresh_addresses(masters, known)
@@ -210,7 +210,7 @@ class Forwarder:
         self._unresponsive = ""
         timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_S)
         tracing = aiohttp.TraceConfig()
-        tracing.on_request_headers_sent.append(_note_sent)
+        tracing.on_request_headers_sent.append(_record_sent)
         self._session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=0),  # Each open stream holds a connection.
             timeout=timeout,
@@ -336,7 +336,7 @@ class Forwarder:
         return downstream
 
 
-async def _note_sent(_session: object, context: SimpleNamespace, params: Any) -> None:
+async def _record_sent(_session: object, context: SimpleNamespace, params: Any) -> None:
     """Record that a request was sent. aiohttp's errors do not say so, as it retries itself."""
     if context.trace_request_ctx is not None:  # It is None for a WebSocket.
         context.trace_request_ctx.append(params.method)

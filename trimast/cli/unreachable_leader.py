@@ -36,7 +36,8 @@ class HiddenLeader:
         ids = f"{', '.join(others)} and {last}" if others else last
         say = "say" if others else "says"
         return (
-            f"{self.master_id} leads and cannot be reached from here at {self.grpc}; {ids} {say} so"
+            f"{self.master_id} is the leader, as {ids} {say}, but cannot be reached from "
+            f"here at {self.grpc}"
         )
 
 

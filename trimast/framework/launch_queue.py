@@ -111,7 +111,7 @@ class LaunchSender:
     def _keep(self, launch: Launch) -> None:
         """Queue a launch until there is a leader."""
         if not launch.tasks:
-            self._drop(launch, "no master leads, and without a task it needs a valid offer")
+            self._drop(launch, "there is no leader, and a launch without tasks needs a valid offer")
             return
         if len(self._waiting) >= self._settings.calls_waiting_max:
             self._drop(launch, f"{len(self._waiting)} other launches wait for a leader")

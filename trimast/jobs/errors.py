@@ -33,7 +33,7 @@ def warn_about(submission: "SubmitJobReply") -> None:
         warnings.warn(f"{submission.name}: {reason}", NeverStarts, stacklevel=3)
 
 
-def remedy_for(message: str, exit_code: int) -> str:
+def find_remedy(message: str, exit_code: int) -> str:
     """Return the remedy for a failed task, or "" if none is known."""
     if message.startswith("Disk usage"):
         return f"{message}: ask for more, as in --resources disk:20000"

@@ -10,7 +10,7 @@ from protos.trimast.v1 import jobs_pb2
 from trimast.jobs.background_loop import call_cluster
 from trimast.jobs.client import JobClient
 from trimast.jobs.description import new_name
-from trimast.jobs.errors import JobFailed, remedy_for, warn_about
+from trimast.jobs.errors import JobFailed, find_remedy, warn_about
 from trimast.jobs.masters import parse_addresses
 from trimast.jobs.outputs import (
     Outputs,
@@ -77,7 +77,7 @@ class Job:
         shown = self._call(lambda client: client.wait(self.name))
         if shown.job.state != "done":
             failures = [f"{row.task_id}: {row.message}" for row in shown.failures[-3:]]
-            remedies = {remedy_for(row.message, row.exit_code) for row in shown.failures}
+            remedies = {find_remedy(row.message, row.exit_code) for row in shown.failures}
             reason = "; ".join(filter(None, (shown.job.why, *failures, *remedies)))
             raise JobFailed(f"{shown.job.name} {shown.job.state}: {reason}")
 

@@ -8,7 +8,7 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
-from trimast.local.processes import ProcessMark, is_alive
+from trimast.local.processes import ProcessIdentity, is_alive
 
 FILE_NAME: Final = "cluster.json"
 TARGETS_NAME: Final = "targets.json"
@@ -42,7 +42,7 @@ class Master:
     http: str
     grpc: str
     raft: str
-    process: ProcessMark | None = None
+    process: ProcessIdentity | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +58,7 @@ class Agent:
     http: str
     resources: str
     agent_id: str = ""
-    process: ProcessMark | None = None
+    process: ProcessIdentity | None = None
 
 
 Member = Master | Agent
@@ -236,4 +236,4 @@ def _pid(member: Member) -> int | None:
 
 def _with_process(fields: dict[str, Any]) -> dict[str, Any]:
     process = fields["process"]
-    return {**fields, "process": ProcessMark(**process) if process is not None else None}
+    return {**fields, "process": ProcessIdentity(**process) if process is not None else None}

@@ -25,7 +25,7 @@ _GONE_STATES: Final = frozenset(b"ZXx")
 
 
 @dataclass(frozen=True, slots=True)
-class ProcessMark:
+class ProcessIdentity:
     """Identifies a process even if its pid is reused.
 
     Attributes:
@@ -36,8 +36,8 @@ class ProcessMark:
     start_ticks: int
 
 
-def mark_of(pid: int) -> ProcessMark | None:
-    """Return the mark of a process, or None if it does not exist or is a zombie."""
+def identify_process(pid: int) -> ProcessIdentity | None:
+    """Return the identity of a process, or None if it does not exist or is a zombie."""
     try:
         text = Path(f"/proc/{pid}/stat").read_bytes()
     except OSError:
@@ -46,11 +46,11 @@ def mark_of(pid: int) -> ProcessMark | None:
     fields = text[text.rindex(b")") + 2 :].split()
     if fields[0][0] in _GONE_STATES:
         return None
-    return ProcessMark(pid, int(fields[19]))
+    return ProcessIdentity(pid, int(fields[19]))
 
 
-def is_alive(process: ProcessMark | None) -> bool:
-    return process is not None and mark_of(process.pid) == process
+def is_alive(process: ProcessIdentity | None) -> bool:
+    return process is not None and identify_process(process.pid) == process
 
 
 def environment_of_children() -> dict[str, str]:
@@ -59,7 +59,7 @@ def environment_of_children() -> dict[str, str]:
     return child_environment(kept)
 
 
-def start_detached(module: str, arguments: Sequence[str], log: Path) -> ProcessMark:
+def start_detached(module: str, arguments: Sequence[str], log: Path) -> ProcessIdentity:
     """Run `python -m module` in a new session, with its output appended to `log`.
 
     It keeps running after this process exits, and Ctrl-C does not reach it.
@@ -79,10 +79,10 @@ def start_detached(module: str, arguments: Sequence[str], log: Path) -> ProcessM
         os.close(out)
         os.close(nothing)
     # If it has already exited, use a start time that no process has.
-    return mark_of(pid) or ProcessMark(pid, -1)
+    return identify_process(pid) or ProcessIdentity(pid, -1)
 
 
-def send(process: ProcessMark, number: signal.Signals) -> bool:
+def send(process: ProcessIdentity, number: signal.Signals) -> bool:
     """Signal a process. Return False if it has exited, even if its pid was reused."""
     from trimast.process.system_calls import pidfd_open, pidfd_send_signal
 
@@ -102,7 +102,7 @@ def send(process: ProcessMark, number: signal.Signals) -> bool:
     return True
 
 
-def wait_gone(processes: Iterable[ProcessMark], timeout_s: float) -> list[ProcessMark]:
+def wait_gone(processes: Iterable[ProcessIdentity], timeout_s: float) -> list[ProcessIdentity]:
     """Wait for processes to exit, and return those still running at the timeout."""
     end_s = time.monotonic() + timeout_s
     waiting = list(processes)
@@ -116,7 +116,7 @@ def wait_gone(processes: Iterable[ProcessMark], timeout_s: float) -> list[Proces
 
 
 def stop(
-    processes: Iterable[ProcessMark], grace_s: float, number: signal.Signals = signal.SIGTERM
+    processes: Iterable[ProcessIdentity], grace_s: float, number: signal.Signals = signal.SIGTERM
 ) -> None:
     """Send SIGTERM to all, and SIGKILL to those still running after `grace_s`."""
     signalled = [process for process in processes if send(process, number)]
@@ -129,7 +129,7 @@ def stop(
     wait_gone(survivors, grace_s)
 
 
-def tasks_left_under(directory: Path) -> Iterator[ProcessMark]:
+def tasks_left_under(directory: Path) -> Iterator[ProcessIdentity]:
     """Yield the processes whose environment names a sandbox in this directory."""
     wanted = f"MESOS_SANDBOX={directory}/".encode()
     for entry in Path("/proc").iterdir():
@@ -137,24 +137,24 @@ def tasks_left_under(directory: Path) -> Iterator[ProcessMark]:
             continue
         with contextlib.suppress(OSError):
             variables = (entry / "environ").read_bytes().split(b"\0")
-            process = mark_of(int(entry.name))
+            process = identify_process(int(entry.name))
             if process and any(variable.startswith(wanted) for variable in variables):
                 yield process
 
 
-def servers_under(directory: Path) -> Iterator[ProcessMark]:
+def servers_under(directory: Path) -> Iterator[ProcessIdentity]:
     """Yield the masters and agents whose data is in this directory."""
     for module in SERVER_MODULES:
         yield from _running(module, directory)
 
 
-def launchers_under(directory: Path) -> Iterator[ProcessMark]:
+def launchers_under(directory: Path) -> Iterator[ProcessIdentity]:
     """Yield the launchers of the agents whose data is in this directory."""
     yield from _running(LAUNCHER_MODULE, directory)  # Started without a keeper.
     yield from (each for each in _running(KEEPER_MODULE, directory) if _is_launcher(each.pid))
 
 
-def keepers_under(directory: Path) -> Iterator[ProcessMark]:
+def keepers_under(directory: Path) -> Iterator[ProcessIdentity]:
     """Return the parents of launchers. Each exits after its launcher and the last task."""
     return (each for each in _running(KEEPER_MODULE, directory) if not _is_launcher(each.pid))
 
@@ -165,7 +165,7 @@ def _is_launcher(pid: int) -> bool:
     return False
 
 
-def _running(module: str, directory: Path) -> Iterator[ProcessMark]:
+def _running(module: str, directory: Path) -> Iterator[ProcessIdentity]:
     """Yield the `python -m module` processes with an argument inside this directory."""
     names = {module.encode(), f"trimast.{module}".encode()}
     wanted = f"{directory}/".encode()
@@ -174,7 +174,7 @@ def _running(module: str, directory: Path) -> Iterator[ProcessMark]:
             continue
         with contextlib.suppress(OSError):
             arguments = (entry / "cmdline").read_bytes().split(b"\0")
-            process = mark_of(int(entry.name))
+            process = identify_process(int(entry.name))
             if process and names & set(arguments) and any(a.startswith(wanted) for a in arguments):
                 yield process
 

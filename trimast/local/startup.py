@@ -11,7 +11,7 @@ import grpc.aio
 
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.local.cluster_file import Agent, ClusterFile, Master, Member, save
-from trimast.local.processes import ProcessMark, is_alive, start_detached
+from trimast.local.processes import ProcessIdentity, is_alive, start_detached
 from trimast.net.grpc_channel import batches
 from trimast.net.leader_finder import LeaderFinder
 from trimast.process.gpus import detect_gpus
@@ -78,8 +78,8 @@ def agent_arguments(cluster: ClusterFile, agent: Agent) -> list[str]:
 
 def _gpus_of(cluster: ClusterFile, agent: Agent) -> str:
     """Return this agent's share of the machine's GPUs."""
-    place = [each.id for each in cluster.agents].index(agent.id)
-    return ",".join(detect_gpus()[place :: len(cluster.agents)]) or "none"
+    index = [each.id for each in cluster.agents].index(agent.id)
+    return ",".join(detect_gpus()[index :: len(cluster.agents)]) or "none"
 
 
 def _allow_users(cluster: ClusterFile) -> list[str]:
@@ -204,7 +204,7 @@ def _read_ready(cluster: ClusterFile, member: Member) -> dict[str, Any] | None:
     except FileNotFoundError:
         return None
     ready: dict[str, Any] = json.loads(text)
-    process: ProcessMark | None = member.process
+    process: ProcessIdentity | None = member.process
     is_its_own = process is not None and ready["pid"] == process.pid
     return ready if is_its_own and ready["id"] else None
 

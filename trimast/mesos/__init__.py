@@ -1,1 +1,1 @@
-"""The HTTP API of Apache Mesos, as far as masters and agents share it."""
+"""The parts of the Mesos API that masters, agents and the local proxy share."""

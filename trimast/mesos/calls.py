@@ -6,7 +6,7 @@ from typing import Final, TypeVar
 from aiohttp import web
 from google.protobuf.message import DecodeError, Message
 
-from trimast.auth.access_log import note_refused
+from trimast.auth.access_log import record_refused
 from trimast.auth.principal import current_principal
 from trimast.mesos.json_parser import message_from_json
 from trimast.mesos.json_writer import json_pieces, message_to_json
@@ -49,7 +49,7 @@ def require(verb: Verb, action: str) -> None:
     """
     error = current_principal().validate_permission(verb)
     if error is not None:
-        note_refused(action, error)
+        record_refused(action, error)
         raise Refusal(403, error)
 
 

@@ -6,12 +6,12 @@ from trimast.model.task_lifecycle import TaskState
 from trimast.model.version import VERSION
 
 MESOS_VERSION: Final = "1.11.0"
-"""Release of Mesos whose API is served. Clients compare it to find out what they may use."""
+"""The Mesos release whose API is served. Clients use it to detect features."""
 MASTER: Final = "master"
 AGENT: Final = "slave(1)"
-"""First part of paths and pids: Mesos names the process that serves them."""
+"""The process names of Mesos, which are the first part of paths and pids."""
 MASTER_CAPABILITIES: Final = ("AGENT_UPDATE", "AGENT_DRAINING")
-"""In descriptions of masters. `/state` also has QUOTA_V2."""
+"""The capabilities in MasterInfo. `/state` also lists QUOTA_V2."""
 AGENT_CAPABILITIES: Final = (
     "MULTI_ROLE",
     "HIERARCHICAL_ROLE",

@@ -21,9 +21,9 @@ from trimast.net.messages import BadMessage
 
 BYTES_MAX: Final = 4 * 1024 * 1024
 DEPTH_MAX: Final = 64
-"""Limit of nested messages. Mesos itself needs about ten levels, for nested containers."""
+"""The maximum nesting depth. Mesos itself needs about ten levels, for nested containers."""
 VALUES_MAX: Final = 100_000
-"""Limit of values: parsing many small ones takes long, and blocks the event loop."""
+"""The maximum number of values, because parsing many small values blocks the event loop."""
 _BEFORE_VALUES: Final = (b",", b"[", b"{")
 
 _M = TypeVar("_M", bound=Message)
@@ -121,11 +121,11 @@ def _put_scalars(field: FieldDescriptor) -> _Put:
 
     def put(message: Any, item: Any, _depth: int) -> None:
         values = getattr(message, name)
-        for place, one in enumerate(_as_list(item)):
+        for index, one in enumerate(_as_list(item)):
             try:
                 value = read(one)
             except FieldError as error:
-                raise error.within(place) from None
+                raise error.within(index) from None
             if value is not DROPPED:
                 values.append(value)
 
@@ -144,11 +144,11 @@ def _put_message(name: str) -> _Put:
 def _put_messages(name: str) -> _Put:
     def put(message: Any, item: Any, depth: int) -> None:
         parts = getattr(message, name)
-        for place, one in enumerate(_as_list(item)):
+        for index, one in enumerate(_as_list(item)):
             try:
                 _fill(parts.add(), _as_object(one), depth + 1)
             except FieldError as error:
-                raise error.within(place) from None
+                raise error.within(index) from None
 
     return put
 
@@ -216,9 +216,9 @@ class FieldError(Exception):
             shown = shown[:_SHOWN_CHARS_MAX] + "..."
         return cls(f"expecting {what}, not {shown}")
 
-    def within(self, place: str | int) -> "FieldError":
+    def within(self, step: str | int) -> "FieldError":
         """Return the same error with one more path component."""
-        outer = f"[{place}]" if isinstance(place, int) else place[:_SHOWN_CHARS_MAX]
+        outer = f"[{step}]" if isinstance(step, int) else step[:_SHOWN_CHARS_MAX]
         joint = "" if not self._path or self._path.startswith("[") else "."
         return FieldError(self._text, f"{outer}{joint}{self._path}")
 
@@ -251,15 +251,15 @@ def _enum_reader(kind: EnumDescriptor) -> Callable[[Any], Any]:
     return read
 
 
-def _integer_reader(least: int, most: int) -> Callable[[Any], int]:
-    expected = f"an integer from {least} to {most}"
+def _integer_reader(minimum: int, maximum: int) -> Callable[[Any], int]:
+    expected = f"an integer from {minimum} to {maximum}"
 
     def read(item: Any) -> int:
         value = item
         is_integral = isinstance(item, float) and item.is_integer()
         if is_integral or (isinstance(item, str) and _INTEGER.fullmatch(item)):
             value = int(item)
-        if type(value) is not int or not least <= value <= most:
+        if type(value) is not int or not minimum <= value <= maximum:
             raise FieldError.expecting(expected, item)
         return value
 
@@ -294,7 +294,7 @@ def _read_string(item: Any) -> str:
     try:
         item.encode()
     except UnicodeEncodeError:
-        raise FieldError("the string has half of a surrogate pair") from None
+        raise FieldError("the string has an unpaired surrogate") from None
     return item
 
 

@@ -5,16 +5,16 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 Pieces = Iterator[str]
-"""ASCII text. Pieces may be empty, to let other work run."""
+"""Pieces of an ASCII string. A piece may be empty, which only lets other work run."""
 
 _encode: Final = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
 
 
 def json_pieces(document: Any) -> Pieces:
-    """Compact JSON of the document. Iterators are written as lists, one item at a time.
+    """Yield the document as compact JSON. Iterators are written as lists, one item at a time.
 
-    Iterators may be the document itself, items of another iterator, or values of a dict that is
-    one of these.
+    An iterator may be the document itself, an item of another iterator, or a value of a dict that
+    is one of these.
     """
     if isinstance(document, Iterator):
         yield from _list_pieces(document)

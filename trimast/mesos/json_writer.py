@@ -31,7 +31,7 @@ _WRITTEN_IF_EMPTY: Final = {
     "mesos.v1.agent.Response.GetExecutors": ("executors", "completed_executors"),
     "mesos.v1.agent.Response.GetFrameworks": _FRAMEWORKS,
 }
-"""Lists by message. Mesos omits all other empty ones."""
+"""The lists that are written even if empty, by message type. Mesos omits all other empty lists."""
 
 
 class _Plan(NamedTuple):

@@ -15,7 +15,7 @@ from trimast.mesos.facts import version_document
 from trimast.mesos.json_pieces import Pieces, json_pieces
 from trimast.mesos.logging_level import toggle
 from trimast.mesos.metrics import system_stats
-from trimast.mesos.record_stream import TAKEN_WITHIN_S
+from trimast.mesos.record_stream import WRITE_TIMEOUT_S
 from trimast.mesos.renderer import Renderer
 
 log = structlog.get_logger()
@@ -62,12 +62,12 @@ async def body_response(
         return web.Response(body=body, headers=headers)
     response = web.StreamResponse(headers={**headers, "Content-Length": str(len(body))})
     try:
-        async with asyncio.timeout(TAKEN_WITHIN_S) as deadline:
+        async with asyncio.timeout(WRITE_TIMEOUT_S) as deadline:
             await response.prepare(request)
             for begin in range(0, len(body), PIECE_BYTES):
                 await response.write(body[begin : begin + PIECE_BYTES])
                 now_s = asyncio.get_running_loop().time()
-                deadline.reschedule(now_s + TAKEN_WITHIN_S)
+                deadline.reschedule(now_s + WRITE_TIMEOUT_S)
             await response.write_eof()
     except TimeoutError:
         log.warning("slow_reader_disconnected", peer=request.remote)
@@ -94,7 +94,7 @@ Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 def add_endpoint(app: web.Application, process: str, path: str, handler: Handler) -> None:
-    """Serve `path` as Mesos does: also below the process name, with `.json` or more path behind.
+    """Serve `path` as Mesos does: also below the process name, and with `.json` or a subpath.
 
     Args:
         process: `facts.MASTER` or `facts.AGENT`.

@@ -1,7 +1,7 @@
 """Converts tasks, executors, frameworks and attributes for listings.
 
-So commands, environments and data are left out: they often contain secrets. `mesos.v1.Task` has no
-field for the command of a task itself.
+Commands, environments and data are omitted, because they often contain secrets. `mesos.v1.Task` has
+no field for a task's own command.
 """
 
 import re

@@ -1,6 +1,6 @@
-"""Lets Mesos clients raise the logging level of this process for a while.
+"""Lets Mesos clients raise the logging level of this process temporarily.
 
-They know numbers: 0 is the usual level, and all others mean debug here.
+Mesos levels are numbers: 0 is the configured level, and all others mean debug.
 """
 
 import asyncio
@@ -53,7 +53,7 @@ class LoggingLevel:
 
 
 LOGGING_LEVEL: Final = LoggingLevel()
-"""Of this process, as its logs are."""
+"""The logging level is global to the process, like its logs."""
 
 
 def set_by_call(call: Any) -> web.Response:
@@ -64,7 +64,7 @@ def set_by_call(call: Any) -> web.Response:
 
 
 async def toggle(request: web.Request) -> web.StreamResponse:
-    """Serves `/logging/toggle?level=1&duration=5mins`. Raises Refusal, with the texts of Mesos."""
+    """Serve `/logging/toggle?level=1&duration=5mins`. Raise Refusal with the messages of Mesos."""
     level, duration = request.query.get("level"), request.query.get("duration")
     if level is None and duration is None:
         return web.Response(text=f"{LOGGING_LEVEL.level}\n")

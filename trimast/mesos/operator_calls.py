@@ -1,4 +1,4 @@
-"""Checks calls of the v1 operator API, and answers those that masters and agents share."""
+"""Validates calls of the v1 operator API, and handles those that masters and agents share."""
 
 from collections.abc import Callable, Mapping
 from typing import Any, Final, TypeVar
@@ -31,10 +31,10 @@ def check_call(call: Any, process: str) -> None:
 
 
 def empty_response(kind: type[_ResponseT], name: str) -> _ResponseT:
-    """A response to the call of this name. Its type number differs from that of the call.
+    """Return the response to the call with this name. Their type numbers differ.
 
     Raises:
-        Refusal: the API has no such response.
+        Refusal: The API has no such response.
     """
     if name.lower() not in kind.DESCRIPTOR.fields_by_name:
         raise not_supported(name)
@@ -50,11 +50,7 @@ def fill_process_response(
     flags: Mapping[str, str],
     metrics: Callable[[], Mapping[str, float]],
 ) -> None:
-    """Answer a call about the process itself.
-
-    Raises:
-        Refusal: the call is not supported.
-    """
+    """Handle a call about the process itself, or raise Refusal if it is not supported."""
     match name:
         case "GET_HEALTH":
             response.get_health.healthy = True

@@ -10,7 +10,7 @@ from trimast.mesos.calls import encoded
 from trimast.mesos.recordio import to_record
 from trimast.process.event_loop import Throttle
 
-TAKEN_WITHIN_S: Final = 10.0
+WRITE_TIMEOUT_S: Final = 10.0
 """Unread records stay in memory, so slow clients time out."""
 
 
@@ -33,12 +33,12 @@ class RecordStream:
         content_type: str,
         throttle: Throttle,
         *,
-        taken_within_s: float = TAKEN_WITHIN_S,
+        timeout_s: float = WRITE_TIMEOUT_S,
     ) -> None:
         self._response = response
         self._content_type = content_type
         self._throttle = throttle
-        self._taken_within_s = taken_within_s
+        self._timeout_s = timeout_s
 
     async def write(self, message: Message) -> None:
         """Write a message as one record.
@@ -48,20 +48,20 @@ class RecordStream:
             ConnectionError: The client has disconnected.
         """
         await self._throttle.acquire()
-        await self._put(to_record(encoded(message, self._content_type)), self._taken_within_s)
+        await self._put(to_record(encoded(message, self._content_type)), self._timeout_s)
 
-    async def write_record(self, record: bytes, *, taken_within_s: float | None = None) -> None:
-        """Like `write`, for an encoded record.
+    async def write_record(self, record: bytes, *, timeout_s: float | None = None) -> None:
+        """Write an encoded record; see `write`.
 
         Args:
-            taken_within_s: timeout for a large record; None for the usual one.
+            timeout_s: The timeout for a large record, or None for the default.
         """
         await self._throttle.acquire()
-        await self._put(record, taken_within_s or self._taken_within_s)
+        await self._put(record, timeout_s or self._timeout_s)
 
-    async def _put(self, record: bytes, taken_within_s: float) -> None:
+    async def _put(self, record: bytes, timeout_s: float) -> None:
         try:
-            async with asyncio.timeout(taken_within_s):
+            async with asyncio.timeout(timeout_s):
                 # One HTTP chunk for each record: some clients depend on it.
                 await self._response.write(record)
         except TimeoutError:

@@ -32,8 +32,10 @@ class RecordReader:
         return not self._rest and self._length is None
 
     def feed(self, data: bytes) -> list[bytes]:
-        """Returns the records that are complete now. Raises BadRecord, after which the reader is
-        unusable."""
+        """Return the records that are now complete.
+
+        After a BadRecord error, the reader is unusable.
+        """
         self._rest += data
         records: list[bytes] = []
         begin = 0

@@ -10,17 +10,19 @@ from trimast.mesos.calls import Refusal
 from trimast.process.event_loop import LISTING_SLICE_S, REST_S, Slice, rest
 
 WAITING_MAX: Final = 100
-"""Number of different listings that may be requested at the same time; more are refused."""
+"""The maximum number of different listings that may be requested at the same time."""
 
 _BUCKETS_S: Final = (0.001, 0.005, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0)
 
 
 class Renderer:
-    """Renders one listing at a time. Requests that arrive before a rendering starts share it, so
-    that no client gets data from before its request.
+    """Renders one listing at a time.
+
+    Requests that arrive before a rendering starts share it, so that no client gets data from before
+    its request.
 
     Args:
-        part: of the names of its metrics, such as "master".
+        part: The component in the names of its metrics, such as "master".
     """
 
     def __init__(

@@ -1,7 +1,7 @@
-"""Resources in the format that a Mesos client knows.
+"""Converts resources to the format that a Mesos client supports.
 
-Mesos has two formats for reservations. Clients with RESERVATION_REFINEMENT find them in
-`reservations`, and others in `role` and `reservation`. Our own messages have both.
+Mesos has two formats for reservations. Clients with RESERVATION_REFINEMENT read `reservations`, and
+others read `role` and `reservation`. Trimast's own messages have both.
 """
 
 from collections.abc import Collection, Iterable
@@ -10,16 +10,16 @@ from typing import Final
 from protos.mesos.v1 import mesos_pb2
 
 NEWEST: Final = frozenset({"MULTI_ROLE", "RESERVATION_REFINEMENT"})
-"""Capabilities of operators' clients."""
+"""The capabilities that clients of the operator API are assumed to have."""
 
 
 def fit_resources(
     resources: Iterable[mesos_pb2.Resource], capabilities: Collection[str] = NEWEST, role: str = ""
 ) -> None:
-    """Change the messages to what a client with these capabilities knows.
+    """Convert the messages in place for a client with these capabilities.
 
     Args:
-        role: written to `allocation_info`; "" leaves that as it is.
+        role: The role for `allocation_info`, or "" to leave that field unchanged.
     """
     is_multi_role = "MULTI_ROLE" in capabilities
     is_refined = "RESERVATION_REFINEMENT" in capabilities

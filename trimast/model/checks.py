@@ -7,7 +7,7 @@ from trimast.model.value import Value
 
 
 class ProbeKind(StrEnum):
-    """Named as in `mesos.v1.CheckInfo.Type`."""
+    """The kind of a check, named as in `mesos.v1.CheckInfo.Type`."""
 
     COMMAND = "command"
     HTTP = "http"

@@ -11,13 +11,13 @@ from trimast.model.resource_kind import Kind, kinds_in, rekeyed
 from trimast.model.resources import NOTHING, Resources
 from trimast.model.value import Value
 
-TAKEN_PATHS: Final = frozenset({"stdout", "stderr", "group"})
+RESERVED_PATHS: Final = frozenset({"stdout", "stderr", "group"})
 """Names that every sandbox already contains."""
 PATH_CHARS_MAX: Final = 1024
 
 
 class OperationKind(StrEnum):
-    """Named as in `mesos.v1.Offer.Operation.Type`."""
+    """The kind of an operation, named as in `mesos.v1.Offer.Operation.Type`."""
 
     RESERVE = "reserve"
     UNRESERVE = "unreserve"
@@ -89,7 +89,7 @@ def validate_container_path(path: str) -> str | None:
     parts = path.split("/")
     if any(part in {"", ".", ".."} for part in parts):
         return f"must be relative to the sandbox and have no empty part, '.' or '..', not {path!r}"
-    if parts[0] in TAKEN_PATHS:
+    if parts[0] in RESERVED_PATHS:
         return f"must not be {parts[0]!r}, which is reserved in the sandbox"
     return None
 
@@ -115,7 +115,7 @@ def _without_volume(kind: Kind) -> Kind:
 
 
 class OperationState(StrEnum):
-    """Named as in `mesos.v1.OperationState`, without its prefix.
+    """The state of an operation, named as in `mesos.v1.OperationState` without its prefix.
 
     Masters send PENDING, FINISHED, ERROR, UNREACHABLE and UNKNOWN; the SDK adds DROPPED.
     """

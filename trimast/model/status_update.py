@@ -21,7 +21,7 @@ class StatusSource(StrEnum):
 
 
 class StatusReason(StrEnum):
-    """Named as in `mesos.v1.TaskStatus.Reason`, without its prefix."""
+    """The reason for a status, named as in `mesos.v1.TaskStatus.Reason` without its prefix."""
 
     AGENT_DISCONNECTED = "agent_disconnected"
     AGENT_DRAINING = "agent_draining"
@@ -65,7 +65,7 @@ class StatusUpdate(Value):
 
     Attributes:
         uuid: 16 bytes for a committed update, which is sent until the framework acknowledges
-            it; b"" for an answer to a query, which is sent once.
+            it; b"" for a response to a query, which is sent once.
         sequence: counts the agent's reports about this task from 1; 0 on a master's.
         fence: of the launch that an agent reports about; 0 on a master's.
         timestamp_ms: wall clock; for display only.

@@ -16,7 +16,7 @@ from trimast.model.value import Value
 
 
 class Visibility(StrEnum):
-    """Named as in `mesos.v1.DiscoveryInfo.Visibility`."""
+    """The scope of discovery information, named as in `mesos.v1.DiscoveryInfo.Visibility`."""
 
     FRAMEWORK = "framework"
     CLUSTER = "cluster"
@@ -49,7 +49,7 @@ class DiscoveryInfo(Value):
 
 
 class ExecutorKind(StrEnum):
-    """Named as in `mesos.v1.ExecutorInfo.Type`."""
+    """The kind of an executor, named as in `mesos.v1.ExecutorInfo.Type`."""
 
     CUSTOM = "custom"
     """A program of the framework that uses the executor API."""
@@ -130,9 +130,8 @@ def network_of(task: TaskInfo) -> Network:
     return container.network if container.image is None else container.image.network
 
 
-# Refuses combinations of task settings that are valid only on their own.
-#
-# Applied to new launches and not to the log: entries there passed the rules of their release.
+# The rules below reject invalid combinations of task settings. They apply to new launches only:
+# entries in the log have passed the rules of the release that wrote them.
 
 
 def validate_task_settings(task: TaskInfo) -> str | None:

@@ -6,7 +6,7 @@ from typing import Final
 
 
 class TaskState(StrEnum):
-    """Named as in `mesos.v1.TaskState`, without its prefix."""
+    """The state of a task, named as in `mesos.v1.TaskState` without its prefix."""
 
     STAGING = "staging"
     STARTING = "starting"
@@ -54,7 +54,7 @@ NEXT_STATES: Final[Mapping[TaskState, frozenset[TaskState]]] = {
     # An unreachable task may still run: when its agent reconnects, the agent's state counts.
     TaskState.UNREACHABLE: _ENDS
     | {TaskState.STAGING, TaskState.STARTING, TaskState.RUNNING, TaskState.KILLING},
-    # Never the state of a task in the registry: an answer to a query about an unknown task.
+    # The response to a query about an unknown task. No task in the registry has this state.
     TaskState.UNKNOWN: frozenset(),
     **{end: frozenset() for end in TERMINAL_STATES},
 }

@@ -30,7 +30,7 @@ class ContentMissing(Exception):
 async def store_content(finder: LeaderFinder, data: bytes, timeout_s: float) -> str:
     """Store a file on a majority of the masters, so that it outlives each of them.
 
-    They delete it an hour after the last job that needs it has ended, or when space is short.
+    They delete it an hour after the last job that needs it has finished, or when space is short.
 
     Returns:
         The URI for the agents that need it.

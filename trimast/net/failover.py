@@ -17,7 +17,7 @@ from trimast.net.leader_finder import LeaderAddress, LeaderFinder, NoLeader
 
 OVERDUE_INTERVALS: Final = 1.2
 """After this many intervals without a heartbeat, the client looks for another leader."""
-ASK_FOR_S: Final = 1.0
+QUERY_TIMEOUT_S: Final = 1.0
 LEADERS_MAX: Final = 2
 """A request may be what crashed a leader, so it is sent to at most this many leaders."""
 RETRY_S: Final = 0.02
@@ -67,8 +67,8 @@ class LeadersFailed(NoResponse):
     def __init__(self, leaders: list[str], outcome: Outcome = Outcome.UNKNOWN) -> None:
         names = " and ".join(dict.fromkeys(leaders))  # One may have been restarted in between.
         super().__init__(
-            f"{names} ended during this request, and {outcome.value}; before you repeat it, look"
-            " into the logs for the reason"
+            f"{names} failed during this request, and {outcome.value}; check the logs for "
+            "the cause before you retry"
         )
         self.leaders = leaders
 
@@ -149,8 +149,8 @@ async def _send_once(finder: LeaderFinder, ask: Request[ReplyT], timeout_s: floa
                 return await ask(finder.channel(leader.grpc))
         except TimeoutError:
             raise NoResponse(
-                f"{leader.master_id} leads, but has not answered for {timeout_s:g} s; before you"
-                " repeat a request, look what became of it"
+                f"the leader {leader.master_id} has not responded for {timeout_s:g} s; "
+                "check whether the request took effect before you retry"
             ) from None
         except grpc.aio.AioRpcError as error:
             failure = failure_of(error)
@@ -200,7 +200,7 @@ async def next_leader(
         while True:
             await _either(reported, heartbeats)
             with contextlib.suppress(NoLeader):
-                return await finder.find(ASK_FOR_S, epoch_min=leader.epoch + 1)
+                return await finder.find(QUERY_TIMEOUT_S, epoch_min=leader.epoch + 1)
     finally:
         reported.cancel()
 
@@ -213,10 +213,10 @@ async def _either(reported: "asyncio.Task[None]", heartbeats: Heartbeats) -> Non
         overdue.cancel()
 
 
-ASK_AGAIN_S: Final = 600.0
+QUERY_RETRY_S: Final = 600.0
 """Timeout of one call, since firewalls may drop idle connections."""
 FIRST_WAIT_MS: Final = 200
-MOST_WAIT_MS: Final = 30_000
+WAIT_MAX_MS: Final = 30_000
 CONNECT_WITHIN_S: Final = 5.0
 """After a failover, agents that need another connection open it within this time, at random: the
 first moments are for the links to the new leader."""
@@ -238,7 +238,7 @@ async def wait_for_later_epoch(finder: LeaderFinder, leader: LeaderAddress) -> N
         for address in (*connected, *random.sample(left, len(left))):
             if await _watch_master(finder, address, leader.epoch):
                 return
-        wait_ms = retry_delay_ms(attempt, random, first_ms=FIRST_WAIT_MS, most_ms=MOST_WAIT_MS)
+        wait_ms = retry_delay_ms(attempt, random, first_ms=FIRST_WAIT_MS, most_ms=WAIT_MAX_MS)
         await asyncio.sleep(wait_ms / 1000)
 
 
@@ -247,7 +247,7 @@ async def _watch_master(finder: LeaderFinder, address: str, epoch: int) -> bool:
     stub = finder.stub(address)
     while True:
         try:
-            async with asyncio.timeout(ASK_AGAIN_S):
+            async with asyncio.timeout(QUERY_RETRY_S):
                 reply = await stub.WatchLeader(cluster_pb2.WatchLeaderRequest(epoch=epoch))
         except TimeoutError:
             continue

@@ -62,7 +62,7 @@ async def batches(
         while (reply := await _next(call, idle_timeout_s)) is not grpc.aio.EOF:
             yield reply
     finally:
-        call.cancel()  # Has no effect if the call has ended.
+        call.cancel()  # This has no effect if the call has finished.
 
 
 async def _next(call: grpc.aio.UnaryStreamCall[Any, ReplyT], idle_timeout_s: float) -> Any:

@@ -36,9 +36,9 @@ respond.
 """
 FIRST_WAIT_MS: Final = 50
 EAGER_WAIT_MS: Final = 100
-MOST_WAIT_MS: Final = 500
+WAIT_MAX_MS: Final = 500
 EAGER_ROUNDS: Final = 40
-"""Number of short rounds (EAGER_WAIT_MS) while masters answer, since elections are short."""
+"""The number of short rounds (EAGER_WAIT_MS) while masters respond, since elections are short."""
 CONNECTED_ROUNDS: Final = 5
 """The first rounds only query connected masters and the leader that they name.
 
@@ -82,11 +82,11 @@ class NoLeader(Exception):
     """
 
     def __init__(self, answers: Mapping[str, MasterResponse]) -> None:
-        details = "; ".join(f"{address} {answer.text}" for address, answer in answers.items())
+        details = "; ".join(f"{address} {response.text}" for address, response in answers.items())
         self.is_refusal = _are_refusals(answers)
         what = "no master serves this user" if self.is_refusal else "no master leads"
         super().__init__(f"{what}: {details or 'no master has been asked'}")
-        self.answers = {address: answer.text for address, answer in answers.items()}
+        self.answers = {address: response.text for address, response in answers.items()}
 
 
 class LeaderFinder:
@@ -129,7 +129,7 @@ class LeaderFinder:
         self._port_owners = None if allow_users is None else PortOwners(allow_users)
         self._channels: dict[str, grpc.aio.Channel] = {}
         self._stubs: dict[str, cluster_pb2_grpc.ClusterStub] = {}
-        self._answers: dict[str, MasterResponse] = {}
+        self._responses: dict[str, MasterResponse] = {}
         self._leader_unreachable_since_ms: int | None = None
 
     @property
@@ -139,7 +139,7 @@ class LeaderFinder:
 
     def no_leader(self) -> NoLeader:
         """Return a `NoLeader` error with the last response of each master."""
-        return NoLeader(self._answers)
+        return NoLeader(self._responses)
 
     def channel(self, address: str) -> grpc.aio.Channel:
         """Return the shared channel to a master. Do not close it."""
@@ -204,7 +204,7 @@ class LeaderFinder:
             )
             if leader is not None:
                 return leader
-            if rounds and not self.agent and _are_refusals(self._answers):
+            if rounds and not self.agent and _are_refusals(self._responses):
                 raise self.no_leader()
             wait_s = self._wait_ms(rounds) / 1000
             await asyncio.sleep(_at_most(wait_s, left_s))
@@ -219,12 +219,12 @@ class LeaderFinder:
             await channel.close()
 
     def _wait_ms(self, rounds: int) -> int:
-        eager = _has(ResponseKind.SERVES, self._answers) and rounds < EAGER_ROUNDS
+        eager = _has(ResponseKind.SERVES, self._responses) and rounds < EAGER_ROUNDS
         return retry_delay_ms(
             rounds,
             self._random,
             first_ms=FIRST_WAIT_MS,
-            most_ms=EAGER_WAIT_MS if eager else MOST_WAIT_MS,
+            most_ms=EAGER_WAIT_MS if eager else WAIT_MAX_MS,
         )
 
     def connected(self) -> list[str]:
@@ -282,7 +282,7 @@ class LeaderFinder:
     async def _query(self, address: str, timeout_s: float) -> cluster_pb2.GetLeaderReply | None:
         reason = self.validate_port_owner(address, is_connected=False)
         if reason is not None:
-            self._answers[address] = MasterResponse(ResponseKind.FAILS, reason)
+            self._responses[address] = MasterResponse(ResponseKind.FAILS, reason)
             return None
         stub = self.stub(address)
         request = cluster_pb2.GetLeaderRequest(
@@ -292,12 +292,12 @@ class LeaderFinder:
             reply = await stub.GetLeader(request, timeout=timeout_s)
         except grpc.aio.AioRpcError as error:
             is_late = error.code() is grpc.StatusCode.DEADLINE_EXCEEDED
-            if is_late and timeout_s < QUERY_TIMEOUT_S and address in self._answers:
+            if is_late and timeout_s < QUERY_TIMEOUT_S and address in self._responses:
                 # `find` shortened the timeout, so the previous response is more informative.
                 return None
-            self._answers[address] = _failure(error)
+            self._responses[address] = _failure(error)
             return None
-        self._answers[address] = MasterResponse(ResponseKind.SERVES, _describe_reply(reply))
+        self._responses[address] = MasterResponse(ResponseKind.SERVES, _describe_reply(reply))
         return reply
 
     def validate_port_owner(self, address: str, *, is_connected: bool) -> str | None:
@@ -321,7 +321,7 @@ class LeaderFinder:
 
 
 def _has(kind: ResponseKind, answers: Mapping[str, MasterResponse]) -> bool:
-    return any(answer.kind is kind for answer in answers.values())
+    return any(response.kind is kind for response in answers.values())
 
 
 def _are_refusals(answers: Mapping[str, MasterResponse]) -> bool:

@@ -1,7 +1,7 @@
 """Converts values to protobuf messages whose fields have the same names, and back.
 
-The functions are generated once for each pair of types, as `dataclasses` does it, and are as fast
-as if they were written by hand. What one side has and the other lacks is an error at import.
+The functions are generated once for each pair of types, as in `dataclasses`, and are as fast as
+handwritten ones. A field that exists on only one side is an error at import time.
 """
 
 import types
@@ -22,11 +22,11 @@ MessageT = TypeVar("MessageT", bound=Message)
 
 @dataclass(frozen=True, slots=True)
 class Converter:
-    """Functions for a type of values whose message has other names, or that needs checks.
+    """Custom conversion functions, for a type whose message has other names or needs validation.
 
     Attributes:
-        write: returns a message, a scalar, or several messages for a repeated field.
-        read: the reverse. Raises ValueError.
+        write: Returns a message, a scalar, or several messages for a repeated field.
+        read: The inverse of `write`. Raises ValueError.
     """
 
     write: Callable[[Any], Any]
@@ -34,8 +34,8 @@ class Converter:
 
 
 Converters = Mapping[Any, "Converter | MessageMap[Any, Any]"]
-"""By type, or for single fields by their name."""
-NOTHING_MORE: Final[Converters] = types.MappingProxyType({})
+"""Converters by type, or by field name for single fields."""
+NO_CONVERTERS: Final[Converters] = types.MappingProxyType({})
 
 
 class MessageMap(Generic[ValueT, MessageT]):
@@ -43,7 +43,7 @@ class MessageMap(Generic[ValueT, MessageT]):
 
     Args:
         converters: Custom converters for nested types. Other nested values are mapped by name.
-        besides: Fields that only one side has, and that the caller handles.
+        exclude: Fields that only one side has, and that the caller handles.
 
     Attributes:
         value_type: The type of the values.
@@ -55,9 +55,9 @@ class MessageMap(Generic[ValueT, MessageT]):
         self,
         value_type: type[ValueT],
         message_type: type[MessageT],
-        converters: Converters = NOTHING_MORE,
+        converters: Converters = NO_CONVERTERS,
         *,
-        besides: Iterable[str] = (),
+        exclude: Iterable[str] = (),
     ) -> None:
         self.value_type: Final = value_type
         self._message_type: Final = message_type
@@ -65,18 +65,18 @@ class MessageMap(Generic[ValueT, MessageT]):
         self._names: dict[str, Any] = {"Value": value_type}
         hints = get_type_hints(value_type)
         sent: dict[str, Any] = dict(message_type.DESCRIPTOR.fields_by_name.items())
-        for name in besides:
+        for name in exclude:
             sent.pop(name, None)
         statements, arguments = ["pass"], []
         for field in _fields_of(value_type):
-            if field.name in besides:
+            if field.name in exclude:
                 continue
             target = sent.pop(field.name, None)
             if target is None:
                 raise TypeError(f"{message_type.__name__} lacks {value_type.__name__}.{field.name}")
             kind = field.name if field.name in converters else hints[field.name]
-            statements.append(self._writing(kind, f"value.{field.name}", target))
-            arguments.append(f"{field.name}={self._reading(kind, field, target)}")
+            statements.append(self._write_source(kind, f"value.{field.name}", target))
+            arguments.append(f"{field.name}={self._read_source(kind, field, target)}")
         if sent:
             raise TypeError(f"{value_type.__name__} lacks {', '.join(sent)}")
         source = "def fill(message, value):\n" + indent("\n".join(statements), "    ") + "\n"
@@ -96,23 +96,23 @@ class MessageMap(Generic[ValueT, MessageT]):
         self._names[name] = what
         return name
 
-    def _writing(self, kind: Any, value: str, target: FieldDescriptor) -> str:
-        """Statements that write the expression `value` to its field."""
+    def _write_source(self, kind: Any, value: str, target: FieldDescriptor) -> str:
+        """Return statements that write the expression `value` to its field."""
         field = f"message.{target.name}"
         inner = _optional(kind)
         if inner is not None:
-            return f"if {value} is not None:\n{indent(self._writing(inner, value, target), '    ')}"
-        is_many = get_origin(kind) is tuple and kind not in self._converters
-        kind = get_args(kind)[0] if is_many else kind
+            return f"if {value} is not None:\n{indent(self._write_source(inner, value, target), '    ')}"
+        is_repeated = get_origin(kind) is tuple and kind not in self._converters
+        kind = get_args(kind)[0] if is_repeated else kind
         nested = self._nested(kind, target)
         if nested is not None:
             fill = self._named(nested.fill)
-            if is_many:
+            if is_repeated:
                 return f"for each in {value}:\n    {fill}({field}.add(), each)"
             return f"{field}.SetInParent()\n{fill}({field}, {value})"
         if kind in self._converters:
             write = self._named(self._converters[kind].write)
-            if is_many:
+            if is_repeated:
                 return f"{field}.extend(map({write}, {value}))"
             if target.is_repeated:
                 return f"{field}.extend({write}({value}))"
@@ -121,30 +121,30 @@ class MessageMap(Generic[ValueT, MessageT]):
             return f"{field} = {write}({value})"
         if target.enum_type is not None:
             value = f"{self._named(_numbers(kind, target))}[{value}]"
-        return f"{field}.extend({value})" if is_many else f"{field} = {value}"
+        return f"{field}.extend({value})" if is_repeated else f"{field} = {value}"
 
-    def _reading(self, kind: Any, place: Any, target: FieldDescriptor) -> str:
-        """An expression with the value of a field."""
+    def _read_source(self, kind: Any, value_field: Any, target: FieldDescriptor) -> str:
+        """Return an expression that reads the value of a field."""
         field = f"message.{target.name}"
-        is_there = f"message.HasField('{target.name}')" if target.has_presence else field
+        is_set = f"message.HasField('{target.name}')" if target.has_presence else field
         inner = _optional(kind)
         if inner is not None:
-            return f"{self._reading(inner, place, target)} if {is_there} else None"
-        is_many = get_origin(kind) is tuple and kind not in self._converters
-        read = self._reader(get_args(kind)[0] if is_many else kind, target)
-        if is_many:
+            return f"{self._read_source(inner, value_field, target)} if {is_set} else None"
+        is_repeated = get_origin(kind) is tuple and kind not in self._converters
+        read = self._reader(get_args(kind)[0] if is_repeated else kind, target)
+        if is_repeated:
             return f"tuple({field})" if read is None else f"tuple(map({read}, {field}))"
         value = field if read is None else f"{read}({field})"
         if (
             target.message_type is not None
-            and place.default not in (MISSING, NODEFAULT)
-            and place.default
+            and value_field.default not in (MISSING, NODEFAULT)
+            and value_field.default
         ):
-            return f"{value} if {is_there} else {self._named(place.default)}"
+            return f"{value} if {is_set} else {self._named(value_field.default)}"
         return value
 
     def _reader(self, kind: Any, target: FieldDescriptor) -> str | None:
-        """The name of a function; None if the message has the value itself."""
+        """Return the name of the conversion function, or None if no conversion is needed."""
         converter = self._converters.get(kind) or self._nested(kind, target)
         if converter is not None:
             return self._named(converter.read)
@@ -181,6 +181,6 @@ def _optional(kind: Any) -> Any:
 
 
 def _numbers(kind: Any, target: FieldDescriptor) -> dict[Any, int]:
-    """Members of an enum, by their names in the message."""
+    """Return the protobuf number of each member of an enum, matched by name."""
     assert target.enum_type is not None
     return {each: target.enum_type.values_by_name[each.name].number for each in kind}

@@ -21,9 +21,9 @@ class BadMessage(ValueError):
 
 
 def reads_a_message(read: Callable[_Arguments, _Value]) -> Callable[_Arguments, _Value]:
-    """Wraps a function that converts a message of a client, so that it raises only `BadMessage`.
+    """Wrap a function that converts a client's message, so that it raises only `BadMessage`.
 
-    Reading changes nothing, so whatever goes wrong there is wrong with the message.
+    A conversion has no side effects, so any exception means that the message is invalid.
     """
 
     @wraps(read)
@@ -48,10 +48,8 @@ def missing_fields(message: Message) -> str:
     return ""
 
 
-# Checks that the strings of a message are valid UTF-8.
-#
-# Protobuf checks this only for proto3. In messages of proto2, like all of Mesos, it accepts invalid
-# strings and returns them as `bytes`, which would cause errors far away from the API.
+# UTF-8 validation. Protobuf validates strings only in proto3. In proto2, which all Mesos messages
+# use, it returns invalid strings as `bytes`, which would cause errors far away from the API.
 
 MESSAGES_MAX: Final = 150_000
 """The maximum number of nested messages in one message."""
@@ -83,8 +81,11 @@ def check_text(message: Message) -> None:
 
 @cache
 def _strict_twin(root: Descriptor) -> type[Message]:
-    """A message of proto3 with the strings of `root`. Its parser checks them many times faster than
-    `_first_invalid`, but does not say where the error is."""
+    """Return a proto3 message type with the string fields of `root`.
+
+    Its parser validates them many times faster than `_first_invalid`, but does not locate the
+    error.
+    """
     file = FileDescriptorProto(name="twin.proto", syntax="proto3")
     kinds = [root]
     for number, kind in enumerate(kinds):  # The list grows meanwhile.

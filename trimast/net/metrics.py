@@ -54,7 +54,7 @@ def add_metrics_route(app: web.Application, registry: CollectorRegistry) -> None
 def _measure_responses(app: web.Application, registry: CollectorRegistry) -> None:
     counter = Counter(
         "trimast_http_responses",
-        "HTTP responses that were begun, by endpoint and status.",
+        "HTTP responses started, by endpoint and status.",
         ["route", "code"],
         registry=registry,
     )

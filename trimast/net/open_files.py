@@ -8,8 +8,8 @@ from trimast.net.http_server import CONNECTIONS_MAX
 
 OWN_FILES_MAX: Final = 512
 """Reserved for the log, snapshots and connections to other masters."""
-ENOUGH_FILES: Final = 1_048_576
-"""Assumed where the system has no limit."""
+UNLIMITED_FILES: Final = 1_048_576
+"""The limit to assume if the system has none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +31,7 @@ def raise_open_files_limit() -> int:
 def share_open_files(open_files: int, *, http_max: int) -> ConnectionShares:
     """Divide the process's limit of open files between gRPC and at most `http_max` for HTTP."""
     if open_files == resource.RLIM_INFINITY:
-        open_files = ENOUGH_FILES
+        open_files = UNLIMITED_FILES
     for_clients = open_files - min(OWN_FILES_MAX, open_files // 4)
     http = min(http_max, for_clients // 3)
     return ConnectionShares(grpc=for_clients - http, http=http)

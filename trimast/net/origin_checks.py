@@ -15,8 +15,6 @@ from aiohttp import web
 from trimast.model.addresses import address_in, is_loopback, origin_of
 from trimast.net.http_server import json_error
 
-# Checks the `Host` header against the names of this server, to prevent DNS rebinding.
-#
 # With DNS rebinding, a web site makes its own name resolve to this server, so that browsers treat
 # both as one site. Only the `Host` header reveals it.
 
@@ -43,7 +41,7 @@ class HostNames:
     def look_up(self) -> None:
         """Look up the full name of this machine in the background, unless it listens on loopback.
 
-        Until the resolver answers, only the other names are valid.
+        Until the resolver responds, only the other names are valid.
         """
         if not self._is_local:
             threading.Thread(target=self._look_up, name="own-host-name", daemon=True).start()
@@ -114,7 +112,8 @@ class CrossSiteGuard:
         if not self._names.include(request.headers.get("Host", "")):
             return OTHER_NAME
         if "jsonp" in request.query:
-            # Any page can load a script from here, and JSONP passes the answer to its function.
+            # Any web page can load a script from here, and JSONP passes the response to its
+            # function.
             return None if self._may_use_jsonp(request) else NO_JSONP
         if is_cross_site(request.method, request.headers) and not self._is_trusted(request):
             return OTHER_SITE

@@ -81,10 +81,9 @@ async def rest(rest_s: float = REST_S) -> None:
     await asyncio.sleep(rest_s)
 
 
-# Parses large input in a thread, so that heartbeats and other clients do not wait for it.
-#
-# A few megabytes take up to half a second, and a leader that is unresponsive for that long loses
-# its leadership. Python switches threads every 5 ms.
+# Large input is parsed in a thread, so that heartbeats and other clients do not wait for it. A few
+# megabytes take up to half a second, and a leader that is unresponsive for that long loses its
+# leadership. Python switches threads every 5 ms.
 
 _Arguments = ParamSpec("_Arguments")
 _Value = TypeVar("_Value")

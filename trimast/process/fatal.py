@@ -14,7 +14,7 @@ FATAL_EXIT_CODE: Final = 70
 """As in sysexits.h: an error inside the program."""
 
 _NO_MEMORY_TO_LOG: Final = (
-    b"critical process_ends error='out of memory, even to log why: raise the limit of its unit or "
+    b"critical process_aborted error='out of memory, cannot log the cause: raise the limit of its unit or "
     b"container, or free memory on the machine, then start it again'\n"
 )
 

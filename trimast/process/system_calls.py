@@ -72,8 +72,8 @@ def spawn_session(
     variables = [f"{name}={value}" for name, value in environment.items()]
     _LIBC.posix_spawn_file_actions_init(actions)
     try:
-        for place, file in enumerate(files):
-            _LIBC.posix_spawn_file_actions_adddup2(actions, file, place)
+        for descriptor, file in enumerate(files):
+            _LIBC.posix_spawn_file_actions_adddup2(actions, file, descriptor)
         error = _LIBC.posix_spawn(
             ctypes.byref(pid),
             _strings([path])[0],

@@ -24,7 +24,7 @@ from agent.core.gpus import gpu_labels
 from agent.core.log_effects import LogExecutorEvent
 from agent.core.records import StatusReported
 from agent.core.state import AgentState, Stamps
-from agent.core.tasks.reports import end_by_agent, report_end, status_of_executor, write_report
+from agent.core.tasks.reports import finish_task, report_terminal, status_of_executor, write_report
 from agent.core.tasks.task import Phase, Task
 from agent.core.timers import Timer, TimerKind
 from trimast.model.agent_link import ExecutorMessage, MessageFromExecutor, ShutDownExecutor
@@ -43,7 +43,7 @@ def on_executor_subscribed(
     if executor.stream_id is not None:
         effects.append(CloseExecutorStream(executor.key, executor.stream_id))
     executor.stream_id = event.stream_id
-    state.timers.cancel(Timer(TimerKind.EXECUTOR_SILENT, executor.key))
+    state.timers.cancel(Timer(TimerKind.EXECUTOR_SUBSCRIPTION, executor.key))
     hello = Subscribed(executor.key.framework_id, executor.metadata, executor.fence)
     effects += [
         LogExecutorEvent(executor.key, executor.fence, "subscribed"),
@@ -93,7 +93,7 @@ def _reconcile_recovered_tasks(
         if task.stream.made or key.task_id in event.tasks:
             continue
         was_killed = task.kill is not None and task.kill.by_order
-        effects += end_by_agent(
+        effects += finish_task(
             state,
             stamps,
             task,
@@ -113,10 +113,8 @@ def _repeat_kills(state: AgentState, executor: Executor) -> list[AgentEffect]:
     ]
 
 
-# Turns the statuses that executors report into reports of the agent, and acknowledges them.
-#
-# An executor repeats a status until it is acknowledged. That happens once the masters have
-# committed the status: from then on, its delivery does not depend on this machine.
+# Status updates. An executor resends a status until the agent acknowledges it, which happens once
+# the masters have committed it. From then on, its delivery does not depend on this machine.
 
 
 def on_executor_reported(state: AgentState, event: ExecutorReported) -> list[AgentEffect]:
@@ -137,7 +135,7 @@ def accept_status(
         return acknowledge(executor, status.task_id, status.uuid)
     report = _report(state, executor, task, status)
     if status.state.is_terminal:
-        return report_end(state, task, report)
+        return report_terminal(state, task, report)
     return write_report(state, task, report)
 
 

@@ -54,7 +54,7 @@ class Executor:
     is_recovered: bool = False
     is_resized: bool = True
     ending: Kill | None = None
-    verdict: StatusReason | None = None
+    failure_reason: StatusReason | None = None
     pid: int = 0
     start_ticks: int = 0
     boot_id: str = ""

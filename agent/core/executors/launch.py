@@ -1,4 +1,4 @@
-"""Starts executors, hands tasks to them, and adjusts their resource limits."""
+"""Starts executors, delivers tasks to them, and adjusts their resource limits."""
 
 from collections.abc import Iterator
 
@@ -19,7 +19,7 @@ from agent.core.gpus import TooFewGpus, choose_gpus, gpu_labels, gpu_variables
 from agent.core.log_effects import LogExecutorEvent
 from agent.core.records import ExecutorAccepted, ProcessSpawned, Record
 from agent.core.state import AgentState, Stamps
-from agent.core.tasks.reports import end_by_agent
+from agent.core.tasks.reports import finish_task
 from agent.core.tasks.task import Kill, Phase, Task
 from agent.core.timers import Timer, TimerKind
 from agent.core.write_ahead import write
@@ -36,20 +36,19 @@ from trimast.model.task_lifecycle import TaskState
 
 def assign_executor(
     state: AgentState, run: RunTask, task: Task, stamps: Stamps
-) -> tuple[list[Record], str]:
+) -> tuple[list[Record], str | None]:
     """Assign a new task to its executor, creating the executor if necessary.
 
     Returns:
-        The records to write with the task's record, and a rejection message or "". The task is
-            rejected if its executor lacks GPUs, is shutting down, or differs from one with the same
-            id.
+        The records to write with the task's record, and an error or None. The task is rejected if
+            its executor lacks GPUs, is shutting down, or differs from one with the same id.
     """
     info = run.task.executor
     assert info is not None
     key = ExecutorKey(run.key.framework_id, info.executor_id)
     executor = state.executors.get(key)
     if _has_lost_its_group(state, task):
-        return [], "Another task of its group has ended"
+        return [], "Another task of its group has terminated"
     if executor is None:
         try:
             gpus = choose_gpus(state, info.resources)
@@ -62,13 +61,12 @@ def assign_executor(
         executor = Executor(key, run.fence, Phase.ACCEPTED, metadata)
         state.executors[key] = executor
         executor.tasks[task.key] = None
-        return [ExecutorAccepted(key, run.fence, metadata)], ""
+        return [ExecutorAccepted(key, run.fence, metadata)], None
     executor.tasks[task.key] = None
     executor.is_resized = True
     state.timers.cancel(Timer(TimerKind.EXECUTOR_IDLE, key))
     if executor.ending is None and executor.metadata.info.is_same_as(info):
-        return [], ""
-    return [], "An executor with the same id still runs, and is ending or has another description"
+        return [], None    return [], "An executor with the same id is shutting down, or has a different ExecutorInfo"
 
 
 def _has_lost_its_group(state: AgentState, task: Task) -> bool:
@@ -132,8 +130,8 @@ def _link(state: AgentState, executor: Executor, task: Task) -> list[AgentEffect
     assert state.agent_id is not None
     assert task.info is not None
     volumes = tuple(volumes_in(task.info.resources))
-    place = (executor.key, executor.fence)
-    return [LinkVolumes(state.agent_id, task.key, task.fence, *place, volumes)]
+    target = (executor.key, executor.fence)
+    return [LinkVolumes(state.agent_id, task.key, task.fence, *target, volumes)]
 
 
 def _mark_delivered(task: Task) -> TaskInfo:
@@ -188,14 +186,14 @@ def on_executor_started(
         LogExecutorEvent(executor.key, executor.fence, "found" if is_recovered else "started")
     ]
     if is_new:
-        place = (event.pid, event.start_ticks, executor.boot_id)
+        process = (event.pid, event.start_ticks, executor.boot_id)
         effects.append(
-            write(state, [ProcessSpawned(executor.key.process_key, executor.fence, *place)])
+            write(state, [ProcessSpawned(executor.key.process_key, executor.fence, *process)])
         )
     if executor.stream_id is None:
         rules = state.rules
-        timeout_ms = rules.executor_return_ms if is_recovered else rules.executor_registration_ms
-        state.timers.set(Timer(TimerKind.EXECUTOR_SILENT, executor.key), now_ms + timeout_ms)
+        timeout_ms = rules.executor_reregistration_ms if is_recovered else rules.executor_registration_ms
+        state.timers.set(Timer(TimerKind.EXECUTOR_SUBSCRIPTION, executor.key), now_ms + timeout_ms)
     if event.asked is not None and executor.ending is None:
         due_ms = now_ms + shutdown_grace_ms(state, executor)
         executor.ending = Kill(due_ms, event.asked is StopReason.BY_ORDER)
@@ -212,11 +210,11 @@ def on_volumes_linked(state: AgentState, event: VolumesLinked, stamps: Stamps) -
     task = state.tasks.get(event.key)
     if task is None or task.fence != event.fence or task.phase is not Phase.STARTING:
         return []  # The task was killed in the meantime, or its executor has exited.
-    if not event.why_not:
+    if event.error is None:
         task.has_volumes = True
         return deliver_waiting(state, executor_of(state, task))
-    return end_by_agent(
-        state, stamps, task, TaskState.FAILED, StatusReason.CONTAINER_LAUNCH_FAILED, event.why_not
+    return finish_task(
+        state, stamps, task, TaskState.FAILED, StatusReason.CONTAINER_LAUNCH_FAILED, event.error
     )
 
 

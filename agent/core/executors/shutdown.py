@@ -1,4 +1,4 @@
-"""Shuts executors down, and reports the tasks of an executor that has exited."""
+"""Shuts executors down, reports their tasks when they exit, and builds their environment."""
 
 from signal import strsignal
 from typing import Final
@@ -17,7 +17,7 @@ from agent.core.log_effects import LogExecutorEvent
 from agent.core.records import ExecutorEnded
 from agent.core.state import AgentState, ExecutorEndWritten, Stamps
 from agent.core.tasks.exceeded_limits import memory_limitation, memory_message
-from agent.core.tasks.reports import end_by_agent, write_everything
+from agent.core.tasks.reports import finish_task, write_everything
 from agent.core.tasks.task import Kill, Phase, Task
 from agent.core.timers import Timer, TimerKind
 from agent.core.write_ahead import write
@@ -78,14 +78,14 @@ def on_executor_kill_due(executor: Executor) -> list[AgentEffect]:
 def on_subscription_timeout(executor: Executor, now_ms: int) -> list[AgentEffect]:
     """Kill an executor that did not subscribe in time."""
     is_recovered = executor.is_recovered
-    executor.verdict = (
+    executor.failure_reason = (
         StatusReason.EXECUTOR_REREGISTRATION_TIMEOUT
         if is_recovered
         else StatusReason.EXECUTOR_REGISTRATION_TIMEOUT
     )
     executor.ending = executor.ending or Kill(now_ms, by_order=True)
     return [
-        LogExecutorEvent(executor.key, executor.fence, "asked_to_end", executor.verdict),
+        LogExecutorEvent(executor.key, executor.fence, "asked_to_end", executor.failure_reason),
         KillProcess(executor.key.process_key, executor.fence),
     ]
 
@@ -111,13 +111,15 @@ def on_executor_ended(
 ) -> list[AgentEffect]:
     """Handle the exit of an executor's process, which terminates all of its tasks."""
     message = _describe_exit(event)
-    if executor.verdict is not None:
-        message = f"Executor terminated: it did not subscribe {_TIMEOUT_DETAILS[executor.verdict]}"
+    if executor.failure_reason is not None:
+        message = (
+            f"Executor terminated: it did not subscribe {_TIMEOUT_DETAILS[executor.failure_reason]}"
+        )
     effects: list[AgentEffect] = []
     for key in list(executor.tasks):
         task = state.tasks[key]
         task_state, reason = _terminal_state(executor, task, event, state.info.boot_id)
-        effects += end_by_agent(
+        effects += finish_task(
             state, stamps, task, task_state, reason, message, limitation=_limitation(event, reason)
         )
     effects.append(LogExecutorEvent(executor.key, executor.fence, "ended", message))
@@ -130,7 +132,7 @@ def _forget(state: AgentState, executor: Executor) -> list[AgentEffect]:
     key, fence = executor.key, executor.fence
     del state.executors[key]
     state.completed.add_executor(executor)
-    kinds = (TimerKind.EXECUTOR_SILENT, TimerKind.EXECUTOR_KILL, TimerKind.EXECUTOR_IDLE)
+    kinds = (TimerKind.EXECUTOR_SUBSCRIPTION, TimerKind.EXECUTOR_KILL, TimerKind.EXECUTOR_IDLE)
     for kind in kinds:
         state.timers.cancel(Timer(kind, key))
     effects: list[AgentEffect] = []
@@ -149,8 +151,8 @@ def _terminal_state(
 ) -> tuple[TaskState, StatusReason | None]:
     if task.kill is not None and task.kill.by_order:
         return TaskState.KILLED, StatusReason.EXECUTOR_TERMINATED
-    if executor.verdict is not None:
-        return TaskState.FAILED, executor.verdict
+    if executor.failure_reason is not None:
+        return TaskState.FAILED, executor.failure_reason
     if isinstance(event, ev.StartFailed):
         return TaskState.FAILED, StatusReason.CONTAINER_LAUNCH_FAILED
     if isinstance(event, ev.ProcessMissing) and executor.metadata.boot_id == boot_id:

@@ -3,7 +3,7 @@
 from agent.core.effects import AgentEffect, RunProbe
 from agent.core.events import ProbeCompleted
 from agent.core.state import AgentState, Stamps
-from agent.core.tasks.kill import end_task, grace_of
+from agent.core.tasks.kill import grace_of, kill_task
 from agent.core.tasks.reports import make_report, write_report
 from agent.core.tasks.task import Phase, ProbePurpose, ProbeState, Task, TaskMonitoring
 from agent.core.timers import Timer, TimerKind
@@ -28,23 +28,23 @@ def begin_watching(state: AgentState, task: Task, now_ms: int, *, is_recovered: 
         return
     if watch.check is not None and task.check is None:
         task.check = CheckResult(watch.check.probe.kind)
-    began_ms = min(now_ms, task.start_ticks * TICK_MS) if is_recovered else now_ms
+    started_ms = min(now_ms, task.start_ticks * TICK_MS) if is_recovered else now_ms
     if watch.max_completion_ms is not None:
-        due_ms = began_ms + watch.max_completion_ms
+        due_ms = started_ms + watch.max_completion_ms
         state.timers.set(Timer(TimerKind.COMPLETION, task.key), due_ms)
-    for of in ProbePurpose:
-        check = _check_of(watch, of)
+    for purpose in ProbePurpose:
+        check = _check_of(watch, purpose)
         if check is not None:
-            task.probes[of] = ProbeState(began_ms)
+            task.probes[purpose] = ProbeState(started_ms)
             delay_ms = 0 if is_recovered else check.delay_ms
-            state.timers.set(Timer(TIMER_OF[of], task.key), now_ms + delay_ms)
+            state.timers.set(Timer(TIMER_OF[purpose], task.key), now_ms + delay_ms)
 
 
 def on_time_up(state: AgentState, task: Task, stamps: Stamps, now_ms: int) -> list[AgentEffect]:
     """Kill a task that has reached its maximum run time."""
-    effects = end_task(state, task, grace_of(state, task), stamps, now_ms, by_order=False)
+    effects = kill_task(state, task, grace_of(state, task), stamps, now_ms, by_order=False)
     if task.kill is not None and not task.kill.by_order:
-        task.kill.verdict = StatusReason.MAX_COMPLETION_TIME_REACHED
+        task.kill.failure_reason = StatusReason.MAX_COMPLETION_TIME_REACHED
     return effects
 
 
@@ -56,23 +56,25 @@ def is_time_up(task: Task, now_ms: int) -> bool:
     return task.start_ticks * TICK_MS + watch.max_completion_ms <= now_ms
 
 
-def on_probe_due(state: AgentState, task: Task, of: ProbePurpose, now_ms: int) -> list[AgentEffect]:
-    watch, probe_state = task.metadata.watch, task.probes.get(of)
+def on_probe_due(
+    state: AgentState, task: Task, purpose: ProbePurpose, now_ms: int
+) -> list[AgentEffect]:
+    watch, probe_state = task.metadata.watch, task.probes.get(purpose)
     if watch is None or probe_state is None or task.kill is not None:
         return []  # It is being killed, so its health does not matter.
-    check = _check_of(watch, of)
+    check = _check_of(watch, purpose)
     assert check is not None
     assert state.agent_id is not None
     if task.is_paused:
         # A paused task cannot respond.
-        state.timers.set(Timer(TIMER_OF[of], task.key), now_ms + check.interval_ms)
+        state.timers.set(Timer(TIMER_OF[purpose], task.key), now_ms + check.interval_ms)
         return []
     probe_state.tries += 1
     probe = RunProbe(
         state.agent_id,
         task.key,
         task.fence,
-        of,
+        purpose,
         probe_state.tries,
         check.probe,
         check.timeout_ms,
@@ -90,7 +92,7 @@ def on_probe_completed(
     task = state.tasks.get(event.key)
     if task is None or task.fence != event.fence or task.phase is not Phase.RUNNING:
         return []
-    watch, probe_state = task.metadata.watch, task.probes.get(event.of)
+    watch, probe_state = task.metadata.watch, task.probes.get(event.purpose)
     if (
         watch is None
         or probe_state is None
@@ -98,10 +100,10 @@ def on_probe_completed(
         or task.kill is not None
     ):
         return []
-    check = _check_of(watch, event.of)
+    check = _check_of(watch, event.purpose)
     assert check is not None
-    state.timers.set(Timer(TIMER_OF[event.of], task.key), now_ms + check.interval_ms)
-    if event.of is ProbePurpose.CHECK:
+    state.timers.set(Timer(TIMER_OF[event.purpose], task.key), now_ms + check.interval_ms)
+    if event.purpose is ProbePurpose.CHECK:
         return _record_result(state, task, event.result, stamps)
     assert watch.health_check is not None
     if event.is_healthy:
@@ -119,13 +121,13 @@ def _record_failure(
     now_ms: int,
 ) -> list[AgentEffect]:
     probe_state = task.probes[ProbePurpose.HEALTH]
-    if not probe_state.was_healthy and now_ms - probe_state.began_ms <= health.grace_ms:
+    if not probe_state.was_healthy and now_ms - probe_state.started_ms <= health.grace_ms:
         return []
     probe_state.failures += 1
     effects = _record_health(state, task, False, detail, stamps)
     if probe_state.failures >= health.failures_max:
         grace_ms = grace_of(state, task)
-        effects += end_task(state, task, grace_ms, stamps, now_ms, by_order=True)
+        effects += kill_task(state, task, grace_ms, stamps, now_ms, by_order=True)
     return effects
 
 
@@ -163,7 +165,7 @@ def _report(
     return write_report(state, task, report)
 
 
-def _check_of(watch: TaskMonitoring, of: ProbePurpose) -> Check | None:
-    if of is ProbePurpose.CHECK:
+def _check_of(watch: TaskMonitoring, purpose: ProbePurpose) -> Check | None:
+    if purpose is ProbePurpose.CHECK:
         return watch.check
     return None if watch.health_check is None else watch.health_check.check

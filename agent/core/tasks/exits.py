@@ -12,7 +12,7 @@ from agent.core.tasks.exceeded_limits import (
     memory_limitation,
     memory_message,
 )
-from agent.core.tasks.reports import end_by_agent, make_report, report_end
+from agent.core.tasks.reports import finish_task, make_report, report_terminal
 from agent.core.tasks.task import Kill, Phase
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
@@ -31,8 +31,8 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
         task_state, reason = TaskState.FAILED, StatusReason.CONTAINER_LIMITATION_DISK
         message = disk_message(task.over_disk)
         limitation = disk_limitation(task.over_disk)
-    if task.kill is not None and task.kill.verdict is not None:
-        message += ", killed because its maximum run time was over"
+    if task.kill is not None and task.kill.failure_reason is not None:
+        message += ", killed because it exceeded its maximum run time"
     elif task.kill is not None and not task.kill.by_order:
         message += " because the agent was stopped"
     report = make_report(
@@ -46,7 +46,7 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
         signal=event.signal,
         limitation=limitation,
     )
-    return report_end(state, task, report)
+    return report_terminal(state, task, report)
 
 
 def on_process_vanished(
@@ -58,13 +58,13 @@ def on_process_vanished(
     assert task.phase in {Phase.STARTING, Phase.RECOVERING, Phase.RUNNING}
     if task.kill is not None and task.kill.by_order:
         task_state, reason = TaskState.KILLED, None
-    elif task.kill is not None and task.kill.verdict is not None:
-        task_state, reason = TaskState.FAILED, task.kill.verdict
+    elif task.kill is not None and task.kill.failure_reason is not None:
+        task_state, reason = TaskState.FAILED, task.kill.failure_reason
     elif task.kill is not None or event.reason is VanishReason.MACHINE_RESTARTED:
         task_state, reason = TaskState.LOST, StatusReason.AGENT_RESTARTED
     else:
         task_state, reason = TaskState.FAILED, StatusReason.EXECUTOR_TERMINATED
-    return end_by_agent(state, stamps, task, task_state, reason, _VANISH_MESSAGES[event.reason])
+    return finish_task(state, stamps, task, task_state, reason, _VANISH_MESSAGES[event.reason])
 
 
 def on_process_missing(
@@ -79,22 +79,20 @@ def on_process_missing(
         vanished = ProcessVanished(event.key, event.fence, VanishReason.MACHINE_RESTARTED)
         return on_process_vanished(state, vanished, stamps)
     was_killed = task.kill is not None and task.kill.by_order
-    return end_by_agent(
+    return finish_task(
         state,
         stamps,
         task,
         TaskState.KILLED if was_killed else TaskState.DROPPED,
         StatusReason.TASK_KILLED_DURING_LAUNCH if was_killed else StatusReason.AGENT_RESTARTED,
-        "The agent was restarted before it had started the task, which never ran",
+        "The agent restarted before it started the task, so the task never ran",
     )
 
 
 _VANISH_MESSAGES: Final = {
-    VanishReason.LAUNCHER_DIED: "The task has ended, but its exit status is unknown because its"
-    " launcher had died",
-    VanishReason.MACHINE_RESTARTED: "The task has ended because the machine was restarted",
-    VanishReason.RECORDS_DAMAGED: "The end of the task is unknown, because the records of its"
-    " launcher are damaged",
+    VanishReason.LAUNCHER_DIED: "The task has exited, but its exit status is unknown because its launcher crashed",
+    VanishReason.MACHINE_RESTARTED: "The task was terminated by a reboot of the machine",
+    VanishReason.RECORDS_DAMAGED: "The outcome of the task is unknown because the launcher's journal is damaged",
 }
 
 
@@ -105,8 +103,8 @@ def _terminal_state(
         # This applies even with exit code 0, because the task may not have completed its work.
         if kill.by_order:
             return TaskState.KILLED, None
-        if kill.verdict is not None:
-            return TaskState.FAILED, kill.verdict
+        if kill.failure_reason is not None:
+            return TaskState.FAILED, kill.failure_reason
         return TaskState.LOST, StatusReason.AGENT_RESTARTED
     if event.exit_code == 0:
         return TaskState.FINISHED, None

@@ -8,7 +8,7 @@ from agent.core.events import KillTasks, PauseTasks, ProcessPaused
 from agent.core.executor_messages import EndTask
 from agent.core.log_effects import OrderRefusal, RefuseOrder
 from agent.core.state import AgentState, Stamps
-from agent.core.tasks.reports import end_by_agent, make_report, write_report
+from agent.core.tasks.reports import finish_task, make_report, write_report
 from agent.core.tasks.task import Kill, Phase, Task
 from agent.core.timers import Timer, TimerKind
 from trimast.model.ids import ExecutorKey
@@ -36,17 +36,17 @@ def on_kill_tasks(
                 effects += _ask_executor(state, task, kill.grace_ms, now_ms)
                 continue
             grace_ms = grace_of(state, task) if kill.grace_ms is None else kill.grace_ms
-            effects += end_task(state, task, grace_ms, stamps, now_ms, by_order=True)
+            effects += kill_task(state, task, grace_ms, stamps, now_ms, by_order=True)
     return effects
 
 
-def end_task(
+def kill_task(
     state: AgentState, task: Task, grace_ms: int, stamps: Stamps, now_ms: int, *, by_order: bool
 ) -> list[fx.AgentEffect]:
     """Terminate a task. If it is killed twice, the earlier deadline applies."""
     is_waiting = task.metadata.executor_id is not None and task.phase is Phase.STARTING
     if task.phase is Phase.ACCEPTED or is_waiting:
-        return _end_unstarted(state, task, stamps, by_order)
+        return _kill_unstarted(state, task, stamps, by_order)
     is_first = task.kill is None
     due_ms = now_ms + grace_ms
     if task.kill is None:
@@ -69,7 +69,7 @@ def revoke(state: AgentState, task: Task, stamps: Stamps) -> list[fx.AgentEffect
         task.is_revoked = True
         return [fx.CancelStart(task.key, task.fence)]
     reason, message = StatusReason.TASK_KILLED_DURING_LAUNCH, "Revoked before it was started"
-    return end_by_agent(state, stamps, task, TaskState.DROPPED, reason, message)
+    return finish_task(state, stamps, task, TaskState.DROPPED, reason, message)
 
 
 def terminate_started(state: AgentState, task: Task, now_ms: int) -> list[fx.AgentEffect]:
@@ -96,10 +96,10 @@ def _terminate(task: Task, kill: Kill) -> fx.AgentEffect:
     return fx.TerminateProcess(task.key, task.fence, kill.by_order)
 
 
-def _end_unstarted(
+def _kill_unstarted(
     state: AgentState, task: Task, stamps: Stamps, by_order: bool
 ) -> list[fx.AgentEffect]:
-    return end_by_agent(
+    return finish_task(
         state,
         stamps,
         task,
@@ -131,12 +131,11 @@ def _ask_executor(
     return [SendToExecutor(executor.key, executor.stream_id, message)]
 
 
-# Kills the rest of a task group if one of its tasks fails or is killed.
-#
-# Once tasks have been delivered to a custom executor, that executor is responsible for them.
+# Task groups. If one task fails or is killed, the agent kills the rest of its group, unless the
+# tasks were delivered to a custom executor, which is then responsible for them.
 
 
-def end_broken_groups(state: AgentState, stamps: Stamps, now_ms: int) -> list[AgentEffect]:
+def kill_broken_groups(state: AgentState, stamps: Stamps, now_ms: int) -> list[AgentEffect]:
     """Kill the remaining tasks of broken groups. This is called after every event."""
     effects: list[AgentEffect] = []
     while state.broken_groups:
@@ -149,7 +148,7 @@ def end_broken_groups(state: AgentState, stamps: Stamps, now_ms: int) -> list[Ag
         for task in rest:
             if task.is_live and task.kill is None:
                 grace_ms = grace_of(state, task)
-                effects += end_task(state, task, grace_ms, stamps, now_ms, by_order=True)
+                effects += kill_task(state, task, grace_ms, stamps, now_ms, by_order=True)
     return effects
 
 

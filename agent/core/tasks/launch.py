@@ -16,7 +16,7 @@ from agent.core.records import ProcessSpawned, Record, TaskAccepted
 from agent.core.state import AgentState, Consequence, ReportsWritten, Stamps, StartAllowed
 from agent.core.tasks.checks import begin_watching, is_time_up
 from agent.core.tasks.kill import force_when_due, grace_of, terminate_started
-from agent.core.tasks.reports import end_by_agent, forget, make_report, write_report
+from agent.core.tasks.reports import finish_task, forget, make_report, write_report
 from agent.core.tasks.task import Kill, Phase, Task, TaskMetadata, TaskMonitoring
 from agent.core.write_ahead import write
 from trimast.model.agent_link import RunTask
@@ -46,11 +46,11 @@ def on_run_tasks(
         if refusal is not None:
             effects.append(RefuseOrder(refusal, epoch, key, run.fence))
             continue
-        settled = state.tasks.get(key)
-        if settled is not None:
+        finished = state.tasks.get(key)
+        if finished is not None:
             # The id of a finished task is being reused. Masters allow that only once they know its
             # terminal state, so its reports are no longer needed.
-            effects += forget(state, settled)
+            effects += forget(state, finished)
         shortage = ""
         try:
             gpus = choose_gpus(state, run.task.resources)
@@ -63,7 +63,7 @@ def on_run_tasks(
             None if run.predecessor is None else TaskKey(key.framework_id, run.predecessor)
         )
         if run.framework is not None:
-            state.note_framework(key.framework_id, run.framework)
+            state.record_framework(key.framework_id, run.framework)
         if run.task.check is not None:
             task.check = CheckResult(run.task.check.probe.kind)
         state.tasks[key] = task
@@ -79,7 +79,7 @@ def on_run_tasks(
                 consequences.append(ReportsWritten(key, run.fence, 1))
         else:
             # Its executor reports when it starts.
-            more, reason = assign_executor(state, run, task, stamps)
+            more, conflict = assign_executor(state, run, task, stamps)
             records += more
             if reason:
                 refused.append(
@@ -89,7 +89,7 @@ def on_run_tasks(
         effects.append(write(state, records, consequences))
     # This comes last because batches must be written in the order in which they were created.
     for task, end in refused:
-        effects += end_by_agent(state, stamps, task, *end)
+        effects += finish_task(state, stamps, task, *end)
     return effects
 
 
@@ -154,7 +154,7 @@ def on_process_started(
         # exit immediately on a second SIGTERM.
         task.kill = Kill(now_ms + grace_of(state, task), event.asked is StopReason.BY_ORDER)
         if event.asked is StopReason.AGENT_STOPS and is_time_up(task, now_ms):
-            task.kill.verdict = StatusReason.MAX_COMPLETION_TIME_REACHED
+            task.kill.failure_reason = StatusReason.MAX_COMPLETION_TIME_REACHED
         return effects + force_when_due(state, task, now_ms)
     return effects + terminate_started(state, task, now_ms)
 
@@ -171,7 +171,7 @@ def on_start_failed(state: AgentState, event: StartFailed, stamps: Stamps) -> li
         task_state, reason = TaskState.DROPPED, StatusReason.TASK_KILLED_DURING_LAUNCH
     else:
         task_state, reason = TaskState.FAILED, StatusReason.CONTAINER_LAUNCH_FAILED
-    return end_by_agent(state, stamps, task, task_state, reason, message)
+    return finish_task(state, stamps, task, task_state, reason, message)
 
 
 def _is_custom(run: RunTask) -> bool:
@@ -222,7 +222,7 @@ def _refusal(state: AgentState, run: RunTask) -> OrderRefusal | None:
     if state.stopping is not None:
         return OrderRefusal.STOPPING
     if run.task.agent_id != state.agent_id and not run.decode_error:
-        return OrderRefusal.ANOTHER_AGENTS
+        return OrderRefusal.WRONG_AGENT
     if state.ended.get(run.key, 0) >= run.fence:
         return OrderRefusal.ALREADY_ENDED
     held = state.tasks.get(run.key)

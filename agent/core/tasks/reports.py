@@ -75,7 +75,7 @@ def _replace_surrogates(message: str) -> str:
     return message.encode("utf-8", "replace").decode("utf-8")
 
 
-def end_by_agent(
+def finish_task(
     state: AgentState,
     stamps: Stamps,
     task: Task,
@@ -96,10 +96,10 @@ def end_by_agent(
         message=message,
         limitation=limitation,
     )
-    return report_end(state, task, report)
+    return report_terminal(state, task, report)
 
 
-def report_end(state: AgentState, task: Task, report: StatusReported) -> list[fx.AgentEffect]:
+def report_terminal(state: AgentState, task: Task, report: StatusReported) -> list[fx.AgentEffect]:
     """Mark a task as finished, and write `report`, its terminal report."""
     assert report.update.state.is_terminal
     task.phase = Phase.ENDED
@@ -199,7 +199,7 @@ def _acknowledge(state: AgentState, task: Task, uuid: bytes) -> list[fx.AgentEff
     """Acknowledge a status to the task's executor, if the task has one."""
     if task.metadata.executor_id is None:
         return []
-    task.note_acknowledged(uuid)
+    task.record_acknowledged(uuid)
     executor = _executor_of(state, task)
     if executor is None or executor.stream_id is None:
         return []
@@ -232,24 +232,20 @@ def _schedule_resend(state: AgentState, task: Task, now_ms: int) -> None:
     if not task.stream.unacknowledged or state.timers.is_set(timer):
         return
     delay_ms = state.rules.resend_first_ms << min(task.stream.attempts, 32)
-    state.timers.set(timer, now_ms + min(delay_ms, state.rules.resend_most_ms))
+    state.timers.set(timer, now_ms + min(delay_ms, state.rules.resend_max_ms))
 
 
-# Delays reports briefly, so that the reports about one task travel together.
+# Batching. Masters commit all reports about one task that arrive in one message as one log entry,
+# and every write to the agent's journal costs an fsync. Reports are therefore delayed briefly:
 #
-# Masters turn all reports about one task that arrive in one message into one entry of their log,
-# and every write of the agent's journal costs an fsync. So there are short delays:
-#
-# * STARTING is written with the launch, but sent with the next report. If there is none in time (an
-#   image is pulled, a file is fetched), STARTING is sent alone.
-# * A busy agent writes reports every 20 ms: those about finished tasks, and others once they
-#   have waited for two rounds. So all reports of a short task share one fsync and one message. On
-# an
-#   idle agent only STARTING waits.
-# * Reports about instances of jobs are always held like that, and only the newest is written,
-#   because no framework waits for each of them. But the end of one is written at once, unless
-# others were in
-#   the last 20 ms: its cores are idle until a master knows.
+# * STARTING is written with the launch, but sent with the next report. If no report follows in
+#   time, as during an image pull or a fetch, STARTING is sent alone.
+# * A busy agent writes reports every 20 ms: those of finished tasks, and others once they have
+#   waited for two rounds. All reports of a short task thus share one fsync and one message. On an
+#   idle agent, only STARTING waits.
+# * Reports of job instances are always delayed like that, and only the newest is written, because
+#   no framework waits for each one. A terminal report is written immediately, because the
+#   instance's cores are idle until a master knows, unless others were written in the last 20 ms.
 # * The acknowledgement of a report is written with the next batch, or a second later.
 
 STARTING_DELAY_MS: Final = 50

@@ -44,7 +44,7 @@ class UpdateStream:
         assert update.sequence == self.made + 1
         self.made += 1
         self.unacknowledged.append(update)
-        self._note(update)
+        self._record(update)
 
     def withdraw(self, update: StatusUpdate) -> None:
         """Remove the newest report, which was neither written nor sent."""
@@ -57,7 +57,7 @@ class UpdateStream:
         if update.sequence > self.made:
             self.made = self.written = update.sequence
             self.unacknowledged.append(update)
-            self._note(update)
+            self._record(update)
 
     def mark_written(self, sequence: int) -> None:
         """Record that the reports up to `sequence` are on disk."""
@@ -82,7 +82,7 @@ class UpdateStream:
                 return self.unacknowledged.pop(index)
         return None
 
-    def _note(self, update: StatusUpdate) -> None:
+    def _record(self, update: StatusUpdate) -> None:
         before = self.statuses
         if before and before[-1].state is update.state:
             before = before[:-1]
@@ -118,7 +118,7 @@ class Kill:
 
     due_ms: int
     by_order: bool
-    verdict: StatusReason | None = None
+    failure_reason: StatusReason | None = None
 
 
 class TaskMonitoring(Value):
@@ -193,7 +193,7 @@ class ProbeState:
         was_healthy: True if any probe has succeeded.
     """
 
-    began_ms: int
+    started_ms: int
     tries: int = 0
     failures: int = 0
     was_healthy: bool = False
@@ -245,7 +245,7 @@ class Task:
     stream: UpdateStream = field(default_factory=UpdateStream)
     acknowledged: dict[bytes, None] = field(default_factory=dict)
 
-    def note_acknowledged(self, uuid: bytes) -> None:
+    def record_acknowledged(self, uuid: bytes) -> None:
         self.acknowledged[uuid] = None
         while len(self.acknowledged) > ACKNOWLEDGED_MAX:
             del self.acknowledged[next(iter(self.acknowledged))]

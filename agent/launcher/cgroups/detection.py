@@ -1,4 +1,6 @@
-"""Detects the machine's cgroup version, and removes the cgroups of abandoned launchers."""
+"""Detects the cgroup version, provides a fallback without cgroups, and removes abandoned
+cgroups.
+"""
 
 import contextlib
 import fcntl
@@ -112,10 +114,9 @@ def hierarchies(unified: str, mounts: dict[str, str]) -> list[str]:
     return sorted({*mounts.values(), unified} - {""})
 
 
-# Removes the cgroups of launchers that will never return, as after a work directory was deleted.
-#
-# A launcher that restarts removes its own: see `task_cgroups.py`. The cgroups of others are removed
-# once they are empty.
+# Abandoned cgroups belong to launchers that will never return, as after a work directory was
+# deleted. They are removed once they are empty. A launcher that restarts removes its own; see
+# `agent/launcher/task_cgroups.py`.
 
 LOCK_TIMEOUT_S: Final = 2.0
 _PAUSE_S: Final = 0.01

@@ -44,7 +44,7 @@ class V1Groups:
     Args:
         mounts: The mount point of each controller. Several controllers may share one.
         root: The path of the cgroups below each mount, like "trimast/0123abcd".
-        own_place: The mount point of name=systemd, or "" if there is none; see `enter_own`.
+        own_cgroup: The mount point of name=systemd, or "" if there is none; see `enter_own`.
         hierarchies: All cgroup mounts of the machine, including unused ones; see `close`.
 
     Raises:
@@ -56,7 +56,7 @@ class V1Groups:
         mounts: dict[str, str],
         root: str,
         *,
-        own_place: str = "",
+        own_cgroup: str = "",
         hierarchies: Iterable[str] = (),
     ) -> None:
         self.kind = CGROUP_1
@@ -64,11 +64,11 @@ class V1Groups:
         self._paths: dict[str, str] = {}
         self._directories: dict[str, int] = {}
         self._by_path: dict[str, int] = {}
-        self._own_place = os.path.join(own_place, root) if own_place else ""
+        self._own_cgroup = os.path.join(own_cgroup, root) if own_cgroup else ""
         for controller in (*NEEDED, "freezer"):
             if controller in mounts:
                 self._open(controller, os.path.join(mounts[controller], root))
-        self._own_places = [*self._by_path, *([self._own_place] if self._own_place else [])]
+        self._own_places = [*self._by_path, *([self._own_cgroup] if self._own_cgroup else [])]
         with contextlib.suppress(KeyError, OSError):  # All other limits work without it.
             if not _has_device_allowlist(mounts["devices"]):
                 self._open("devices", os.path.join(mounts["devices"], root))
@@ -202,23 +202,23 @@ class V1Groups:
     def kill_all(self, name: str) -> bool:
         pids = self._directories["pids"]
         # A task may have created cgroups below its own.
-        ended = [self._kill_members(place) for place in directories_below(pids, name)]
+        ended = [self._kill_members(cgroup) for cgroup in directories_below(pids, name)]
         if not any(ended):
             return True
         if self.is_frozen(name):
             self._set_freezer(name, b"THAWED")
-        return not any(self.members(place) for place in directories_below(pids, name))
+        return not any(self.members(cgroup) for cgroup in directories_below(pids, name))
 
-    def _kill_members(self, place: str) -> bool:
+    def _kill_members(self, cgroup: str) -> bool:
         """Kill the processes of one cgroup. Return False if it was already empty."""
-        if not self.members(place):
+        if not self.members(cgroup):
             return False
         try:
             # Without new processes, the list of those to kill is complete.
-            write(self._directories["pids"], f"{place}/pids.max", b"0")
+            write(self._directories["pids"], f"{cgroup}/pids.max", b"0")
         except FileNotFoundError:
             return False
-        return not kill_listed(lambda: self.members(place))
+        return not kill_listed(lambda: self.members(cgroup))
 
     def freeze(self, name: str, frozen: bool) -> None:
         if "freezer" not in self._directories:
@@ -259,15 +259,15 @@ class V1Groups:
         return state.strip() != b"THAWED"
 
     def memory(self, name: str) -> Memory:
-        directory, place = self._directories["memory"], f"{name}/memory"
-        limit = int(read(directory, f"{place}.limit_in_bytes"))
-        kills = read_counters(directory, f"{place}.oom_control").get("oom_kill")
+        directory, cgroup = self._directories["memory"], f"{name}/memory"
+        limit = int(read(directory, f"{cgroup}.limit_in_bytes"))
+        kills = read_counters(directory, f"{cgroup}.oom_control").get("oom_kill")
         if kills is None:  # Before Linux 4.13.
-            kills = int(read(directory, f"{place}.failcnt"))
+            kills = int(read(directory, f"{cgroup}.failcnt"))
         return Memory(
             limit if limit < UNLIMITED_BYTES else None,
-            int(read(directory, f"{place}.usage_in_bytes")),
-            int(read(directory, f"{place}.max_usage_in_bytes")),
+            int(read(directory, f"{cgroup}.usage_in_bytes")),
+            int(read(directory, f"{cgroup}.max_usage_in_bytes")),
             kills,
         )
 
@@ -315,8 +315,8 @@ class V1Groups:
         if names is not None and name not in names:
             return True  # Each check would take time.
         if not remove_directory(directory, name):
-            for place in directories_below(directory, name):
-                remove_directory(directory, place)
+            for cgroup in directories_below(directory, name):
+                remove_directory(directory, cgroup)
             if not remove_directory(directory, name):
                 return False
         if names is not None:
@@ -330,9 +330,9 @@ class V1Groups:
     def enter_own(self) -> None:
         """Enter the launcher's cgroup, also in name=systemd, through which systemd kills units."""
         for path in self._own_places:
-            place = os.path.join(path, LAUNCHER)
-            make_directories(place)
-            directory = open_directory(place)
+            cgroup = os.path.join(path, LAUNCHER)
+            make_directories(cgroup)
+            directory = open_directory(cgroup)
             try:
                 write(directory, "cgroup.procs", b"%d" % os.getpid())
             finally:
@@ -345,8 +345,8 @@ class V1Groups:
             directory = open_directory(os.path.dirname(above))
             try:
                 write(directory, "cgroup.procs", b"%d" % os.getpid())
-                for place in (os.path.join(path, LAUNCHER), path, above):
-                    if not remove_directory(directory, place):
+                for cgroup in (os.path.join(path, LAUNCHER), path, above):
+                    if not remove_directory(directory, cgroup):
                         break
             finally:
                 os.close(directory)

@@ -74,10 +74,10 @@ class V2Groups:
         wanted = " ".join(f"+{name}" for name in sorted(self._controllers)).encode("ascii")
         if not wanted:
             return
-        place = "."
+        cgroup = "."
         for part in ("", *root.split("/")):
-            place = os.path.join(place, part) if part else place
-            write(top, f"{place}/cgroup.subtree_control", wanted)
+            cgroup = os.path.join(cgroup, part) if part else cgroup
+            write(top, f"{cgroup}/cgroup.subtree_control", wanted)
 
     def make(self, name: str, bounds: Bounds, *, with_cpu: bool = True) -> None:
         make_directory(self._root, name)
@@ -227,8 +227,8 @@ class V2Groups:
         if not self._is_empty(name):
             return False
         # A task may have created cgroups below its own.
-        for place in directories_below(self._root, name):
-            remove_directory(self._root, place)
+        for cgroup in directories_below(self._root, name):
+            remove_directory(self._root, cgroup)
         return remove_directory(self._root, name)
 
     def names(self) -> list[str]:
@@ -243,8 +243,8 @@ class V2Groups:
         top = open_directory(self._mount)
         try:
             write(top, "cgroup.procs", b"%d" % os.getpid())
-            for place in (os.path.join(self._path, LAUNCHER), self._path):
-                if not remove_directory(top, place):
+            for cgroup in (os.path.join(self._path, LAUNCHER), self._path):
+                if not remove_directory(top, cgroup):
                     return
             remove_directory(top, os.path.dirname(self._path))
         finally:
@@ -255,10 +255,9 @@ def _or_max(bound: int | None) -> bytes:
     return b"max" if bound is None else b"%d" % bound
 
 
-# Denies a v2 cgroup access to devices, for which v2 has no control file.
-#
-# Instead, the kernel runs a BPF program whenever a process of the cgroup opens a device. The
-# program stays attached until the cgroup is removed, so it outlives the launcher.
+# The device filter. Cgroup v2 has no control file for devices. Instead, the kernel runs a BPF
+# program whenever a process of the cgroup opens a device. The program stays attached until the
+# cgroup is removed, so it outlives the launcher.
 #
 # Source: Documentation/admin-guide/cgroup-v2.rst of Linux, "Device controller", and bpf(2).
 

@@ -201,8 +201,8 @@ def _mounts(
 ) -> Iterator[str]:
     yield _mount(str(sandbox), SANDBOX)
     same_path = [shared] if shared is not None else []
-    for place in (*same_path, *_persistent_volumes(order, sandbox)):
-        yield _mount(str(place), str(place))
+    for directory in (*same_path, *_persistent_volumes(order, sandbox)):
+        yield _mount(str(directory), str(directory))
     for volume in image.volumes:
         source = _source_of(volume, sandbox, rules)
         target = os.path.join(SANDBOX, volume.container_path)
@@ -218,13 +218,15 @@ def _mount(source: str, target: str, *, read_only: bool = False) -> str:
 
 def _source_of(volume: Volume, sandbox: Path, rules: PodmanRules) -> str:
     if not volume.host_path.startswith("/"):
-        place = sandbox / volume.host_path
+        directory = sandbox / volume.host_path
         # podman follows symlinks, which earlier tasks may have created in a persistent volume.
-        if os.path.realpath(place) != os.path.normpath(sandbox.resolve() / volume.host_path):
-            raise CannotStart(f"its volume {volume.host_path} leads out of the sandbox by a link")
-        place.mkdir(parents=True, exist_ok=True)
-        _adopt_owner(place, sandbox)
-        return str(place)
+        if os.path.realpath(directory) != os.path.normpath(sandbox.resolve() / volume.host_path):
+            raise CannotStart(
+                f"its volume {volume.host_path} escapes the sandbox through a symlink"
+            )
+        directory.mkdir(parents=True, exist_ok=True)
+        _adopt_owner(directory, sandbox)
+        return str(directory)
     # Compared after links are resolved: otherwise a link could lead out of the allowed directories.
     source = Path(os.path.realpath(volume.host_path))
     roots = [Path(os.path.realpath(root)) for root in rules.volume_roots]
@@ -239,12 +241,12 @@ def _source_of(volume: Volume, sandbox: Path, rules: PodmanRules) -> str:
     return str(source)
 
 
-def _adopt_owner(place: Path, sandbox: Path) -> None:
-    """Change the owner of all new directories down to `place` to the sandbox's owner."""
+def _adopt_owner(directory: Path, sandbox: Path) -> None:
+    """Change the owner of all new directories down to `directory` to the sandbox's owner."""
     owner = sandbox.stat()
-    while place != sandbox:
-        os.chown(place, owner.st_uid, owner.st_gid, follow_symlinks=False)
-        place = place.parent
+    while directory != sandbox:
+        os.chown(directory, owner.st_uid, owner.st_gid, follow_symlinks=False)
+        directory = directory.parent
 
 
 def _allowed_device(device: str, rules: PodmanRules) -> str:
@@ -263,8 +265,8 @@ def _allowed_parameter(key: str, value: str, rules: PodmanRules) -> str:
     if not is_harmless and not {key, f"{key}={name}"} & set(rules.parameters):
         allowed = ", ".join(rules.parameters) or "none"
         raise CannotStart(
-            f"parameter {key}={name} of docker is not allowed on this agent, only {allowed};"
-            " see --podman-parameters"
+            f"Docker parameter {key}={name} is not allowed on this agent, only {allowed}; "
+            "see --podman-parameters"
         )
     return f"--{key}={value}"
 

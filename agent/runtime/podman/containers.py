@@ -104,19 +104,19 @@ class Containers:
         if run in self._containers:
             self._containers[run].is_known = True
 
-    def provide(
-        self, run: LaunchId, wanted: ContainerSpec, on_provided: Callable[[str], None]
+    def prepare(
+        self, run: LaunchId, wanted: ContainerSpec, on_prepared: Callable[[str], None]
     ) -> None:
         """Pull the image and record the container, after which `podman run` may start.
 
         Args:
-            on_provided: Called with an error message, or with "" on success.
+            on_prepared: Called with an error message, or with "" on success.
         """
         pull = asyncio.get_running_loop().create_task(
             self._pull(run, wanted.image, always=wanted.always_pull)
         )
         self._pulls[run] = pull
-        self._spawn(self._wait_for(run, pull, wanted, on_provided))
+        self._spawn(self._finish_pull(run, pull, wanted, on_prepared))
 
     def cancel(self, run: LaunchId) -> bool:
         """Stop a task that has not started yet. Return False if there is no such task."""
@@ -145,9 +145,7 @@ class Containers:
             container.event_handler = self._spawn(self._handle_events(run, container))
 
     def terminate(self, run: LaunchId) -> None:
-        """Resume and signal the container where `podman run` cannot forward the launcher's
-        SIGTERM.
-        """
+        """Resume and signal the container if `podman run` cannot forward the launcher's SIGTERM."""
         container = self._containers.get(run)
         if container is None:
             return
@@ -213,12 +211,12 @@ class Containers:
             return report_internal_error(*run, error)
         return ""
 
-    async def _wait_for(
+    async def _finish_pull(
         self,
         run: LaunchId,
         pull: "asyncio.Task[str]",
         wanted: ContainerSpec,
-        on_provided: Callable[[str], None],
+        on_prepared: Callable[[str], None],
     ) -> None:
         await asyncio.wait([pull])
         del self._pulls[run]
@@ -230,13 +228,13 @@ class Containers:
                 failure = f"its container cannot be recorded: {error}"
         if not failure:
             self._containers[run] = _Container(wanted.record, is_known=True)
-        on_provided(failure)
+        on_prepared(failure)
 
     async def _wait_until_started(self, run: LaunchId, container: _Container) -> None:
         """Wait until the container runs, or can no longer start."""
         loop = asyncio.get_running_loop()
         end_s = loop.time() + self._start_timeout_s
-        while not self._records.has_begun(container.record.name) and container.events.empty():
+        while not self._records.has_started(container.record.name) and container.events.empty():
             if loop.time() > end_s:
                 log.error("container_not_started", name=container.record.name)
                 self._end_launch(run)
@@ -252,7 +250,7 @@ class Containers:
                 container.unreported = event
                 await self._wait_until_started(run, container)
                 self._records.drop_env_file(container.record.name)
-                if self._records.has_begun(container.record.name):
+                if self._records.has_started(container.record.name):
                     container.is_reported, container.unreported = True, None
                     address = await self._address_of(container.record)
                     self._on_event(replace(event, address=address))
@@ -266,18 +264,18 @@ class Containers:
     async def _end(self, container: _Container, event: ContainerEvent) -> None:
         name = container.record.name
         state = await self._inspect(name)
-        has_begun = self._records.has_begun(name) if state is None else state.has_run
+        has_started = self._records.has_started(name) if state is None else state.has_run
         last_error = read_last_error(container.record.stderr)
         has_cgroup = bool(container.record.group) or container.record.is_split
         was_killed = not isinstance(event, ProcessExited) or event.exit_code is None
         await self._remove(
             container.record, TRIES_MAX if has_cgroup else None, was_killed=was_killed
         )
-        for task_event in outcome(
+        for task_event in events_after_exit(
             event,
             state,
             unreported=container.unreported,
-            has_begun=has_begun,
+            has_started=has_started,
             mem_bytes=container.record.mem_bytes,
             last_error=last_error,
         ):
@@ -308,7 +306,7 @@ class Containers:
             try:
                 await self._podman.remove(record.name)
                 if was_killed:
-                    await self._end_leftovers(record.name)
+                    await self._clean_up_leftovers(record.name)
                 break
             except PodmanFailed as error:
                 if tries > 1:  # The first attempt may fail while podman itself still cleans up.
@@ -322,7 +320,7 @@ class Containers:
             await asyncio.to_thread(remove_empty_cgroups, record.group)
         return True
 
-    async def _end_leftovers(self, name: str) -> None:
+    async def _clean_up_leftovers(self, name: str) -> None:
         files = self._records.id_file(name), self._records.monitor_file(name)
         await clean_up_leftovers(self._podman, *files)
 
@@ -380,18 +378,17 @@ class Containers:
         return task
 
 
-# Cleans up what remains of a container after `podman run` was killed.
-#
-# `podman run` starts a monitor, conmon, which has the OCI runtime create the container. podman
-# records the container only afterwards, so if it is killed earlier, `podman rm` leaves these
-# processes running. If conmon was killed too, `podman rm` leaves the runtime's files.
-
-
 async def clean_up_leftovers(podman: Podman, id_file: Path, monitor_file: Path) -> None:
-    """Kill the monitor and delete the runtime's state, after `Podman.remove`. Raises PodmanFailed.
+    """Clean up after a killed `podman run`. Call this after `Podman.remove`.
+
+    `podman run` starts a monitor, conmon, which has the OCI runtime create the container. podman
+    records the container only afterwards, so if it is killed earlier, `podman rm` leaves these
+    processes running. If conmon was killed too, `podman rm` leaves the runtime's files.
 
     Args:
         id_file, monitor_file: See `ContainerLayout`.
+
+    Raises PodmanFailed.
     """
     container_id = _read_text(id_file)
     if not container_id:
@@ -422,12 +419,12 @@ def _has_argument(pid: str, value: str) -> bool:
 NOT_RUN: Final = "Cannot start the task: podman run: "
 
 
-def outcome(
+def events_after_exit(
     event: ContainerEvent,
     state: ContainerState | None,
     *,
     unreported: ev.ProcessStarted | None,
-    has_begun: bool,
+    has_started: bool,
     mem_bytes: int | None,
     last_error: str,
 ) -> list[ContainerEvent]:
@@ -436,18 +433,18 @@ def outcome(
     Args:
         state: None if podman no longer knows the container.
         unreported: The task's start event, if the core does not know that it ran.
-        has_begun: Whether the container has run.
+        has_started: Whether the container has run.
     """
     match event:
         case ev.ProcessExited():
-            if not has_begun and unreported is not None:
+            if not has_started and unreported is not None:
                 reason = last_error or f"it exited with status {event.exit_code}"
                 return [ev.StartFailed(event.key, event.fence, (NOT_RUN + reason)[:1000])]
             memory = _memory(state, mem_bytes)
             exited = ev.ProcessExited(event.key, event.fence, event.exit_code, event.signal, memory)
             return [exited] if unreported is None else [unreported, exited]
         case ev.ProcessVanished(reason=ev.VanishReason.LAUNCHER_DIED) if _has_exit_code(
-            state, has_begun
+            state, has_started
         ):
             assert state is not None
             memory = _memory(state, mem_bytes)
@@ -457,9 +454,9 @@ def outcome(
             return [event]
 
 
-def _has_exit_code(state: ContainerState | None, has_begun: bool) -> bool:
+def _has_exit_code(state: ContainerState | None, has_started: bool) -> bool:
     """Return whether podman knows the container's exit code, when that of `podman run` is lost."""
-    return state is not None and state.has_run and state.exit_code is not None and has_begun
+    return state is not None and state.has_run and state.exit_code is not None and has_started
 
 
 def _memory(state: ContainerState | None, mem_bytes: int | None) -> ev.MemoryExceeded | None:

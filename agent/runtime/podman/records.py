@@ -88,7 +88,7 @@ class ContainerRecords:
         """Delete the environment file, once podman has read it or has exited."""
         self.env_file(name).unlink(missing_ok=True)
 
-    def has_begun(self, name: str) -> bool:
+    def has_started(self, name: str) -> bool:
         """Return whether the container has run, which podman's pid file shows."""
         with contextlib.suppress(FileNotFoundError):
             return self.pid_file(name).stat().st_size > 0

@@ -10,7 +10,7 @@ from agent.core.limits import ImagePull
 
 @dataclass(frozen=True, slots=True)
 class PodmanRules:
-    """The podman settings; see `config.py`.
+    """The podman settings; see `agent/config.py`.
 
     Attributes:
         program: A path, or a name to search for in PATH; "" to disable podman.

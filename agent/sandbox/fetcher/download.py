@@ -141,11 +141,9 @@ def _describe_error(error: BaseException) -> str:
     return str(error) or type(error).__name__
 
 
-# Decides which addresses tasks may fetch from: not this machine, and no metadata services.
-#
-# Without this, a task could use the agent to reach servers that trust the agent's machine. Names
-# are resolved here, and the connection uses the checked address: otherwise a DNS server could
-# return another one for the connection.
+# Tasks may not fetch from this machine or from metadata services, or they could use the agent to
+# reach servers that trust its machine. Names are resolved here, and the connection uses the checked
+# address, because a DNS server could return another address for a second query.
 
 _METADATA: Final = tuple(
     map(

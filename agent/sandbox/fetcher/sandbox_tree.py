@@ -106,7 +106,7 @@ class SandboxTree:
         try:
             parts = parts_of(path)
         except OSError:
-            raise FetchFailed(f"{path[:200]!r} leads out of the sandbox") from None
+            raise FetchFailed(f"{path[:200]!r} escapes the sandbox") from None
         if not parts or len(parts) > DEPTH_MAX:
             raise FetchFailed(f"{path[:200]!r} is not a valid path for a file")
         if len(parts) == 1 and parts[0] in RESERVED_NAMES:
@@ -115,7 +115,7 @@ class SandboxTree:
 
     def _open_or_create_directory(self, path: str) -> int:
         if path.startswith("/") or ".." in path.split("/"):
-            raise FetchFailed(f"{path[:200]!r} leads out of the sandbox")
+            raise FetchFailed(f"{path[:200]!r} escapes the sandbox")
         parts = parts_of(path)
         if len(parts) > DEPTH_MAX:
             raise FetchFailed(f"{path[:200]!r} has more than {DEPTH_MAX} directories")
@@ -125,7 +125,7 @@ class SandboxTree:
             pass
         except OSError as error:
             if error.errno in {errno.ELOOP, errno.ENOTDIR}:
-                raise FetchFailed(f"{path[:200]!r} leads through a link or a file") from None
+                raise FetchFailed(f"{path[:200]!r} passes through a link or a file") from None
             raise
         above = self._open_or_create_directory("/".join(parts[:-1]))
         try:
@@ -160,4 +160,4 @@ def _check_target(path: str, target: str) -> None:
     while up < len(parts) and parts[up] == "..":
         up += 1
     if target.startswith("/") or up > depth or ".." in parts[up:] or not target:
-        raise FetchFailed(f"{path[:200]!r} is a link that leads out of the sandbox")
+        raise FetchFailed(f"{path[:200]!r} is a link that escapes the sandbox")

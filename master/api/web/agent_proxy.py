@@ -10,7 +10,7 @@ from aiohttp import ClientError, ClientResponse, ClientSession, ClientTimeout, w
 
 from master.registry.ownership import owner_of_task
 from master.registry.state import RegistryState
-from trimast.auth.access_log import note_read, note_refused
+from trimast.auth.access_log import record_read, record_refused
 from trimast.auth.call_limits import ClientCalls, usable_limit
 from trimast.auth.http_guard import on_behalf_of
 from trimast.auth.principal import current_principal
@@ -156,10 +156,10 @@ class AgentProxy:
             owner = owner_of_task(self._registry, framework_id, task_id)
             refusal = principal.validate_permission(Verb.LOGS, owner)
         if refusal is not None:
-            note_refused(f"read {what}", refusal)
+            record_refused(f"read {what}", refusal)
             raise AgentUnavailable(refusal)
         if owner is not None:  # Otherwise the agent knows the owner and logs the read.
-            note_read(what, owner)
+            record_read(what, owner)
         return framework_id, task_id
 
     async def _get_json(self, params: Params, endpoint: str, **query: str) -> Any:

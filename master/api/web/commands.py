@@ -15,7 +15,7 @@ from master.auth.basic_auth import request_principal
 from master.server.leader_check import LeaderCheck, transfer_leadership
 from master.server.leadership import ActiveLeader
 from replication.replicated_log import TransferOutcome
-from trimast.auth.access_log import note_refused
+from trimast.auth.access_log import record_refused
 from trimast.auth.allowed_users import allowed_uids, name_of
 from trimast.auth.connection_owner import ConnectionOwners
 from trimast.auth.principal import current_principal
@@ -163,7 +163,7 @@ class Commands:
         """
         error = current_principal().validate_permission(Verb.OPERATE)
         if error is not None:
-            note_refused(action, error)
+            record_refused(action, error)
             raise CommandRefused(error)
         await self._requests.record(leader, action)
 

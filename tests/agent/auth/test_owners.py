@@ -30,7 +30,7 @@ def launched(directory: Path) -> Sandboxes:
     web = TaskKey(FrameworkId("jobs"), TaskId("web.0.1"))
     other = TaskKey(FrameworkId("f1"), TaskId("t1"))
     for key, fence, owner in ((web, 3, "bob"), (web, 5, "alice"), (other, 6, "carl")):
-        ordered.note([run(key, fence, owner)])
+        ordered.record([run(key, fence, owner)])
         boxes.create(AGENT, key, fence)
     boxes.create(AGENT, TaskKey(FrameworkId("f1"), TaskId("nobody's")), 7)
     return boxes
@@ -92,5 +92,5 @@ def test_owners_of_orders_are_kept_until_there_are_many(monkeypatch: pytest.Monk
     ordered = OrderedLaunches()
     key = TaskKey(FrameworkId("f1"), TaskId("t1"))
     for fence in (1, 2, 3):
-        ordered.note([run(key, fence, "bob")])
+        ordered.record([run(key, fence, "bob")])
     assert [ordered.owner_of(fence) for fence in (1, 2, 3)] == ["", "bob", "bob"]

@@ -330,7 +330,7 @@ def ended(name: str) -> TaskReport:
 
 
 def follow(outbox: Outbox, first: str, second: str, now_s: float) -> None:
-    outbox.note_successor(launch_id(first), launch_id(second))
+    outbox.record_successor(launch_id(first), launch_id(second))
     outbox.add(running(second), now_s)
     outbox.add(ended(first), now_s)
 

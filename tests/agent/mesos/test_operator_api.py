@@ -283,7 +283,7 @@ def test_frameworks_are_described_as_they_came_with_their_tasks() -> None:
     known, unknown = (each.framework_info for each in frameworks.frameworks)
     assert (known.id.value, known.name, known.checkpoint) == (FRAMEWORK, WHO.name, True)
     assert (unknown.id.value, unknown.name, unknown.user) == (PENDING.framework_id, "", "user")
-    state.note_framework(PENDING.framework_id, replace(WHO, name="other"))
+    state.record_framework(PENDING.framework_id, replace(WHO, name="other"))
     frameworks.Clear()
     filled(fill_frameworks(state, frameworks))
     assert [each.framework_info.name for each in frameworks.frameworks] == [WHO.name, "other"]

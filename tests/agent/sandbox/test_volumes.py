@@ -122,7 +122,7 @@ def linked_soon(tmp_path: Path, sandbox: Path, wanted: list[tuple[str, VolumeNam
     [linked] = told
     assert isinstance(linked, VolumesLinked)
     assert (linked.key, linked.fence) == (KEY, 8)
-    return linked.why_not
+    return linked.error
 
 
 def test_volumes_of_several_tasks_are_linked_for_one_executor(tmp_path: Path) -> None:

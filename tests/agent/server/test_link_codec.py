@@ -120,7 +120,7 @@ def test_readable_parts_of_an_order_are_kept() -> None:
         message(run=agent_link_pb2.RunTasks(tasks=[nameless, run_task("t", "true", 7)]))
     )
     assert isinstance(order, UnreadableOrder)
-    assert order.faults == ("framework id: an id must not be empty",)
+    assert order.errors == ("framework id: an id must not be empty",)
     assert isinstance(order.rest, RunTasks)
     assert [run.key for run in order.rest.tasks] == [KEY]
 
@@ -144,7 +144,7 @@ def test_a_client_with_an_unknown_level_gets_no_access() -> None:
         rules.identities.add(kind=kind, name="x", keys=[b"k"])
     order = order_from_proto(message(access=rules))
     assert isinstance(order, UnreadableOrder)
-    assert len(order.faults) == 2
+    assert len(order.errors) == 2
     known = KnownIdentity(IdentityKind.USER, "x", (b"k",))
     grants = (("ann", Grant(Level.VIEWER)),)
     assert order.rest == AccessRules(3, b"", (known,), grants)

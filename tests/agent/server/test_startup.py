@@ -16,7 +16,7 @@ from agent.core.records import (
 )
 from agent.core.users import EVERY_USER, TaskUsers
 from agent.launcher.journal_format import frame
-from agent.server.startup import RealStamps, Reconfigured, restore, rules_of, task_users
+from agent.server.startup import RealStamps, ReconfigurationRefused, restore, rules_of, task_users
 from agent.server.work_dir import WorkDir, open_work_dir
 from tests.agent.one_agent import AGENT, KEY, OTHER, CountedStamps, of_type
 from trimast.model.ids import LaunchId
@@ -48,7 +48,7 @@ def test_resources_may_not_shrink_while_tasks_run(work_dir: WorkDir) -> None:
     config = AgentConfig(
         masters=("m:1",), work_dir=work_dir.path, resources="cpus:1", reconfiguration="additive"
     )
-    with pytest.raises(Reconfigured, match=r"cpus:1000 and are now cpus:1\b"):
+    with pytest.raises(ReconfigurationRefused, match=r"cpus:1000 and are now cpus:1\b"):
         restore(config, work_dir, [], CountedStamps())
 
 

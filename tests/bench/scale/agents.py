@@ -28,7 +28,7 @@ from tests.bench.scale.links import FollowerLink, credentials_in
 from trimast.mesos.codecs.agents import agent_info_to_proto
 from trimast.model.backoff import retry_delay_ms
 from trimast.model.ids import FrameworkId, TaskId
-from trimast.net.failover import ASK_FOR_S, OVERDUE_INTERVALS, wait_for_later_epoch
+from trimast.net.failover import OVERDUE_INTERVALS, QUERY_TIMEOUT_S, wait_for_later_epoch
 from trimast.net.leader_finder import LeaderAddress, LeaderFinder, NoLeader
 from trimast.net.open_files import raise_open_files_limit
 
@@ -65,7 +65,7 @@ class Leaders:
     async def successor(self, epoch: int) -> LeaderAddress | None:
         """The leader of a later epoch, if one is found soon."""
         try:
-            found = await self.finder.find(ASK_FOR_S, epoch_min=epoch + 1)
+            found = await self.finder.find(QUERY_TIMEOUT_S, epoch_min=epoch + 1)
         except NoLeader:
             return None
         async with self._lock:

@@ -78,7 +78,7 @@ def test_slow_readers_are_disconnected() -> None:
         stream = LiveStream(request, JSON, Throttle(), lambda: None)
         await stream.begin()
         try:
-            await stream.send_record(ENDLESS, taken_within_s=0.05)
+            await stream.send_record(ENDLESS, timeout_s=0.05)
         except SlowReader:
             told.append("slow")
             stream.break_off()
@@ -120,7 +120,7 @@ def test_a_closed_connection_is_detected(monkeypatch: pytest.MonkeyPatch) -> Non
 def test_a_client_that_does_not_read_a_large_response_is_disconnected(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(legacy_routes, "TAKEN_WITHIN_S", 0.05)
+    monkeypatch.setattr(legacy_routes, "WRITE_TIMEOUT_S", 0.05)
     told: list[str] = []
 
     async def handler(request: web.Request) -> web.StreamResponse:

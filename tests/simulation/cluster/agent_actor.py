@@ -17,7 +17,7 @@ from trimast.model.agent import AgentInfo
 from trimast.model.agent_link import Hello, Inventory, LinkId, Pong, StatusReports
 from trimast.model.resources import Resources
 
-RULES = AgentRules(resend_first_ms=1_000, resend_most_ms=4_000, link_timeout_ms=1_000)
+RULES = AgentRules(resend_first_ms=1_000, resend_max_ms=4_000, link_timeout_ms=1_000)
 DISK_MS = (30, 30, 30, 600)
 """At most for a write: now and then a disk has something else to do."""
 

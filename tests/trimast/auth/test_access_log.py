@@ -13,9 +13,9 @@ from trimast.auth.access_log import (
     REPEAT_INTERVAL_S,
     AccessLog,
     FailedAttempts,
-    note_read,
-    note_refused,
-    note_run,
+    record_read,
+    record_refused,
+    record_run,
 )
 from trimast.auth.principal import acting_for, unrestricted
 
@@ -41,10 +41,10 @@ def records(log: AccessLog) -> list[dict[str, Any]]:
 def test_entries_say_who_and_from_where(tmp_path: Path) -> None:
     log, _ = an_access_log(tmp_path)
     with acting_for(unrestricted("alice")):
-        note_refused("cancel job tick", "only for its own work")
-        note_run("run `id` in task t1")
-        note_read("the output of t1", owner="alice")
-        note_read("the output of t2", owner="bob")
+        record_refused("cancel job tick", "only for its own work")
+        record_run("run `id` in task t1")
+        record_read("the output of t1", owner="alice")
+        record_read("the output of t2", owner="bob")
     first, *others = records(log)
     assert {name: text for name, text in first.items() if name != "previous"} == {
         "at": "2023-11-14T22:13:20.123+00:00",
@@ -63,7 +63,7 @@ def test_entries_say_who_and_from_where(tmp_path: Path) -> None:
 def test_following_an_output_is_one_entry(tmp_path: Path) -> None:
     log, clock = an_access_log(tmp_path)
     for _ in range(3):
-        note_read("t1", owner="bob")
+        record_read("t1", owner="bob")
         clock.now_s += REPEAT_INTERVAL_S / 2
     assert len(records(log)) == 2
 
@@ -71,9 +71,9 @@ def test_following_an_output_is_one_entry(tmp_path: Path) -> None:
 def test_a_client_cannot_push_out_entries_with_refused_requests(tmp_path: Path) -> None:
     log, clock = an_access_log(tmp_path)
     for number in range(BURST_MAX + 5):
-        note_refused(f"cancel job {number}", "no")
+        record_refused(f"cancel job {number}", "no")
     clock.now_s += 1
-    note_refused("cancel job x", "no")
+    record_refused("cancel job x", "no")
     assert len(records(log)) == BURST_MAX + 1
     assert records(log)[-1]["omitted"] == 5
 
@@ -83,19 +83,19 @@ def test_an_address_may_fail_often_at_once_and_then_slowly() -> None:
     attempts = FailedAttempts(clock)
     for _ in range(BURST_MAX):
         assert attempts.wait_s("10.0.0.1") == 0
-        attempts.note("10.0.0.1")
+        attempts.record("10.0.0.1")
     assert attempts.wait_s("10.0.0.1") == EVERY_S
     assert attempts.wait_s("10.0.0.2") == 0
     clock.now_s += EVERY_S
     assert attempts.wait_s("10.0.0.1") == 0
-    attempts.note("10.0.0.1")
+    attempts.record("10.0.0.1")
     assert attempts.wait_s("10.0.0.1") == EVERY_S
 
 
 def test_the_addresses_of_an_ipv6_network_count_as_one() -> None:
     attempts = FailedAttempts(Clock())
     for number in range(BURST_MAX):
-        attempts.note(f"2001:db8::{number:x}")
+        attempts.record(f"2001:db8::{number:x}")
     assert attempts.wait_s("2001:db8::ffff") > 0
     assert attempts.wait_s("2001:db8:0:1::1") == 0
 
@@ -105,6 +105,6 @@ def test_quiet_addresses_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
     attempts = FailedAttempts(Clock())
     for address in ("10.0.0.1", "10.0.0.2", "10.0.0.1", "10.0.0.3"):
         for _ in range(BURST_MAX):
-            attempts.note(address)
+            attempts.record(address)
     waits = [attempts.wait_s(f"10.0.0.{number}") > 0 for number in (1, 2, 3)]
     assert waits == [True, False, True]

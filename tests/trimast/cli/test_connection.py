@@ -12,12 +12,12 @@ from tests.trimast.cli.command import ROOT
 from trimast.cli.connection import resolve_masters
 from trimast.cli.errors import InvalidUsage
 from trimast.local.cluster_file import plan_cluster, save
-from trimast.local.processes import mark_of
+from trimast.local.processes import identify_process
 
 
 def a_cluster(directory: Path, *, runs: bool) -> None:
     cluster = plan_cluster(directory, [1, 2, 3, 4], masters=1, agents=1, resources="")
-    process = mark_of(os.getpid()) if runs else None
+    process = identify_process(os.getpid()) if runs else None
     save(cluster.replaced(dataclasses.replace(cluster.masters[0], process=process)))
 
 

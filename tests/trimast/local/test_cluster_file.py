@@ -7,13 +7,13 @@ from pathlib import Path
 import pytest
 
 from trimast.local.cluster_file import BadClusterFile, ClusterFile, load, plan_cluster, save
-from trimast.local.processes import ProcessMark
+from trimast.local.processes import ProcessIdentity
 
 
 def a_cluster(directory: Path) -> ClusterFile:
     cluster = plan_cluster(directory, range(1, 12), masters=3, agents=2, resources="cpus:1")
     [first, *_] = cluster.agents
-    started = dataclasses.replace(first, process=ProcessMark(7, 8), agent_id="S1")
+    started = dataclasses.replace(first, process=ProcessIdentity(7, 8), agent_id="S1")
     return dataclasses.replace(cluster.replaced(started), allow_users=("bob", "carol"))
 
 

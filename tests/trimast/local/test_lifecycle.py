@@ -25,7 +25,7 @@ from trimast.local.lifecycle import (
     kill_member,
     start_one,
 )
-from trimast.local.processes import ProcessMark, is_alive, mark_of
+from trimast.local.processes import ProcessIdentity, identify_process, is_alive
 
 
 def a_cluster(directory: Path, *, runs: bool) -> ClusterFile:
@@ -33,7 +33,7 @@ def a_cluster(directory: Path, *, runs: bool) -> ClusterFile:
         directory, range(20_001, 20_005), masters=1, agents=1, resources="cpus:1"
     )
     if runs:
-        myself = dataclasses.replace(cluster.masters[0], process=mark_of(os.getpid()))
+        myself = dataclasses.replace(cluster.masters[0], process=identify_process(os.getpid()))
         cluster = cluster.replaced(myself)
     save(cluster)
     return cluster
@@ -110,9 +110,9 @@ def test_a_start_that_fails_leaves_nothing_running(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, after_the_start: bool
 ) -> None:
     """The third process cannot start, or the disk is too full to record that it has."""
-    started: list[ProcessMark] = []
+    started: list[ProcessIdentity] = []
 
-    def start(module: str, arguments: Sequence[str], log: Path) -> ProcessMark:
+    def start(module: str, arguments: Sequence[str], log: Path) -> ProcessIdentity:
         if len(started) == 2 and not after_the_start:
             raise OSError("no third process")
         started.append(processes.start_detached(module, arguments, log))

@@ -14,11 +14,11 @@ import pytest
 from trimast.local.processes import (
     KEEPER_MODULE,
     LAUNCHER_MODULE,
-    ProcessMark,
+    ProcessIdentity,
+    identify_process,
     is_alive,
     keepers_under,
     launchers_under,
-    mark_of,
     send,
     start_detached,
     stop,
@@ -28,7 +28,7 @@ from trimast.local.processes import (
 
 
 @pytest.fixture
-def server(tmp_path: Path) -> Iterator[ProcessMark]:
+def server(tmp_path: Path) -> Iterator[ProcessIdentity]:
     process = start_detached("http.server", ["--bind", "127.0.0.1", "0"], tmp_path / "log")
     yield process
     send(process, signal.SIGKILL)
@@ -36,7 +36,7 @@ def server(tmp_path: Path) -> Iterator[ProcessMark]:
 
 
 def test_a_detached_process_has_its_own_session_and_none_of_our_settings(
-    server: ProcessMark, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    server: ProcessIdentity, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     assert is_alive(server)
     assert os.getsid(server.pid) == server.pid
@@ -48,19 +48,19 @@ def test_a_detached_process_has_its_own_session_and_none_of_our_settings(
     assert not is_alive(other)
 
 
-def test_other_users_cannot_read_the_log(server: ProcessMark, tmp_path: Path) -> None:
+def test_other_users_cannot_read_the_log(server: ProcessIdentity, tmp_path: Path) -> None:
     assert is_alive(server)
     assert (tmp_path / "log").stat().st_mode & 0o777 == 0o600
 
 
-def test_another_process_with_the_same_pid_is_not_signalled(server: ProcessMark) -> None:
+def test_another_process_with_the_same_pid_is_not_signalled(server: ProcessIdentity) -> None:
     former = dataclasses.replace(server, start_ticks=server.start_ticks - 1)
     assert not send(former, signal.SIGKILL)
     assert is_alive(server)
     assert not is_alive(former)
 
 
-def test_a_stopped_process_can_be_ended(server: ProcessMark) -> None:
+def test_a_stopped_process_can_be_ended(server: ProcessIdentity) -> None:
     send(server, signal.SIGSTOP)
     stop([server], 5)
     assert not is_alive(server)
@@ -71,7 +71,7 @@ def test_a_zombie_does_not_count_as_running(tmp_path: Path) -> None:
     end_s = time.monotonic() + 5
     while is_alive(process) and time.monotonic() < end_s:
         os.sched_yield()
-    assert mark_of(process.pid) is None
+    assert identify_process(process.pid) is None
     assert wait_gone([process], 0) == []
     assert "no_such_module" in (tmp_path / "log").read_text(encoding="utf-8")
 

@@ -22,7 +22,7 @@ def test_clients_that_do_not_read_time_out() -> None:
         async def handle(request: web.Request) -> web.StreamResponse:
             response = web.StreamResponse()
             await response.prepare(request)
-            stream = RecordStream(response, JSON, Throttle(), taken_within_s=0.05)
+            stream = RecordStream(response, JSON, Throttle(), timeout_s=0.05)
             written = 0
             try:
                 while True:

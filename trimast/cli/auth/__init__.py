@@ -1,1 +1,1 @@
-"""Access control commands: tokens, permissions and the audit log."""
+"""Access control commands: tokens, permissions, certificates and the audit log."""

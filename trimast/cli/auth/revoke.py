@@ -86,15 +86,15 @@ async def reservations_of(leader: HttpPeer, client: str) -> list[AgentReservatio
 
 
 async def release_reservations(
-    leader: HttpPeer, client: str, *, destroys: bool, patience_s: float
+    leader: HttpPeer, client: str, *, destroys: bool, timeout_s: float
 ) -> list[AgentReservations]:
     """Release the reservations that no task uses, and return the rest. Raises Failed.
 
     Args:
         destroys: also destroy volumes and their data.
-        patience_s: how long to wait for tasks that are being killed.
+        timeout_s: how long to wait for tasks that are being killed.
     """
-    end_s = time.monotonic() + patience_s
+    end_s = time.monotonic() + timeout_s
     async with aiohttp.ClientSession(timeout=_TIMEOUT) as session:
         while True:
             for each in await _list_reservations(session, leader, client):
@@ -231,7 +231,7 @@ async def _revoke(
             for volume in (volume for each in reserved for volume in each.volumes):
                 click.echo(f"destroying volume {volume}", err=True)
         left_over = await release_reservations(
-            leader, name, destroys=destroys, patience_s=masters.timeout_s
+            leader, name, destroys=destroys, timeout_s=masters.timeout_s
         )
         _print_released(name, reserved, left_over, destroys=destroys)
     elif reserved:

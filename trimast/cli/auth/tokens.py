@@ -79,7 +79,7 @@ def for_masters(
     secret_file: Path | None,
     uses: int,
 ) -> None:
-    """Create a token with which new masters join: see trimast join."""
+    """Create a token with which new masters join; see trimast join."""
     secret = None if secret_file is None else read_secret(secret_file)
     masters = resolve_masters(master, directory, timeout_s)
     _create(masters, IdentityKind.MASTER, valid, uses=uses, secret=secret)
@@ -113,7 +113,7 @@ def for_agents(
     resources: str,
     attributes: str,
 ) -> None:
-    """Create a token with which new agents join: see trimast join."""
+    """Create a token with which new agents join; see trimast join."""
     secret = None if secret_file is None else read_secret(secret_file)
     trusted = None
     if resources or attributes:

@@ -21,14 +21,14 @@ RETRY_S: Final = 0.2
 
 
 async def change_membership(
-    request: cluster_pb2.ChangeMembersRequest, masters: Masters, patience_s: float
+    request: cluster_pb2.ChangeMembersRequest, masters: Masters, retry_timeout_s: float
 ) -> cluster_pb2.ListMembersReply:
     """Change the membership, retrying the idempotent request after a leader change.
 
     The change may take minutes and outlive several leaders. Only a leader that fails before
     reporting progress may have crashed because of the request; see `submit_to_leader`.
     """
-    end_s = time.monotonic() + patience_s
+    end_s = time.monotonic() + retry_timeout_s
     failures_without_progress = 0
     while True:
         printed: list[str] = []

@@ -19,9 +19,9 @@ from trimast.cli.output import Row, json_option, print_rows
 COLUMNS: Final = ("id", "state", "votes", "lacks", "raft", "grpc", "http", "disk_id")
 MEMBER_FORMAT: Final = "ID=RAFT/GRPC/HTTP"
 
-patience_option = click.option(
-    "--patience",
-    "patience_s",
+retry_timeout_option = click.option(
+    "--retry-timeout",
+    "retry_timeout_s",
     type=click.FloatRange(min=1),
     default=120.0,
     show_default=True,
@@ -53,14 +53,14 @@ def list_members(
 @members.command()
 @click.argument("new", nargs=-1, required=True, metavar=f"{MEMBER_FORMAT}...")
 @masters_options
-@patience_option
+@retry_timeout_option
 @json_option
 def add(
     new: tuple[str, ...],
     master: str | None,
     directory: Path | None,
     timeout_s: float,
-    patience_s: float,
+    retry_timeout_s: float,
     as_json: bool,
 ) -> None:
     """Add masters, such as m4=10.0.0.4:5053/10.0.0.4:5052/10.0.0.4:5050.
@@ -69,20 +69,22 @@ def add(
     listing the new and the existing masters. It becomes a voter when it has caught up.
     """
     request = cluster_pb2.ChangeMembersRequest(add=[_parse_member(text) for text in new])
-    _change(request, resolve_masters(master, directory, timeout_s), patience_s, as_json=as_json)
+    _change(
+        request, resolve_masters(master, directory, timeout_s), retry_timeout_s, as_json=as_json
+    )
 
 
 @members.command()
 @click.argument("gone", nargs=-1, required=True, metavar="ID...")
 @masters_options
-@patience_option
+@retry_timeout_option
 @json_option
 def remove(
     gone: tuple[str, ...],
     master: str | None,
     directory: Path | None,
     timeout_s: float,
-    patience_s: float,
+    retry_timeout_s: float,
     as_json: bool,
 ) -> None:
     """Remove masters, including stopped ones or the leader. They can then be shut down.
@@ -91,7 +93,7 @@ def remove(
     """
     request = cluster_pb2.ChangeMembersRequest(remove=gone)
     masters = resolve_masters(master, directory, timeout_s)
-    _change(request, masters, patience_s, as_json=as_json)
+    _change(request, masters, retry_timeout_s, as_json=as_json)
     run_async(lambda: admit_waiting(masters))
 
 
@@ -99,7 +101,7 @@ def remove(
 @click.argument("gone", metavar="ID")
 @click.argument("new", metavar=MEMBER_FORMAT)
 @masters_options
-@patience_option
+@retry_timeout_option
 @json_option
 def replace(
     gone: str,
@@ -107,7 +109,7 @@ def replace(
     master: str | None,
     directory: Path | None,
     timeout_s: float,
-    patience_s: float,
+    retry_timeout_s: float,
     as_json: bool,
 ) -> None:
     """Replace a running or stopped master with a new one in a single step.
@@ -117,7 +119,9 @@ def replace(
     member = _parse_member(new)
     removed = [] if member.id == gone else [gone]
     request = cluster_pb2.ChangeMembersRequest(add=[member], remove=removed)
-    _change(request, resolve_masters(master, directory, timeout_s), patience_s, as_json=as_json)
+    _change(
+        request, resolve_masters(master, directory, timeout_s), retry_timeout_s, as_json=as_json
+    )
 
 
 def _parse_member(text: str) -> cluster_pb2.Member:
@@ -134,11 +138,11 @@ def _parse_member(text: str) -> cluster_pb2.Member:
 def _change(
     request: cluster_pb2.ChangeMembersRequest,
     masters: Masters,
-    patience_s: float,
+    retry_timeout_s: float,
     *,
     as_json: bool,
 ) -> None:
-    done = run_async(lambda: change_membership(request, masters, patience_s))
+    done = run_async(lambda: change_membership(request, masters, retry_timeout_s))
     ids = [member.id for member in done.members]
     if as_json:
         print(json.dumps({"configuration": done.configuration, "members": ids}))

@@ -22,7 +22,7 @@ def transfer_leader(master: str | None, directory: Path | None, timeout_s: float
     """Transfer leadership to another master and wait for it. No request is lost."""
     masters = resolve_masters(master, directory, timeout_s)
     leader_id = run_async(lambda: _transfer(masters, to))
-    click.echo(f"{leader_id} leads", err=True)
+    click.echo(f"{leader_id} is the leader", err=True)
 
 
 async def _transfer(masters: Masters, to: str) -> str:

@@ -61,7 +61,7 @@ def show(
     addresses: bool,
     as_json: bool,
 ) -> None:
-    """Show the progress of a job, its active instances and its failures."""
+    """Show a job's progress, active instances and failures."""
     shown = _call_client(master, directory, timeout_s, lambda client: client.show(name))
     if addresses:
         print("".join(f"{address}\n" for address in shown.addresses), end="")

@@ -12,7 +12,7 @@ from trimast.cli.job.http_client import HttpJobClient
 from trimast.cli.output import Row
 from trimast.cli.task.agent_http import AgentUnreachable
 from trimast.cli.task.output import TaskOutput
-from trimast.jobs.errors import remedy_for
+from trimast.jobs.errors import find_remedy
 from trimast.jobs.poll import long_poll_waits_s
 from trimast.model.ids import JOBS
 from trimast.model.strings import printable, printable_lines
@@ -94,7 +94,7 @@ class JobWatch:
             message, exit_code = failure["message"], failure["exit_code"] or 0
             if message and exit_code <= 1:
                 click.echo(f"trimast: {printable_lines(message)}", err=True)
-            remedy = remedy_for(message, exit_code)
+            remedy = find_remedy(message, exit_code)
             if remedy and not self._masters.is_local:
                 click.echo(f"trimast: {remedy}", err=True)
 

@@ -211,7 +211,7 @@ def _describe(cluster: ClusterFile) -> None:
         f"{cluster.directory}"
     )
     page, *others = (f"http://{master.http}" for master in cluster.masters)
-    print(f"  web page: {page}" + (f"; if m1 dies: {' or '.join(others)}" if others else ""))
+    print(f"  web UI: {page}" + (f"; if m1 fails: {' or '.join(others)}" if others else ""))
     is_default = cluster.directory == default_directory()
     where = "" if is_default else f" --dir {cluster.directory}"
     print(f"  trimast run{where} -- echo hello      trimast tasks{where} --completed")

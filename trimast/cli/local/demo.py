@@ -71,9 +71,10 @@ async def _run_demo(directory: Path, *, is_kept: bool) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Package:
-    """
+    """A package of the standard library.
+
     Attributes:
-        name: as it is imported; "top-level" for the modules that are in no package.
+        name: The import name; "top-level" for the modules that are in no package.
     """
 
     name: str

@@ -27,7 +27,7 @@ from trimast.framework import (
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import fail_over, leader_of
 from trimast.local.lifecycle import StartFailed, kill_member, start_one
-from trimast.local.processes import ProcessMark, is_alive, launchers_under, send
+from trimast.local.processes import ProcessIdentity, is_alive, launchers_under, send
 from trimast.local.startup import wait_until_serving
 from trimast.process.clock import wall_ms
 
@@ -103,21 +103,21 @@ class AffectedTasks:
     restarted: frozenset[str] = frozenset()
 
 
-def read_ledger(path: Path) -> dict[str, list[ProcessMark]]:
+def read_ledger(path: Path) -> dict[str, list[ProcessIdentity]]:
     """Return every start of every task, in order."""
-    starts: dict[str, list[ProcessMark]] = {}
+    starts: dict[str, list[ProcessIdentity]] = {}
     try:
         lines = path.read_text(encoding="utf-8").splitlines()
     except FileNotFoundError:
         return {}
     for line in lines:
         name, pid, start_ticks = line.split()
-        starts.setdefault(name, []).append(ProcessMark(int(pid), int(start_ticks)))
+        starts.setdefault(name, []).append(ProcessIdentity(int(pid), int(start_ticks)))
     return starts
 
 
 def find_affected_tasks(
-    first: Mapping[str, ProcessMark], now: Mapping[str, list[ProcessMark]]
+    first: Mapping[str, ProcessIdentity], now: Mapping[str, list[ProcessIdentity]]
 ) -> AffectedTasks:
     """Find the tasks that were lost, duplicated or restarted.
 
@@ -158,9 +158,9 @@ class Drill:
         self._cluster = cluster
         self._show = show
         self._ledger = cluster.directory / f"drill-{uuid.uuid4().hex[:8]}.ledger"
-        self._holder = DrillScheduler(count, self._ledger)
-        self._driver = SchedulerDriver(self._holder, "drill", cluster.master_addresses)
-        self._first: dict[str, ProcessMark] = {}
+        self._scheduler = DrillScheduler(count, self._ledger)
+        self._driver = SchedulerDriver(self._scheduler, "drill", cluster.master_addresses)
+        self._first: dict[str, ProcessIdentity] = {}
         self._known = AffectedTasks()
         self._random = Random()
         self._stack = AsyncExitStack()
@@ -169,15 +169,15 @@ class Drill:
         await self._stack.enter_async_context(self._driver)
         try:
             async with asyncio.timeout(START_TIMEOUT_S):
-                await self._holder.all_running()
+                await self._scheduler.all_running()
                 while not self._all_in_ledger():  # noqa: ASYNC110 - others write that file
                     await asyncio.sleep(POLL_S)
         except TimeoutError:
             await self.__aexit__(None, None, None)
-            running, wanted = len(self._holder.running), len(self._holder.names)
+            running, wanted = len(self._scheduler.running), len(self._scheduler.names)
             raise DrillFailed(
                 f"only {running} of {wanted} tasks are running; terminated: "
-                f"{self._holder.ended or 'none'}"
+                f"{self._scheduler.ended or 'none'}"
             ) from None
         return self
 
@@ -198,15 +198,15 @@ class Drill:
         """
         leader = await leader_of(self._cluster, START_TIMEOUT_S)
         waiting_for = "a new leader"
-        self._holder.expect_offer()
+        self._scheduler.expect_offer()
         self._show(f"killing {leader.id}")
         try:
             async with asyncio.timeout(TRIAL_TIMEOUT_S):
                 failover = await fail_over(self._cluster, leader)
                 waiting_for = "an offer"
-                offer_ms = await self._holder.wait_for_offer()
+                offer_ms = await self._scheduler.wait_for_offer()
                 waiting_for = "all masters to be in sync again"
-                self._show(f"{failover.leader} leads; starting {leader.id} again")
+                self._show(f"{failover.leader} is the leader; restarting {leader.id}")
                 self._cluster = start_one(self._cluster, leader.id)
                 self._cluster = await wait_until_serving(self._cluster, TRIAL_TIMEOUT_S)
         except (TimeoutError, StartFailed) as error:
@@ -247,13 +247,13 @@ class Drill:
 
     def _all_in_ledger(self) -> bool:
         starts = read_ledger(self._ledger)
-        self._first = {name: starts[name][-1] for name in self._holder.names if name in starts}
-        return len(self._first) == len(self._holder.names)
+        self._first = {name: starts[name][-1] for name in self._scheduler.names if name in starts}
+        return len(self._first) == len(self._scheduler.names)
 
     def _newly_affected(self) -> AffectedTasks:
         found = find_affected_tasks(self._first, read_ledger(self._ledger))
         # A running task that the masters report as terminated is also lost.
-        lost = found.lost | frozenset(self._holder.ended)
+        lost = found.lost | frozenset(self._scheduler.ended)
         known, self._known = self._known, AffectedTasks(lost, found.doubled, found.restarted)
         return AffectedTasks(
             lost - known.lost,

@@ -98,7 +98,8 @@ async def _change(masters: Masters, request: cluster_pb2.ChangeMembersRequest) -
     done = await change_membership(request, masters, CHANGE_TIMEOUT_S)
     names = ", ".join(member.id for member in done.members)
     may_fail = (len(done.members) - 1) // 2
-    click.echo(f"the masters are {names}: {may_fail} of them may fail")
+    failures = "failure" if may_fail == 1 else "failures"
+    click.echo(f"the masters are {names}; the cluster tolerates {may_fail} {failures}")
 
 
 def _member(name: str, addresses: str) -> cluster_pb2.Member:

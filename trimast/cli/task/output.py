@@ -76,9 +76,9 @@ class TaskOutput:
             data = self._read(begin - length, length).data
             if begin == chunk.file_bytes:
                 data = data.removesuffix(b"\n")  # A final line break does not start another line.
-            for place in reversed(range(len(data))):
-                if data[place] == 0x0A and (found := found + 1) == lines:
-                    self._position = chunk.dropped_bytes + begin - length + place + 1
+            for index in reversed(range(len(data))):
+                if data[index] == 0x0A and (found := found + 1) == lines:
+                    self._position = chunk.dropped_bytes + begin - length + index + 1
                     return
             begin -= length
         if lines == 0:

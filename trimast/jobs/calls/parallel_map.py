@@ -33,12 +33,12 @@ class Call:
 
     Attributes:
         number: the number of its process.
-        place: its position among the calls of that process.
+        position: its position among the calls of that process.
         outcome: the outcome or, if the process failed, the error of this and all later calls.
     """
 
     number: int
-    place: int
+    position: int
     outcome: Outcome | JobFailed
 
     def result(self) -> Any:
@@ -237,10 +237,10 @@ def completed(
         try:
             for call in Receiver(cluster, name, len(chunks)).calls():
                 has_failed = isinstance(call.outcome, JobFailed)
-                end = len(chunks[call.number]) if has_failed else call.place + 1
-                for place in range(call.place, end):
+                end = len(chunks[call.number]) if has_failed else call.position + 1
+                for position in range(call.position, end):
                     shown.add(1)
-                    yield call.number + place * len(chunks), call
+                    yield call.number + position * len(chunks), call
             has_ended = True
         finally:
             shown.close()
@@ -260,7 +260,7 @@ def results(name: str, *, masters: Sequence[str] = ()) -> list[Any]:
     with connect(tuple(masters)) as cluster:
         count = cluster.call(lambda client: client.show(name)).job.count
         calls = sorted(
-            Receiver(cluster, name, count).calls(), key=lambda call: (call.place, call.number)
+            Receiver(cluster, name, count).calls(), key=lambda call: (call.position, call.number)
         )
     return [call.result() for call in calls]
 

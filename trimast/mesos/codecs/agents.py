@@ -26,9 +26,9 @@ def agent_info_from_proto(
     message: mesos_pb2.AgentInfo, *, boot_id: str = "", version: str = ""
 ) -> AgentInfo:
     if not message.hostname:
-        raise BadMessage("an agent must name its hostname")
+        raise BadMessage("an agent's hostname must not be empty")
     if not 0 <= message.port <= _PORT_MAX:
-        raise BadMessage(f"an agent's port is between 0 and {_PORT_MAX}, not {message.port}")
+        raise BadMessage(f"an agent's port must be between 0 and {_PORT_MAX}, not {message.port}")
     return AgentInfo(
         hostname=message.hostname,
         http_port=message.port,
@@ -59,7 +59,7 @@ def held_volume_from_proto(message: agent_link_pb2.HeldVolume) -> HeldVolume:
     error = validate_id(message.persistence_id)
     if error is not None:
         raise BadMessage(f"persistence id: {error}")
-    # It becomes the name of a directory, with slashes replaced by spaces.
+    # The role becomes a directory name, with slashes replaced by spaces.
     error = validate_id(message.role.replace("/", " "))
     if error is not None:
         raise BadMessage(f"role of a volume: {error}")
@@ -91,4 +91,4 @@ SINGLE_ORDERS: Final[dict[str, MessageMap[Any, Any]]] = {
     "ping": MessageMap(agent_link.Ping, pb.Ping),
     "rejected": MessageMap(agent_link.AgentRejected, pb.AgentRejected),
 }
-"""By their field of `MasterMessage`. Of the others, a message has several."""
+"""The orders that are sent one per message, by field of `MasterMessage`. Others are batched."""

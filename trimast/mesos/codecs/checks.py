@@ -1,4 +1,4 @@
-"""Checks and their results <-> mesos.v1.CheckInfo, HealthCheck and CheckStatusInfo."""
+"""Converts checks, health checks and their results to and from their Mesos messages."""
 
 import math
 from typing import Final, assert_never

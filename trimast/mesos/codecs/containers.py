@@ -138,11 +138,9 @@ def _capabilities(linux: mesos_pb2.LinuxInfo) -> tuple[str, ...] | None:
     return tuple(sorted(kept))
 
 
-# ImageInfo <-> the image and volumes of mesos.v1.ContainerInfo.
-#
-# Mesos passes the parameters of `docker` on to Docker. Here, devices and volumes of the machine are
-# read from them, and agents allow the others one by one. Two settings are accepted without effect:
-# `privileged` and `memory-swap`, since no task is privileged or may swap.
+# Images and volumes. Mesos passes the parameters of `docker` on to Docker. Trimast reads the
+# devices and host volumes from them, and agents must allow each of the others. `privileged` and
+# `memory-swap` are accepted without effect, since no task is privileged or may swap.
 
 _Container = mesos_pb2.ContainerInfo
 _Docker = mesos_pb2.ContainerInfo.DockerInfo
@@ -172,9 +170,9 @@ _PARAMETER_CHARS_MAX: Final = 4096
 def image_from_proto(message: mesos_pb2.ContainerInfo) -> ImageInfo | None:
     """Convert the image settings of a container, or raise BadMessage."""
     if message.type == _Container.DOCKER:
-        return _of_docker(message)
+        return _docker_image(message)
     if message.mesos.HasField("image"):
-        return _of_mesos(message)
+        return _mesos_image(message)
     if message.volumes:
         raise BadMessage("Task's container has volumes, and so must name an image")
     return None
@@ -205,7 +203,7 @@ def image_to_proto(image: ImageInfo, message: mesos_pb2.ContainerInfo) -> None:
         )
 
 
-def _of_docker(message: mesos_pb2.ContainerInfo) -> ImageInfo:
+def _docker_image(message: mesos_pb2.ContainerInfo) -> ImageInfo:
     if not message.HasField("docker"):
         raise BadMessage("Task's container is of type DOCKER, and so must have docker")
     docker = message.docker
@@ -235,7 +233,7 @@ def _of_docker(message: mesos_pb2.ContainerInfo) -> ImageInfo:
     )
 
 
-def _of_mesos(message: mesos_pb2.ContainerInfo) -> ImageInfo:
+def _mesos_image(message: mesos_pb2.ContainerInfo) -> ImageInfo:
     image = message.mesos.image
     if image.type != mesos_pb2.Image.DOCKER or not image.HasField("docker"):
         raise BadMessage("Task's image must be of type DOCKER")
@@ -299,8 +297,8 @@ def _volumes(message: mesos_pb2.ContainerInfo) -> tuple[list[Volume], list[tuple
 
 
 def _distinct(volumes: list[Volume]) -> tuple[Volume, ...]:
-    places = {volume.container_path.rstrip("/") for volume in volumes}
-    if len(places) < len(volumes):
+    mount_points = {volume.container_path.rstrip("/") for volume in volumes}
+    if len(mount_points) < len(volumes):
         raise BadMessage("Task's volumes have the same container_path twice")
     return tuple(volumes)
 
@@ -358,11 +356,11 @@ def _path_in(source: mesos_pb2.Volume.Source) -> str:
 
 _NETWORK_NAMES: Final = {
     "": Network.HOST,
-    "mesos-bridge": Network.BRIDGE,  # As Marathon calls it.
+    "mesos-bridge": Network.BRIDGE,  # Marathon uses this name.
     **{network.value: network for network in Network},
 }
 _KNOWN_NETWORK_FIELDS: Final = {"name", "port_mappings", "labels", "groups"}
-"""The last two are for network plugins, which Trimast does not have."""
+"""`labels` and `groups` are for network plugins, which Trimast does not have."""
 _PROTOCOLS: Final = ("tcp", "udp")
 _PORTS: Final = range(1, 65_536)
 _IPV4: Final = mesos_pb2.NetworkInfo.IPv4
@@ -390,9 +388,9 @@ def network_to_proto(network: Network, message: mesos_pb2.ContainerInfo) -> None
 
 
 def ports_from_proto(message: mesos_pb2.ContainerInfo) -> tuple[PortMapping, ...]:
-    """Those of `docker` and of `network_infos`, where some frameworks repeat them.
+    """Return the port mappings of `docker` and `network_infos`, or raise BadMessage.
 
-    Raises BadMessage.
+    Some frameworks repeat the same mappings in both.
     """
     named = [*message.docker.port_mappings]
     for info in message.network_infos:

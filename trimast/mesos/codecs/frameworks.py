@@ -1,4 +1,4 @@
-"""FrameworkInfo <-> mesos.v1.FrameworkInfo."""
+"""Converts frameworks to and from `mesos.v1.FrameworkInfo`."""
 
 import math
 
@@ -21,10 +21,10 @@ def framework_info_from_proto(message: mesos_pb2.FrameworkInfo) -> FrameworkInfo
         BadMessage: The roles do not match the capabilities, or a value is out of range.
     """
     capabilities = frozenset(_CAPABILITY.Name(c.type) for c in message.capabilities)
-    asked_s = message.failover_timeout
-    if not math.isfinite(asked_s) or abs(asked_s) > _DURATION_S_MAX:
-        raise BadMessage(f"The framework failover_timeout ({asked_s}) is invalid")
-    timeout_s = min(max(asked_s, 0), _FAILOVER_TIMEOUT_S_MAX)
+    requested_s = message.failover_timeout
+    if not math.isfinite(requested_s) or abs(requested_s) > _DURATION_S_MAX:
+        raise BadMessage(f"The framework failover_timeout ({requested_s}) is invalid")
+    timeout_s = min(max(requested_s, 0), _FAILOVER_TIMEOUT_S_MAX)
     return FrameworkInfo(
         name=message.name,
         user=message.user,
@@ -71,7 +71,7 @@ def _roles(message: mesos_pb2.FrameworkInfo, is_multi_role: bool) -> tuple[str, 
         raise BadMessage("'FrameworkInfo.role' must not be set with the MULTI_ROLE capability")
     roles = tuple(message.roles) if is_multi_role else (message.role or DEFAULT_ROLE,)
     if len(set(roles)) != len(roles):
-        raise BadMessage("'FrameworkInfo.roles' names a role twice")
+        raise BadMessage("'FrameworkInfo.roles' contains a role twice")
     for role in roles:
         error = validate_role(role)
         if error is not None:

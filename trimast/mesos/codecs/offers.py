@@ -117,10 +117,10 @@ def resources_of(message: _Message) -> Collection[mesos_pb2.Resource]:
 def operation_from_number(
     number: int, resources: Iterable[mesos_pb2.Resource], operation_id: OperationId | None = None
 ) -> Operation:
-    """Read the representation of the replicated log. Raises BadMessage."""
+    """Convert an operation from its representation in the replicated log, or raise BadMessage."""
     kinds = {int(known): kind for known, kind in _FROM_NUMBER.items()}
     if number not in kinds:
-        raise BadMessage(f"operation {number} is not known")
+        raise BadMessage(f"unknown operation type {number}")
     return Operation(kinds[number], resources_from_proto(resources), operation_id)
 
 

@@ -14,35 +14,34 @@ from trimast.model.resources import RANGE_END_MAX, SCALAR_MILLI_MAX, Resources, 
 from trimast.net.messages import BadMessage
 
 RESOURCES_MAX: Final = 1_000
-_REMEMBERED_MAX: Final = 1_024
-_REMEMBERED_BYTES_MAX: Final = 1_024
-"""Cached values: similar tasks request the same resources."""
+_CACHE_SIZE: Final = 1_024
+_CACHED_BYTES_MAX: Final = 1_024
+"""Conversions up to this size are cached, since similar tasks request the same resources."""
 _UNSUPPORTED = {"revocable", "shared", "provider_id"}
 
 
-def check_few(messages: Sized) -> None:
-    """Limit resources or attributes of new messages, since a leader takes long for very many.
-
-    Raises:
-        BadMessage: there are too many.
+def check_resource_count(messages: Sized) -> None:
+    """Raise BadMessage if there are too many resources or attributes, which would stall a
+    leader.
     """
     if len(messages) > RESOURCES_MAX:
         raise BadMessage(
-            f"{len(messages)} resources or attributes are too many; {RESOURCES_MAX} are allowed"
+            f"too many resources or attributes: {len(messages)}; at most {RESOURCES_MAX} "
+            "are allowed"
         )
 
 
 def resources_from_proto(messages: Iterable[mesos_pb2.Resource]) -> Resources:
-    """The sum of the resources, by kind; `allocation_info` is ignored.
+    """Return the sum of the resources by kind, ignoring `allocation_info`.
 
     Raises:
-        BadMessage: an amount is negative, not a number, too large or of the wrong shape, or the
-            resource is of a kind that is not supported yet.
+        BadMessage: An amount is negative, not a number, too large or of the wrong type, or the kind
+            of resource is not supported yet.
     """
     parts = tuple(message.SerializePartialToString() for message in messages)
-    if sum(map(len, parts)) > _REMEMBERED_BYTES_MAX:
+    if sum(map(len, parts)) > _CACHED_BYTES_MAX:
         return _read(parts)
-    return _read_before(parts)
+    return _read_cached(parts)
 
 
 def _read(parts: tuple[bytes, ...]) -> Resources:
@@ -67,18 +66,18 @@ def _read(parts: tuple[bytes, ...]) -> Resources:
     if any(milli % 1000 for name, milli in scalars.items() if name.partition("(")[0] == "gpus"):
         raise BadMessage("The 'gpus' resource must be an unsigned integer")
     if any(milli > SCALAR_MILLI_MAX for milli in scalars.values()):
-        raise BadMessage(f"a scalar resource is at most {SCALAR_MILLI_MAX // 1000}")
-    return Resources.of(scalars, ranges, sets)
+        raise BadMessage(f"a scalar resource must be at most {SCALAR_MILLI_MAX // 1000}")
+    return Resources.info(scalars, ranges, sets)
 
 
-_read_before: Final = lru_cache(_REMEMBERED_MAX)(_read)
+_read_cached: Final = lru_cache(_CACHE_SIZE)(_read)
 
 
 def resources_to_proto(resources: Resources) -> Sequence[mesos_pb2.Resource]:
     """Return the resources as shared messages, which callers must copy and never modify."""
     if resources.ranges or resources.sets:
-        return _written(resources)
-    return _written_before(resources)
+        return _write(resources)
+    return _write_cached(resources)
 
 
 def allocated_to_proto(resources: Resources, role: str) -> list[mesos_pb2.Resource]:
@@ -92,22 +91,22 @@ def allocated_to_proto(resources: Resources, role: str) -> list[mesos_pb2.Resour
     return messages
 
 
-def _written(resources: Resources) -> Sequence[mesos_pb2.Resource]:
+def _write(resources: Resources) -> Sequence[mesos_pb2.Resource]:
     messages: list[mesos_pb2.Resource] = []
     for text, milli in resources.scalars:
-        messages.append(_of_kind(text, mesos_pb2.Value.SCALAR))
+        messages.append(_new_resource(text, mesos_pb2.Value.SCALAR))
         messages[-1].scalar.value = milli / 1000
     for text, spans in resources.ranges:
-        messages.append(_of_kind(text, mesos_pb2.Value.RANGES))
+        messages.append(_new_resource(text, mesos_pb2.Value.RANGES))
         for first, last in spans:
             messages[-1].ranges.range.add(begin=first, end=last)
     for text, items in resources.sets:
-        messages.append(_of_kind(text, mesos_pb2.Value.SET))
+        messages.append(_new_resource(text, mesos_pb2.Value.SET))
         messages[-1].set.item.extend(items)
     return messages
 
 
-_written_before: Final = lru_cache(_REMEMBERED_MAX)(_written)
+_write_cached: Final = lru_cache(_CACHE_SIZE)(_write)
 
 
 def attributes_from_proto(messages: Iterable[mesos_pb2.Attribute]) -> tuple[Attribute, ...]:
@@ -131,7 +130,7 @@ def _refuse_unsupported(message: mesos_pb2.Resource) -> None:
             raise BadMessage(f"resource {message.name!r}: {field.name} is not supported yet")
 
 
-def _of_kind(text: str, shape: "mesos_pb2.Value.Type.ValueType") -> mesos_pb2.Resource:
+def _new_resource(text: str, shape: "mesos_pb2.Value.Type.ValueType") -> mesos_pb2.Resource:
     message = mesos_pb2.Resource(type=shape)
     put_kind(message, text)
     return message
@@ -140,9 +139,11 @@ def _of_kind(text: str, shape: "mesos_pb2.Value.Type.ValueType") -> mesos_pb2.Re
 def scalar_milli(name: str, value: float) -> int:
     """Convert a scalar to thousandths, or raise BadMessage."""
     if not math.isfinite(value) or value < 0:
-        raise BadMessage(f"resource {name!r} must be a number that is not negative, not {value}")
+        raise BadMessage(f"resource {name!r} must be a non-negative number, not {value}")
     if value > SCALAR_MILLI_MAX / 1000:
-        raise BadMessage(f"resource {name!r} is at most {SCALAR_MILLI_MAX // 1000}, not {value}")
+        raise BadMessage(
+            f"resource {name!r} must be at most {SCALAR_MILLI_MAX // 1000}, not {value}"
+        )
     return round(value * 1000)
 
 
@@ -163,15 +164,14 @@ def _attribute_text(message: mesos_pb2.Attribute) -> str:
     raise BadMessage(f"attribute {message.name!r} must be TEXT or SCALAR")
 
 
-# Reservations and volumes <-> their fields in mesos.v1.Resource.
-#
-# Mesos has two formats for reservations: `reservations`, or `role` with `reservation`. Both can be
-# read, and both are written, so that every framework finds the one that it supports.
+# Reservations and volumes. Mesos has two formats for reservations: `reservations`, or `role` with
+# `reservation`. Both are read and written, so that every framework finds the format that it
+# supports.
 
 _DYNAMIC: Final = mesos_pb2.Resource.ReservationInfo.DYNAMIC
 RESERVATION_CHARS_MAX: Final = 10_000
-"""The name of a reserved resource contains them, and sums compare these names."""
-_KNOWN_OF_DISK: Final = {"persistence", "volume"}
+"""The limit of a reservation's role, principal and labels, which are part of a resource's name."""
+_KNOWN_DISK_FIELDS: Final = {"persistence", "volume"}
 
 
 def kind_from_proto(message: mesos_pb2.Resource) -> Kind:
@@ -195,9 +195,9 @@ def put_kind(message: mesos_pb2.Resource, text: str) -> None:
     message.role = kind.role or DEFAULT_ROLE
     if not kind.role:
         return
-    of = message.reservations.add(type=_DYNAMIC, role=kind.role)
+    info = message.reservations.add(type=_DYNAMIC, role=kind.role)
     message.reservation.SetInParent()
-    for reservation in (of, message.reservation):
+    for reservation in (info, message.reservation):
         if kind.principal:
             reservation.principal = kind.principal
         if kind.labels:
@@ -214,7 +214,7 @@ def _reserved_kind(message: mesos_pb2.Resource) -> Kind:
     if len(message.reservations) > 1:
         raise BadMessage(f"resource {message.name!r}: refined reservations are not supported yet")
     if not message.reservations:
-        return _as_before_refinement(message)
+        return _legacy_reserved_kind(message)
     reservation = message.reservations[0]
     role = reservation.role
     if reservation.type != _DYNAMIC:
@@ -222,39 +222,43 @@ def _reserved_kind(message: mesos_pb2.Resource) -> Kind:
     if message.HasField("role") and message.role not in {role, DEFAULT_ROLE}:
         raise BadMessage(f"resource {message.name!r}: role and reservations name different roles")
     if not role or role == DEFAULT_ROLE:
-        raise BadMessage(f"resource {message.name!r}: a reservation names a role, and not '*'")
+        raise BadMessage(
+            f"resource {message.name!r}: a reservation must have a role other than '*'"
+        )
     return _kind(message.name, role, reservation)
 
 
-def _as_before_refinement(message: mesos_pb2.Resource) -> Kind:
+def _legacy_reserved_kind(message: mesos_pb2.Resource) -> Kind:
     if not message.HasField("reservation"):
         # In Mesos, a role alone is a static reservation, which agents here do not have.
         return Kind(message.name)
     if not message.role or message.role == DEFAULT_ROLE:
-        raise BadMessage(f"resource {message.name!r}: a reservation names a role, and not '*'")
+        raise BadMessage(
+            f"resource {message.name!r}: a reservation must have a role other than '*'"
+        )
     return _kind(message.name, message.role, message.reservation)
 
 
-def _kind(name: str, role: str, of: mesos_pb2.Resource.ReservationInfo) -> Kind:
-    labels = tuple(sorted(labels_from_proto(of.labels)))
-    texts = (role, of.principal, *sum(labels, ()))
-    if sum(map(len, texts)) > RESERVATION_CHARS_MAX:
+def _kind(name: str, role: str, info: mesos_pb2.Resource.ReservationInfo) -> Kind:
+    labels = tuple(sorted(labels_from_proto(info.labels)))
+    strings = (role, info.principal, *sum(labels, ()))
+    if sum(map(len, strings)) > RESERVATION_CHARS_MAX:
         raise BadMessage(
             f"resource {name!r}: role, principal and labels of its reservation have more than"
             f" {RESERVATION_CHARS_MAX} characters"
         )
-    return Kind(name, role, of.principal, labels)
+    return Kind(name, role, info.principal, labels)
 
 
 def _volume(message: mesos_pb2.Resource) -> VolumeName:
     disk = message.disk
     for field, _ in disk.ListFields():
-        if field.name not in _KNOWN_OF_DISK:
+        if field.name not in _KNOWN_DISK_FIELDS:
             raise BadMessage(f"resource {message.name!r}: disk.{field.name} is not supported yet")
     if not disk.HasField("persistence") or not disk.HasField("volume"):
         raise BadMessage(
-            f"resource {message.name!r}: a persistent volume has 'disk.persistence' and"
-            " 'disk.volume'"
+            f"resource {message.name!r}: a persistent volume must have 'disk.persistence' "
+            "and 'disk.volume'"
         )
     for field, _ in disk.volume.ListFields():
         if field.name not in {"container_path", "mode"}:

@@ -1,4 +1,4 @@
-"""StatusUpdate <-> mesos.v1.TaskStatus, and the report of an agent."""
+"""Converts status updates to and from `mesos.v1.TaskStatus` and the reports of agents."""
 
 from sys import intern
 
@@ -94,7 +94,7 @@ def status_from_proto(
         BadMessage: The uuid has the wrong length, or a number or the limitation is invalid.
     """
     if message.uuid and len(message.uuid) != UUID_BYTES:
-        raise BadMessage(f"a status uuid has {UUID_BYTES} bytes, this one {len(message.uuid)}")
+        raise BadMessage(f"a status uuid must have {UUID_BYTES} bytes, not {len(message.uuid)}")
     labels = labels_from_proto(message.labels) if message.HasField("labels") else ()
     ours = dict(labels)
     return StatusUpdate(
@@ -146,7 +146,9 @@ def status_report_to_proto(update: StatusUpdate) -> agent_link_pb2.StatusReport:
 def status_report_from_proto(message: agent_link_pb2.StatusReport) -> StatusUpdate:
     """Convert a status report. Raise BadMessage if it has no uuid or no sequence number."""
     if len(message.status.uuid) != UUID_BYTES or not message.sequence:
-        raise BadMessage("an agent's report has a uuid of 16 bytes and a sequence number from 1")
+        raise BadMessage(
+            "an agent's report must have a uuid of 16 bytes and a positive sequence number"
+        )
     return status_from_proto(
         message.status,
         FrameworkId(intern(message.framework_id)),
@@ -166,4 +168,4 @@ def _number(text: str | None) -> int | None:
     try:
         return int(text[:8])
     except ValueError:
-        raise BadMessage(f"an exit code or signal is a number, not {text[:80]!r}") from None
+        raise BadMessage(f"an exit code or signal must be a number, not {text[:80]!r}") from None

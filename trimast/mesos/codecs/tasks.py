@@ -30,7 +30,7 @@ from trimast.net.messages import BadMessage
 COMMAND_OR_EXECUTOR = (
     "Task should have at least one (but not both) of CommandInfo or ExecutorInfo present"
 )
-"""Only tasks of a group may have both."""
+"""The error of Mesos. Only the tasks of a group may have both a command and an executor."""
 _MS_IN_NS = 1_000_000
 _DEFAULT = mesos_pb2.ExecutorInfo.DEFAULT
 
@@ -241,8 +241,8 @@ def limits_to_proto(limits: Limits, messages: MutableMapping[str, mesos_pb2.Valu
 def _milli(name: str, value: float, resources: Resources) -> int | None:
     if name not in LIMITED:
         raise BadMessage(f"Task has a limit of {name!r}; only cpus and mem can have one")
-    asked_milli = resources.amounts.scalar_milli(name)
-    if not asked_milli:
+    requested_milli = resources.amounts.scalar_milli(name)
+    if not requested_milli:
         raise BadMessage(f"Task has a limit of {name!r}, of which it uses none")
     if value == math.inf:
         return None
@@ -252,8 +252,8 @@ def _milli(name: str, value: float, resources: Resources) -> int | None:
             f" not {value}"
         )
     milli = round(max(value, 0.0) * 1000)
-    if milli < asked_milli:
+    if milli < requested_milli:
         raise BadMessage(
-            f"Task's limit of {name!r}, {value}, is below what it uses, {milli_text(asked_milli)}"
+            f"Task's limit of {name!r}, {value}, is below what it uses, {milli_text(requested_milli)}"
         )
     return milli

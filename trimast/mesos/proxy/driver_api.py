@@ -1,4 +1,4 @@
-"""Speaks the protocol of native scheduler drivers, which take this process for a Mesos master."""
+"""Implements the protocol of native scheduler drivers, to which this process is a Mesos master."""
 
 import asyncio
 import uuid
@@ -136,7 +136,7 @@ class DriverApi:
         elif framework is not None:
             framework.submit(call)
         elif call.type == Call.SUBSCRIBE:
-            self._begin(request, address, call)
+            self._start_framework(request, address, call)
         else:
             # This driver registered with a previous proxy process on this port.
             log.warning("driver_unknown", driver=address.name, remedy="restart its framework")
@@ -166,7 +166,7 @@ class DriverApi:
         log.warning("driver_authenticates", driver=_sender(request).name, remedy=remedy)
         return web.Response(status=202)
 
-    def _begin(self, request: web.Request, address: DriverAddress, call: Call) -> None:
+    def _start_framework(self, request: web.Request, address: DriverAddress, call: Call) -> None:
         assert self._session is not None
         assert request.transport is not None
         session = self._session
@@ -215,12 +215,11 @@ def _read_call(body: bytes) -> Call:
     return call
 
 
-# Publishes this process through ZooKeeper, so that drivers reregister after it restarts.
-#
-# A driver with a fixed address does not reconnect after losing its connection.
+# A driver with a fixed address does not reconnect after losing its connection. The proxy therefore
+# publishes itself through ZooKeeper, so that drivers reregister after it restarts.
 
 
-async def serve_detectors(ip: str, port: int, zookeeper_port: int) -> ZooKeeperServer:
+async def serve_zookeeper(ip: str, port: int, zookeeper_port: int) -> ZooKeeperServer:
     """Start a ZooKeeper server that names this process as the leader.
 
     Args:

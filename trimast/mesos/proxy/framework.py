@@ -29,7 +29,7 @@ class Client(Protocol):
     """The framework's end of the connection.
 
     Attributes:
-        name: for the log.
+        name: The name of the client in logs.
     """
 
     name: str
@@ -55,13 +55,13 @@ class Framework:
         self._subscribe = subscribe
         self._client = client
         self._connect = connect
-        self._calls = CallQueue(lambda call: note_accepted(subscribe.subscribe, call))
+        self._calls = CallQueue(lambda call: update_subscription(subscribe.subscribe, call))
         self._stream: LeaderStream | None = None
         self._offers: dict[str, None] = {}
         """The ids of the offers that the client holds."""
         self._is_registered = False
         self._is_client_gone = False
-        self._is_over = False
+        self._is_finished = False
 
     def submit(self, call: Call) -> asyncio.Future[CallResponse]:
         """Send a call to the leader, now or after a failover."""
@@ -86,7 +86,7 @@ class Framework:
         Args:
             stream: the first stream, if the framework is already subscribed.
         """
-        while not self._is_over:
+        while not self._is_finished:
             try:
                 await self._serve(stream or await self._connect(self._subscribe))
             except StreamLost as lost:
@@ -96,7 +96,7 @@ class Framework:
                 log.info("leader_lost", reason=str(lost))
                 await asyncio.sleep(RETRY_S)
             except CallRefused as refused:
-                self._is_over = True
+                self._is_finished = True
                 error = Event(type=Event.ERROR)
                 error.error.message = str(refused)
                 await self._send_event(error)
@@ -114,7 +114,7 @@ class Framework:
                 elif event.type != Event.UPDATE or not self._calls.is_missing(event.update.status):
                     await self._send_event(event)
                 if event.type == Event.ERROR or (self._is_client_gone and not self._calls):
-                    self._is_over = True
+                    self._is_finished = True
                     return
         finally:
             stream.close()
@@ -148,13 +148,12 @@ class Framework:
                 self._is_client_gone = True
 
 
-# Keeps the SUBSCRIBE call of a framework up to date for the next leader.
-#
-# The client does not notice failovers, so it does not repeat which roles it wants offers for.
+def update_subscription(subscribe: Call.Subscribe, call: Call) -> None:
+    """Apply a call to the stored subscription, as the leader has applied it.
 
-
-def note_accepted(subscribe: Call.Subscribe, call: Call) -> None:
-    """Apply a call to the stored subscription, as the leader has applied it."""
+    The client does not notice failovers, so it does not tell the next leader which roles it wants
+    offers for.
+    """
     if call.type == Call.UPDATE_FRAMEWORK:
         subscribe.framework_info.CopyFrom(call.update_framework.framework_info)
         subscribe.suppressed_roles[:] = call.update_framework.suppressed_roles

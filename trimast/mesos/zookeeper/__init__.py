@@ -1,1 +1,1 @@
-"""Tells clients of ZooKeeper where to find a master of Mesos."""
+"""A minimal ZooKeeper server, through which Mesos clients find the leading master."""

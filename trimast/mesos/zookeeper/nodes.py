@@ -9,11 +9,11 @@ GROUP: Final = "/mesos"
 
 @dataclass(frozen=True, slots=True)
 class Nodes:
-    """Equal on all masters that know the same leader.
+    """The node tree, which is the same on all masters that know the same leader.
 
     Attributes:
-        epoch: of the leader. It stands for ZooKeeper's transaction number (zxid).
-        data: content of each node, by path.
+        epoch: The leader's epoch, which serves as ZooKeeper's transaction id (zxid).
+        data: The content of each node, by path.
     """
 
     epoch: int = 0

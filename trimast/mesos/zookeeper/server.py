@@ -31,11 +31,11 @@ BATCH: Final = 50
 
 
 class ZooKeeperServer:
-    """Sessions own nothing, so a client can continue its session at any master.
+    """A ZooKeeper server. Sessions own no nodes, so a client can resume its session at any master.
 
     Args:
-        users: local users who may connect over loopback.
-        turns: shared with other streams.
+        users: The local users who may connect over loopback.
+        throttle: Shared with other streams.
     """
 
     def __init__(
@@ -82,7 +82,7 @@ class ZooKeeperServer:
         self.disconnect_all()
 
     async def publish(self, nodes: Nodes) -> None:
-        """Answer with these nodes from now on, and notify clients that watch for the change."""
+        """Serve these nodes from now on, and notify the clients that watch for the change."""
         before, self._nodes = self._nodes, nodes
         self._is_open = True
         sessions = list(self._sessions.items())
@@ -104,7 +104,7 @@ class ZooKeeperServer:
         peer = writer.get_extra_info("peername")
         try:
             if self._users.refusal_on("zookeeper", writer.transport) is not None:
-                self._refused.labels("user").inc()  # Logged already.
+                self._refused.labels("user").inc()  # The refusal is already logged.
             elif len(self._sessions) >= SESSIONS_MAX:
                 self._refuse("limit", peer, f"{SESSIONS_MAX} clients are connected already")
             elif self._is_open:
@@ -112,7 +112,7 @@ class ZooKeeperServer:
         except BadRequest as error:
             self._refuse("request", peer, str(error))
         except (TimeoutError, ConnectionError, asyncio.IncompleteReadError):
-            pass  # The client has gone, or tries another master.
+            pass  # The client has disconnected, or tries another master.
         finally:
             self._sessions.pop(writer, None)
             writer.close()
@@ -132,19 +132,19 @@ class ZooKeeperServer:
         if seen_epoch > self._nodes.epoch:
             return  # Another master knows a later leader.
         timeout_ms = min(max(wanted_ms, TIMEOUT_MIN_MS), TIMEOUT_MAX_MS)
-        knows_read_only = not first.is_over  # Older clients do not.
-        answer = wire.connected(session_id, timeout_ms, knows_read_only=knows_read_only)
-        writer.write(wire.message(answer))
+        knows_read_only = not first.is_over  # Older clients omit this flag.
+        response = wire.connected(session_id, timeout_ms, knows_read_only=knows_read_only)
+        writer.write(wire.message(response))
         while not session.is_closed:
             async with asyncio.timeout(timeout_ms / 1000):
                 await writer.drain()
                 request = await _next_request(reader)
             await self._throttle.acquire()
-            for message in session.answer(request, self._nodes):
+            for message in session.response(request, self._nodes):
                 writer.write(wire.message(message))
 
     def _refuse(self, reason: str, peer: object, message: str) -> None:
-        """Count it, and log it at most every ten seconds."""
+        """Count a refusal, and log it at most every ten seconds."""
         self._refused.labels(reason).inc()
         now_ms = monotonic_ms()
         if now_ms - self._logged_ms >= LOG_EVERY_MS:
@@ -192,10 +192,10 @@ class Event(IntEnum):
 
 
 class Session:
-    """A watch ends with its first event, as in ZooKeeper.
+    """A client's session. As in ZooKeeper, each watch fires only once.
 
     Attributes:
-        is_closed: the client has ended the session.
+        is_closed: The client has closed the session.
     """
 
     def __init__(self) -> None:
@@ -205,7 +205,7 @@ class Session:
         self._parents: dict[str, None] = {}
         """Paths of nodes whose children are watched."""
 
-    def answer(self, request: bytes, nodes: Nodes) -> list[bytes]:
+    def response(self, request: bytes, nodes: Nodes) -> list[bytes]:
         """Return the responses to a request, in order. Raises BadRequest."""
         reading = RequestReader(request)
         xid, kind = reading.int32(), reading.int32()
@@ -213,7 +213,7 @@ class Session:
         events: list[bytes] = []
         match kind:
             case Request.PING | Request.AUTHENTICATE:
-                pass  # Everybody may read what is here.
+                pass  # All nodes are world-readable.
             case Request.CLOSE:
                 self.is_closed = True
             case Request.SYNC:
@@ -264,19 +264,24 @@ class Session:
     def _renew_watches(self, reading: RequestReader, nodes: Nodes) -> list[bytes]:
         """Restore the watches of a reconnected client, given the last epoch that it saw."""
         seen_epoch = reading.int64()
-        of_nodes, of_missing, of_children = reading.texts(), reading.texts(), reading.texts()
+        data_watches, exist_watches, child_watches = (
+            reading.texts(),
+            reading.texts(),
+            reading.texts(),
+        )
         events: list[tuple[Event, str]] = []
-        for path in of_nodes:
-            if path in nodes.data:  # Then it has not changed: each leader has a node of its own.
+        for path in data_watches:
+            # The node is unchanged, because each leader has a separate node.
+            if path in nodes.data:
                 self._watch(self._nodes, path)
             else:
                 events.append((Event.DELETED, path))
-        for path in of_missing:
+        for path in exist_watches:
             if path in nodes.data:
                 events.append((Event.CREATED, path))
             else:
                 self._watch(self._nodes, path)
-        for path in of_children:
+        for path in child_watches:
             if path not in nodes.data:
                 events.append((Event.DELETED, path))
             elif nodes.changed_at(path) > seen_epoch:

@@ -1,6 +1,6 @@
-"""Reads and writes the records of the ZooKeeper protocol: big-endian numbers, texts with a length.
+"""Reads and writes ZooKeeper records: big-endian numbers and length-prefixed strings.
 
-Source: zookeeper.jute of ZooKeeper 3.4, which later clients still speak.
+Source: zookeeper.jute of ZooKeeper 3.4, which later clients still support.
 """
 
 import struct
@@ -41,13 +41,13 @@ class RequestReader:
         return self._next(1) != b"\0"
 
     def buffer(self) -> bytes:
-        return self._next(max(0, self.int32()))  # -1 stands for none.
+        return self._next(max(0, self.int32()))  # A length of -1 means null.
 
     def text(self) -> str:
         try:
             return self.buffer().decode()
         except UnicodeDecodeError:
-            raise BadRequest("a text is not UTF-8") from None
+            raise BadRequest("a string is not valid UTF-8") from None
 
     def texts(self) -> list[str]:
         return [self.text() for _ in range(self.int32())]

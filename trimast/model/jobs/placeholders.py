@@ -21,7 +21,7 @@ def substitute_item(command: CommandInfo, item: str) -> CommandInfo:
     shown = quote(item) if command.shell else item
 
     def fill(text: str) -> str:
-        return _PLACEHOLDER.sub(lambda place: shown if place[0] == "{}" else "{}", text)
+        return _PLACEHOLDER.sub(lambda found: shown if found[0] == "{}" else "{}", text)
 
     return replace(
         command, value=fill(command.value), arguments=tuple(map(fill, command.arguments))

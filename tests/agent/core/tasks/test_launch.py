@@ -169,7 +169,7 @@ def test_a_task_meant_for_another_agent_is_refused() -> None:
     agent = welcomed_agent()
     [run] = run_order().tasks
     strange = replace(run, task=replace(run.task, agent_id=AgentId("agent-2")))
-    refusal = RefuseOrder(OrderRefusal.ANOTHER_AGENTS, EPOCH, KEY, 7)
+    refusal = RefuseOrder(OrderRefusal.WRONG_AGENT, EPOCH, KEY, 7)
     assert said(agent, ev.RunTasks((strange,))) == [refusal]
 
 

@@ -12,7 +12,7 @@ def test_a_task_lives_until_its_last_report_is_made(phase: Phase) -> None:
 def test_only_the_newest_acknowledged_statuses_are_kept() -> None:
     task = Task(KEY, 7, Phase.RUNNING)
     for number in range(ACKNOWLEDGED_MAX + 2):
-        task.note_acknowledged(uuid(number))
+        task.record_acknowledged(uuid(number))
     assert len(task.acknowledged) == ACKNOWLEDGED_MAX
     assert uuid(1) not in task.acknowledged
 

@@ -17,7 +17,7 @@ from agent.core import events as ev
 from agent.core.limits import Isolation
 from agent.runtime.containerizer import ContainerEvent
 from agent.runtime.podman.client import ContainerState, Podman
-from agent.runtime.podman.containers import clean_up_leftovers, outcome
+from agent.runtime.podman.containers import clean_up_leftovers, events_after_exit
 from agent.runtime.podman.settings import PodmanRules
 from tests.agent.launcher.rig import is_alive
 from tests.agent.one_agent import KEY, OTHER
@@ -400,13 +400,13 @@ def told(
     event: ContainerEvent,
     state: ContainerState | None = OVER,
     unreported: ev.ProcessStarted | None = None,
-    has_begun: bool = True,
+    has_started: bool = True,
 ) -> list[ContainerEvent]:
-    return outcome(
+    return events_after_exit(
         event,
         state,
         unreported=unreported,
-        has_begun=has_begun,
+        has_started=has_started,
         mem_bytes=64,
         last_error="no such thing",
     )
@@ -419,7 +419,7 @@ def test_the_exit_code_is_that_of_podman_run() -> None:
 
 
 def test_without_a_container_the_start_has_failed() -> None:
-    assert told(EXITED, None, STARTED, has_begun=False) == [
+    assert told(EXITED, None, STARTED, has_started=False) == [
         ev.StartFailed(KEY, 7, "Cannot start the task: podman run: no such thing")
     ]
 

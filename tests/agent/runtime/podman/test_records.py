@@ -28,10 +28,10 @@ def test_a_record_exists_until_it_is_dropped(tmp_path: Path) -> None:
     env_file = records.env_file(RECORD.name)
     assert (env_file.read_text(), stat.S_IMODE(env_file.stat().st_mode)) == ("A=1\n", 0o600)
     assert ContainerRecords(tmp_path / "containers").all() == [RECORD]
-    assert not records.has_begun(RECORD.name)
+    assert not records.has_started(RECORD.name)
     for file in (records.id_file, records.monitor_file, records.pid_file):
         file(RECORD.name).write_text("5")
-    assert records.has_begun(RECORD.name)
+    assert records.has_started(RECORD.name)
     records.drop(RECORD.name)
     assert list((tmp_path / "containers").iterdir()) == []
 

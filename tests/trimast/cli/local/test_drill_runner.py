@@ -17,7 +17,7 @@ from trimast.cli.local.drill_runner import (
     read_ledger,
     summary_of,
 )
-from trimast.local.processes import ProcessMark, is_alive
+from trimast.local.processes import ProcessIdentity, is_alive
 
 
 def test_the_summary_has_medians_maxima_and_sums() -> None:
@@ -59,7 +59,7 @@ class Tasks:
         self.path = directory / "ledger"
         self._processes: list[subprocess.Popen[bytes]] = []
 
-    def start(self, name: str) -> ProcessMark:
+    def start(self, name: str) -> ProcessIdentity:
         before = len(read_ledger(self.path).get(name, []))
         variables = {"TASK_NAME": name, "TASK_LEDGER": str(self.path), "PATH": "/usr/bin:/bin"}
         self._processes.append(subprocess.Popen(["/bin/sh", "-c", SCRIPT], env=variables))
@@ -67,7 +67,7 @@ class Tasks:
             assert self._processes[-1].poll() is None
         return starts[-1]
 
-    def kill(self, process: ProcessMark) -> None:
+    def kill(self, process: ProcessIdentity) -> None:
         [found] = (each for each in self._processes if each.pid == process.pid)
         found.kill()
         found.wait()

@@ -7,7 +7,7 @@ from master.leader.presence import StreamId
 from master.mesos.scheduler_codec import event_from_call
 from protos.mesos.v1.mesos_pb2 import FrameworkInfo
 from protos.mesos.v1.scheduler.scheduler_pb2 import Call
-from trimast.mesos.proxy.framework import note_accepted
+from trimast.mesos.proxy.framework import update_subscription
 
 
 def info(roles: str) -> FrameworkInfo:
@@ -47,7 +47,7 @@ def test_a_leader_reads_which_roles_want_no_offers(
     body = Call.Subscribe(framework_info=info(roles), suppressed_roles=[*at_first])
     subscribe = Call(type=Call.SUBSCRIBE, subscribe=body)
     for call in calls:
-        note_accepted(subscribe.subscribe, call)
+        update_subscription(subscribe.subscribe, call)
     event = event_from_call(StreamId(1), subscribe)
     assert isinstance(event, FrameworkSubscribed)
     assert event.suppressed == {*suppressed}
