@@ -10,7 +10,7 @@ install = if $(PIP) config list | grep -q '\.index-url' || ! $(BIN)/uv pip insta
 comma := ,
 SEEDS ?= 1000
 FUZZ_SECONDS ?= 60
-ODD_REQUESTS_SECONDS ?= 3600
+REQUEST_FUZZ_SECONDS ?= 3600
 .DEFAULT_GOAL := help
 .PHONY: help help-all setup demo quick test types tests test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools sim soak fuzz bench bench-setup pictures protos clean
 
@@ -64,14 +64,14 @@ setup: .venv/ready
 	@touch $@
 
 # What only tests need, and no program here imports.
-.venv/pymesos/ready: .venv/ready tests/conformance/pymesos/installing.py
-	$(BIN)/python -m tests.conformance.pymesos.installing
+.venv/pymesos/ready: .venv/ready tests/conformance/pymesos/install.py
+	$(BIN)/python -m tests.conformance.pymesos.install
 	@touch $@
 
 # Frameworks in environments of their own, some with an older Python. Their tests are skipped without them.
 CLIENTS := .venv/airflow/installed .venv/libmesos/installed .venv/toil/installed
-.venv/%/installed: .venv/ready tests/conformance/%/installing.py
-	-$(BIN)/python -m tests.conformance.$*.installing
+.venv/%/installed: .venv/ready tests/conformance/%/install.py
+	-$(BIN)/python -m tests.conformance.$*.install
 
 .venv/traefik: | .venv/ready
 	-micromamba create -qy -p $@ -c conda-forge traefik
@@ -164,14 +164,14 @@ sim: setup
 
 # Half-broken machines and networks: full disks, a frozen leader, agents that vanish.
 FAULT_TESTS := $(addprefix tests/integration/test_,short_of_space.py full_agents.py stopped_leader.py \
-	frozen_leader.py agents_cut_off.py lost_agents.py)
+	frozen_leader.py partitioned_agents.py lost_agents.py)
 
 soak: setup test-long test-containers
 	SEEDS=$(SEEDS) $(BIN)/pytest -q --timeout=0 tests/simulation
 	$(BIN)/trimast drill kill-leader --times 200
 	AGENT_KILLS=200 $(BIN)/pytest -q -s --timeout=0 tests/integration/test_killed_agents.py
 	MASTERS_AWAY_S=60 $(BIN)/pytest -q -s --timeout=0 tests/integration/test_masters_away.py
-	$(BIN)/python -m tests.fuzz.whole_way --seconds $(ODD_REQUESTS_SECONDS)
+	$(BIN)/python -m tests.fuzz.end_to_end --seconds $(REQUEST_FUZZ_SECONDS)
 	for round in $$(seq 10); do $(BIN)/pytest -q --timeout=0 $(FAULT_TESTS) || exit 1; done
 	$(BIN)/python -m tests.bench.scale failover --times 20 --check
 

@@ -16,7 +16,7 @@ def test_only_tests_install_the_tools_of_developers(
     """In a fresh clone; `make -n` prints the commands without running them."""
     (tmp_path / "pyproject.toml").touch()
     (tmp_path / "tests/conformance/pymesos").mkdir(parents=True)
-    (tmp_path / "tests/conformance/pymesos/installing.py").touch()
+    (tmp_path / "tests/conformance/pymesos/install.py").touch()
     shutil.copy(MAKEFILE, tmp_path)
     command = ["make", "-n", target]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True)

@@ -19,7 +19,7 @@ from agent.launcher.processes import process_facts
 from agent.runtime.isolation import IsolationSettings
 from tests.agent.fake_master import FakeMaster
 from tests.agent.leftover_cgroups import remove_left_groups
-from tests.agent.server.waiting import until
+from tests.agent.server.conditions import until
 from trimast.local.processes import LAUNCHER_NAME
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState

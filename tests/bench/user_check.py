@@ -21,7 +21,7 @@ from typing import Final
 import grpc.aio
 
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
-from tests.bench.http.calling import Caller
+from tests.bench.http.calls import Caller
 from tests.bench.processes import cpu_s
 from tests.integration.lone_processes import LoneProcess, running_master
 from trimast.net.grpc_channel import CHANNEL_OPTIONS, open_channel

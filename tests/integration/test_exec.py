@@ -10,7 +10,7 @@ import aiohttp
 import pytest
 
 from agent.launcher.terminal import set_size
-from tests.agent.server import waiting
+from tests.agent.server import conditions
 from tests.integration.conftest import StartCluster
 from tests.integration.launches import Launches
 from tests.trimast.cli.command import trimast
@@ -41,7 +41,7 @@ def test_a_command_runs_in_a_task(cluster: ClusterFile) -> None:
             while (await launches.updates.get()).state is not TaskState.RUNNING:
                 pass
             box = next(cluster.directory.glob("a1/slaves/*/frameworks/*/executors/t/runs/latest"))
-            await waiting.until((box / "mark").exists)
+            await conditions.until((box / "mark").exists)
             run = ("task", "exec", "t", *to, "--")
             both = await trimast(*run, "sh", "-c", 'cat mark; echo "$MESOS_TASK_ID" >&2; exit 7')
             assert (both.code, both.out, both.err) == (7, "here\n", "t\n")
@@ -68,11 +68,11 @@ def test_a_command_runs_in_a_task(cluster: ClusterFile) -> None:
             await check_browsers_are_refused(cluster, box)
             reader, pid = await a_command_that_reads(to[1], box)
             reader.kill()
-            await waiting.until(lambda: not is_alive(pid))
+            await conditions.until(lambda: not is_alive(pid))
             await reader.wait()
             reader, pid = await a_command_that_reads(to[1], box)
             kill_member(cluster_in(cluster.directory), cluster.agents[0].id)
-            await waiting.until(lambda: not is_alive(pid))
+            await conditions.until(lambda: not is_alive(pid))
             assert await reader.wait() == 1
 
     asyncio.run(story())
@@ -109,7 +109,7 @@ async def a_command_that_reads(master: str, box: Path) -> tuple[asyncio.subproce
     assert process.stdout is not None
     process.stdin.write(b"input\n")
     assert await process.stdout.readline() == b"got input\n"
-    await waiting.until(lambda: (box / "pid").exists() and bool((box / "pid").read_text()))
+    await conditions.until(lambda: (box / "pid").exists() and bool((box / "pid").read_text()))
     pid = int((box / "pid").read_text())
     (box / "pid").unlink()
     assert is_alive(pid)

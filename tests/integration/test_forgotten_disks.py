@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.changing_masters import members_by, start, voters
 from tests.integration.conftest import StartCluster
+from tests.integration.membership_changes import members_by, start, voters
 from tests.integration.registry_client import RegistryClient, until_all_have
 from tests.integration.test_disaster import trimast
 from trimast.local.failover import leader_of

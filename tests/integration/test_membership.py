@@ -8,7 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.changing_masters import (
+from tests.integration.conftest import StartCluster
+from tests.integration.long_task import WatchedHolder, all_started, driver_for
+from tests.integration.membership_changes import (
     change,
     members_by,
     only,
@@ -18,8 +20,6 @@ from tests.integration.changing_masters import (
     with_more,
     writing,
 )
-from tests.integration.conftest import StartCluster
-from tests.integration.long_task import WatchedHolder, all_started, driver_for
 from tests.integration.registry_client import until_all_have
 from tests.integration.test_disaster import lose, recover, trimast
 from trimast.local.cluster_file import Master, save

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.agent.server import waiting
+from tests.agent.server import conditions
 from tests.integration.conftest import StartCluster
 from tests.integration.launches import Launches
 from tests.trimast.cli.command import trimast
@@ -84,7 +84,7 @@ def test_a_follower_misses_nothing_when_output_is_rotated(start_cluster: StartCl
         async with asyncio.timeout(100), SchedulerDriver(launches, "follow", masters):
             line = "for i in $(seq 30); do seq -f %.0f 1 100000; sleep 0.3; done"
             await launches.run("talk", f"{line}; echo done")
-            await waiting.until(lambda: bool(bytes_on_disk(cluster).get("stdout")))
+            await conditions.until(lambda: bool(bytes_on_disk(cluster).get("stdout")))
             followed = await trimast("task", "logs", "talk", "-f", "--master", masters[0])
         assert (followed.code, followed.err) == (0, "")
         once = "".join(f"{n}\n" for n in range(1, 100_001))

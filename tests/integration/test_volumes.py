@@ -7,7 +7,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from tests.agent.server import waiting
+from tests.agent.server import conditions
 from tests.integration.conftest import StartCluster
 from trimast.examples.run_by_executor import ECHO
 from trimast.framework import (
@@ -56,7 +56,7 @@ class Database(Scheduler):
             self.ends.put_nowait(update)
 
     async def runs(self, task_id: str) -> None:
-        await waiting.until(lambda: task_id in self.running)
+        await conditions.until(lambda: task_id in self.running)
 
     async def offer(self, *, ids: list[str]) -> Offer:
         """The next offer with these volumes."""
@@ -64,7 +64,7 @@ class Database(Scheduler):
         def fits() -> list[Offer]:
             return [o for o in self.offered.values() if volume_ids(o.resources) == ids]
 
-        await waiting.until(lambda: bool(fits()))
+        await conditions.until(lambda: bool(fits()))
         return self.offered.pop(fits()[0].offer_id)
 
     async def run(
@@ -114,9 +114,9 @@ def test_a_task_finds_the_files_of_an_earlier_one_in_a_volume(start_cluster: Sta
             driver.launch(offer, [], refuse_ms=0, operations=[destroyed])
             offer = await database.offer(ids=[])
             assert str(reserved_in(offer.resources)) == "disk(db):64"
-            await waiting.until(lambda: not place.exists())
+            await conditions.until(lambda: not place.exists())
             trash = place.parent.parent.parent / "trash"
-            await waiting.until(lambda: os.listdir(trash) == [])
+            await conditions.until(lambda: os.listdir(trash) == [])
             freed = [unreserve(reserved_in(offer.resources))]
             database.offered.clear()
             driver.launch(offer, [], refuse_ms=0, operations=freed)

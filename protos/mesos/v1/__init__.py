@@ -1,1 +1,1 @@
-"""The Mesos v1 HTTP API's messages: one folder for each of its packages."""
+"""The Mesos v1 HTTP API's messages: one directory for each of its packages."""

@@ -27,7 +27,7 @@ from tests.agent.core.executors.one_executor import (
     task_of,
 )
 from tests.agent.one_agent import KEY, OTHER, new_agent, of_type, on_disk, uuid
-from tests.agent.server.waiting import until
+from tests.agent.server.conditions import until
 from trimast.mesos.codecs.resources import resources_to_proto
 from trimast.mesos.recordio import RecordReader
 from trimast.model.agent_link import StatusReports

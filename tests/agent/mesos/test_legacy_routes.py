@@ -29,7 +29,7 @@ from tests.agent.one_agent import (
     uuid,
     welcomed_agent,
 )
-from tests.agent.server.pages import giving_way, showing
+from tests.agent.server.http_routes import giving_way, showing
 from trimast.model.agent_link import ReportsTaken
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.resources import Resources

@@ -11,7 +11,7 @@ import pytest
 
 from agent.mesos import nested_calls
 from agent.mesos.nested_calls import NO_SWITCHBOARD
-from tests.agent.mesos.a_client import (
+from tests.agent.mesos.api_client import (
     HEARTBEAT,
     JSON,
     PROTOBUF,

@@ -25,7 +25,7 @@ from agent.sandbox.sandboxes import Sandboxes
 from tests.agent.core.executors.one_executor import EXECUTOR, agent_with_executor
 from tests.agent.launcher.rig import launch_id
 from tests.agent.one_agent import KEY, agent_with_running_task
-from tests.agent.server.waiting import until
+from tests.agent.server.conditions import until
 from trimast.auth.access_log import AccessLog
 from trimast.mesos.calls import Refusal
 from trimast.model.command import CommandInfo

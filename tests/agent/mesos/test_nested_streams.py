@@ -20,8 +20,8 @@ from agent.mesos.nested_streams import forward_input, read_calls, stream_output
 from agent.runtime.exec import ExecProcess
 from agent.runtime.pipes import open_pipes
 from protos.mesos.v1.agent import agent_pb2
-from tests.agent.server.pages import showing
-from tests.agent.server.waiting import until
+from tests.agent.server.conditions import until
+from tests.agent.server.http_routes import showing
 from trimast.mesos.calls import JSON, PROTOBUF, Refusal
 from trimast.mesos.recordio import RecordReader, to_record
 

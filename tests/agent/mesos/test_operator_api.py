@@ -46,7 +46,7 @@ from tests.agent.one_agent import (
     said,
     uuid,
 )
-from tests.agent.server.pages import giving_way
+from tests.agent.server.http_routes import giving_way
 from trimast.mesos.calls import Steps
 from trimast.model.agent_link import ReportsTaken
 from trimast.model.command import CommandInfo

@@ -18,7 +18,7 @@ from agent.runtime.podman.records import container_name, owner_of
 from tests.agent.one_agent import AGENT, KEY
 from tests.agent.runtime import dying_agents
 from tests.agent.runtime.dying_agents import PORTS, bridged, containerizer
-from tests.agent.server.waiting import until
+from tests.agent.server.conditions import until
 from trimast.model.ids import LaunchId
 
 pytestmark = pytest.mark.skipif(

@@ -8,7 +8,7 @@ import pytest
 from agent.launcher.messages import ExecReport, LaunchPhase, SignalExec, StartExec
 from agent.runtime.exec import ExecFailed, ExecOrder, ExecProcesses
 from tests.agent.launcher.rig import launch_id
-from tests.agent.server.waiting import until
+from tests.agent.server.conditions import until
 
 ORDER = ExecOrder(launch_id("t"), "sh", ["sh"], Path("/box"), has_pipes=True)
 

@@ -24,7 +24,7 @@ from agent.runtime.uids import UidAllocator
 from agent.sandbox.sandboxes import Sandboxes
 from tests.agent.launcher.rig import launch_id
 from tests.agent.one_agent import AGENT, FRAMEWORK, KEY, OTHER, task_info
-from tests.agent.server.waiting import until
+from tests.agent.server.conditions import until
 from trimast.model.command import CommandInfo
 from trimast.model.ids import ExecutorId, TaskId, TaskKey
 

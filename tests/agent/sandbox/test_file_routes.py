@@ -15,7 +15,7 @@ from agent.sandbox.file_routes import FilesApi
 from agent.sandbox.files import PathLookup
 from agent.sandbox.sandboxes import Sandboxes
 from tests.agent.one_agent import AGENT, KEY
-from tests.agent.server.pages import showing
+from tests.agent.server.http_routes import showing
 from tests.other_user import own_name
 
 BOX = "/frameworks/f/executors/t/latest"

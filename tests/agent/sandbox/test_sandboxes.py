@@ -10,7 +10,7 @@ import pytest
 from agent.sandbox.sandboxes import Sandboxes, open_to_container, owner_of
 from tests.agent.one_agent import AGENT, KEY, OTHER
 from tests.agent.sandbox.test_disk_usage import make_deep
-from tests.agent.server import waiting
+from tests.agent.server import conditions
 from trimast.model.ids import TaskId, TaskKey
 
 
@@ -25,7 +25,7 @@ def collect(
 ) -> None:
     async def main() -> None:
         collecting = asyncio.create_task(boxes.keep_collecting(held or set()))
-        await waiting.until(until)
+        await conditions.until(until)
         collecting.cancel()
 
     asyncio.run(main())
@@ -200,7 +200,7 @@ def test_an_agent_that_has_restarted_knows_the_owner(tmp_path: Path) -> None:
 
     async def collect() -> None:
         collecting = asyncio.create_task(restarted.keep_collecting(set()))
-        await waiting.until(lambda: not runs.exists())
+        await conditions.until(lambda: not runs.exists())
         collecting.cancel()
 
     asyncio.run(collect())

@@ -14,7 +14,7 @@ from agent.sandbox import volumes as volumes_module
 from agent.sandbox.volumes import VolumeMissing, Volumes
 from tests.agent.core.executors.one_executor import EXECUTOR
 from tests.agent.one_agent import AGENT, KEY
-from tests.agent.server import waiting
+from tests.agent.server import conditions
 from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.resource_kind import VolumeName
 
@@ -62,7 +62,7 @@ def test_a_destroyed_volume_is_removed_with_its_files(tmp_path: Path) -> None:
     assert volumes.reconcile_now((DOOMED, AGAIN)) == (VOLUME,)
     assert os.listdir(place_in(tmp_path)) == []
     assert volumes.reconcile_now((DOOMED, AGAIN)) == (VOLUME,)
-    asyncio.run(waiting.until(lambda: os.listdir(tmp_path / "volumes" / "trash") == []))
+    asyncio.run(conditions.until(lambda: os.listdir(tmp_path / "volumes" / "trash") == []))
 
 
 def test_a_volume_whose_directory_was_removed_is_not_created_again(tmp_path: Path) -> None:
@@ -99,7 +99,7 @@ def test_destroyed_volumes_are_reported_and_links_wait_for_earlier_orders(tmp_pa
         (tmp_path / "sandbox").mkdir()
         volumes.link(tmp_path / "sandbox", WANTED, ME)
         volumes.reconcile((DOOMED,))
-        await waiting.until(lambda: bool(told))
+        await conditions.until(lambda: bool(told))
         volumes.close()
 
     asyncio.run(story())
@@ -115,7 +115,7 @@ def linked_soon(tmp_path: Path, sandbox: Path, wanted: list[tuple[str, VolumeNam
         volumes = Volumes(tmp_path / "volumes", told.append)
         volumes.reconcile_now((KEPT,))
         volumes.link_soon(sandbox, order)
-        await waiting.until(lambda: bool(told))
+        await conditions.until(lambda: bool(told))
         volumes.close()
 
     asyncio.run(story())

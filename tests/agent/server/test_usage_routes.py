@@ -11,7 +11,7 @@ from agent.runtime.usage import TaskUsage
 from agent.server.metrics import UsageMetrics
 from agent.server.usage_routes import add_usage_routes
 from tests.agent.one_agent import KEY, agent_with_running_task
-from tests.agent.server.pages import giving_way, showing
+from tests.agent.server.http_routes import giving_way, showing
 from trimast.model.ids import LaunchId
 
 USED = TaskUsage(1.5, 0.5, 0.25, 100, 400, 200, 300, 3, 5.0)

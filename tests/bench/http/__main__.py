@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from tests.bench.http import crowd, large_state
-from tests.bench.http.calling import rate_of
+from tests.bench.http.calls import rate_of
 from tests.bench.http.frameworks import (
     GrpcFramework,
     HttpFramework,

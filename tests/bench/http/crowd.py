@@ -9,7 +9,7 @@ from typing import Final
 
 import psutil
 
-from tests.bench.http.calling import request
+from tests.bench.http.calls import request
 from tests.bench.http.frameworks import PATH, HttpFramework, over_http, subscribe_call
 from trimast.mesos.calls import JSON, encoded
 

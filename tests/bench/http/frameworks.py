@@ -9,7 +9,7 @@ from typing import Final, Protocol
 
 from protos.mesos.v1.scheduler import scheduler_pb2
 from protos.trimast.v1 import scheduler_link_pb2_grpc
-from tests.bench.http.calling import Caller, request
+from tests.bench.http.calls import Caller, request
 from trimast.mesos.calls import JSON, encoded
 from trimast.mesos.json_parser import message_from_json
 from trimast.mesos.recordio import RecordReader

@@ -16,7 +16,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from tests.bench.replication import commits, etcd, failover, h2load, returning, steady
+from tests.bench.replication import catch_up, commits, etcd, failover, h2load, steady
 from tests.bench.replication.cluster import Cluster, up
 from tests.bench.replication.measured import percentile
 from tests.bench.replication.replicas import Replicas
@@ -94,15 +94,15 @@ async def _steady(directory: Path, options: argparse.Namespace) -> dict[str, Any
 async def _returning(directory: Path, options: argparse.Namespace) -> dict[str, Any]:
     results: dict[str, Any] = {}
     kinds: list[tuple[str, Mapping[str, int]]] = [
-        ("entries", returning.WHOLE_LOG),
+        ("entries", catch_up.WHOLE_LOG),
         ("snapshot", {}),
     ]
     if options.one_by_one:
-        kinds = [("entries of one command", returning.MANY_ENTRIES)]
+        kinds = [("entries of one command", catch_up.MANY_ENTRIES)]
     for how, settings in kinds:
         replicas = Replicas(_made(directory / how), settings, one_by_one=options.one_by_one)
         async with up(replicas):
-            result = await returning.bench(
+            result = await catch_up.bench(
                 replicas, commands=options.commands, outstanding=1000 if options.one_by_one else 64
             )
         results[how] = asdict(result)

@@ -14,7 +14,7 @@ from replication.config import PeerAddress, ReplicationConfig
 from replication.node.fail_stop import Fatal
 from replication.node.raft_log import RaftLog
 from replication.raft import proposals
-from tests.bench.replication.counting import Counting
+from tests.bench.replication.counter import Counting
 from tests.bench.replication.service import Service
 
 _CALLS_MAX: Final = 100_000

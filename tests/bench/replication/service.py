@@ -16,8 +16,8 @@ from replication.node.raft_log import RaftLog
 from replication.replicated_log import Committed, ProposalOutcome
 from replication.storage import entry
 from tests.bench.replication.measured import measured
-from tests.bench.replication.profiling import profiled
-from tests.bench.replication.proposing import Proposing
+from tests.bench.replication.profile_run import profiled
+from tests.bench.replication.proposers import Proposing
 
 SERVICE: Final = "trimast.bench.Replica"
 REFUSED: Final = b"\x00"

@@ -18,12 +18,12 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Any, Final
 
-from tests.bench.scale.allocating import allocations
-from tests.bench.scale.failing_over import failover
+from tests.bench.scale.allocation import allocations
+from tests.bench.scale.event_streams import watching
+from tests.bench.scale.failovers import failover
 from tests.bench.scale.stalls import Stalls
-from tests.bench.scale.submitting import jobs
-from tests.bench.scale.watching import watching
-from tests.bench.scale.working import decline, idle, launches, memory, mesos_launches
+from tests.bench.scale.submissions import jobs
+from tests.bench.scale.workload import decline, idle, launches, memory, mesos_launches
 from trimast.net.open_files import raise_open_files_limit
 
 Results = AsyncIterator[dict[str, Any]]

@@ -11,7 +11,7 @@ from tests.conformance.against_mesos.a_framework import (
     an_executor,
     launch,
 )
-from tests.conformance.against_mesos.questions import OPERATOR
+from tests.conformance.against_mesos.queries import OPERATOR
 from tests.conformance.against_mesos.side import Answer, Side, Stream
 
 _INFO: Final[Mapping[str, Mapping[str, Any]]] = {

@@ -15,7 +15,7 @@ from tests.conformance.against_mesos.a_framework import (
     an_executor,
     launch,
 )
-from tests.conformance.against_mesos.questions import ask_about_tasks, read_files, use_older_pages
+from tests.conformance.against_mesos.queries import ask_about_tasks, read_files, use_older_pages
 from tests.conformance.against_mesos.side import Side
 
 FOR_EVER: Final = 2.0**31 - 1

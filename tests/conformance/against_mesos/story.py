@@ -15,7 +15,7 @@ from tests.conformance.against_mesos.a_framework import (
     an_executor,
     launch,
 )
-from tests.conformance.against_mesos.questions import (
+from tests.conformance.against_mesos.queries import (
     OPERATOR,
     ask_everything,
     give_orders,

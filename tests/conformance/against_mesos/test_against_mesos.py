@@ -12,7 +12,7 @@ from typing import Final
 import pytest
 
 from tests.conformance.against_mesos import last_story, real_mesos, story, third_story
-from tests.conformance.against_mesos.comparing import Difference, compare, rows_on_purpose, sums
+from tests.conformance.against_mesos.comparison import Difference, compare, rows_on_purpose, sums
 from tests.conformance.against_mesos.side import Side
 from tests.conformance.against_mesos.task_settings import try_settings
 from tests.integration.conftest import end_cluster

@@ -15,7 +15,7 @@ from tests.conformance.against_mesos.a_framework import (
     an_executor,
     launch,
 )
-from tests.conformance.against_mesos.questions import FORM, OF_AGENT, OPERATOR, use_odd_pages
+from tests.conformance.against_mesos.queries import FORM, OF_AGENT, OPERATOR, use_odd_pages
 from tests.conformance.against_mesos.side import Side
 
 _INFO: Final[Mapping[str, Any]] = {

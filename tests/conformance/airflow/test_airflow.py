@@ -15,7 +15,7 @@ from random import Random
 import pytest
 
 from tests.agent.runtime.container_node import real_rules, why_no_real_podman
-from tests.conformance.airflow import installing
+from tests.conformance.airflow import install
 from tests.conformance.outages import killed_leaders, proxy_to
 from tests.integration.conftest import StartCluster
 from trimast.local.lifecycle import free_ports
@@ -31,13 +31,13 @@ DONE_WITHIN_S = 500
 pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(600),
-    pytest.mark.skipif(not installing.is_installed(), reason=installing.WHY_NOT),
+    pytest.mark.skipif(not install.is_installed(), reason=install.WHY_NOT),
 ]
 
 
 @pytest.fixture
 def home(tmp_path: Path) -> Iterator[Path]:
-    """The folder of Airflow, with an empty image and the volumes that the provider wants.
+    """The directory of Airflow, with an empty image and the volumes that the provider wants.
 
     To be named before `start_cluster`: if podman removes volumes while containers with them end,
     both wait for each other.
@@ -95,9 +95,9 @@ def states(home: Path) -> list[str]:
 
 def agent_settings(home: Path) -> str:
     """The image has no programs: tasks use those of this machine."""
-    python = installing.FOLDER / "bin" / "python"
-    folders = ("/usr", python.resolve().parents[1], installing.FOLDER)
-    mounts = [f"--volume {folder}:{folder}:ro" for folder in folders]
+    python = install.DIRECTORY / "bin" / "python"
+    directories = ("/usr", python.resolve().parents[1], install.DIRECTORY)
+    mounts = [f"--volume {directory}:{directory}:ro" for directory in directories]
     limits = "--ulimit nofile=1024:1024 --ulimit nproc=1000:1000"
     allowed = ["group-add=0", *(f"volume={volume}" for volume in VOLUMES)]
     return f"""[agent]
@@ -112,7 +112,7 @@ volume_host_roots = ["{home}"]
 def airflow_settings(home: Path, master: str) -> Mapping[str, str]:
     """What the documents of the provider ask for."""
     [port] = free_ports(1, Random())
-    of_tasks = {"PATH": f"{installing.FOLDER}/bin:/usr/bin", "AIRFLOW_HOME": str(home)}
+    of_tasks = {"PATH": f"{install.DIRECTORY}/bin:/usr/bin", "AIRFLOW_HOME": str(home)}
     listed = [{"name": name, "value": value} for name, value in of_tasks.items()]
     provider = {
         "MASTER": master,
@@ -157,7 +157,7 @@ def airflow_settings(home: Path, master: str) -> Mapping[str, str]:
 
 @contextmanager
 def running_airflow(home: Path, settings: Mapping[str, str]) -> Iterator[None]:
-    program, environment = installing.FOLDER / "bin" / "airflow", {**os.environ, **settings}
+    program, environment = install.DIRECTORY / "bin" / "airflow", {**os.environ, **settings}
     with ExitStack() as stack:
 
         def start(*command: str) -> "subprocess.Popen[bytes]":

@@ -16,7 +16,7 @@ from random import Random
 
 import pytest
 
-from tests.conformance.libmesos import installing
+from tests.conformance.libmesos import install
 from tests.conformance.outages import LEADER_WITHIN_S, killed_leaders, proxy_to
 from tests.conformance.zookeeper_ports import start_with_zookeeper_ports, zookeeper_address
 from tests.integration.conftest import StartCluster
@@ -33,7 +33,7 @@ DETECTED = re.compile(r"A new leading master \(UPID=master@(\S+)\) is detected")
 pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(500),
-    pytest.mark.skipif(not installing.is_installed(), reason=installing.WHY_NOT),
+    pytest.mark.skipif(not install.is_installed(), reason=install.WHY_NOT),
 ]
 
 
@@ -48,10 +48,10 @@ def test_the_driver_of_libmesos_notices_no_failover(
         proxy_to(cluster) as address,
         killed_leaders(cluster, first_after_s=AWAY_S, away_s=AWAY_S) as killed,
     ):
-        program = (str(installing.PYTHON), str(HERE / "a_framework.py"))
+        program = (str(install.PYTHON), str(HERE / "a_framework.py"))
         done = subprocess.run(
             [*program, address, str(TASKS), str(ledger), executor],
-            env=installing.environment(),
+            env=install.environment(),
             stdout=subprocess.PIPE,
             text=True,
             timeout=DONE_WITHIN_S,
@@ -78,10 +78,10 @@ def test_the_detector_of_libmesos_finds_the_next_leader(
 ) -> None:
     cluster = start_with_zookeeper_ports(start_cluster, tmp_path)
     leader = asyncio.run(leader_of(cluster, LEADER_WITHIN_S))
-    program = (str(installing.PYTHON), str(HERE / "a_framework.py"))
+    program = (str(install.PYTHON), str(HERE / "a_framework.py"))
     with subprocess.Popen(
         [*program, zookeeper_address(cluster), "1", "ledger", "executor"],
-        env=installing.environment(),
+        env=install.environment(),
         stderr=subprocess.PIPE,
         text=True,
     ) as driver:
@@ -99,10 +99,10 @@ def test_the_driver_registers_again_when_the_proxy_was_restarted(
     cluster = start_cluster(masters=1, agents=1)
     [port] = free_ports(1, Random())
     proxy = partial(proxy_to, cluster, "--zookeeper-port", str(port))
-    program = (str(installing.PYTHON), str(HERE / "a_framework.py"))
+    program = (str(install.PYTHON), str(HERE / "a_framework.py"))
     arguments = (f"zk://127.0.0.1:{port}/mesos", str(TASKS), str(tmp_path / "ledger"), "false")
     with subprocess.Popen(
-        [*program, *arguments], env=installing.environment(), stdout=subprocess.PIPE, text=True
+        [*program, *arguments], env=install.environment(), stdout=subprocess.PIPE, text=True
     ) as framework:
         assert framework.stdout is not None
         heard = (json.loads(line)["kind"] for line in framework.stdout)

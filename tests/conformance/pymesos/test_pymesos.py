@@ -17,7 +17,7 @@ from typing import Any
 
 import pytest
 
-from tests.conformance.pymesos import installing
+from tests.conformance.pymesos import install
 from tests.conformance.zookeeper_ports import start_with_zookeeper_ports, zookeeper_address
 from tests.integration.conftest import StartCluster
 from trimast.local.cluster_file import ClusterFile
@@ -48,7 +48,7 @@ def test_a_pymesos_framework_survives_two_failovers(
     cluster = start_with_zookeeper_ports(start_cluster, tmp_path)
     ledger = tmp_path / "ledger"
     executor = shlex.join([sys.executable, str(HERE / "an_executor.py")])
-    executor = f"PYTHONPATH={shlex.quote(str(installing.DIRECTORY))} exec {executor}"
+    executor = f"PYTHONPATH={shlex.quote(str(install.DIRECTORY))} exec {executor}"
     leader = asyncio.run(leader_of(cluster, LEADER_WITHIN_S))
     address = next(m for m in cluster.masters if m.id != leader.id).http
     if knows == "ZooKeeper":
@@ -61,7 +61,7 @@ def test_a_pymesos_framework_survives_two_failovers(
     deadline_s = time.monotonic() + DONE_WITHIN_S
     with subprocess.Popen(
         [*command, str(ledger), executor],
-        env={**os.environ, "PYTHONPATH": str(installing.DIRECTORY)},
+        env={**os.environ, "PYTHONPATH": str(install.DIRECTORY)},
         stdout=subprocess.PIPE,
         text=True,
     ) as scheduler:

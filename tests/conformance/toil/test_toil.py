@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.conformance.outages import LEADER_WITHIN_S, killed_leaders, proxy_to
-from tests.conformance.toil import installing
+from tests.conformance.toil import install
 from tests.integration.conftest import StartCluster
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
@@ -26,7 +26,7 @@ DONE_WITHIN_S = 500
 pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(600),
-    pytest.mark.skipif(not installing.is_installed(), reason=installing.WHY_NOT),
+    pytest.mark.skipif(not install.is_installed(), reason=install.WHY_NOT),
 ]
 
 
@@ -48,14 +48,14 @@ def test_a_workflow_needs_one_address(
     (tmp_path / "workflow").mkdir()
     script = shutil.copy(HERE / "a_workflow.py", tmp_path / "workflow")
     # The executor is found where Toil is, if that is in an environment of its own.
-    environment = {**os.environ, "TOIL_CHECK_ENV": "True", "VIRTUAL_ENV": str(installing.DIRECTORY)}
+    environment = {**os.environ, "TOIL_CHECK_ENV": "True", "VIRTUAL_ENV": str(install.DIRECTORY)}
     with (
         through(cluster) as address,
         killed_leaders(cluster, first_after_s=FIRST_KILL_S, away_s=AWAY_S, spare=address) as killed,
     ):
         done = subprocess.run(
             [
-                *(str(installing.PYTHON), str(script), f"file:{store}"),
+                *(str(install.PYTHON), str(script), f"file:{store}"),
                 *("--batchSystem", "mesos", "--mesosEndpoint", address, "--disableCaching"),
                 *("--count", str(JOBS), "--ledger", str(ledger)),
             ],

@@ -17,7 +17,7 @@ from protos.trimast.v1 import cluster_pb2
 from replication.membership import Configuration
 from replication.recovery.backup_file import BackupFile
 from tests.master.led_cluster import AGENT, AGENT_INFO
-from tests.master.recovery.a_cluster import THREE
+from tests.master.recovery.stored_cluster import THREE
 from tests.master.server.fake_context import Aborted, FakeContext
 from trimast.model.ids import AgentId, MasterId
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from master.api.job_requests import DESCRIPTION_BYTES_MAX, JobRefused, JobWaiters
 from master.registry.jobs.records import JobState
-from tests.master.api.job_edge import JobEdge
+from tests.master.api.job_api import JobEdge
 from tests.master.job_cluster import JobCluster
 from trimast.model.access import IdentityRecord
 from trimast.model.attributes import Attribute

@@ -8,7 +8,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
 from master.api.job_routes import JobRoutes
-from tests.master.api.job_edge import JobEdge
+from tests.master.api.job_api import JobEdge
 from trimast.net.http_server import BODIES, BodyBudget
 
 _Client = TestClient[web.Request, web.Application]

@@ -9,7 +9,7 @@ import pytest
 from master.api.job_requests import JobRefused
 from master.api.job_service import JobService
 from protos.trimast.v1 import jobs_pb2
-from tests.master.api.job_edge import JobEdge
+from tests.master.api.job_api import JobEdge
 from tests.master.server.fake_context import Aborted, FakeContext
 from trimast.model.refusal import RefusalReason
 

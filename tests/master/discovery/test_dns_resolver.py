@@ -15,7 +15,7 @@ from master.discovery.catalog import AddressReader
 from master.discovery.dns_resolver import HostAddresses, QueryHandler
 from master.registry.jobs.submission import JobAction
 from tests.master.discovery.applied_log import FakeAppliedLog
-from tests.master.discovery.asking import answering, ask, texts
+from tests.master.discovery.dns_client import answering, ask, texts
 from tests.master.job_cluster import JobCluster, an_agent
 from tests.master.views.test_service_addresses import WEB, a_service, addresses, report
 

@@ -17,7 +17,7 @@ from master.discovery import dns_server as subject
 from master.discovery.catalog import AddressReader
 from master.discovery.dns_server import dns_server
 from tests.master.discovery.applied_log import FakeAppliedLog
-from tests.master.discovery.asking import texts
+from tests.master.discovery.dns_client import texts
 from tests.master.views.test_service_addresses import a_service, report
 from trimast.net.errors import CannotListen
 

@@ -7,7 +7,7 @@ import pytest
 
 from replication.recovery.inspection import scan
 from replication.storage.files import OsDirectory
-from tests.master.recovery.a_cluster import contents, make_data_directory, run
+from tests.master.recovery.stored_cluster import contents, make_data_directory, run
 
 
 def test_a_sound_directory_is_described_and_not_changed(tmp_path: Path) -> None:

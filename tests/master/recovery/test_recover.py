@@ -11,7 +11,7 @@ from replication.storage.configuration_codec import load_configuration
 from replication.storage.files import OsDirectory
 from replication.storage.identity import read_identity
 from tests.master.led_cluster import AGENT
-from tests.master.recovery.a_cluster import THREE, commands, contents, make_data_directory, run
+from tests.master.recovery.stored_cluster import THREE, commands, contents, make_data_directory, run
 from trimast.model.agent import AgentTraits
 from trimast.model.attributes import Attribute
 
@@ -48,7 +48,7 @@ def test_a_plan_does_not_pass_control_characters_on(
 ) -> None:
     claims = AgentTraits("host", attributes=(Attribute("rack", "\x1b[2J"),))
     written = [*commands(1), TrustAgent(AGENT, claims)]
-    monkeypatch.setattr("tests.master.recovery.a_cluster.commands", lambda _tasks: written)
+    monkeypatch.setattr("tests.master.recovery.stored_cluster.commands", lambda _tasks: written)
     survivor = make_data_directory(tmp_path / "m1", committed=5)
     done = run("recover", "plan", survivor, "--out", tmp_path / "plan")
     assert r"rack:\x1b[2J" in done.out

@@ -8,7 +8,7 @@ from replication.recovery.restored_directory import INDEXES_SKIPPED, NUMBERS_SKI
 from replication.storage.configuration_codec import load_configuration
 from replication.storage.files import OsDirectory
 from replication.storage.identity import read_identity
-from tests.master.recovery.a_cluster import PEERS, contents, make_data_directory, run
+from tests.master.recovery.stored_cluster import PEERS, contents, make_data_directory, run
 
 
 @pytest.fixture

@@ -23,8 +23,8 @@ from tests.replication.certificates import (
     master,
 )
 from tests.replication.real_cluster import free_ports, until
-from tests.replication.transport.test_net_tls import link
 from tests.replication.transport.test_network import User, config
+from tests.replication.transport.test_network_tls import link
 from trimast.auth.authority import Authority, Issued
 from trimast.auth.identity_directory import TlsFilesRefused
 from trimast.model.identity import Identity, IdentityKind

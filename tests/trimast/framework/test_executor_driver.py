@@ -10,7 +10,7 @@ from agent.core.events import KillTasks, Order, OrderReceived
 from tests.agent.core.executors.one_executor import EXECUTOR
 from tests.agent.mesos.test_executor_api import Served, served
 from tests.agent.one_agent import EPOCH, KEY, LINK
-from tests.agent.server.waiting import until
+from tests.agent.server.conditions import until
 from trimast.framework import Executor, ExecutorDriver, NoAgent, TaskId, TaskInfo, TaskState
 from trimast.model.agent_link import ExecutorMessage, KillTask, ReportsTaken, ShutDownExecutor
 

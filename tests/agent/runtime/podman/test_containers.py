@@ -30,7 +30,7 @@ from tests.agent.runtime.container_node import (
     real_rules,
     why_no_real_podman,
 )
-from tests.agent.server.waiting import until
+from tests.agent.server.conditions import until
 from tests.other_user import own_name
 from trimast.local.lifecycle import free_ports
 from trimast.model.container import PortMapping

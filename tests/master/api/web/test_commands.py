@@ -17,7 +17,7 @@ from master.api.web.commands import (
     current_transport,
 )
 from master.config import MasterConfig
-from tests.master.api.job_edge import JobEdge
+from tests.master.api.job_api import JobEdge
 from trimast.auth.connection_owner import ConnectionOwners
 from trimast.model.ids import AgentId
 

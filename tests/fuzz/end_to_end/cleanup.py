@@ -1,0 +1,125 @@
+"""Ends all work that odd requests have begun: it must end, and say why it has failed."""
+
+import asyncio
+import sys
+from typing import Any, Final
+
+import grpc.aio
+from aiohttp import ClientError
+
+from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc, jobs_pb2, jobs_pb2_grpc
+from tests.fuzz.end_to_end.fuzzed_cluster import LASTING, FuzzedCluster
+
+ENDS_WITHIN_S: Final = 30.0
+PAUSE_S: Final = 0.02
+_PROBE: Final = {"name": "probe", "command": ["true"], "cpus": 0.01, "memory": 1}
+
+
+async def validate_work(cluster: FuzzedCluster) -> str | None:
+    """None if a new job runs, and all others and all tasks have ended."""
+    work = _Work(cluster)
+    try:
+        async with asyncio.timeout(ENDS_WITHIN_S):
+            await cluster.framework.pause()
+            await work.run_a_job()
+            await work.end_jobs()
+            await work.end_tasks()
+            await cluster.framework.resume()
+    except TimeoutError:
+        return f"nothing happens: {work.waits_for}"
+    except (ClientError, grpc.aio.AioRpcError) as error:
+        return f"the leader does not answer: {error!r}, {work.waits_for}"
+    return work.unexplained
+
+
+class _Work:
+    """
+    Attributes:
+        waits_for: text for people.
+        unexplained: a job that has failed or was cancelled without a reason.
+    """
+
+    def __init__(self, cluster: FuzzedCluster) -> None:
+        self._cluster = cluster
+        self._agent_id = cluster.framework.known.agent_id
+        self.waits_for = "the agent is activated"
+        self.unexplained: str | None = None
+
+    async def run_a_job(self) -> None:
+        """Orders may have drained the agent."""
+        activate = jobs_pb2.DrainAgentRequest(agent_id=self._agent_id, activate=True)
+        await jobs_pb2_grpc.JobsStub(self._cluster.leader).Drain(activate)
+        await self._cluster.ask("POST", "/jobs", _PROBE)
+        while (await self._cluster.ask("GET", "/jobs/probe"))["job"]["state"] != "done":
+            explained = await self._cluster.ask("GET", "/jobs/probe/explain")
+            self.waits_for = f"a new job runs, {explained}"
+            await asyncio.sleep(PAUSE_S)
+
+    async def end_jobs(self) -> None:
+        while jobs := await self._jobs():
+            self.waits_for = f"a job ends, {jobs[0]}"
+            for job in jobs:
+                if not _is_explained(job):
+                    self.unexplained = f"a job has no reason: {job}"
+                await self._cluster.ask("DELETE", f"/jobs/{job['job']['name']}")
+            await asyncio.sleep(PAUSE_S)
+
+    async def _jobs(self) -> list[Any]:
+        """Without those that run on agents which the fuzzer simulates."""
+        rows = (await self._cluster.ask("GET", "/jobs?completed=1"))["jobs"]
+        names = [row["name"] for row in rows if row["name"] != LASTING]
+        jobs = [await self._cluster.ask("GET", f"/jobs/{name}") for name in names]
+        return [
+            job
+            for job in jobs
+            if job["job"]["state"] != "running"
+            or any(instance["agent_id"] in {self._agent_id, ""} for instance in job["instances"])
+        ]
+
+    async def end_tasks(self) -> None:
+        """Those of the framework."""
+        stub = cluster_pb2_grpc.ClusterStub(self._cluster.leader)
+        request = cluster_pb2.ListTasksRequest(
+            framework_id=self._cluster.framework.known.framework_id
+        )
+        while True:
+            rows = [row async for reply in stub.ListTasks(request) for row in reply.tasks]
+            left = [row for row in rows if row.id != LASTING and row.agent_id == self._agent_id]
+            if not left:
+                return
+            self.waits_for = f"a task ends, {left[0]}"
+            for row in left:
+                await stub.KillTask(
+                    cluster_pb2.OperatorKillTaskRequest(
+                        framework_id=row.framework_id, task_id=row.id
+                    )
+                )
+            await asyncio.sleep(PAUSE_S)
+
+
+def _is_explained(job: Any) -> bool:
+    match job["job"]["state"]:
+        case "cancelled":
+            return bool(job["job"]["why"])
+        case "failed":
+            ends = job["failures"]
+            return all(each["message"] or each["exit_code"] is not None for each in ends)
+        case _:
+            return True
+
+
+async def validate_command(cluster: FuzzedCluster) -> str | None:
+    """None if `trimast run` works."""
+    await cluster.framework.pause()
+    masters = ",".join(cluster.master_addresses)
+    command = ("-m", "trimast.cli", "run", "--master", masters, "--", "true")
+    process = await asyncio.create_subprocess_exec(
+        sys.executable, *command, stderr=asyncio.subprocess.PIPE
+    )
+    try:
+        async with asyncio.timeout(ENDS_WITHIN_S):
+            _, errors = await process.communicate()
+    except TimeoutError:
+        process.kill()
+        return f"`trimast run -- true` does not end within {ENDS_WITHIN_S} s"
+    return f"`trimast run -- true` fails: {errors.decode()}" if process.returncode else None

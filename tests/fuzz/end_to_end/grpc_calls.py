@@ -1,0 +1,176 @@
+"""Requests over gRPC, for every method of every service."""
+
+from collections.abc import Callable, Mapping
+from random import Random
+from typing import Any, Final
+
+from google.protobuf.message import Message
+
+from protos.trimast.v1 import (
+    access_pb2,
+    agent_link_pb2,
+    cluster_pb2,
+    content_pb2,
+    jobs_pb2,
+    scheduler_link_pb2,
+)
+from tests.fuzz.end_to_end import agent_messages, scheduler_calls
+from tests.fuzz.end_to_end.document_mutations import change_document, document_to_bytes
+from tests.fuzz.end_to_end.message_mutations import change_message, message_to_bytes
+from tests.fuzz.end_to_end.requests import Change, GrpcRequest, KnownIds
+from tests.fuzz.end_to_end.valid_jobs import valid_job
+
+METHODS: Final = {
+    f"/{method.containing_service.full_name}/{method.name}": method
+    for module in (
+        access_pb2,
+        agent_link_pb2,
+        cluster_pb2,
+        content_pb2,
+        jobs_pb2,
+        scheduler_link_pb2,
+    )
+    for service in module.DESCRIPTOR.services_by_name.values()
+    for method in service.methods
+}
+_PACKAGE: Final = "/trimast.v1."
+_Changed = tuple[Change, list[Message]]
+
+
+def grpc_request(random: Random, known: KnownIds) -> GrpcRequest:
+    method = random.choice([*METHODS, *_OFTEN])
+    make = _SPECIAL.get(method)
+    if make is not None:
+        change, messages = make(random, known)
+    else:
+        message = _MESSAGES[method.removeprefix(_PACKAGE)](known)
+        change, messages = change_message(random, message), [message]
+    return GrpcRequest(
+        call=method,
+        change=change,
+        method=method,
+        messages=tuple(map(message_to_bytes, messages)),
+        sends_stream=METHODS[method].client_streaming,
+        answers_stream=METHODS[method].server_streaming,
+    )
+
+
+def _submit(random: Random, _known: KnownIds) -> _Changed:
+    job = valid_job(random)
+    change = change_document(random, job)
+    text = document_to_bytes(job).decode("utf-8", "replace")
+    return change, [jobs_pb2.SubmitJobRequest(description=text)]
+
+
+def _connect(random: Random, known: KnownIds) -> _Changed:
+    messages: list[Message] = [agent_messages.hello(random)]
+    if random.randrange(3):
+        messages.append(agent_messages.message_after_hello(random, known))
+    return change_message(random, messages[-1]), messages
+
+
+def _subscribe(random: Random, known: KnownIds) -> _Changed:
+    messages: list[Message] = [scheduler_calls.subscribe("short")]
+    if random.randrange(3):
+        call = scheduler_calls.scheduler_call(random, known)
+        call.ClearField("framework_id")  # That of the stream.
+        messages.append(call)
+    return change_message(random, messages[-1]), messages
+
+
+def _converse(random: Random, known: KnownIds) -> _Changed:
+    first = scheduler_calls.subscribe("short")
+    call = scheduler_calls.scheduler_call(random, known)
+    call.ClearField("framework_id")
+    check = scheduler_link_pb2.StateCheck(number=1, state=1, task_ids=["t"])
+    more = scheduler_link_pb2.Calls(calls=[call], checks=[check])
+    return change_message(random, more), [scheduler_link_pb2.Calls(calls=[first]), more]
+
+
+def _change_access(random: Random, _known: KnownIds) -> _Changed:
+    message = access_pb2.ChangeAccessRequest(command=random.choice(_ACCESS_COMMANDS))
+    return change_message(random, message), [message]
+
+
+def _transfer(random: Random, _known: KnownIds) -> _Changed:
+    """To a master that does not exist: leadership stays."""
+    message = cluster_pb2.TransferLeadershipRequest(to="m9")
+    change = change_message(random, message)
+    message.to = message.to or "m9"
+    return change, [message]
+
+
+_SPECIAL: Final[Mapping[str, Callable[[Random, KnownIds], _Changed]]] = {
+    f"{_PACKAGE}Jobs/Submit": _submit,
+    f"{_PACKAGE}AgentLink/Connect": _connect,
+    f"{_PACKAGE}SchedulerLink/Subscribe": _subscribe,
+    f"{_PACKAGE}SchedulerLink/SubscribeBatched": _converse,
+    f"{_PACKAGE}Access/Change": _change_access,
+    f"{_PACKAGE}Cluster/TransferLeadership": _transfer,
+}
+_OFTEN: Final = 5 * list(_SPECIAL)
+"""These have the most fields."""
+
+_Command = access_pb2.AccessCommand
+_ACCESS_COMMANDS: Final = (
+    _Command(
+        create_token=access_pb2.TokenRecord(
+            digest=b"d" * 32, kind="user", name="anna", uses=1, ends_at_ms=2_000_000_000_000
+        )
+    ),
+    _Command(delete_token=b"d" * 32),
+    _Command(revoke=access_pb2.RevokeIdentity(kind="user", name="anna")),
+    _Command(
+        grant=access_pb2.UserGrant(
+            client="anna",
+            grant=access_pb2.Grant(level="developer", roles=["r"], users=["root"]),
+        )
+    ),
+)
+
+_MESSAGES: Final[Mapping[str, Callable[[KnownIds], Any]]] = {
+    "Cluster/GetLeader": lambda _: cluster_pb2.GetLeaderRequest(),
+    "Cluster/WatchLeader": lambda _: cluster_pb2.WatchLeaderRequest(),
+    "Cluster/ListAgents": lambda _: cluster_pb2.ListAgentsRequest(),
+    "Cluster/ListFrameworks": lambda _: cluster_pb2.ListFrameworksRequest(completed=True),
+    "Cluster/ListTasks": lambda known: cluster_pb2.ListTasksRequest(
+        framework_id=known.framework_id
+    ),
+    "Cluster/ListOffers": lambda _: cluster_pb2.ListOffersRequest(),
+    "Cluster/ConfirmQuorum": lambda _: cluster_pb2.ConfirmQuorumRequest(),
+    "Cluster/ListMembers": lambda _: cluster_pb2.ListMembersRequest(),
+    "Cluster/ChangeMembers": lambda _: cluster_pb2.ChangeMembersRequest(remove=["m9"]),
+    "Cluster/Teardown": lambda _: cluster_pb2.TeardownRequest(framework_id="none"),
+    "Cluster/KillTask": lambda known: cluster_pb2.OperatorKillTaskRequest(
+        framework_id=known.framework_id, task_id="none", grace_ms=5
+    ),
+    "Cluster/PauseTask": lambda known: cluster_pb2.OperatorPauseTaskRequest(
+        framework_id=known.framework_id, task_id=known.task_id
+    ),
+    "Cluster/ExplainFramework": lambda known: cluster_pb2.ExplainFrameworkRequest(
+        framework_id=known.framework_id
+    ),
+    "Cluster/Backup": lambda _: cluster_pb2.BackupRequest(any_master=True),
+    "Cluster/ListUsage": lambda _: cluster_pb2.ListUsageRequest(),
+    "Content/Put": lambda _: content_pb2.ContentChunk(data=b"x"),
+    "Content/Get": lambda _: content_pb2.GetContentRequest(sha256="0" * 64),
+    "Jobs/List": lambda _: jobs_pb2.ListJobsRequest(completed=True),
+    "Jobs/Show": lambda known: jobs_pb2.ShowJobRequest(name=known.job),
+    "Jobs/Explain": lambda known: jobs_pb2.ExplainJobRequest(name=known.job),
+    "Jobs/Order": lambda known: jobs_pb2.OrderJobRequest(name=known.job, order="hold", why="w"),
+    "Jobs/Move": lambda known: jobs_pb2.MoveInstancesRequest(name=known.job, numbers=[0]),
+    "Jobs/Drain": lambda known: jobs_pb2.DrainAgentRequest(
+        agent_id=known.agent_id, activate=True, deadline_ms=60_000
+    ),
+    "Jobs/RemoveAgent": lambda known: jobs_pb2.RemoveAgentRequest(agent_id=known.agent_id),
+    "Jobs/TrustAgent": lambda known: jobs_pb2.TrustAgentRequest(
+        agent_id=known.agent_id, resources="cpus:8;mem:16000", attributes="zone:a"
+    ),
+    "Jobs/ListRoles": lambda _: jobs_pb2.ListRolesRequest(),
+    "Jobs/SetRole": lambda _: jobs_pb2.SetRoleRequest(
+        name="r/a", weight="2.5", limit="cpus:8;mem:16GB", guarantee="none", force=True
+    ),
+    "Access/Show": lambda _: access_pb2.ShowAccessRequest(),
+    "Access/Audit": lambda _: access_pb2.AuditRequest(by="anna", last=5),
+    "Access/CheckAudit": lambda _: access_pb2.CheckAuditRequest(),
+}

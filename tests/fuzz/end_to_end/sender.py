@@ -1,0 +1,157 @@
+"""Sends requests to a cluster, and reads the answers."""
+
+import asyncio
+import contextlib
+import io
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Final, assert_never
+
+import grpc.aio
+from aiohttp import ClientError, ClientSession, ClientTimeout, WSMsgType
+from yarl import URL
+
+from master.api.job_requests import WAIT_MAX_MS
+from tests.fuzz.end_to_end.requests import GrpcRequest, HttpRequest, PageQuestion, Port, Request
+from trimast.local.cluster_file import Master
+
+ANSWER_WITHIN_S: Final = 10.0 + WAIT_MAX_MS / 1000
+"""A request may ask the master to wait for the end of a job."""
+STREAM_S: Final = 0.2
+"""How long streams are read."""
+TEXT_BYTES_MAX: Final = 1_000
+_LATE: Final = "no answer"
+_DISCONNECTED: Final = "disconnected"
+_OWN_ERROR: Final = "Internal error from Core"
+"""gRPC reports this for a message to a stream that the server has ended."""
+_UNREADABLE: Final = "google.protobuf.message.DecodeError"
+"""gRPC refuses such messages before our code sees them, with the status UNKNOWN."""
+TEXT_TOO_LONG: Final = "the text of the refusal is too long"
+_TOO_LONG: Final = "received metadata size exceeds"
+"""gRPC reports this, with a status that means something else."""
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """
+    Attributes:
+        status: of HTTP or gRPC, or why there is none.
+    """
+
+    status: str
+    text: str = ""
+
+    @property
+    def is_internal_error(self) -> bool:
+        return self.status in {"500", "UNKNOWN", "INTERNAL", _LATE, TEXT_TOO_LONG}
+
+    @property
+    def is_bad(self) -> bool:
+        """An internal error, or the other side may have ended."""
+        return self.is_internal_error or self.status in {_DISCONNECTED, "UNAVAILABLE"}
+
+
+class Sender:
+    """
+    Args:
+        masters: the leader, and another one.
+        agent: `host:port` of its HTTP server.
+    """
+
+    def __init__(self, masters: Mapping[Port, Master], agent: str) -> None:
+        self._http = {port: master.http for port, master in masters.items()} | {Port.AGENT: agent}
+        options = [("grpc.enable_retries", 0), ("grpc.max_send_message_length", -1)]
+        self._channels = {
+            port: grpc.aio.insecure_channel(master.grpc, options=options)
+            for port, master in masters.items()
+        }
+        self.session = ClientSession(timeout=ClientTimeout(total=ANSWER_WITHIN_S))
+
+    async def close(self) -> None:
+        await self.session.close()
+        for channel in self._channels.values():
+            await channel.close()
+
+    async def send(self, request: Request) -> Answer:
+        try:
+            match request:
+                case HttpRequest():
+                    return await self._send_http(request)
+                case GrpcRequest():
+                    return await self._send_grpc(request)
+                case PageQuestion():
+                    return await self._ask(request)
+                case _:
+                    assert_never(request)
+        except TimeoutError:
+            return Answer(_LATE, f"within {ANSWER_WITHIN_S} s")
+        except (ClientError, ConnectionError) as error:
+            return Answer(_DISCONNECTED, repr(error)[:TEXT_BYTES_MAX])
+
+    def url(self, to: Port, target: str) -> URL:
+        return URL(f"http://{self._http[to]}{target}", encoded=True)
+
+    async def _send_http(self, request: HttpRequest) -> Answer:
+        async with self.session.request(
+            request.method,
+            self.url(request.to, request.target),
+            data=io.BytesIO(request.body) if request.body else None,
+            headers=request.headers,
+            allow_redirects=False,
+        ) as response:
+            text = b""
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(STREAM_S):
+                    text = await response.content.read(TEXT_BYTES_MAX)
+            return Answer(str(response.status), text.decode("utf-8", "replace"))
+
+    async def _ask(self, question: PageQuestion) -> Answer:
+        async with self.session.ws_connect(self.url(question.to, "/watch?only=status")) as socket:
+            await socket.send_frame(question.text, WSMsgType.TEXT)
+            async with asyncio.timeout(ANSWER_WITHIN_S):
+                async for message in socket:
+                    if message.type is WSMsgType.TEXT and '"type":"answer"' in message.data:
+                        return Answer("200", message.data[:TEXT_BYTES_MAX])
+            return Answer(_DISCONNECTED, f"with code {socket.close_code}")
+
+    async def _send_grpc(self, request: GrpcRequest) -> Answer:
+        channel: Any = self._channels[request.to]
+        try:
+            if request.answers_stream:
+                await _exchange(channel, request)
+            else:
+                method = channel.unary_unary(request.method)
+                await method(request.messages[0], timeout=ANSWER_WITHIN_S)
+        except asyncio.InvalidStateError:
+            pass  # The server has ended the stream before it has read everything.
+        except grpc.aio.AioRpcError as error:
+            return _answer_of(error)
+        return Answer("OK")
+
+
+async def _exchange(channel: Any, request: GrpcRequest) -> None:
+    if request.sends_stream:
+        call = channel.stream_stream(request.method)(timeout=ANSWER_WITHIN_S)
+        for message in request.messages:
+            await call.write(message)
+    else:
+        method = channel.unary_stream(request.method)
+        call = method(request.messages[0], timeout=ANSWER_WITHIN_S)
+    try:
+        async with asyncio.timeout(STREAM_S):
+            async for _ in call:
+                pass
+    except TimeoutError:
+        call.cancel()
+
+
+def _answer_of(error: grpc.aio.AioRpcError) -> Answer:
+    details = error.details() or ""
+    if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
+        return Answer(_LATE, details)
+    if _UNREADABLE in details:
+        return Answer("INVALID_ARGUMENT", details)
+    if _TOO_LONG in details:
+        return Answer(TEXT_TOO_LONG, details)
+    status = _DISCONNECTED if details == _OWN_ERROR else error.code().name
+    return Answer(status, details[:TEXT_BYTES_MAX])

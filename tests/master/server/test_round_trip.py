@@ -1,0 +1,101 @@
+"""All masters read from the log what the leader has accepted, also with odd values."""
+
+from collections.abc import Callable, Iterator, Sequence
+from random import Random
+
+import pytest
+from google.protobuf.message import DecodeError, Message
+
+from master.leader.events import FrameworkSubscribed, OffersAccepted
+from master.leader.presence import StreamId
+from master.mesos.scheduler_codec import event_from_call
+from master.registry.agents import AdmitAgent
+from master.registry.command import Command, Entry
+from master.registry.frameworks import AdmitFramework
+from master.registry.tasks import LaunchTask, UpdateTaskStatus
+from master.server.agent_service import event_from_message
+from master.server.registry_codec import command_from_bytes, command_to_bytes
+from protos.mesos.v1 import mesos_pb2
+from protos.mesos.v1.scheduler import scheduler_pb2
+from protos.trimast.v1 import agent_link_pb2
+from tests.fuzz.end_to_end.message_mutations import change_message, message_to_bytes
+from tests.fuzz.end_to_end.requests import Change
+from tests.master.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, FRAMEWORK_INFO, a_report
+from tests.trimast.mesos.codecs.test_tasks import FULL
+from trimast.mesos.codecs.agents import agent_info_to_proto
+from trimast.mesos.codecs.frameworks import framework_info_to_proto
+from trimast.mesos.codecs.statuses import status_report_to_proto
+from trimast.mesos.codecs.tasks import task_info_to_proto
+from trimast.model.agent_link import Hello, LinkId, StatusReports
+from trimast.model.task import TaskInfo
+from trimast.model.task_lifecycle import TaskState
+from trimast.net.messages import BadMessage, check_text
+
+CHANGES = 300
+
+
+def a_launch(random: Random) -> tuple[scheduler_pb2.Call, Change]:
+    call = scheduler_pb2.Call(type=scheduler_pb2.Call.ACCEPT)
+    call.accept.offer_ids.add(value="o")
+    launch = call.accept.operations.add(type=mesos_pb2.Offer.Operation.LAUNCH).launch
+    launch.task_infos.append(task_info_to_proto(FULL))
+    return call, change_message(random, launch.task_infos[0])
+
+
+def a_subscription(random: Random) -> tuple[scheduler_pb2.Call, Change]:
+    call = scheduler_pb2.Call(type=scheduler_pb2.Call.SUBSCRIBE)
+    call.subscribe.framework_info.CopyFrom(framework_info_to_proto(FRAMEWORK_INFO))
+    return call, change_message(random, call.subscribe.framework_info)
+
+
+def a_hello(random: Random) -> tuple[agent_link_pb2.AgentMessage, Change]:
+    message = agent_link_pb2.AgentMessage()
+    message.hello.info.CopyFrom(agent_info_to_proto(AGENT_INFO))
+    return message, change_message(random, message.hello)
+
+
+def a_status(random: Random) -> tuple[agent_link_pb2.AgentMessage, Change]:
+    message = agent_link_pb2.AgentMessage()
+    report = status_report_to_proto(a_report(TaskState.RUNNING, 1, fence=3))
+    message.reports.reports.append(report)
+    return message, change_message(random, message.reports.reports[0])
+
+
+def accepted(message: Message) -> Iterator[Command]:
+    """What a leader proposes for this message; nothing if it is refused."""
+    try:
+        received = type(message).FromString(message_to_bytes(message))
+        if isinstance(received, scheduler_pb2.Call):
+            check_text(received)
+            event = event_from_call(StreamId(1), received)
+        else:
+            assert isinstance(received, agent_link_pb2.AgentMessage)
+            event = event_from_message(LinkId(1), received)
+    except (BadMessage, DecodeError):
+        return
+    match event:
+        case OffersAccepted():
+            tasks = [step for step in event.launches if isinstance(step, TaskInfo)]
+            yield from (LaunchTask(FRAMEWORK, task) for task in tasks)
+        case FrameworkSubscribed():
+            yield AdmitFramework(FRAMEWORK, event.info)
+        case Hello():
+            yield AdmitAgent(AGENT, event.info)
+        case StatusReports():
+            yield from map(UpdateTaskStatus, event.reports)
+        case _:
+            pass
+
+
+@pytest.mark.parametrize("sent", [a_launch, a_subscription, a_hello, a_status])
+def test_what_is_accepted_is_the_same_in_the_log(
+    sent: Callable[[Random], tuple[Message, Change]],
+) -> None:
+    random, found = Random(0), list[Sequence[Command]]()
+    for _ in range(CHANGES):
+        message, change = sent(random)
+        found.append(list(accepted(message)))
+        for command in found[-1]:
+            read = command_from_bytes(command_to_bytes(Entry(1, 7, command))).command
+            assert read == command, str(change)
+    assert CHANGES > sum(map(bool, found)) > CHANGES // 10, "some are accepted, and some refused"
