@@ -123,6 +123,12 @@ LINES_PER_CHUNK: Final = 1_000
 
 
 def add_audit_routes(app: web.Application, file: ChainedFile) -> None:
+    """Serve the access log at `GET /audit`, and verify it at `GET /audit/check`.
+
+    The parameter `by` selects the entries of one user, and `last` the newest ones. The response has
+    one JSON object per line.
+    """
+
     async def entries(request: web.Request) -> web.StreamResponse:
         by, last = request.query.get("by", ""), request.query.get("last", "0")
         if not last.isdecimal() or len(last) > 9:

@@ -48,8 +48,8 @@ def records_of(state: AgentState) -> list[rec.Record]:
     for executor in state.executors.values():
         records.append(rec.ExecutorAccepted(executor.key, executor.fence, executor.metadata))
         if executor.pid:
-            place = (executor.pid, executor.start_ticks, executor.boot_id)
-            records.append(rec.ProcessSpawned(executor.key.process_key, executor.fence, *place))
+            spawned = (executor.pid, executor.start_ticks, executor.boot_id)
+            records.append(rec.ProcessSpawned(executor.key.process_key, executor.fence, *spawned))
     for task in state.tasks.values():
         records.append(rec.TaskAccepted(task.key, task.fence, task.stream.settled, task.metadata))
         if task.is_live and task.pid:

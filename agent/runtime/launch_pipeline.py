@@ -107,12 +107,12 @@ class LaunchFetcher:
         self,
         fetcher: Fetcher | None,
         sandboxes: Sandboxes,
-        on_fetched: Callable[[LaunchId, Prepared, str], None],
+        on_fetched: Callable[[LaunchId, Prepared, str | None], None],
     ) -> None:
         self._fetcher = fetcher
         self._sandboxes = sandboxes
         self._on_fetched = on_fetched
-        self._in_progress: dict[LaunchId, asyncio.Task[str]] = {}
+        self._in_progress: dict[LaunchId, asyncio.Task[str | None]] = {}
         self._waiters: set[asyncio.Task[None]] = set()
 
     def begin(self, order: StartProcess, prepared: Prepared) -> None:
@@ -134,14 +134,16 @@ class LaunchFetcher:
         if self._waiters:
             await asyncio.wait(self._waiters)
 
-    async def _wait(self, run: LaunchId, fetch: "asyncio.Task[str]", prepared: Prepared) -> None:
+    async def _wait(
+        self, run: LaunchId, fetch: "asyncio.Task[str | None]", prepared: Prepared
+    ) -> None:
         await asyncio.wait([fetch])
         del self._in_progress[run]
         failure = CANCELLED if fetch.cancelled() else fetch.result()
         self._on_fetched(run, prepared, failure)
 
-    async def _fetch(self, order: StartProcess) -> str:
-        """Fetch the task's URIs, and return an error message, or "" on success."""
+    async def _fetch(self, order: StartProcess) -> str | None:
+        """Fetch the task's URIs, and return an error message, or None on success."""
         if self._fetcher is None:
             return "this agent cannot fetch URIs"
         sandbox = self._sandboxes.path(order.agent_id, order.key, order.fence)
@@ -153,7 +155,7 @@ class LaunchFetcher:
             return str(error)
         except Exception as error:
             return report_internal_error(order.key, order.fence, error)
-        return ""
+        return None
 
 
 def started_event(run: LaunchId, report: TaskReport) -> ev.ProcessStarted:

@@ -283,10 +283,10 @@ class LauncherContainerizer:
             self._provide_container(run, outcome)
         self._cancelled.discard(run)
 
-    def _on_fetched(self, run: LaunchId, prepared: Prepared, failure: str) -> None:
+    def _on_fetched(self, run: LaunchId, prepared: Prepared, failure: str | None) -> None:
         if self._is_closed:
             return
-        if failure:
+        if failure is not None:
             self._fail(start_failed(run, failure))
         else:
             self._provide_container(run, prepared)
@@ -297,10 +297,10 @@ class LauncherContainerizer:
             self._send_start(start)
             return
 
-        def on_ready(failure: str) -> None:
+        def on_ready(failure: str | None) -> None:
             if self._is_closed:
                 return
-            if failure:
+            if failure is not None:
                 self._fail(start_failed(run, failure))
             else:
                 self._send_start(start)

@@ -84,17 +84,25 @@ class Prober:
         else:
             detail = _describe_failure(found, order.probe)
             ended = ProbeCompleted(
-                order.key, order.fence, order.of, order.number, found, not detail, detail
+                order.key,
+                order.fence,
+                order.purpose,
+                order.number,
+                found,
+                detail is None,
+                detail or "",
             )
         result = "healthy" if ended.is_healthy else "unhealthy"
-        self._count(order.probe.kind.name.lower(), order.of, result)
+        self._count(order.probe.kind.name.lower(), order.purpose, result)
         self._submit(ended)
 
     def _failed(self, order: RunProbe, reason: str) -> ProbeCompleted:
         kind = order.probe.kind
         result = CheckResult(kind, succeeded=False if kind is ProbeKind.TCP else None)
         detail = f"{kind.name} check failed: {reason}"[:1000]
-        return ProbeCompleted(order.key, order.fence, order.of, order.number, result, False, detail)
+        return ProbeCompleted(
+            order.key, order.fence, order.purpose, order.number, result, False, detail
+        )
 
     async def _probe(self, order: RunProbe) -> CheckResult:
         """Run the check once and return its result. Raises ProbeFailed."""
@@ -117,14 +125,14 @@ class Prober:
                 )
 
 
-def _describe_failure(result: CheckResult, probe: Probe) -> str:
-    """Return why the task is unhealthy, or "" if it is healthy."""
+def _describe_failure(result: CheckResult, probe: Probe) -> str | None:
+    """Return why the task is unhealthy, or None if it is healthy."""
     if result.exit_code:
         return f"COMMAND check failed: the command exited with status {result.exit_code}"
     code = result.status_code
     if code is not None and code not in (probe.statuses or _HEALTHY):
         return f"HTTP check failed: the response status was {code}"
-    return ""
+    return None
 
 
 async def _get_http_status(probe: Probe, host: str) -> int:

@@ -105,14 +105,14 @@ class Volumes:
 
     # The methods below run in the worker thread.
 
-    def _try_to_link(self, sandbox: Path, wanted: list[tuple[str, VolumeName]]) -> str:
-        """Link volumes, and return an error message, or "" on success."""
+    def _try_to_link(self, sandbox: Path, wanted: list[tuple[str, VolumeName]]) -> str | None:
+        """Link volumes, and return an error message, or None on success."""
         try:
             owner = sandbox.stat()
             self._link_all(sandbox, wanted, (owner.st_uid, owner.st_gid))
         except (VolumeMissing, OSError, ValueError) as error:
             return str(error)
-        return ""
+        return None
 
     def _link_all(self, sandbox: Path, wanted: list[tuple[str, VolumeName]], owner: Owner) -> None:
         for role, volume in wanted:

@@ -256,7 +256,9 @@ def test_a_lost_master_is_replaced_by_one_command(cluster: JoinedCluster) -> Non
     shutil.rmtree(lost)
     at = ("--dir", str(lost), "--address", cluster.address(lost))
     token = cluster.token("master")
-    assert "m1, m2, m4: 1 of them may fail" in cluster.run("join", token, "--replace", "m3", *at)
+    assert "m1, m2, m4; the cluster tolerates 1 failure" in cluster.run(
+        "join", token, "--replace", "m3", *at
+    )
     assert "m3" not in cluster.run("access")
     assert cluster.run("run", "--", "echo", "again") == "again\n"
 
@@ -273,7 +275,7 @@ def test_a_waiting_master_joins_when_a_lost_one_is_removed(cluster: JoinedCluste
         "m1",
         "m2",
     }
-    assert "1 of them may fail" in cluster.run("master", "remove", gone)
+    assert "tolerates 1 failure" in cluster.run("master", "remove", gone)
 
 
 @pytest.mark.long

@@ -133,7 +133,7 @@ def test_an_agent_with_a_bug_gives_up_one_task_and_starts_again(tmp_path: Path) 
             master.order(run=order)
             await master.until_welcomed(links)
         given_up = await master.until_reported("poison", TaskState.ERROR)
-        assert "because of a bug: see core_failed in its log" in given_up.message
+        assert "a bug in the agent; see core_failed in the agent's log" in given_up.message
         master.order(run=order)
         for name in ("good", "better"):
             await master.until_reported(name, TaskState.FINISHED)

@@ -33,12 +33,12 @@ def warn_about(submission: "SubmitJobReply") -> None:
         warnings.warn(f"{submission.name}: {reason}", NeverStarts, stacklevel=3)
 
 
-def find_remedy(message: str, exit_code: int) -> str:
-    """Return the remedy for a failed task, or "" if none is known."""
+def find_remedy(message: str, exit_code: int) -> str | None:
+    """Return the remedy for a failed task, or None if none is known."""
     if message.startswith("Disk usage"):
-        return f"{message}: ask for more, as in --resources disk:20000"
+        return f"{message}: request more, as in --resources disk:20000"
     if exit_code != COMMAND_NOT_FOUND and "No such file or directory" not in message:
-        return ""
+        return None
     return (
         "the program must be installed on the agents; upload it with --file, or `files` in Python"
     )

@@ -101,7 +101,8 @@ class MessageMap(Generic[ValueT, MessageT]):
         field = f"message.{target.name}"
         inner = _optional(kind)
         if inner is not None:
-            return f"if {value} is not None:\n{indent(self._write_source(inner, value, target), '    ')}"
+            body = indent(self._write_source(inner, value, target), "    ")
+            return f"if {value} is not None:\n{body}"
         is_repeated = get_origin(kind) is tuple and kind not in self._converters
         kind = get_args(kind)[0] if is_repeated else kind
         nested = self._nested(kind, target)

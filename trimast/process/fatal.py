@@ -14,8 +14,8 @@ FATAL_EXIT_CODE: Final = 70
 """As in sysexits.h: an error inside the program."""
 
 _NO_MEMORY_TO_LOG: Final = (
-    b"critical process_aborted error='out of memory, cannot log the cause: raise the limit of its unit or "
-    b"container, or free memory on the machine, then start it again'\n"
+    b"critical process_aborted error='out of memory, cannot log the cause: raise the limit of its "
+    b"unit or container, or free memory on the machine, then start it again'\n"
 )
 
 

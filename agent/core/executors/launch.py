@@ -66,7 +66,8 @@ def assign_executor(
     executor.is_resized = True
     state.timers.cancel(Timer(TimerKind.EXECUTOR_IDLE, key))
     if executor.ending is None and executor.metadata.info.is_same_as(info):
-        return [], None    return [], "An executor with the same id is shutting down, or has a different ExecutorInfo"
+        return [], None
+    return [], "An executor with the same id is shutting down, or has a different ExecutorInfo"
 
 
 def _has_lost_its_group(state: AgentState, task: Task) -> bool:
@@ -192,7 +193,9 @@ def on_executor_started(
         )
     if executor.stream_id is None:
         rules = state.rules
-        timeout_ms = rules.executor_reregistration_ms if is_recovered else rules.executor_registration_ms
+        timeout_ms = (
+            rules.executor_reregistration_ms if is_recovered else rules.executor_registration_ms
+        )
         state.timers.set(Timer(TimerKind.EXECUTOR_SUBSCRIPTION, executor.key), now_ms + timeout_ms)
     if event.asked is not None and executor.ending is None:
         due_ms = now_ms + shutdown_grace_ms(state, executor)

@@ -29,7 +29,7 @@ from trimast.model.task_lifecycle import TaskState
 _TIMEOUT_DETAILS: Final = {
     StatusReason.EXECUTOR_REGISTRATION_TIMEOUT: "within --executor-registration-ms",
     StatusReason.EXECUTOR_REREGISTRATION_TIMEOUT: (
-        "again within --executor-return-ms after a restart of the agent"
+        "again within --executor-reregistration-ms after a restart of the agent"
     ),
 }
 

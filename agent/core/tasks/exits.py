@@ -90,9 +90,13 @@ def on_process_missing(
 
 
 _VANISH_MESSAGES: Final = {
-    VanishReason.LAUNCHER_DIED: "The task has exited, but its exit status is unknown because its launcher crashed",
+    VanishReason.LAUNCHER_DIED: (
+        "The task has exited, but its exit status is unknown because its launcher crashed"
+    ),
     VanishReason.MACHINE_RESTARTED: "The task was terminated by a reboot of the machine",
-    VanishReason.RECORDS_DAMAGED: "The outcome of the task is unknown because the launcher's journal is damaged",
+    VanishReason.RECORDS_DAMAGED: (
+        "The outcome of the task is unknown because the launcher's journal is damaged"
+    ),
 }
 
 

@@ -81,9 +81,9 @@ def on_run_tasks(
             # Its executor reports when it starts.
             more, conflict = assign_executor(state, run, task, stamps)
             records += more
-            if reason:
+            if conflict is not None:
                 refused.append(
-                    (task, (TaskState.DROPPED, StatusReason.EXECUTOR_TERMINATED, reason))
+                    (task, (TaskState.DROPPED, StatusReason.EXECUTOR_TERMINATED, conflict))
                 )
     if records:
         effects.append(write(state, records, consequences))

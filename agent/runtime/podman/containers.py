@@ -87,7 +87,7 @@ class Containers:
         self._start_timeout_s = start_timeout_s
         self._retry_first_s = retry_first_s
         self._containers: dict[LaunchId, _Container] = {}
-        self._pulls: dict[LaunchId, asyncio.Task[str]] = {}
+        self._pulls: dict[LaunchId, asyncio.Task[str | None]] = {}
         self._background_tasks: set[asyncio.Task[None]] = set()
 
     def open(self) -> None:
@@ -105,12 +105,12 @@ class Containers:
             self._containers[run].is_known = True
 
     def prepare(
-        self, run: LaunchId, wanted: ContainerSpec, on_prepared: Callable[[str], None]
+        self, run: LaunchId, wanted: ContainerSpec, on_prepared: Callable[[str | None], None]
     ) -> None:
         """Pull the image and record the container, after which `podman run` may start.
 
         Args:
-            on_prepared: Called with an error message, or with "" on success.
+            on_prepared: Called with an error message, or with None on success.
         """
         pull = asyncio.get_running_loop().create_task(
             self._pull(run, wanted.image, always=wanted.always_pull)
@@ -200,8 +200,8 @@ class Containers:
 
     # Starting.
 
-    async def _pull(self, run: LaunchId, image: str, *, always: bool) -> str:
-        """Pull an image, and return an error message, or "" on success."""
+    async def _pull(self, run: LaunchId, image: str, *, always: bool) -> str | None:
+        """Pull an image, and return an error message, or None on success."""
         try:
             await self._podman.check()
             await self._podman.provide(image, always=always)
@@ -209,24 +209,24 @@ class Containers:
             return str(error)
         except Exception as error:
             return report_internal_error(*run, error)
-        return ""
+        return None
 
     async def _finish_pull(
         self,
         run: LaunchId,
-        pull: "asyncio.Task[str]",
+        pull: "asyncio.Task[str | None]",
         wanted: ContainerSpec,
-        on_prepared: Callable[[str], None],
+        on_prepared: Callable[[str | None], None],
     ) -> None:
         await asyncio.wait([pull])
         del self._pulls[run]
         failure = CANCELLED if pull.cancelled() else pull.result()
-        if not failure:
+        if failure is None:
             try:
                 self._records.add(wanted.record, wanted.env_file)
             except (OSError, ValueError) as error:
                 failure = f"its container cannot be recorded: {error}"
-        if not failure:
+        if failure is None:
             self._containers[run] = _Container(wanted.record, is_known=True)
         on_prepared(failure)
 

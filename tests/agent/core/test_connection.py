@@ -98,7 +98,7 @@ def test_a_registration_with_another_id_is_refused() -> None:
 def test_the_link_to_a_silent_master_is_closed() -> None:
     agent = welcomed_agent()
     assert agent.next_deadline_ms() == SILENCE_MS
-    why = f"the master has been silent for {SILENCE_MS} ms"
+    why = f"the master has been unresponsive for {SILENCE_MS} ms"
     assert agent.handle(DeadlinePassed(), SILENCE_MS) == [
         fx.CloseLink(LINK, why),
         fx.OpenLink(EPOCH),
@@ -143,7 +143,7 @@ def test_an_agent_that_is_rejected_forever_exits_without_ending_its_tasks() -> N
         assert of_type(effects, fx.TerminateProcess) == []
 
 
-END = ExitAgent(0, "asked to stop and to end its tasks")
+END = ExitAgent(0, "asked to stop and to terminate its tasks")
 
 
 def test_an_agent_without_tasks_stops_at_once() -> None:

@@ -347,7 +347,7 @@ def test_orders_of_an_earlier_epoch_are_refused(order: ev.Order) -> None:
     agent = agent_with_running_task()
     assert said(agent, order, epoch=EPOCH - 1) == [
         RefuseOrder(OrderRefusal.STALE_EPOCH, EPOCH - 1),
-        fx.CloseLink(LINK, "the master leads epoch 2, but epoch 3 has begun"),
+        fx.CloseLink(LINK, "the master's epoch 2 is older than epoch 3"),
         fx.OpenLink(EPOCH),
     ]
 

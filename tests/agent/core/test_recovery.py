@@ -120,7 +120,7 @@ def test_a_task_that_was_never_started_is_dropped() -> None:
         sequence=2,
         source=StatusSource.AGENT,
         reason=StatusReason.AGENT_RESTARTED,
-        message="The agent was restarted before it had started the task, which never ran",
+        message="The agent restarted before it started the task, so the task never ran",
     )
     assert write == fx.WriteRecords(1, (rec.StatusReported(dropped),))
     assert of_type(said(agent, run_order()), fx.StartProcess) == []

@@ -129,7 +129,7 @@ def test_volumes_of_several_tasks_are_linked_for_one_executor(tmp_path: Path) ->
     sandbox = tmp_path / "sandbox"
     sandbox.mkdir()
     for _ in range(2):
-        assert linked_soon(tmp_path, sandbox, WANTED) == ""
+        assert linked_soon(tmp_path, sandbox, WANTED) is None
     [(_, volume)] = WANTED
     assert os.readlink(sandbox / volume.container_path) == str(place_in(tmp_path))
 

@@ -244,9 +244,9 @@ def test_too_many_resources_are_refused_before_they_are_summed() -> None:
     assert isinstance(event, ev.OffersAccepted)
     [launch, operation] = event.launches
     assert isinstance(launch, InvalidTask)
-    assert launch.error == "1002 resources or attributes are too many; 1000 are allowed"
+    assert launch.error == "too many resources or attributes: 1002; at most 1000 are allowed"
     assert isinstance(operation, InvalidOperation)
-    assert operation.error == "1001 resources or attributes are too many; 1000 are allowed"
+    assert operation.error == "too many resources or attributes: 1001; at most 1000 are allowed"
 
 
 def test_a_task_outside_of_a_group_cannot_have_a_command_and_an_executor() -> None:

@@ -170,7 +170,7 @@ def test_a_report_needs_a_uuid_and_a_sequence_number() -> None:
     for report in (uncounted, unnamed):
         message = agent_link_pb2.AgentMessage()
         message.reports.reports.append(report)
-        with pytest.raises(BadMessage, match="uuid of 16 bytes and a sequence number from 1"):
+        with pytest.raises(BadMessage, match="uuid of 16 bytes and a positive sequence number"):
             event_from_message(LINK, message)
 
 
@@ -262,7 +262,7 @@ def test_a_report_with_an_unreadable_detail_still_has_its_state() -> None:
     assert isinstance(event, agent_link.StatusReports)
     [update] = event.reports
     assert (update.state, update.fence, update.sequence) == (TaskState.FAILED, 9, 2)
-    assert "an exit code or signal is a number, not 'many'" in update.message
+    assert "an exit code or signal must be a number, not 'many'" in update.message
 
 
 def test_a_report_with_an_infinite_time_still_has_its_state() -> None:

@@ -13,7 +13,7 @@ from trimast.cli.unreachable_leader import find_hidden_leader
 from trimast.net.leader_finder import LeaderFinder
 
 NOWHERE = "127.0.0.1:1"
-HIDDEN = f"m1 leads and cannot be reached from here at {NOWHERE}; m2 and m3 say so"
+HIDDEN = f"m1 is the leader, as m2 and m3 say, but cannot be reached from here at {NOWHERE}"
 
 
 def out_of_reach() -> FakeMaster:

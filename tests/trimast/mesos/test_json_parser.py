@@ -66,7 +66,7 @@ def test_a_map_is_an_object() -> None:
         ({"id": "f"}, 'id: expecting an object, not "f"'),
         ({"capabilities": [{"type": 1}]}, r"capabilities\[0\].type: expecting the name of a Type"),
         ({"labels": {"labels": [{"key": 1}]}}, r"labels.labels\[0\].key: expecting a string"),
-        ({"name": "\ud800"}, "name: the string has half of a surrogate pair"),
+        ({"name": "\ud800"}, "name: the string has an unpaired surrogate"),
     ],
 )
 def test_an_invalid_value_is_named_with_the_expected_type(part: dict[str, Any], fault: str) -> None:

@@ -131,7 +131,7 @@ def test_a_request_that_was_carried_out_is_not_repeated() -> None:
 def test_a_request_that_ended_two_leaders_is_not_sent_to_a_third() -> None:
     order, sent = answering(CLOSED, DEPOSED)
     became, _ = answering(Outcome.NOTHING_DONE, Outcome.NOTHING_DONE)
-    with pytest.raises(LeadersFailed, match="m1 ended during this request, and nothing was done"):
+    with pytest.raises(LeadersFailed, match="m1 failed during this request, and nothing was done"):
         ordered(order, became)
     assert len(sent) == 2
     order, sent = answering(CLOSED, CLOSED)
@@ -146,7 +146,7 @@ def test_requests_that_only_read_are_repeated_and_end_in_time() -> None:
             finder = LeaderFinder([fake.address], random=Random(1))
             ask, _ = answering(CLOSED, CLOSED, CLOSED, "row")
             assert await query_leader(finder, ask, timeout_s=5) == "row"
-            with pytest.raises(NoResponse, match=r"m1 leads, but has not answered for 0\.2 s"):
+            with pytest.raises(NoResponse, match=r"the leader m1 has not responded for 0\.2 s"):
                 await query_leader(finder, lambda _: asyncio.Event().wait(), timeout_s=0.2)
             await finder.close()
 

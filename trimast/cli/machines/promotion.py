@@ -97,9 +97,9 @@ async def _is_waiting(finder: LeaderFinder, member: cluster_pb2.Member) -> bool:
 async def _change(masters: Masters, request: cluster_pb2.ChangeMembersRequest) -> None:
     done = await change_membership(request, masters, CHANGE_TIMEOUT_S)
     names = ", ".join(member.id for member in done.members)
-    may_fail = (len(done.members) - 1) // 2
-    failures = "failure" if may_fail == 1 else "failures"
-    click.echo(f"the masters are {names}; the cluster tolerates {may_fail} {failures}")
+    tolerated = (len(done.members) - 1) // 2
+    failures = "failure" if tolerated == 1 else "failures"
+    click.echo(f"the masters are {names}; the cluster tolerates {tolerated} {failures}")
 
 
 def _member(name: str, addresses: str) -> cluster_pb2.Member:

@@ -130,7 +130,7 @@ def test_a_task_that_arrives_after_its_group_has_ended_is_rejected(is_settled: b
         said(agent, ReportsTaken((agent.state.tasks[OTHER].stream.unacknowledged[-1].uuid,)))
     said(agent, in_group(SECOND))
     end = agent.state.tasks[SECOND].stream.unacknowledged[-1]
-    assert (end.state, "has ended" in end.message) == (TaskState.DROPPED, True)
+    assert (end.state, "has terminated" in end.message) == (TaskState.DROPPED, True)
 
 
 def subscribes_again(agent: Agent) -> list[ExecutorMessage]:

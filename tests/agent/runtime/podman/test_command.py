@@ -212,7 +212,7 @@ def test_a_link_in_the_sandbox_leads_to_no_volume(tmp_path: Path, path: str) -> 
     (tmp_path / "box").mkdir()
     (tmp_path / "other").mkdir()
     (tmp_path / "box" / "link").symlink_to(tmp_path / "other")
-    with pytest.raises(CannotStart, match="leads out of the sandbox by a link"):
+    with pytest.raises(CannotStart, match="escapes the sandbox through a symlink"):
         words(tmp_path / "box", ImageInfo("alpine", volumes=(Volume("/v", path),)))
     assert not list((tmp_path / "other").iterdir())
     words(tmp_path / "box", ImageInfo("alpine", volumes=(Volume("/v", "./a//b/"),)))

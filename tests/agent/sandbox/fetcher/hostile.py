@@ -71,19 +71,19 @@ def negative_size() -> bytes:
 
 
 TARS: dict[str, tuple[Callable[[], bytes], str]] = {
-    "climbs": (lambda: tar(a_file("../evil")), "leads out"),
-    "climbs later": (lambda: tar(a_file("a/../../evil")), "leads out"),
+    "climbs": (lambda: tar(a_file("../evil")), "escapes"),
+    "climbs later": (lambda: tar(a_file("a/../../evil")), "escapes"),
     "absolute": (lambda: tar(a_file("/tmp/evil")), "absolute"),
-    "absolute directory": (lambda: tar(("/tmp/evil", {"type": b"5"}, b"")), "leads out"),
-    "link to absolute": (lambda: tar(sym("l", "/etc")), "leads out"),
-    "link up": (lambda: tar(sym("l", "..")), "leads out"),
-    "link up later": (lambda: tar(sym("d/l", "../..")), "leads out"),
+    "absolute directory": (lambda: tar(("/tmp/evil", {"type": b"5"}, b"")), "escapes"),
+    "link to absolute": (lambda: tar(sym("l", "/etc")), "escapes"),
+    "link up": (lambda: tar(sym("l", "..")), "escapes"),
+    "link up later": (lambda: tar(sym("d/l", "../..")), "escapes"),
     "link up through a link": (
         lambda: tar(sym("d/e", "."), sym("l", "d/e/e/e/../../..")),
-        "leads out",
+        "escapes",
     ),
-    "through a link": (lambda: tar(sym("l", "d"), a_file("l/x")), "leads through a link"),
-    "hard link out": (lambda: tar(hard("h", "../outside")), "leads out"),
+    "through a link": (lambda: tar(sym("l", "d"), a_file("l/x")), "passes through a link"),
+    "hard link out": (lambda: tar(hard("h", "../outside")), "escapes"),
     "hard link absolute": (lambda: tar(hard("h", "/etc/passwd")), "absolute"),
     "hard link to a link": (
         lambda: tar(sym("l", "x"), hard("h", "l")),
@@ -108,13 +108,13 @@ TARS: dict[str, tuple[Callable[[], bytes], str]] = {
 }
 
 ZIPS: dict[str, tuple[Callable[[], bytes], str]] = {
-    "climbs": (lambda: zipped(("../evil", 0o100644, b"x")), "leads out"),
+    "climbs": (lambda: zipped(("../evil", 0o100644, b"x")), "escapes"),
     "absolute": (lambda: zipped(("/tmp/evil", 0o100644, b"x")), "absolute"),
-    "link out": (lambda: zipped(("l", 0o120777, b"../..")), "leads out"),
+    "link out": (lambda: zipped(("l", 0o120777, b"../..")), "escapes"),
     "long link": (lambda: zipped(("l", 0o120777, b"x" * 5000)), "symlink whose target is too long"),
     "through a link": (
         lambda: zipped(("l", 0o120777, b"d"), ("l/x", 0o100644, b"x")),
-        "leads through a link",
+        "passes through a link",
     ),
     "device": (lambda: zipped(("d", 0o020666, b"")), "a device"),
     "setuid": (lambda: zipped(("s", 0o104755, b"x")), "setuid"),

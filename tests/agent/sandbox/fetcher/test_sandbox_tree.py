@@ -48,7 +48,7 @@ def test_a_link_cannot_leave_the_sandbox(
     tree: SandboxTree, tmp_path: Path, target: str, leads_out: bool
 ) -> None:
     if leads_out:
-        with pytest.raises(FetchFailed, match="leads out of the sandbox"):
+        with pytest.raises(FetchFailed, match="escapes the sandbox"):
             tree.symlink("d/link", target)
     else:
         tree.symlink("d/link", target)

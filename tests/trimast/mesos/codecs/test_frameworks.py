@@ -58,5 +58,5 @@ def test_a_failover_timeout_that_mesos_accepts_is_put_into_range(seconds: int, d
 def test_a_role_named_twice_is_refused() -> None:
     message = framework_info_to_proto(MANY_ROLES)
     message.roles.append("a")
-    with pytest.raises(BadMessage, match="names a role twice"):
+    with pytest.raises(BadMessage, match="contains a role twice"):
         framework_info_from_proto(message)

@@ -76,9 +76,9 @@ def test_amounts_are_rounded_to_thousandths() -> None:
 @pytest.mark.parametrize(
     ("message", "fault"),
     [
-        (scalar("cpus", -1), "not negative"),
-        (scalar("cpus", math.nan), "not negative"),
-        (scalar("cpus", math.inf), "not negative"),
+        (scalar("cpus", -1), "non-negative"),
+        (scalar("cpus", math.nan), "non-negative"),
+        (scalar("cpus", math.inf), "non-negative"),
         (scalar("cpus", 1e308), "at most"),
         (scalar("gpus", 0.5), "unsigned integer"),
         (scalar("", 1), "has no name"),

@@ -88,7 +88,7 @@ def test_an_invalid_exit_code_is_refused() -> None:
 def test_a_uuid_of_another_length_is_refused() -> None:
     message = status_to_proto(an_update(TaskState.FAILED))
     message.uuid = b"short"
-    with pytest.raises(BadMessage, match="16 bytes, this one 5"):
+    with pytest.raises(BadMessage, match="16 bytes, not 5"):
         status_from_proto(message, FRAMEWORK)
 
 
