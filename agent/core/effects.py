@@ -185,7 +185,7 @@ class RunProbe(Value):
     agent_id: AgentId
     key: TaskKey
     fence: int
-    of: ProbePurpose
+    purpose: ProbePurpose
     number: int
     probe: Probe
     timeout_ms: int

@@ -274,7 +274,7 @@ class ProbeCompleted(Value):
 
     key: TaskKey
     fence: int
-    of: ProbePurpose
+    purpose: ProbePurpose
     number: int
     result: CheckResult
     is_healthy: bool

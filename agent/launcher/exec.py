@@ -105,13 +105,13 @@ def context_of(pid: int) -> ProcessContext:
 
 def _environ_of(pid: int) -> bytes:
     """Read a process's environment, waiting while it appears empty during an exec."""
-    end_s = time.monotonic() + LOADING_MAX_S
+    deadline_s = time.monotonic() + LOADING_MAX_S
     while True:
         with open(f"/proc/{pid}/environ", "rb") as file:
             text = file.read()
         if text or _has_no_variables(pid):
             return text
-        if time.monotonic() > end_s:
+        if time.monotonic() > deadline_s:
             raise OSError(errno.EAGAIN, "the task is still starting its program")
         time.sleep(_RETRY_S)
 

@@ -62,13 +62,13 @@ class MetricsSnapshot:
         self._registry = registry
         self._sandbox_age_max_s = sandbox_age_max_s
         self._now_s = now_s
-        self._began_s = now_s()
+        self._start_s = now_s()
 
     def take(self) -> dict[str, float]:
         disk = shutil.disk_usage(self._work_dir)
         return {
             **dict.fromkeys(_NOT_MEASURED, 0.0),
-            "slave/uptime_secs": self._now_s() - self._began_s,
+            "slave/uptime_secs": self._now_s() - self._start_s,
             **self._fetcher(),
             "slave/registered": float(self._state.is_registered),
             "slave/frameworks_active": float(len(framework_ids(self._state))),

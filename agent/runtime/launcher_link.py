@@ -123,7 +123,7 @@ class LauncherLink:
     async def _run(self, reader: asyncio.StreamReader, messages: FrameReader[msg.Report]) -> None:
         loop = asyncio.get_running_loop()
         while True:
-            begin_s = loop.time()
+            start_s = loop.time()
             reason = await self._listen(reader, messages)
             self.pid = 0
             self._disconnect()
@@ -131,7 +131,7 @@ class LauncherLink:
                 return  # The launcher has exited at our request.
             log.warning("launcher_lost", reason=reason)
             # If an order kills the launcher, repeating it kills the next one, too.
-            was_short = loop.time() - begin_s < SHORT_CONNECTION_S
+            was_short = loop.time() - start_s < SHORT_CONNECTION_S
             reader, messages = await self._reconnect(SHORT_CONNECTION_S if was_short else 0.0)
             log.warning("launcher_reconnected", pid=self.pid)
             self._on_open(True)

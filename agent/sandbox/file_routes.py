@@ -28,7 +28,7 @@ READ_BYTES_MAX: Final = 16 * 4096
 CHUNK_BYTES: Final = 256 * 1024
 OFFSET_MAX: Final = 2**63 - 1 - READ_BYTES_MAX
 READER_TIMEOUT_S: Final = 60.0
-LEFT_OFF_HEADER: Final = "Trimast-Entries-Left-Off"
+OMITTED_HEADER: Final = "Trimast-Entries-Left-Off"
 _STATUS: Final = {
     errno.EACCES: 403,
     errno.EPERM: 403,
@@ -56,8 +56,8 @@ class FilesApi:
         rotation: The lock of the log rotation, which changes offsets in files.
     """
 
-    def __init__(self, places: PathLookup, rotation: threading.Lock) -> None:
-        self._paths = places
+    def __init__(self, paths: PathLookup, rotation: threading.Lock) -> None:
+        self._paths = paths
         self._rotation = rotation
 
     def mount(self, app: web.Application) -> None:
@@ -79,7 +79,7 @@ class FilesApi:
                 return json_error(400, "Expecting 'path=value' in query")
             try:
                 resolved = self._paths.find(
-                    path, max(0, _number(request, "fence", OFFSET_MAX)) or None
+                    path, max(0, _optional_number(request, "fence", OFFSET_MAX)) or None
                 )
                 if resolved is None:
                     return json_error(404, "no task of this agent has a sandbox with this path")
@@ -95,15 +95,15 @@ class FilesApi:
         return checked
 
     async def _browse(self, request: web.Request, resolved: SandboxPath) -> web.StreamResponse:
-        path, limit = request.query["path"], _number(request, "limit", ENTRIES_MAX)
+        path, limit = request.query["path"], _optional_number(request, "limit", ENTRIES_MAX)
         limit_max = ENTRIES_MAX if limit == -1 else limit
         files, omitted = await asyncio.to_thread(list_directory, resolved, path, limit_max)
-        more = {LEFT_OFF_HEADER: str(omitted)} if omitted else {}
+        more = {OMITTED_HEADER: str(omitted)} if omitted else {}
         return await json_response(request, [info.document() for info in files], more)
 
     async def _read(self, request: web.Request, resolved: SandboxPath) -> web.StreamResponse:
-        offset = _number(request, "offset", OFFSET_MAX)
-        length = _number(request, "length", OFFSET_MAX)
+        offset = _optional_number(request, "offset", OFFSET_MAX)
+        length = _optional_number(request, "length", OFFSET_MAX)
         offset, data = await asyncio.to_thread(self._read_range, resolved, offset, length)
         document = {"offset": offset, "data": data.decode("utf-8", "replace")}
         return await json_response(request, document)
@@ -152,21 +152,20 @@ async def _send(request: web.Request, response: web.StreamResponse, file: int, s
             await response.write(data)
 
 
-def _number(request: web.Request, name: str, limit_max: int) -> int:
-    """Parse an integer query parameter, or return -1 if it is missing."""
+def _optional_number(request: web.Request, name: str, maximum: int) -> int:
+    """Parse an integer parameter of the files API, where -1 is the same as a missing one."""
     text = request.query.get(name, "-1")
-    if text == "-1":
-        return -1
-    if not (text.isascii() and text.isdecimal() and len(text) <= 19 and int(text) <= limit_max):
-        raise BadQuery(f"{name} must be a whole number from -1 to {limit_max}, not {text[:40]!r}")
+    return -1 if text == "-1" else _parse_number(name, text, -1, maximum)
+
+
+def _parse_number(name: str, text: str, minimum: int, maximum: int) -> int:
+    """Parse a non-negative integer. `minimum` is the lowest value that the error suggests."""
+    if not (text.isascii() and text.isdecimal() and len(text) <= 19 and int(text) <= maximum):
+        raise BadQuery(
+            f"{name} must be a whole number from {minimum} to {maximum}, not {text[:40]!r}"
+        )
     return int(text)
 
-
-# `GET /sandbox/<framework>/<task>/<stdout|stderr>`: serves a range of a task's output.
-#
-# Rotated files are available as `stdout.1` and so on. A task id can be reused, so `?fence=52`
-# selects a launch; the default is the newest. `GET /sandbox/<framework>/<task>` lists the fences of
-# all launches that have a sandbox here and that the user may read, newest first.
 
 OUTPUT_BYTES_MAX: Final = 1024 * 1024
 
@@ -179,6 +178,11 @@ def add_sandbox_routes(
     app: web.Application, sandboxes: Sandboxes, rotation: "threading.Lock | None" = None
 ) -> None:
     """Add the `/sandbox` endpoints.
+
+    `GET /sandbox/<framework>/<task>/<stdout|stderr>` serves a range of a task's output. Rotated
+    files are available as `stdout.1` and so on. A task id can be reused, so `?fence=52` selects a
+    launch; the default is the newest. `GET /sandbox/<framework>/<task>` lists the fences of all
+    launches that have a sandbox here and that the user may read, newest first.
 
     Args:
         rotation: The lock of the log rotation, which changes offsets in files.
@@ -198,7 +202,9 @@ def add_sandbox_routes(
             return json_error(404, "this agent has no sandbox for this task")
         try:
             path = sandbox / names["file"]
-            data, file_bytes, dropped = await asyncio.to_thread(_read, path, offset, length, lock)
+            data, file_bytes, dropped = await asyncio.to_thread(
+                _read_output, path, offset, length, lock
+            )
         except OSError as error:
             return json_error(404, f"{names['file']}: {os.strerror(error.errno or 0).lower()}")
         return web.Response(
@@ -228,7 +234,9 @@ def _key(request: web.Request) -> TaskKey:
     return TaskKey(FrameworkId(names["framework_id"]), TaskId(names["task_id"]))
 
 
-def _read(path: Path, offset: int, length: int, lock: threading.Lock) -> tuple[bytes, int, int]:
+def _read_output(
+    path: Path, offset: int, length: int, lock: threading.Lock
+) -> tuple[bytes, int, int]:
     """Return the data, the file's size, and the number of bytes that were rotated out before it.
 
     The contents of a sandbox are untrusted, so only regular files are read.
@@ -246,8 +254,4 @@ def _read(path: Path, offset: int, length: int, lock: threading.Lock) -> tuple[b
 
 def _parse_output_number(request: web.Request, name: str, default: int, maximum: int) -> int:
     text = request.query.get(name)
-    if text is None:
-        return default
-    if not (text.isascii() and text.isdecimal() and len(text) <= 19 and int(text) <= maximum):
-        raise BadQuery(f"{name} must be a whole number from 0 to {maximum}, not {text[:40]!r}")
-    return int(text)
+    return default if text is None else _parse_number(name, text, 0, maximum)

@@ -142,7 +142,7 @@ class CheckpointFiles:
 
     def _append(self, data: bytes) -> float | None:
         """Append and sync data. Return the duration in seconds, or None if the disk is full."""
-        begin_s = time.monotonic()
+        start_s = time.monotonic()
         try:
             size_bytes = os.fstat(self._file).st_size
             try:
@@ -162,10 +162,10 @@ class CheckpointFiles:
             # succeed without writing it. So the agent exits, and after a restart it reads what is
             # really on disk.
             abort_process("journal_write_failed", path=str(self._path), error=str(error))
-        return time.monotonic() - begin_s
+        return time.monotonic() - start_s
 
     def _rewrite(self, data: bytes) -> float | None:
-        begin_s = time.monotonic()
+        start_s = time.monotonic()
         new_path = self._path.with_name(self._path.name + _NEW_SUFFIX)
         try:
             new_path.unlink(missing_ok=True)
@@ -186,7 +186,7 @@ class CheckpointFiles:
         os.close(self._file)
         self._file = new_file
         self._space = Preallocator(new_file, len(data))
-        return time.monotonic() - begin_s
+        return time.monotonic() - start_s
 
 
 def _open_to_append(path: Path) -> int:

@@ -196,7 +196,7 @@ def test_an_invalid_hello_on_the_port_for_agents_is_refused_with_the_reason(
     )
     status, details = asyncio.run(story(greedy))
     assert status == grpc.StatusCode.INVALID_ARGUMENT
-    assert "resource 'cpus' is at most" in details
+    assert "resource 'cpus' must be at most" in details
     assert_serves(shared_cluster)
 
 

@@ -76,7 +76,7 @@ def _completer(ids: _Ids) -> Completer:
     def complete(ctx: click.Context, _parameter: click.Parameter, typed: str) -> list[str]:
         found: list[str] = []
 
-        async def ask() -> None:
+        async def send() -> None:
             masters = resolve_masters(
                 ctx.params.get("master"), ctx.params.get("directory"), TIMEOUT_S
             )
@@ -87,7 +87,7 @@ def _completer(ids: _Ids) -> Completer:
                     return
 
         with contextlib.suppress(Exception):
-            asyncio.run(asyncio.wait_for(ask(), TIMEOUT_S))
+            asyncio.run(asyncio.wait_for(send(), TIMEOUT_S))
         return found
 
     return complete

@@ -116,17 +116,17 @@ async def diagnose_no_leader(error: NoLeader, addresses: tuple[str, ...]) -> Exc
 
 async def _leader_or_follower(finder: LeaderFinder, timeout_s: float) -> str:
     """Return the address to query. Poll followers repeatedly, as they may have no leader yet."""
-    end_s = time.monotonic() + timeout_s
+    deadline_s = time.monotonic() + timeout_s
     while True:
         try:
-            return (await finder.find(min(LEADER_SEARCH_S, end_s - time.monotonic()))).grpc
+            return (await finder.find(min(LEADER_SEARCH_S, deadline_s - time.monotonic()))).grpc
         except NoLeader as error:
             hidden = await find_hidden_leader(finder)
             if hidden is not None:
                 follower, address = min(hidden.followers.items())
                 click.echo(f"trimast: {hidden}; forwarding through {follower}", err=True)
                 return address
-            if error.is_refusal or time.monotonic() >= end_s:
+            if error.is_refusal or time.monotonic() >= deadline_s:
                 raise
 
 

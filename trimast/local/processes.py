@@ -104,13 +104,13 @@ def send(process: ProcessIdentity, number: signal.Signals) -> bool:
 
 def wait_gone(processes: Iterable[ProcessIdentity], timeout_s: float) -> list[ProcessIdentity]:
     """Wait for processes to exit, and return those still running at the timeout."""
-    end_s = time.monotonic() + timeout_s
+    deadline_s = time.monotonic() + timeout_s
     waiting = list(processes)
     while True:
         for process in waiting:
             _reap(process.pid)
         waiting = [process for process in waiting if is_alive(process)]
-        if not waiting or time.monotonic() >= end_s:
+        if not waiting or time.monotonic() >= deadline_s:
             return waiting
         time.sleep(_POLL_S)
 

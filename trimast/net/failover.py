@@ -85,12 +85,12 @@ async def query_leader(finder: LeaderFinder, ask: Request[ReplyT], *, timeout_s:
         AioRpcError: The leader responded with an error.
     """
     now_s = asyncio.get_running_loop().time
-    end_s = now_s() + timeout_s
+    deadline_s = now_s() + timeout_s
     while True:
         try:
             return await _send_once(finder, ask, timeout_s)
         except LeadersFailed:
-            if now_s() > end_s:
+            if now_s() > deadline_s:
                 raise
         await asyncio.sleep(RETRY_S)
 
@@ -141,9 +141,9 @@ async def submit_to_leader(
 async def _send_once(finder: LeaderFinder, ask: Request[ReplyT], timeout_s: float) -> ReplyT:
     """Send the request to the leader. Raise LeadersFailed if the response is lost."""
     now_s = asyncio.get_running_loop().time
-    end_s = now_s() + timeout_s
+    deadline_s = now_s() + timeout_s
     while True:
-        leader = await finder.find(max(0.0, end_s - now_s()))
+        leader = await finder.find(max(0.0, deadline_s - now_s()))
         try:
             async with asyncio.timeout(timeout_s):
                 return await ask(finder.channel(leader.grpc))
@@ -156,7 +156,7 @@ async def _send_once(finder: LeaderFinder, ask: Request[ReplyT], timeout_s: floa
             failure = failure_of(error)
             if failure is Failure.LOST:
                 raise LeadersFailed([leader.master_id]) from error
-            if failure is Failure.ANSWERED or now_s() > end_s:
+            if failure is Failure.ANSWERED or now_s() > deadline_s:
                 raise
         await asyncio.sleep(RETRY_S)
 

@@ -1,6 +1,4 @@
-"""Detects the cgroup version, provides a fallback without cgroups, and removes abandoned
-cgroups.
-"""
+"""Selects cgroup v2, v1 or a fallback without cgroups, and removes abandoned cgroups."""
 
 import contextlib
 import fcntl
@@ -33,7 +31,7 @@ def find_groups(root: str) -> Groups:
             use no cgroups.
     """
     if not root:
-        return NoGroups("cgroups are not wanted")
+        return NoGroups("cgroups are disabled")
     with open("/proc/self/mountinfo", encoding="utf-8", errors="surrogateescape") as file:
         unified, mounts = cgroup_mounts(file.read())
     if not unified and not mounts:
@@ -72,7 +70,9 @@ def _find_v1(unified: str, mounts: dict[str, str], root: str) -> Groups | str:
         return f"cgroup v1 lacks {lacking}"
     every_mount = hierarchies(unified, mounts)
     with lock_mount(mounts["pids"]) as is_locked:
-        groups = V1Groups(mounts, root, own_place=mounts.get(_SYSTEMD, ""), hierarchies=every_mount)
+        groups = V1Groups(
+            mounts, root, own_cgroup=mounts.get(_SYSTEMD, ""), hierarchies=every_mount
+        )
         groups.enter_own()
         if is_locked:
             _drop_abandoned(every_mount, root)
@@ -130,9 +130,9 @@ def lock_mount(mount: str) -> Iterator[bool]:
         False if locking timed out, in which case nothing may be removed.
     """
     directory = open_directory(mount)
-    end_s = time.monotonic() + LOCK_TIMEOUT_S
+    deadline_s = time.monotonic() + LOCK_TIMEOUT_S
     try:
-        while not (is_locked := _try_to_lock(directory)) and time.monotonic() < end_s:
+        while not (is_locked := _try_to_lock(directory)) and time.monotonic() < deadline_s:
             time.sleep(_PAUSE_S)
         yield is_locked
     finally:

@@ -234,11 +234,11 @@ class V1Groups:
     def _enter_freezer(self, name: str) -> None:
         """Move all processes into the freezer, repeating to catch newly forked ones."""
         directory = self._make_in("freezer", name)
-        end_s = time.monotonic() + FREEZE_WAIT_S
+        deadline_s = time.monotonic() + FREEZE_WAIT_S
         while outside := set(self.members(name)) - set(
             read_numbers(directory, f"{name}/cgroup.procs")
         ):
-            if time.monotonic() > end_s:
+            if time.monotonic() > deadline_s:
                 raise OSError(11, "its processes fork too fast to be paused")
             for pid in outside:
                 try:

@@ -233,9 +233,9 @@ class Containers:
     async def _wait_until_started(self, run: LaunchId, container: _Container) -> None:
         """Wait until the container runs, or can no longer start."""
         loop = asyncio.get_running_loop()
-        end_s = loop.time() + self._start_timeout_s
+        deadline_s = loop.time() + self._start_timeout_s
         while not self._records.has_started(container.record.name) and container.events.empty():
-            if loop.time() > end_s:
+            if loop.time() > deadline_s:
                 log.error("container_not_started", name=container.record.name)
                 self._end_launch(run)
                 return

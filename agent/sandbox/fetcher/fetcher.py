@@ -69,14 +69,14 @@ class Fetcher:
 
         Raises FetchFailed, whose message names the URI and the reason.
         """
-        begin_s = time.monotonic()
+        start_s = time.monotonic()
         result = FetchResult.GIVEN_UP
         self._metrics.under_way.inc()
         try:
             async with self._slots:
                 await self._fetch_all(uris, sandbox, owner)
             result = FetchResult.FETCHED
-            self._metrics.seconds.observe(time.monotonic() - begin_s)
+            self._metrics.seconds.observe(time.monotonic() - start_s)
         except FetchFailed:
             result = FetchResult.FAILED
             raise

@@ -27,7 +27,7 @@ PIECE_BYTES: Final = 64 * 1024
 """The largest part of a file that is shown at once, which is also the agents' limit."""
 ENTRIES_MAX: Final = 500
 TIMEOUT: Final = ClientTimeout(total=5)
-LEFT_OFF_HEADER: Final = "Trimast-Entries-Left-Off"
+OMITTED_HEADER: Final = "Trimast-Entries-Left-Off"
 REPLACEMENT_CHARACTER: Final = "\ufffd"
 
 Params = Mapping[str, Any]
@@ -83,7 +83,7 @@ class AgentProxy:
         query["path"] += "/"  # Otherwise a file would look like an empty directory.
         async with self.get(params, "/files/browse", TIMEOUT, query) as response:
             entries = await response.json()
-            left_off = int(response.headers.get(LEFT_OFF_HEADER, 0))
+            left_off = int(response.headers.get(OMITTED_HEADER, 0))
         rows = [
             {
                 "name": entry["path"].rpartition("/")[2],

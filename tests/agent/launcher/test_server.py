@@ -42,7 +42,7 @@ def test_the_greeting_has_version_and_pid(rig: Rig) -> None:
         "can_close_devices": False,
         "damage": [],
         "isolation": "process",
-        "isolation_reason": "cgroups are not wanted",
+        "isolation_reason": "cgroups are disabled",
     }
 
 

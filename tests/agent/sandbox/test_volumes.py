@@ -106,7 +106,7 @@ def test_destroyed_volumes_are_reported_and_links_wait_for_earlier_orders(tmp_pa
     assert told == [VolumesGone((VOLUME,))]
 
 
-def linked_soon(tmp_path: Path, sandbox: Path, wanted: list[tuple[str, VolumeName]]) -> str:
+def linked_soon(tmp_path: Path, sandbox: Path, wanted: list[tuple[str, VolumeName]]) -> str | None:
     """Returns the reason if it failed."""
     told: list[VolumesGone | VolumesLinked] = []
     order = LinkVolumes(AGENT, KEY, 8, EXECUTOR, 7, tuple(wanted))
@@ -138,11 +138,11 @@ def test_a_missing_volume_or_an_occupied_name_is_an_error(tmp_path: Path) -> Non
     sandbox = tmp_path / "sandbox"
     sandbox.mkdir()
     other = [("eng/db", VolumeName("other", "there"))]
-    assert "'other' of role 'eng/db' does not exist" in linked_soon(tmp_path, sandbox, other)
+    assert "'other' of role 'eng/db' does not exist" in str(linked_soon(tmp_path, sandbox, other))
     [(_, volume)] = WANTED
     (sandbox / volume.container_path).parent.mkdir(parents=True, exist_ok=True)
     (sandbox / volume.container_path).write_text("mine")
-    assert "File exists" in linked_soon(tmp_path, sandbox, WANTED)
+    assert "File exists" in str(linked_soon(tmp_path, sandbox, WANTED))
 
 
 def test_links_in_the_sandbox_are_not_followed(tmp_path: Path) -> None:

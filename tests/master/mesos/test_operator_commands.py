@@ -235,7 +235,7 @@ def test_calls_become_commands(name: str, body: Any, change: RoleChange) -> None
     ("name", "body", "status", "text"),
     [
         ("UPDATE_QUOTA", update("a b", limits=1), 400, "the name of the role"),
-        ("UPDATE_QUOTA", update("a", limits=-1), 400, "not negative"),
+        ("UPDATE_QUOTA", update("a", limits=-1), 400, "non-negative"),
         ("UPDATE_QUOTA", update("a", guarantees=3), 400, "use 'force'"),
         ("SET_QUOTA", request("old", 1), 400, "which already has quota"),
         ("SET_QUOTA", request("a", 3), 409, "overcommit the cluster"),

@@ -94,14 +94,14 @@ async def release_reservations(
         destroys: also destroy volumes and their data.
         timeout_s: how long to wait for tasks that are being killed.
     """
-    end_s = time.monotonic() + timeout_s
+    deadline_s = time.monotonic() + timeout_s
     async with aiohttp.ClientSession(timeout=_TIMEOUT) as session:
         while True:
             for each in await _list_reservations(session, leader, client):
                 await _release(session, leader, each, destroys=destroys)
             left = await _list_reservations(session, leader, client)
             due = [r for r in left if destroys or not without_volumes(r.resources).is_empty]
-            if not due or time.monotonic() >= end_s:
+            if not due or time.monotonic() >= deadline_s:
                 return left
             await asyncio.sleep(RETRY_S)
 

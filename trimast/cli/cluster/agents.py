@@ -117,11 +117,11 @@ def remove(agent_id: str, master: str | None, directory: Path | None, timeout_s:
     """
     masters = resolve_masters(master, directory, timeout_s)
 
-    async def ask() -> None:
+    async def send() -> None:
         async with job_client(masters) as client:
             await client.remove_agent(agent_id)
 
-    run_async(ask)
+    run_async(send)
     click.echo(f"{agent_id} has been removed", err=True)
 
 
@@ -147,11 +147,11 @@ def trust(
     """
     masters = resolve_masters(master, directory, timeout_s)
 
-    async def ask() -> jobs_pb2.TrustAgentReply:
+    async def send() -> jobs_pb2.TrustAgentReply:
         async with job_client(masters) as client:
             return await client.trust_agent(agent_id, resources, attributes)
 
-    trusted = run_async(ask)
+    trusted = run_async(send)
     what = f"{trusted.resources} and {trusted.attributes or 'no attributes'}"
     click.echo(f"{agent_id} is trusted with {printable(what)}", err=True)
 
@@ -166,11 +166,11 @@ def _drain(masters: Masters, agent: str, *, activate: bool, deadline_ms: int | N
         raise InvalidUsage(f"{agent} has several agents; choose one: {', '.join(named)}")
     agent_id = named[0] if named else agent
 
-    async def ask() -> None:
+    async def send() -> None:
         async with job_client(masters) as client:
             await client.drain(agent_id, activate=activate, deadline_ms=deadline_ms)
 
-    run_async(ask)
+    run_async(send)
     return agent_id
 
 

@@ -103,11 +103,11 @@ async def _role_rows(masters: Masters) -> list[Row]:
 
 
 def _change(masters: Masters, name: str, settings: Mapping[str, str | None], force: bool) -> None:
-    async def ask() -> None:
+    async def send() -> None:
         async with job_client(masters) as client:
             await client.set_role(name, force=force, **settings)
 
-    run_async(ask)
+    run_async(send)
 
 
 USAGE_COLUMNS = ("name", "cpu_hours", "mem_gib_hours", "gpu_hours")

@@ -24,11 +24,11 @@ def explain_job(name: str, master: str | None, directory: Path | None, timeout_s
     """Explain why instances of a job are waiting."""
     masters = resolve_masters(master, directory, timeout_s)
 
-    async def ask() -> list[str]:
+    async def send() -> list[str]:
         async with job_client(masters) as client:
             return list(await client.explain(name))
 
-    print("\n".join(map(printable, run_async(ask))))
+    print("\n".join(map(printable, run_async(send))))
 
 
 @explain.command("framework")
@@ -41,9 +41,9 @@ def explain_framework(
     masters = resolve_masters(master, directory, timeout_s)
     request = cluster_pb2.ExplainFrameworkRequest(framework_id=framework_id)
 
-    async def ask() -> list[str]:
+    async def send() -> list[str]:
         async with connect_to_leader(masters) as leader:
             reply = await leader.ExplainFramework(request, timeout=masters.timeout_s)
             return list(reply.lines)
 
-    print("\n".join(map(printable, run_async(ask))))
+    print("\n".join(map(printable, run_async(send))))

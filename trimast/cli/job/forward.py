@@ -99,8 +99,8 @@ class ServicePort:
 
     async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter] | None:
         """Connect to any healthy instance, or return None after a timeout."""
-        end_s = time.monotonic() + INSTANCE_WAIT_MAX_S
-        while time.monotonic() < end_s:
+        deadline_s = time.monotonic() + INSTANCE_WAIT_MAX_S
+        while time.monotonic() < deadline_s:
             addresses = await self._find()
             for address in self._random.sample(addresses, len(addresses)):
                 host, _, port = address.rpartition(":")

@@ -65,6 +65,6 @@ def _reason(client: HttpJobClient, name: str) -> str:
 
 
 def _row(job: Row, now_ms: int) -> Row:
-    begin_ms, end_ms = job["submitted_at_ms"], job["ended_at_ms"]
-    took = None if end_ms is None else format_duration(end_ms - begin_ms)
-    return {**job, "age": format_duration(now_ms - begin_ms), "took": took}
+    start_ms, end_ms = job["submitted_at_ms"], job["ended_at_ms"]
+    took = None if end_ms is None else format_duration(end_ms - start_ms)
+    return {**job, "age": format_duration(now_ms - start_ms), "took": took}

@@ -168,7 +168,7 @@ async def run_demo(directory: Path, console: Console) -> Result:
     console.print(f"ready; [b]{leader.id}[/b] leads: http://{leader.http}/metrics")
     packages = packages_of_standard_library()
     ledger = directory / "words.ledger"
-    began_s = time.monotonic()
+    start_s = time.monotonic()
     async with JobClient(cluster.master_addresses, WAIT_S) as client:
         await client.submit(word_count(packages, ledger))
     # No client is connected from here on; the masters do the rest.
@@ -194,7 +194,7 @@ async def run_demo(directory: Path, console: Console) -> Result:
             failover = await fail_over(cluster, leader)
             console.print(f"[b green]{failover.leader} leads[/b green]")
             ended = await client.wait(NAME, show)
-    counted_in_s = time.monotonic() - began_s
+    counted_in_s = time.monotonic() - start_s
     expected = await asyncio.to_thread(count_locally, packages)
     tally, failed = read_tally(ledger), ended.job.failed
     return Result(len(packages), failed, tally, expected, failover, counted_in_s)

@@ -32,7 +32,7 @@ def start(machine: Machine) -> dict[str, Any]:
         subprocess.run(["systemctl", "enable", "--now", unit], check=True)
     else:
         process = start_detached(machine.kind, ["--config", str(machine.settings)], machine.log)
-    end_s = time.monotonic() + START_TIMEOUT_S
+    deadline_s = time.monotonic() + START_TIMEOUT_S
     while True:
         ready = _ready(machine)
         if ready is not None:
@@ -41,7 +41,7 @@ def start(machine: Machine) -> dict[str, Any]:
             raise Failed(
                 f"the {machine.kind} exited; the end of its log:\n{_log_tail(machine.log)}"
             )
-        if time.monotonic() >= end_s:
+        if time.monotonic() >= deadline_s:
             where = f"journalctl -u {unit}" if process is None else str(machine.log)
             raise Failed(
                 f"the {machine.kind} was not ready after {START_TIMEOUT_S:g} s; see {where}"

@@ -16,7 +16,7 @@ from trimast.cli.task.lookup import framework_option, locate_task
 from trimast.net.http_peer import HttpPeer
 
 COLUMNS: Final = ("mode", "uid", "gid", "size", "mtime", "name")
-LEFT_OFF_HEADER: Final = "Trimast-Entries-Left-Off"
+OMITTED_HEADER: Final = "Trimast-Entries-Left-Off"
 
 
 @click.command("files")
@@ -56,7 +56,7 @@ def files(
         return
     with open_from_agent(agent, "/files/browse", path=f"{full_path}/", **launch) as response:
         entries: list[dict[str, Any]] = json.load(response)
-        left_off = response.headers.get(LEFT_OFF_HEADER)
+        left_off = response.headers.get(OMITTED_HEADER)
     rows = [_row(entry, as_json) for entry in entries]
     print_rows(rows, COLUMNS, as_json=as_json, empty_message="empty directory")
     if left_off is not None:

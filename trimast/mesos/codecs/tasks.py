@@ -254,6 +254,6 @@ def _milli(name: str, value: float, resources: Resources) -> int | None:
     milli = round(max(value, 0.0) * 1000)
     if milli < requested_milli:
         raise BadMessage(
-            f"Task's limit of {name!r}, {value}, is below what it uses, {milli_text(requested_milli)}"
+            f"Task's limit of {name!r}, {value}, is below its request, {milli_text(requested_milli)}"
         )
     return milli

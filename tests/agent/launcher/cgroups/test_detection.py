@@ -45,7 +45,7 @@ def test_without_cgroup_mounts_nothing_is_found() -> None:
 
 def test_without_a_root_no_cgroups_are_used() -> None:
     groups = find_groups("")
-    assert (groups.kind, groups.reason) == (PROCESS, "cgroups are not wanted")
+    assert (groups.kind, groups.reason) == (PROCESS, "cgroups are disabled")
 
 
 def a_launcher(place: Path, name: str, *, pid: str = "", task_pid: str = "") -> None:

@@ -9,8 +9,8 @@ def test_the_new_leader_is_printed() -> None:
         async with FakeMaster() as master:
             anyone = await trimast("transfer-leader", "--master", master.address)
             chosen = await trimast("transfer-leader", "--to", "m3", "--master", master.address)
-        assert (anyone.code, anyone.err) == (0, "m2 leads\n")
-        assert (chosen.code, chosen.err) == (0, "m3 leads\n")
+        assert (anyone.code, anyone.err) == (0, "m2 is the leader\n")
+        assert (chosen.code, chosen.err) == (0, "m3 is the leader\n")
 
     run(story())
 

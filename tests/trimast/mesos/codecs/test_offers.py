@@ -39,7 +39,7 @@ def test_invalid_operations_are_refused_with_the_reason() -> None:
         BadMessage, match="Operation has invalid ID: an id must not contain a slash"
     ):
         operation_from_proto(operation_to_proto(tracked(VOLUME, "a/b")))
-    with pytest.raises(BadMessage, match="operation 99 is not known"):
+    with pytest.raises(BadMessage, match="unknown operation type 99"):
         operation_from_number(99, ())
     grow = mesos_pb2.Offer.Operation(type=mesos_pb2.Offer.Operation.GROW_VOLUME)
     with pytest.raises(BadMessage, match="GROW_VOLUME operations are not supported yet"):
