@@ -35,8 +35,8 @@ from agent.sandbox.volumes import Volumes
 from agent.server import machine
 from agent.server.core_failure import FailureHistory, restart_process
 from agent.server.disk_space import DiskSpaceMonitor
-from agent.server.effects import Performer
-from agent.server.journal import CheckpointFiles, CheckpointsUnusable
+from agent.server.effects import EffectPerformer
+from agent.server.journal import JournalUnusable, JournalWriter
 from agent.server.master_link import LinkEvent, MasterLink
 from agent.server.metrics import AgentMetrics, LauncherMetrics, UsageMetrics
 from agent.server.routes import add_routes
@@ -81,7 +81,7 @@ async def run_agent(config: AgentConfig) -> int:
         await agent.start()
     except (
         WorkDirUnusable,
-        CheckpointsUnusable,
+        JournalUnusable,
         ReconfigurationRefused,
         LauncherUnusable,
         CannotListen,
@@ -98,7 +98,7 @@ async def run_agent(config: AgentConfig) -> int:
 class RunningAgent:
     """An agent: its core, its event sources, and the components that perform its effects.
 
-    The constructor raises CheckpointsUnusable, Reconfigured or OSError.
+    The constructor raises JournalUnusable, Reconfigured or OSError.
 
     Args:
         after_failure: Called after an exception in the core, with the event that caused it.
@@ -188,13 +188,13 @@ class RunningAgent:
         self._executors = ExecutorStreams()
         exec_processes, metrics = self._containerizer.exec_processes, self._metrics
         self._prober = Prober(self._sandboxes, exec_processes, self.submit, metrics.count_probe)
-        self._checkpoints = CheckpointFiles(
+        self._checkpoints = JournalWriter(
             work_dir.journal,
             bytes_max=config.journal_bytes_max,
             all_records=lambda: records_of(self._state),
             on_written=self._on_written,
         )
-        self._performer = Performer(
+        self._performer = EffectPerformer(
             self._state,
             link=self._link,
             checkpoints=self._checkpoints,

@@ -157,8 +157,8 @@ def add_audit_routes(app: web.Application, file: ChainedFile) -> None:
 
 log = structlog.get_logger()
 
-NAME: Final = "access"
-_DECODER: Final = Decoder[AccessRules](AccessRules)
+RULES_FILE_NAME: Final = "access"
+_RULES_DECODER: Final = Decoder[AccessRules](AccessRules)
 
 
 class RulesFile:
@@ -169,7 +169,7 @@ class RulesFile:
     """
 
     def __init__(self, directory: Path) -> None:
-        self._path = directory / NAME
+        self._path = directory / RULES_FILE_NAME
         self._apply(self._read())
 
     @property
@@ -208,7 +208,7 @@ class RulesFile:
 
     def _read(self) -> AccessRules:
         try:
-            return _DECODER.decode(self._path.read_bytes())
+            return _RULES_DECODER.decode(self._path.read_bytes())
         except FileNotFoundError:
             return NO_RULES
         except (OSError, DecodeError) as error:

@@ -13,9 +13,7 @@ class Step(StrEnum):
     MAKE_ANEW = "make_anew"
     """The directory contains other files. Nobody asked to remove them, so they are moved aside."""
     MISS = "miss"
-    """The volume existed, but its directory was removed. Creating an empty one would hide the
-    loss.
-    """
+    """The volume's directory was removed. Creating an empty one would hide the loss."""
     REMOVE = "remove"
     FORGET = "forget"
     """The volume must be destroyed, but does not exist."""

@@ -18,8 +18,9 @@ from typing import Final, NoReturn
 
 _FLAGS: Final = {"mount": 0x00020000, "ipc": 0x08000000, "pid": 0x20000000, "net": 0x40000000}
 _KINDS: Final = ("ipc", "uts", "net", "mnt", "pid", "user")
-"""The namespace names in /proc. `user` is last: a task may enter one meanwhile, but not leave
-it.
+"""The namespace names in /proc.
+
+`user` is last, because a task may enter a user namespace meanwhile, but cannot leave one.
 """
 _ANY_KIND: Final = 0
 _MS_REC_SLAVE: Final = 16384 | (1 << 19)
@@ -131,8 +132,8 @@ class TaskNamespaces:
     def __init__(self, pid: int) -> None:
         self._launcher_created: dict[str, int] = {}
         self._task_created: dict[str, int] = {}
-        of_kernel = os.listdir("/proc/self/ns")
-        for name in (kind for kind in _KINDS if kind in of_kernel):
+        supported = os.listdir("/proc/self/ns")
+        for name in (kind for kind in _KINDS if kind in supported):
             file = os.open(f"/proc/{pid}/ns/{name}", os.O_RDONLY | os.O_CLOEXEC)
             if _is_own(file, name):
                 os.close(file)

@@ -80,9 +80,7 @@ class ExecutorEntry(NamedTuple):
 
 
 def list_executor_entries(state: AgentState) -> list[ExecutorEntry]:
-    """Return a snapshot of all executors, since tasks may change while a long listing is
-    written.
-    """
+    """Return a snapshot of all executors, since tasks may change during a long listing."""
     tasks_of: dict[ExecutorKey, list[Task]] = {}
     for task in state.tasks.values():
         owner = _executor_of(task)

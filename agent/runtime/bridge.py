@@ -177,7 +177,7 @@ class Bridges:
 # can remove them only while the task's network namespace exists, and the namespace disappears with
 # the task's last process.
 
-DIRECTORIES: Final = ("/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni")
+PLUGIN_DIRECTORIES: Final = ("/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni")
 """The directories where Debian, upstream and Fedora install the CNI plugins."""
 PLUGINS: Final = ("bridge", "host-local", "portmap")
 INTERFACE: Final = "trimast0"
@@ -252,7 +252,7 @@ class BridgeNetwork:
                         raise OSError(f"network bridge: iptables failed: {reason}")
 
 
-def plugin_directory(directories: Iterable[str] = DIRECTORIES) -> str:
+def plugin_directory(directories: Iterable[str] = PLUGIN_DIRECTORIES) -> str:
     """Return the directory that contains all plugins, or "" if there is none."""
     for directory in directories:
         if all(os.access(os.path.join(directory, name), os.X_OK) for name in PLUGINS):

@@ -39,9 +39,7 @@ def program_and_arguments(command: CommandInfo) -> tuple[str, list[str]]:
 
 
 def environment(order: StartProcess, sandbox: Path, user: User | None) -> dict[str, str]:
-    """Return a task's environment. Nothing is inherited, and the task's variables take
-    precedence.
-    """
+    """Return a task's environment. Nothing is inherited, and its own variables take precedence."""
     sandbox_path = str(sandbox)
     container = order.task.container
     has_terminal = container is not None and container.terminal is not None
@@ -93,9 +91,7 @@ def user_of_sandbox(sandbox: Path, order: StartProcess) -> User | None:
 
 
 def runs_as_image_user(order: StartProcess) -> bool:
-    """Return whether the image chooses the user, because the task has an image and names no
-    user.
-    """
+    """Return whether the task has an image and names no user, so that the image chooses one."""
     container = order.task.container
     has_image = container is not None and container.image is not None
     return has_image and not order.task.command.user and user_of(order) is None

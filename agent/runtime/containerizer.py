@@ -37,9 +37,7 @@ class Containerizer(Protocol):
         """Cancel a pending start. This has no effect if the process has already started."""
 
     def find(self, order: FindProcess) -> None:
-        """Recover a task from before the agent's restart. Called once per task, before any
-        `start`.
-        """
+        """Recover a task after an agent restart. Called once per task, before any `start`."""
 
     def end_unknown(self) -> None:
         """Kill all tasks that were neither started nor recovered. Called after `find`."""

@@ -9,7 +9,7 @@ from agent.config import ALL, BRIDGE_SUBNET, AgentConfig
 from agent.core.limits import BoundsRules, Isolation
 from agent.launcher.json_codec import encode
 from agent.runtime.gpu_devices import MachineGpus, machine_gpus
-from agent.runtime.uids import IMAGE_NAME, IMAGE_UIDS, UidAllocator, UidClaims
+from agent.runtime.uids import IMAGE_UIDS, IMAGE_UIDS_FILE_NAME, UidAllocator, UidClaims
 from trimast.model.container import CAPABILITIES
 from trimast.model.ids import LaunchId
 
@@ -85,7 +85,11 @@ def isolation_settings(config: AgentConfig, directory: Path) -> IsolationSetting
         config.share_dev_shm,
         UidAllocator(directory, config.client_uids, claims=claims) if config.client_uids else None,
         UidAllocator(
-            directory, config.client_image_uids, size=IMAGE_UIDS, name=IMAGE_NAME, claims=claims
+            directory,
+            config.client_image_uids,
+            size=IMAGE_UIDS,
+            name=IMAGE_UIDS_FILE_NAME,
+            claims=claims,
         )
         if config.client_image_uids
         else None,

@@ -239,8 +239,9 @@ class LauncherLink:
         return keeper
 
     def _reap_on_exit(self, keeper: int) -> None:
-        """Reap the keeper when it exits: with its launcher, or with a killed launcher's last
-        task.
+        """Reap the keeper when it exits.
+
+        It exits with its launcher or, if the launcher was killed, with the last task.
         """
         self._keepers[keeper] = pidfd_open(keeper)
         asyncio.get_running_loop().add_reader(self._keepers[keeper], self._reap, keeper)
@@ -255,7 +256,7 @@ class LauncherLink:
 
 
 def _describe_hang_up(writer: asyncio.StreamWriter) -> str:
-    """Explain why a launcher may close a connection instead of answering `Hello`."""
+    """Explain why a launcher may close a connection instead of responding to `Hello`."""
     return (
         f"the launcher (process {peer_pid(writer.get_extra_info('socket'))}) closed the connection"
         " during the handshake, so it is probably of an incompatible version of Trimast."

@@ -2,6 +2,10 @@
 
 A task therefore cannot read the files, environment or memory of another user's tasks. A uid is
 never reassigned, because files of its first user may remain.
+
+Agents on one machine must not allocate the same uid to different users. An agent claims a uid with
+a symlink from a machine-wide directory to its own directory. Creating a symlink is atomic, and
+fails if it already exists.
 """
 
 import os
@@ -15,10 +19,6 @@ import structlog
 from agent.core.users import CLIENT
 from agent.launcher.json_codec import DecodeError, Decoder, encode
 from trimast.auth.identity_directory import write_private
-
-# Agents on one machine must not allocate the same uid to different users. An agent claims a uid
-# with a symlink from a machine-wide directory to its own directory. Creating a symlink is atomic,
-# and fails if it already exists.
 
 log = structlog.get_logger()
 
@@ -60,8 +60,8 @@ class UidClaims:
         return os.readlink(link) == self._agent
 
 
-NAME: Final = "client_uids.json"
-IMAGE_NAME: Final = "client_image_uids.json"
+UIDS_FILE_NAME: Final = "client_uids.json"
+IMAGE_UIDS_FILE_NAME: Final = "client_image_uids.json"
 IMAGE_UIDS: Final = 65_536
 """The number of uids that an image may use."""
 _DECODER: Final = Decoder[dict[str, int]](dict[str, int])
@@ -84,7 +84,7 @@ class UidAllocator:
         uids: range,
         *,
         size: int = 1,
-        name: str = NAME,
+        name: str = UIDS_FILE_NAME,
         claims: UidClaims | None = None,
     ) -> None:
         self._path = directory / name

@@ -166,9 +166,7 @@ def _file_header(number: int, run: Run, file: _File) -> bytes:
 
 
 def _files(sandbox: Path, pattern: str, rotation: threading.Lock) -> Iterator[_File]:
-    """Yield the matching regular files. Symlinks are not followed, since sandboxes are
-    untrusted.
-    """
+    """Yield the matching regular files, without following the sandbox's untrusted symlinks."""
     try:
         root = os.open(sandbox, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
     except OSError:

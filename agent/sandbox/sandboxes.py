@@ -326,8 +326,8 @@ def _log_failure(_function: object, path: str, info: tuple[type, BaseException, 
 # on the launch and not on a name. Tasks cannot write to this file's directory, unless they run as
 # the agent's Unix user.
 
-SUFFIX: Final = ".owner"
-_BYTES_MAX: Final = 4096
+OWNER_SUFFIX: Final = ".owner"
+_OWNER_BYTES_MAX: Final = 4096
 
 
 def write_owner(sandbox: Path, owner: str) -> None:
@@ -343,7 +343,7 @@ def owner_of(sandbox: Path) -> str:
     """Return the user who started the framework or job; "" if unknown (operators only)."""
     try:
         with open(_owner_path(sandbox), "rb") as file:
-            return file.read(_BYTES_MAX).decode()
+            return file.read(_OWNER_BYTES_MAX).decode()
     except (OSError, ValueError):
         return ""
 
@@ -362,4 +362,4 @@ def validate_read_access(sandbox: Path) -> str | None:
 
 
 def _owner_path(sandbox: Path) -> str:
-    return f"{sandbox}{SUFFIX}"
+    return f"{sandbox}{OWNER_SUFFIX}"

@@ -24,7 +24,7 @@ from agent.runtime.containerizer import Containerizer
 from agent.runtime.prober import Prober
 from agent.sandbox.sandboxes import Sandboxes
 from agent.sandbox.volumes import Volumes
-from agent.server.journal import CheckpointFiles
+from agent.server.journal import JournalWriter
 from agent.server.master_link import MasterLink
 from agent.server.metrics import AgentMetrics
 from trimast.model import agent_link
@@ -43,7 +43,7 @@ _EXPECTED_REFUSALS = {
 """A new leader repeats orders after a failover, so these refusals are normal."""
 
 
-class Performer:
+class EffectPerformer:
     """Executes the effects of the agent's core.
 
     Args:
@@ -56,7 +56,7 @@ class Performer:
         state: AgentState,
         *,
         link: MasterLink,
-        checkpoints: CheckpointFiles,
+        checkpoints: JournalWriter,
         containerizer: Containerizer,
         sandboxes: Sandboxes,
         metrics: AgentMetrics,

@@ -31,14 +31,14 @@ _DISK_FULL_ERRNOS: Final = {errno.ENOSPC, errno.EDQUOT}
 _NEW_SUFFIX: Final = ".new"
 
 
-class CheckpointsUnusable(Exception):
+class JournalUnusable(Exception):
     """The journal is corrupt or has an incompatible version. The message gives the remedy."""
 
 
 def read_journal(path: Path) -> list[Record]:
     """Read all records, and truncate an incomplete last write.
 
-    Raises CheckpointsUnusable, OSError.
+    Raises JournalUnusable, OSError.
     """
     path.with_name(path.name + _NEW_SUFFIX).unlink(missing_ok=True)
     journal = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -48,7 +48,7 @@ def read_journal(path: Path) -> list[Record]:
             payloads, good_bytes = read_frames(data)
             records = [record for payload in payloads for record in records_from_bytes(payload)]
         except (JournalDamagedError, JournalVersionError, DecodeError) as error:
-            raise CheckpointsUnusable(
+            raise JournalUnusable(
                 f"{path}: {error}. Tasks that are recorded only in this file may still be "
                 "running. Move the file away to start as a new agent, which kills these "
                 "tasks"
@@ -60,7 +60,7 @@ def read_journal(path: Path) -> list[Record]:
     return records
 
 
-class CheckpointFiles:
+class JournalWriter:
     """The writer of the agent's journal.
 
     Args:

@@ -10,7 +10,7 @@ from agent.core.events import LinkOpened, ProcessExited
 from agent.core.records import ProcessSpawned, Record, TaskAccepted, records_to_bytes
 from agent.core.recovery import recover
 from agent.launcher.journal_format import frame
-from agent.server.journal import CheckpointsUnusable, read_journal
+from agent.server.journal import JournalUnusable, read_journal
 from tests.agent.one_agent import (
     INFO,
     KEY,
@@ -85,13 +85,13 @@ def test_a_flipped_bit_is_reported_with_its_place(tmp_path: Path) -> None:
         path.write_bytes(changed)
         begin = max(end for end in _begins() if end <= place)
         if place < last:
-            with pytest.raises(CheckpointsUnusable, match=f"in the frame at byte {begin}"):
+            with pytest.raises(JournalUnusable, match=f"in the frame at byte {begin}"):
                 read_journal(path)
             assert path.read_bytes() == changed
             continue
         try:  # A damaged last frame may look like an interrupted write.
             check(read_journal(path))
-        except CheckpointsUnusable as error:
+        except JournalUnusable as error:
             refusals.append(str(error))
     assert all(f"in the frame at byte {last}" in refusal for refusal in refusals)
     assert len(refusals) > len(FRAMES[-1]) // 2

@@ -26,7 +26,7 @@ from urllib.request import urlopen
 from master.recovery.data_directories import inspect_directory, registry_after
 from tests.integration.joined_cluster import until
 from tests.upgrade.builds import ROOT, Build, earlier_build, this_build
-from trimast.cli.local.drill_runner import SCRIPT, read_ledger
+from trimast.cli.local.drill_runner import TASK_SCRIPT, read_ledger
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, cluster_in
 from trimast.local.processes import ProcessIdentity, is_alive, stop
@@ -77,7 +77,7 @@ class Update:
 
     def submits_endless_work(self) -> None:
         """A service and a schedule."""
-        script = f"TASK_NAME=$TRIMAST_TASK_NUMBER TASK_LEDGER={self.service_ledger}; {SCRIPT}"
+        script = f"TASK_NAME=$TRIMAST_TASK_NUMBER TASK_LEDGER={self.service_ledger}; {TASK_SCRIPT}"
         service = ("--name", "web", "--service", "--count", "3")
         self.runs("submit", *service, "--", "sh", "-c", script)
         schedule = ("--name", "tick", "--cron", "* * * * *")

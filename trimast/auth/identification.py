@@ -62,9 +62,7 @@ class Identifier:
         return Principal(identity.kind, identity.name, self._grant_of(identity))
 
     def validate_connection(self, certificate: bytes, before: Principal) -> str | None:
-        """Return why an open connection must close, such as revocation or new permissions, or
-        None.
-        """
+        """Return why an open connection must close, such as a revocation, or None."""
         try:
             now = self.principal(certificate)
         except Unidentified as reason:

@@ -214,7 +214,7 @@ class SchedulerDriver:
         The driver does this automatically after each reconnect.
         """
         wanted = [TaskId(calls.require_utf8(task_id)) for task_id in task_ids]
-        self._tasks.asked_for(wanted)
+        self._tasks.record_query(wanted)
         if not wanted:
             self._state.reconcile_all()
         elif self.is_subscribed:
@@ -226,9 +226,9 @@ class SchedulerDriver:
         The driver does this automatically after each reconnect, for operations that it started.
         """
         wanted = [OperationId(calls.require_utf8(operation_id)) for operation_id in operation_ids]
-        self._operations.asked_for(wanted)
+        self._operations.record_query(wanted)
         if not wanted:
-            self._operations.asked_for_all()
+            self._operations.record_query_for_all()
         for call in calls.reconcile_operations(self.framework_id, wanted):
             self._state.send(call)
 

@@ -233,8 +233,8 @@ class ExecutorDriver:
             if response.status != 200:
                 await self._raise_if_refused(response)
                 return
-            for number in resent:
-                self._unsent.pop(number, None)
+            for status_uuid in resent:
+                self._unsent.pop(status_uuid, None)
             records = RecordReader()
             async for data in response.content.iter_any():
                 for record in records.feed(data):
@@ -293,11 +293,11 @@ class ExecutorDriver:
     async def _send_next(self, session: aiohttp.ClientSession) -> bool:
         """Send one status, or else one message. Return False if it was not accepted."""
         if self._unsent:
-            number = next(iter(self._unsent))
+            status_uuid = next(iter(self._unsent))
             call = self._call(Call.UPDATE)
-            call.update.status.CopyFrom(self._unacknowledged[number])
+            call.update.status.CopyFrom(self._unacknowledged[status_uuid])
         else:
-            number = None
+            status_uuid = None
             call = self._call(Call.MESSAGE)
             call.message.data = self._messages.pop(0)
         try:
@@ -309,8 +309,8 @@ class ExecutorDriver:
             self._on_no_response(error)
             return False
         self._agent_crashes = 0
-        if number is not None:
-            self._unsent.pop(number, None)
+        if status_uuid is not None:
+            self._unsent.pop(status_uuid, None)
         return True
 
     def _on_no_response(self, error: Exception) -> None:

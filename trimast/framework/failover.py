@@ -33,16 +33,16 @@ async def search_leader(
     Raises:
         NoLeader: see `SchedulerDriver.run`.
     """
-    late = asyncio.get_running_loop().call_later(
+    report_timer = asyncio.get_running_loop().call_later(
         settings.leader_missing_ms / 1000, lambda: report(str(finder.no_leader()))
     )
     try:
-        return await finder.find(_left_s(settings, lost_ms), epoch_min=epoch_min)
+        return await finder.find(_remaining_s(settings, lost_ms), epoch_min=epoch_min)
     finally:
-        late.cancel()
+        report_timer.cancel()
 
 
-def _left_s(settings: DriverSettings, lost_ms: int) -> float | None:
+def _remaining_s(settings: DriverSettings, lost_ms: int) -> float | None:
     if settings.leader_timeout_ms is None:
         return None
     return max(0, lost_ms + settings.leader_timeout_ms - monotonic_ms()) / 1000

@@ -25,15 +25,15 @@ class KnownOperations:
         """Operations that were started or queried, without a terminal update."""
         return tuple(self._open)
 
-    def begun(self, operations: Iterable[Operation]) -> None:
+    def record_started(self, operations: Iterable[Operation]) -> None:
         for operation in operations:
             if operation.operation_id is not None:
                 self._open[operation.operation_id] = None
 
-    def asked_for(self, operation_ids: Iterable[OperationId]) -> None:
+    def record_query(self, operation_ids: Iterable[OperationId]) -> None:
         self._open.update(dict.fromkeys(operation_ids))
 
-    def asked_for_all(self) -> None:
+    def record_query_for_all(self) -> None:
         self._asks_for_all = True
 
     def take(self, update: OperationUpdate) -> bool:

@@ -137,7 +137,7 @@ class KnownTasks:
         if self._ended.get(task_id) is None:
             self._kills[task_id] = grace_ms
 
-    def asked_for(self, task_ids: Iterable[TaskId]) -> None:
+    def record_query(self, task_ids: Iterable[TaskId]) -> None:
         """Record that the scheduler requested these states, so it gets them even if unchanged."""
         self._asked_for.update(task_ids)
 

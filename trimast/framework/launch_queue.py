@@ -64,7 +64,7 @@ class LaunchSender:
         """
         # Encode first, so that a string that cannot be encoded does not change any state.
         call = calls.accept(self._state.framework_id, launch)
-        self._operations.begun(launch.operations)
+        self._operations.record_started(launch.operations)
         for offer_id in launch.offer_ids:
             self._state.offers.pop(offer_id, None)
         stream = self._state.live

@@ -128,7 +128,7 @@ class Job:
         """Copy files from the sandboxes to `directory/<number>/`, and return their paths.
 
         Args:
-            directory: default: the name of the job.
+            directory: The target directory; by default, the name of the job.
             pattern: such as `*.npy`; `*` also stands for `/`.
 
         Raises:
@@ -205,7 +205,7 @@ def submit(
 
     Args:
         command: a string is a shell command; a list is a program and its arguments.
-        name: default: the name of the program and six characters.
+        name: The job's name; by default, the program's name and a random suffix.
         masters: gRPC addresses; default: those that the command line would use.
         fields: as in docs/jobs.md: `count`, `cpus`, `memory`, `retries`, `items`, ...
 

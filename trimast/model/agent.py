@@ -64,7 +64,7 @@ class AgentInfo(Value):
     Attributes:
         http_port: serves its metrics and state; 0 if it has none.
         resources: total for tasks, used or not.
-        boot_id: of the kernel; it changes when the machine restarts.
+        boot_id: The kernel's boot id, which changes on every boot.
     """
 
     hostname: str

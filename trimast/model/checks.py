@@ -18,10 +18,10 @@ class Probe(Value):
     """One probe, run on the task's machine.
 
     Attributes:
-        command: for COMMAND; runs in the task's sandbox, as its user.
-        port: for HTTP and TCP.
-        scheme, path: for HTTP.
-        statuses: for HTTP, the healthy status codes; empty means 200 to 399.
+        command: The command of a COMMAND probe. It runs in the task's sandbox, as the task's user.
+        port: The port of an HTTP or TCP probe.
+        scheme, path: The URL parts of an HTTP probe.
+        statuses: The healthy status codes of an HTTP probe; empty means 200 to 399.
     """
 
     kind: ProbeKind
@@ -36,8 +36,8 @@ class Check(Value):
     """A probe that is repeated; the framework receives its result when that changes.
 
     Attributes:
-        delay_ms: after the task's start.
-        interval_ms: from the end of one probe to the start of the next.
+        delay_ms: The time from the task's start to the first probe.
+        interval_ms: The time from the end of one probe to the start of the next.
     """
 
     probe: Probe
@@ -47,11 +47,11 @@ class Check(Value):
 
 
 class HealthCheck(Value):
-    """A check that kills the task after too many failures in a row.
+    """A check that kills the task after too many consecutive failures.
 
     Attributes:
-        grace_ms: after the task's start; failures in this time do not count, until one probe
-            has succeeded.
+        grace_ms: The time after the task's start in which failures do not count, unless a probe has
+            already succeeded.
     """
 
     check: Check

@@ -54,11 +54,11 @@ class ImageInfo(Value):
     """The image that a task runs in, and what it may use of the machine.
 
     Attributes:
-        name: as registries have it: "docker.io/library/alpine:3".
+        name: The image reference, such as "docker.io/library/alpine:3".
         is_docker: Docker semantics: a command without a shell becomes arguments of the image's
             entry point. Otherwise the command replaces the entry point.
         always_pull: even if the machine has an image of that name.
-        devices: of the machine, by name: "/dev/nvidia0", "nvidia.com/gpu=all".
+        devices: Host devices, such as "/dev/nvidia0", "nvidia.com/gpu=all".
         parameters: further options of `podman run` that its agent has to allow, as name and value:
             ("group-add", "audio"), ("volume", "named:/data:ro").
     """

@@ -7,7 +7,7 @@ from msgspec import Struct
 from msgspec.structs import asdict
 
 
-def is_writable(text: str) -> bool:
+def is_encodable(text: str) -> bool:
     """Return whether the string can be encoded as UTF-8.
 
     Undecodable file names, and JSON with a lone surrogate, produce strings that cannot.
@@ -28,7 +28,7 @@ def validate_storable(value: Any) -> str | None:
 def _find_unstorable(value: Any) -> tuple[str, str] | None:
     """Return the path of the field, such as `.template.command.value`, and the problem."""
     if isinstance(value, str):
-        return None if is_writable(value) else ("", "is not valid UTF-8")
+        return None if is_encodable(value) else ("", "is not valid UTF-8")
     if isinstance(value, int):
         return None if -(2**63) <= value < 2**64 else ("", "does not fit into 64 bits")
     if isinstance(value, Struct):

@@ -15,7 +15,7 @@ from typing import Annotated, Any, Final, Literal, NamedTuple, TypeVar, Union, g
 import msgspec
 from msgspec import Meta
 
-from trimast.model.encodable import is_writable
+from trimast.model.encodable import is_encodable
 
 SHOWN_CHARS_MAX: Final = 80
 """Limit of the length of an invalid value in an error."""
@@ -186,7 +186,7 @@ def _check_utf8(value: Any) -> None:
     if isinstance(value, dict):
         value = [*value, *value.values()]
     for each in value if isinstance(value, list) else [value]:
-        if isinstance(each, str) and not is_writable(each):
+        if isinstance(each, str) and not is_encodable(each):
             raise ValueError(f"must be valid UTF-8, not {_shorten(each)}")
 
 

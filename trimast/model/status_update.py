@@ -66,8 +66,8 @@ class StatusUpdate(Value):
     Attributes:
         uuid: 16 bytes for a committed update, which is sent until the framework acknowledges
             it; b"" for a response to a query, which is sent once.
-        sequence: counts the agent's reports about this task from 1; 0 on a master's.
-        fence: of the launch that an agent reports about; 0 on a master's.
+        sequence: counts the agent's reports about this task from 1; 0 in a master's update.
+        fence: The fence of the launch that an agent reports about; 0 in a master's update.
         timestamp_ms: wall clock; for display only.
         exit_code, signal: how the task's process ended, if it did; one of them.
         executor_id: None for a task without a custom executor.
@@ -78,7 +78,7 @@ class StatusUpdate(Value):
         container: None if the task does not run.
         unreachable_ms: since when its agent is unreachable, by the wall clock; 0 if it is not. Only
             in updates of a master that are not committed.
-        data, labels: from its executor, passed to the framework. A task with GPUs has GPUS_LABEL.
+        data, labels: Passed from the executor to the framework. A task with GPUs has GPUS_LABEL.
     """
 
     framework_id: FrameworkId

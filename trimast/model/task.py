@@ -62,9 +62,9 @@ class ExecutorInfo(Value):
 
     Attributes:
         command: starts it; None for the built-in executor.
-        resources: for the executor itself, reserved once for all of its tasks.
-        framework_id: as sent by the framework; may be missing.
-        shutdown_grace_ms: from SHUTDOWN to kill -9; None is the agent's default.
+        resources: The executor's own resources, reserved once for all of its tasks.
+        framework_id: The id that the framework has sent, which may be missing.
+        shutdown_grace_ms: The time from SHUTDOWN to SIGKILL; None is the agent's default.
         labels, data, source, discovery: stored for the framework and not interpreted.
     """
 
@@ -101,7 +101,7 @@ class TaskInfo(Value):
     Attributes:
         limits: how much more than `resources` it may use; see `Limits`.
         command: `NO_COMMAND` if it has a custom executor.
-        kill_grace_ms: from SIGTERM to SIGKILL; None is the agent's default.
+        kill_grace_ms: The time from SIGTERM to SIGKILL; None is the agent's default.
         max_completion_ms: time limit from its start, after which it fails; None is unlimited.
         labels, data, discovery: stored for the framework and not interpreted.
     """

@@ -218,8 +218,10 @@ QUERY_RETRY_S: Final = 600.0
 FIRST_WAIT_MS: Final = 200
 WAIT_MAX_MS: Final = 30_000
 CONNECT_WITHIN_S: Final = 5.0
-"""After a failover, agents that need another connection open it within this time, at random: the
-first moments are for the links to the new leader."""
+"""The window in which agents open additional connections after a failover, at random times.
+
+The delay leaves the first moments to the links to the new leader.
+"""
 
 
 async def wait_for_later_epoch(finder: LeaderFinder, leader: LeaderAddress) -> None:

@@ -33,11 +33,11 @@ CHANNEL_OPTIONS: Final = (
 
 
 def open_channel(address: str, identity: "OwnIdentity | None") -> grpc.aio.Channel:
-    """Open a channel to `host:port`. It connects on first use, and reconnects by itself.
+    """Open a channel to `host:port`. It connects on first use, and reconnects automatically.
 
     Args:
-        identity: of this process; None: as this user has logged in to that cluster. Without one the
-            connection is not encrypted.
+        identity: The identity of this process, or None to use this user's login to that cluster.
+            Without either, the connection is not encrypted.
     """
     own = identity or identity_for(address)
     if own is None:

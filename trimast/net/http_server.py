@@ -297,7 +297,7 @@ class BodyBudget:
     would let a few clients lock out all others.
 
     Args:
-        bytes_max: of all unfinished bodies together.
+        bytes_max: The limit of the total size of all unfinished bodies.
         bodies_max: number of unfinished bodies.
         body_max_s: timeout for one body.
     """

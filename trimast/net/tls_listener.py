@@ -55,13 +55,13 @@ class TlsListener:
         return int(listener.getsockname()[1])
 
     async def stop(self) -> None:
-        """Stop listening, and disconnect all whose `serve` has not returned."""
+        """Stop listening, and close the connections for which `serve` has not returned."""
         if self._accepting is None or self._listener is None:
             return
-        ending = {self._accepting, *self._tasks}
-        for task in ending:
+        tasks = {self._accepting, *self._tasks}
+        for task in tasks:
             task.cancel()
-        await asyncio.wait(ending)
+        await asyncio.wait(tasks)
         self._listener.close()
 
     async def _accept(self, listener: socket.socket) -> None:
@@ -74,7 +74,7 @@ class TlsListener:
                 log.error("accept_failed", port=self._name, error=str(error))
                 await asyncio.sleep(_PAUSE_S)
                 continue
-            task = start_critical_task(self._begin(connection, str(address[0])))
+            task = start_critical_task(self._handle_connection(connection, str(address[0])))
             self._tasks.add(task)
             self._pending[task] = None
             task.add_done_callback(self._tasks.discard)
@@ -85,7 +85,7 @@ class TlsListener:
     def _forget_pending(self, task: asyncio.Task[None]) -> None:
         self._pending.pop(task, None)
 
-    async def _begin(self, connection: socket.socket, host: str) -> None:
+    async def _handle_connection(self, connection: socket.socket, host: str) -> None:
         is_served = False
         try:
             async with asyncio.timeout(FIRST_BYTE_MAX_S):

@@ -11,7 +11,7 @@ import structlog
 log = structlog.get_logger()
 
 FATAL_EXIT_CODE: Final = 70
-"""As in sysexits.h: an error inside the program."""
+"""EX_SOFTWARE of sysexits.h: an internal error."""
 
 _NO_MEMORY_TO_LOG: Final = (
     b"critical process_aborted error='out of memory, cannot log the cause: raise the limit of its "

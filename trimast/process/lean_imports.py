@@ -20,13 +20,13 @@ _encryptor = ModuleType("pysyncobj.encryptor")
 vars(_encryptor).update(HAS_CRYPTO=False, getEncryptor=None)
 sys.modules.setdefault(_encryptor.__name__, _encryptor)
 
-# OpenSSL looks for the authorities where these variables say.
-_PLACES = ("SSL_CERT_FILE", "SSL_CERT_DIR")
-_kept = {name: os.environ[name] for name in _PLACES if name in os.environ}
-os.environ.update(dict.fromkeys(_PLACES, os.devnull))
+# OpenSSL reads the paths of CA certificates from these variables.
+_CA_VARIABLES = ("SSL_CERT_FILE", "SSL_CERT_DIR")
+_kept = {name: os.environ[name] for name in _CA_VARIABLES if name in os.environ}
+os.environ.update(dict.fromkeys(_CA_VARIABLES, os.devnull))
 try:
     import aiohttp  # noqa: F401
 finally:
-    for _name in _PLACES:
+    for _name in _CA_VARIABLES:
         del os.environ[_name]
     os.environ.update(_kept)

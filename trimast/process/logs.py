@@ -19,7 +19,7 @@ def set_up_logs(level: str, as_json: bool, to: TextIO | None = None) -> None:
 
     Args:
         level: one of LEVELS.
-        to: default: stderr.
+        to: The output stream; stderr by default.
     """
     structlog.configure(
         processors=[

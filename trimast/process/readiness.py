@@ -1,7 +1,4 @@
-"""Reports readiness through sd_notify and a ready file.
-
-Does nothing without NOTIFY_SOCKET in the environment.
-"""
+"""Reports readiness through a ready file and, if NOTIFY_SOCKET is set, through sd_notify."""
 
 import asyncio
 import contextlib

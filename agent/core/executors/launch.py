@@ -221,7 +221,7 @@ def on_volumes_linked(state: AgentState, event: VolumesLinked, stamps: Stamps) -
     )
 
 
-LIMITED = ("cpus", "mem")
+LIMITED_RESOURCES = ("cpus", "mem")
 
 
 def resize_executors(state: AgentState) -> list[AgentEffect]:
@@ -254,7 +254,7 @@ def limits_of(state: AgentState, executor: Executor) -> Limits:
         (_resources_of(task), dict(task.metadata.limits)) for task in _tasks_of(state, executor)
     ]
     limits: list[tuple[str, int | None]] = []
-    for name in LIMITED:
+    for name in LIMITED_RESOURCES:
         if not any(name in own for _, own in tasks):
             continue
         parts = [own.get(name, resources.scalar_milli(name)) for resources, own in tasks]

@@ -60,7 +60,7 @@ def _find_v2(unified: str, mounts: dict[str, str], root: str) -> Groups | str:
         groups = V2Groups(unified, root)
         groups.enter_own()
         if is_locked:
-            _drop_abandoned([unified], root)
+            _clean_up_hierarchies([unified], root)
     return groups
 
 
@@ -75,11 +75,11 @@ def _find_v1(unified: str, mounts: dict[str, str], root: str) -> Groups | str:
         )
         groups.enter_own()
         if is_locked:
-            _drop_abandoned(every_mount, root)
+            _clean_up_hierarchies(every_mount, root)
     return groups
 
 
-def _drop_abandoned(hierarchies: list[str], root: str) -> None:
+def _clean_up_hierarchies(hierarchies: list[str], root: str) -> None:
     above, own = os.path.split(root)
     try:
         for name in drop_abandoned(
@@ -119,7 +119,7 @@ def hierarchies(unified: str, mounts: dict[str, str]) -> list[str]:
 # `agent/launcher/task_cgroups.py`.
 
 LOCK_TIMEOUT_S: Final = 2.0
-_PAUSE_S: Final = 0.01
+_LOCK_RETRY_S: Final = 0.01
 
 
 @contextlib.contextmanager
@@ -133,7 +133,7 @@ def lock_mount(mount: str) -> Iterator[bool]:
     deadline_s = time.monotonic() + LOCK_TIMEOUT_S
     try:
         while not (is_locked := _try_to_lock(directory)) and time.monotonic() < deadline_s:
-            time.sleep(_PAUSE_S)
+            time.sleep(_LOCK_RETRY_S)
         yield is_locked
     finally:
         os.close(directory)

@@ -152,9 +152,7 @@ class Podman:
         await self._call("pause" if paused else "unpause", name)
 
     async def containers_of(self, owner: str) -> dict[str, str]:
-        """Return the launch label of each of the owner's containers, by name. Raises
-        PodmanFailed.
-        """
+        """Return the launch labels of the owner's containers, by name. Raises PodmanFailed."""
         output = await self._call(
             "ps", "--all", f"--filter=label={LABEL_OWNER}={owner}", "--format=json"
         )

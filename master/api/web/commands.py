@@ -20,7 +20,7 @@ from trimast.auth.allowed_users import allowed_uids, name_of
 from trimast.auth.connection_owner import ConnectionOwners
 from trimast.auth.principal import current_principal
 from trimast.model.access import Verb
-from trimast.model.encodable import is_writable
+from trimast.model.encodable import is_encodable
 
 # Kills the leader from the web UI to demonstrate a failover, in clusters made by `trimast up`.
 #
@@ -171,6 +171,6 @@ class Commands:
 def _require_string(params: Params, name: str) -> str:
     """Return a string parameter, or raise CommandRefused."""
     value = params.get(name)
-    if not isinstance(value, str) or not is_writable(value):
+    if not isinstance(value, str) or not is_encodable(value):
         raise CommandRefused(f"{name} must be a string, not {value!r:.80}")
     return value

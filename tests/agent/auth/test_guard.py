@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.auth.guard import AGENT_ROUTES, NAME, RulesFile, add_audit_routes
+from agent.auth.guard import AGENT_ROUTES, RULES_FILE_NAME, RulesFile, add_audit_routes
 from tests.agent.server.http_routes import showing
 from trimast.auth.hash_chain import ChainedFile
 from trimast.model.access import FULL_ACCESS, AccessRules, Grant, KnownIdentity, Level, Verb
@@ -103,7 +103,7 @@ def test_without_rules_the_authority_alone_decides(tmp_path: Path) -> None:
 
 
 def test_a_damaged_file_is_replaced_by_the_next_leader(tmp_path: Path) -> None:
-    (tmp_path / NAME).write_bytes(b"\xff" * 9)
+    (tmp_path / RULES_FILE_NAME).write_bytes(b"\xff" * 9)
     rules = RulesFile(tmp_path)
     rules.keep(RULES)
     assert RulesFile(tmp_path).rules == RULES

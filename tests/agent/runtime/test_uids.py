@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.runtime.uids import NAME, UidAllocator, UidClaims
+from agent.runtime.uids import UIDS_FILE_NAME, UidAllocator, UidClaims
 
 UIDS = range(900_000, 900_003)
 
@@ -24,7 +24,7 @@ def test_each_client_keeps_its_uid(tmp_path: Path) -> None:
 
 def test_users_of_the_machine_stay_what_they_are(tmp_path: Path) -> None:
     assert UidAllocator(tmp_path, UIDS).user("nobody") == "nobody"
-    assert not (tmp_path / NAME).exists()
+    assert not (tmp_path / UIDS_FILE_NAME).exists()
 
 
 def test_uids_of_the_machine_are_left_out(tmp_path: Path) -> None:
@@ -61,6 +61,6 @@ def test_images_get_many_uids_each(tmp_path: Path) -> None:
 
 
 def test_a_damaged_file_starts_no_task_as_someone_else(tmp_path: Path) -> None:
-    (tmp_path / NAME).write_text('["ann"]')
+    (tmp_path / UIDS_FILE_NAME).write_text('["ann"]')
     with pytest.raises(ValueError, match="is not a valid mapping of users to uids"):
         UidAllocator(tmp_path, UIDS).user("client:ann")

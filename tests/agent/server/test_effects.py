@@ -16,7 +16,7 @@ from agent.core.log_effects import (
 )
 from agent.mesos.executor_streams import ExecutorStreams
 from agent.sandbox.sandboxes import Sandboxes
-from agent.server.effects import Performer
+from agent.server.effects import EffectPerformer
 from agent.server.metrics import AgentMetrics
 from tests.agent.one_agent import (
     AGENT,
@@ -47,7 +47,7 @@ class Stage:
         self.registry = CollectorRegistry()
         self.told: list[Any] = []
         unused: Any = Unlinked()
-        self.performer = Performer(
+        self.performer = EffectPerformer(
             state,
             link=unused,
             checkpoints=unused,

@@ -15,7 +15,7 @@ import pytest
 from agent.core.records import EpochSeen, Record
 from agent.launcher.journal_format import frame
 from agent.server import journal
-from agent.server.journal import CheckpointFiles, CheckpointsUnusable, read_journal
+from agent.server.journal import JournalUnusable, JournalWriter, read_journal
 from trimast.process.fatal import FATAL_EXIT_CODE
 
 
@@ -30,7 +30,7 @@ class Disk:
         self.written: list[int] = []
         self._on_disk = asyncio.Event()
         self._latest = 0
-        self.files = CheckpointFiles(
+        self.files = JournalWriter(
             path,
             bytes_max=bytes_max,
             all_records=lambda: [EpochSeen(all_records or self._latest)],
@@ -156,7 +156,7 @@ def test_an_incomplete_last_write_is_cut_off(path: Path) -> None:
 )
 def test_a_damaged_journal_stops_the_agent(path: Path, content: bytes, what: str) -> None:
     path.write_bytes(content)
-    with pytest.raises(CheckpointsUnusable, match=what):
+    with pytest.raises(JournalUnusable, match=what):
         read_journal(path)
     assert path.read_bytes() == content
 
@@ -191,13 +191,13 @@ def test_a_failed_fsync_ends_the_process(path: Path) -> None:
 import asyncio, os, sys
 from pathlib import Path
 from agent.core.records import EpochSeen
-from agent.server.journal import CheckpointFiles
+from agent.server.journal import JournalWriter
 
 def failing(file):
     raise OSError(5, "Input/output error")
 
 async def main():
-    files = CheckpointFiles(
+    files = JournalWriter(
         Path(sys.argv[1]), bytes_max=1, all_records=list, on_written=lambda *_: print("written")
     )
     os.fdatasync = failing

@@ -15,7 +15,7 @@ RESERVE = tracked(reserve("db", cpus=1), OPERATION)
 
 def with_one_begun() -> KnownOperations:
     known = KnownOperations(remembered_max=2)
-    known.begun([RESERVE, reserve("db", cpus=1)])
+    known.record_started([RESERVE, reserve("db", cpus=1)])
     return known
 
 
@@ -36,9 +36,9 @@ def test_repeated_updates_and_answers_are_recognised() -> None:
 def test_an_answer_that_was_requested_is_reported() -> None:
     known = KnownOperations(remembered_max=2)
     assert not known.take(ANSWER)
-    known.asked_for([OPERATION])
+    known.record_query([OPERATION])
     assert known.take(ANSWER)
-    known.asked_for_all()
+    known.record_query_for_all()
     assert known.take(ANSWER)
 
 

@@ -58,7 +58,7 @@ def test_an_answer_without_a_change_is_not_reported() -> None:
 def test_a_requested_answer_is_always_reported() -> None:
     tasks = launched(T1)
     tasks.take(an_update(T1, TaskState.FINISHED, uuid(1)), 1)
-    tasks.asked_for([T1, T2])
+    tasks.record_query([T1, T2])
     tasks.begin_reconciliation()
     assert tasks.unanswered() == [T1, T2]
     assert tasks.take(an_update(T1, TaskState.GONE), 2) is Verdict.DELIVER

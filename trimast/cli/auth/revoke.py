@@ -237,7 +237,7 @@ async def _revoke(
     elif reserved:
         _print_summary("left", "reservations", name, [str(each) for each in reserved])
     if (jobs or frameworks or reserved) and not cancels:
-        click.echo(f"to remove them, run: trimast revoke client {name} --cancel", err=True)
+        click.echo(f"to remove them, run: trimast revoke user {name} --cancel", err=True)
 
 
 def _print_summary(done: str, what: str, client: str, left: list[str]) -> None:

@@ -51,8 +51,8 @@ def job_rows(masters: Masters, *, completed: bool, explains: bool) -> list[Row]:
     with cli_errors(), HttpJobClient(masters) as client:
         found = client.list_jobs(completed=completed)
         waiting = [job["name"] for job in found if job["state"] == "waiting" and not job["why"]]
-        asked = waiting[:EXPLAINED_MAX] if explains else []
-        reasons = {name: _reason(client, name) for name in asked}
+        to_explain = waiting[:EXPLAINED_MAX] if explains else []
+        reasons = {name: _reason(client, name) for name in to_explain}
     now_ms = round(time.time() * 1000)
     return [
         {**_row(job, now_ms), "why": job["why"] or reasons.get(job["name"], "")} for job in found

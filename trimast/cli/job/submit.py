@@ -105,8 +105,8 @@ def _read_lines(file: BinaryIO) -> list[str]:
     data = file.read()
     if not data:
         raise InvalidUsage(f"{file.name} has no lines, so there is nothing to do")
-    ended = (line.removesuffix(b"\r") for line in data.removesuffix(b"\n").split(b"\n"))
-    lines = [line.decode(errors="surrogateescape") for line in ended]
+    stripped = (line.removesuffix(b"\r") for line in data.removesuffix(b"\n").split(b"\n"))
+    lines = [line.decode(errors="surrogateescape") for line in stripped]
     for number, line in enumerate(lines, 1):
         if error := validate_utf8(line):
             raise InvalidUsage(f"line {number} of {file.name}: {error}; {FILE_NAME_HINT}")
@@ -184,5 +184,5 @@ def run(
         watch = JobWatch(masters, client, name, cancels=True, is_quiet=as_json)
         exit_code = watch.wait()
         if as_json:
-            print(json.dumps(watch.ended))
+            print(json.dumps(watch.stripped))
     click.get_current_context().exit(exit_code)

@@ -148,9 +148,9 @@ def up(
 def down(directory: Path, grace_s: float, delete: bool) -> None:
     """Stop a local cluster and its tasks. Its data is kept for the next `up`."""
     with local_cluster_errors():
-        ended = bring_down(directory, grace_s=grace_s, delete=delete)
+        stopped = bring_down(directory, grace_s=grace_s, delete=delete)
     data = f"data and logs {'deleted from' if delete else 'are in'} {directory}"
-    click.echo(f"{ended} processes stopped; {data}", err=True)
+    click.echo(f"{stopped} processes stopped; {data}", err=True)
 
 
 @click.command("kill-leader")
@@ -210,8 +210,8 @@ def _describe(cluster: ClusterFile) -> None:
         f"{masters} masters and {agents} agents are running; data and logs are in "
         f"{cluster.directory}"
     )
-    page, *others = (f"http://{master.http}" for master in cluster.masters)
-    print(f"  web UI: {page}" + (f"; if m1 fails: {' or '.join(others)}" if others else ""))
+    url, *others = (f"http://{master.http}" for master in cluster.masters)
+    print(f"  web UI: {url}" + (f"; if m1 fails: {' or '.join(others)}" if others else ""))
     is_default = cluster.directory == default_directory()
     where = "" if is_default else f" --dir {cluster.directory}"
     print(f"  trimast run{where} -- echo hello      trimast tasks{where} --completed")

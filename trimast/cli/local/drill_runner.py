@@ -88,7 +88,7 @@ def _count_affected(trials: Sequence[Trial] | Sequence[AgentTrial]) -> dict[str,
     }
 
 
-SCRIPT: Final = (
+TASK_SCRIPT: Final = (
     # Fields of /proc/self/stat: 22 is the start time. `exec` keeps both numbers.
     'set -- $(cat /proc/$$/stat); echo "$TASK_NAME $$ ${22}" >> "$TASK_LEDGER"; exec sleep 86400'
 )
@@ -311,7 +311,7 @@ class DrillScheduler(Scheduler):
             while self._waiting and len(tasks) < share:
                 task = command_task(
                     self._waiting[0],
-                    SCRIPT,
+                    TASK_SCRIPT,
                     cpus=0.01,
                     mem_mib=8,
                     environment={

@@ -47,19 +47,22 @@ def init(cluster: str, address: str | None, directory: Path | None) -> None:
     if (here.identity / CERTIFICATE_FILE).exists():
         raise InvalidUsage(f"this machine has a master already; start it: {start_command(here)}")
     host = address or detect_address()
-    where = addresses_at(host)
+    addresses = addresses_at(host)
     # Fail here, before this user gets an identity for a cluster that does not exist.
     here.identity.mkdir(mode=0o700, parents=True, exist_ok=True)
     bootstrap_identities(
         cluster,
-        {FIRST_MASTER: (here.identity, where)},
+        {FIRST_MASTER: (here.identity, addresses)},
         {own_name(): (clusters_directory() / cluster, Level.ADMIN)},
     )
-    here.write_master_settings(cluster, FIRST_MASTER, {FIRST_MASTER: where})
+    here.write_master_settings(cluster, FIRST_MASTER, {FIRST_MASTER: addresses})
     start(here)
-    masters = Masters((where["grpc"],), TIMEOUT_DEFAULT_S)
+    masters = Masters((addresses["grpc"],), TIMEOUT_DEFAULT_S)
     run_async(lambda: _wait_until_bootstrapped(masters))
-    click.echo(f"{FIRST_MASTER} leads the cluster {cluster} at {host}. You administer it.")
+    click.echo(
+        f"Created the cluster {cluster}, with master {FIRST_MASTER} at {host}. You are its "
+        "administrator."
+    )
     run_async(lambda: _print_joins(masters))
 
 

@@ -21,9 +21,7 @@ _UNSUPPORTED = {"revocable", "shared", "provider_id"}
 
 
 def check_resource_count(messages: Sized) -> None:
-    """Raise BadMessage if there are too many resources or attributes, which would stall a
-    leader.
-    """
+    """Raise BadMessage for too many resources or attributes, which would stall a leader."""
     if len(messages) > RESOURCES_MAX:
         raise BadMessage(
             f"too many resources or attributes: {len(messages)}; at most {RESOURCES_MAX} "

@@ -221,7 +221,7 @@ def _shutdown_grace_ms(message: mesos_pb2.ExecutorInfo) -> int | None:
     return message.shutdown_grace_period.nanoseconds // _MS_IN_NS
 
 
-LIMITED: Final = ("cpus", "mem")
+LIMITED_RESOURCES: Final = ("cpus", "mem")
 
 
 def limits_from_proto(limits: Mapping[str, mesos_pb2.Value.Scalar], resources: Resources) -> Limits:
@@ -239,7 +239,7 @@ def limits_to_proto(limits: Limits, messages: MutableMapping[str, mesos_pb2.Valu
 
 
 def _milli(name: str, value: float, resources: Resources) -> int | None:
-    if name not in LIMITED:
+    if name not in LIMITED_RESOURCES:
         raise BadMessage(f"Task has a limit of {name!r}; only cpus and mem can have one")
     requested_milli = resources.amounts.scalar_milli(name)
     if not requested_milli:
@@ -254,6 +254,7 @@ def _milli(name: str, value: float, resources: Resources) -> int | None:
     milli = round(max(value, 0.0) * 1000)
     if milli < requested_milli:
         raise BadMessage(
-            f"Task's limit of {name!r}, {value}, is below its request, {milli_text(requested_milli)}"
+            f"Task's limit of {name!r}, {value}, is below its request,"
+            f" {milli_text(requested_milli)}"
         )
     return milli

@@ -35,11 +35,11 @@ def check_job(job: JobInfo) -> None:
     if sum(len(item.encode()) for item in job.items) > ITEMS_BYTES_MAX:
         raise ValueError(f"items: must have at most {ITEMS_BYTES_MAX} bytes in total")
     if job.is_service and job.count > SERVICE_COUNT_MAX:
-        raise ValueError(f"count: a service has at most {SERVICE_COUNT_MAX} instances")
+        raise ValueError(f"count: a service may have at most {SERVICE_COUNT_MAX} instances")
     if job.cron is not None:
         _check_schedule(job)
     if job.is_gang and job.count > GANG_MAX:
-        raise ValueError(f"count: a gang has at most {GANG_MAX} instances")
+        raise ValueError(f"count: a gang may have at most {GANG_MAX} instances")
     if job.is_gang and job.max_parallel < job.count:
         raise ValueError(f"max_parallel: must be at least `count` ({job.count}) for a gang")
     if len(job.after) > AFTER_MAX:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from trimast.cli.local.drill_runner import (
-    SCRIPT,
+    TASK_SCRIPT,
     AffectedTasks,
     AgentTrial,
     Trial,
@@ -62,7 +62,7 @@ class Tasks:
     def start(self, name: str) -> ProcessIdentity:
         before = len(read_ledger(self.path).get(name, []))
         variables = {"TASK_NAME": name, "TASK_LEDGER": str(self.path), "PATH": "/usr/bin:/bin"}
-        self._processes.append(subprocess.Popen(["/bin/sh", "-c", SCRIPT], env=variables))
+        self._processes.append(subprocess.Popen(["/bin/sh", "-c", TASK_SCRIPT], env=variables))
         while len(starts := read_ledger(self.path).get(name, [])) == before:
             assert self._processes[-1].poll() is None
         return starts[-1]
