@@ -1,4 +1,4 @@
-"""The gRPC service for operators: leader lookup, listings and commands."""
+"""The gRPC service for operators: leader lookup, waiting for a new leader, listings, commands."""
 
 import asyncio
 import time

@@ -58,8 +58,7 @@ class ContentService(content_pb2_grpc.ContentServicer):
             )
 
 
-# Replicates the files that unfinished jobs need to this master, and eventually removes the
-# rest.
+# Replication: copies the files that unfinished jobs need to this master, and removes the rest.
 
 log = structlog.get_logger()
 

@@ -1,4 +1,4 @@
-"""Signs certificates with the authority in the registry, including the master's own."""
+"""Signs certificates with the cluster's authority, and renews the master's own certificate."""
 
 from datetime import UTC, datetime
 from pathlib import Path

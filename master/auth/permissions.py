@@ -1,4 +1,4 @@
-"""The permission that each gRPC method, HTTP route and command requires."""
+"""The permission that each command, gRPC method, HTTP route and framework call requires."""
 
 import dataclasses
 from collections.abc import Iterator, Mapping
@@ -79,8 +79,8 @@ def _job_killed_in(command: Command, registry: RegistryState) -> JobRecord | Non
 
 # The permission that each gRPC method requires.
 #
-# A method that is not listed here is denied to everybody, and fails a test. This module decides who
-# may call a method at all. `permissions.py` decides which objects a call may change.
+# A method that is not listed here is denied to everybody, and fails a test. This mapping decides
+# who may call a method at all. `validate_event_access` decides which objects a call may change.
 
 _CLUSTER: Final = "/trimast.v1.Cluster/"
 _JOBS: Final = "/trimast.v1.Jobs/"
@@ -164,7 +164,7 @@ MASTER_ROUTES: Final = Routes(
         (f"{AUTHORITY_PATH}|{JOIN_PATH}|{RENEW_PATH}", "", None),
         ("/(health|ready|version|redirect|openapi)(/.*)?", "", None),
         ("/api/v1/scheduler(/.*)?", "", Verb.RUN),
-        # The operator API also has commands. The leader checks them: see `permissions.py`.
+        # The operator API also has commands, which `validate_event_access` checks.
         ("/api/v1(/.*)?", "", Verb.VIEW),
         ("/jobs", "POST", Verb.RUN),
         ("/jobs/[^/]+", "PUT DELETE", Verb.CONTROL),

@@ -1,4 +1,4 @@
-"""Converts between messages of the Mesos scheduler API and the leader's events and effects."""
+"""Converts Mesos scheduler API messages to leader events and from effects, and limits sizes."""
 
 import math
 from collections.abc import Iterable

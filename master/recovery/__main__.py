@@ -1,4 +1,4 @@
-"""Runs `trimast inspect`, `restore`, `recover`, and `backup` of a data directory."""
+"""The offline commands: `trimast inspect`, `restore`, `recover` and `backup --data-dir`."""
 
 import json
 import sys

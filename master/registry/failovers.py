@@ -47,16 +47,17 @@ class RecordFailover(Command):
     leader, on the clock of the new one.
 
     Attributes:
-        is_handover: the old leader transferred its leadership instead of failing.
-        began_at_ms: wall clock of that last heartbeat; for display only.
-        candidate_ms: the new leader started the election.
-        elected_ms: it had a majority of votes.
-        committed_ms: its first command was committed.
-        first_offer_ms: None before the first offer.
-        tasks: running when the new leader took over.
-        lost: tasks that their agents no longer had.
-        doubled: tasks that agents had although the registry did not expect them there.
-        restarted: instances of jobs that were started elsewhere because their agent was lost.
+        is_handover: Whether the old leader transferred its leadership instead of failing.
+        began_at_ms: The wall clock time of that last heartbeat, for display only.
+        candidate_ms: When the new leader started the election.
+        elected_ms: When it had a majority of votes.
+        committed_ms: When its first command was committed.
+        first_offer_ms: When it sent its first offer, or None if it has sent none.
+        tasks: The number of tasks that were running when the new leader took over.
+        lost: The number of tasks that their agents no longer had.
+        doubled: The number of duplicated tasks, which the registry did not expect on their agents.
+        restarted: The number of job instances that restarted elsewhere because their agent was
+            lost.
     """
 
     epoch: int

@@ -50,7 +50,7 @@ class AdmitFramework(Command):
 
 
 class MarkFrameworkDisconnected(Command):
-    """A framework has disconnected. No effect if it has subscribed again since."""
+    """Marks a framework as disconnected, unless it has subscribed again since."""
 
     framework_id: FrameworkId
     subscription: int
@@ -72,8 +72,8 @@ class RemoveFramework(Command):
     """Removes a framework; `RetireTasks` commands then kill its tasks, in batches.
 
     Attributes:
-        subscription: no effect if the framework has subscribed again since this one; None: always
-            remove.
+        subscription: The command has no effect if the framework has subscribed again since this
+            subscription. With None, the framework is always removed.
     """
 
     framework_id: FrameworkId

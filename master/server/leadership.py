@@ -5,7 +5,9 @@ everything that earlier leaders committed, and any commands that they still prop
 
 If the leader's core raises, its in-memory state may be inconsistent, but the registry is not. The
 master therefore discards that state and takes over again in a new epoch. From then on, all masters
-refuse the request that caused the error.
+refuse the request that caused the error (`RefusedRequests`).
+
+`Leadership` is the entry point. It sends the leader's proposals through `ProposalBatcher`.
 """
 
 import asyncio

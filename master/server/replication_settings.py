@@ -1,4 +1,4 @@
-"""Derives the settings of the replicated log from those of the master."""
+"""Derives the settings of the replicated log, and stores the last known members for recovery."""
 
 import asyncio
 import json

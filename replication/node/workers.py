@@ -1,4 +1,4 @@
-"""Worker threads that sync the log and run long file operations."""
+"""Worker threads that sync the log and run long file operations, and the choice where to sync."""
 
 import asyncio
 import os

@@ -114,13 +114,6 @@ class Handshake:
         return self._config.advertised or listens
 
 
-# Detects peers that run from a stale copy of their disk.
-#
-# A replica reports its configuration, its term, its vote and its matched entries only after they
-# are on its disk. So none of them ever regresses on a healthy disk. This replica remembers what
-# each peer has reported, and compares it when the peer reconnects.
-
-
 @dataclass(slots=True)
 class _Seen:
     """The state of a peer's disk when it was last connected.
@@ -138,6 +131,13 @@ class _Seen:
 
 
 class RollbackDetector:
+    """Detects peers that run from a stale copy of their disk.
+
+    A replica reports its configuration, its term, its vote and its matched entries only after they
+    are on its disk. So none of them ever regresses on a healthy disk. This replica remembers what
+    each peer has reported, and compares it when the peer reconnects.
+    """
+
     def __init__(self, replica_id: str) -> None:
         self._replica_id = replica_id
         self._by_peer: dict[str, _Seen] = {}

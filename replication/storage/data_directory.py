@@ -31,10 +31,10 @@ class DataDirectoryInUse(DataDirectoryRefused):
 
 
 def check_data_format(path: Path) -> None:
-    """Call this before anything is written to the directory, which need not exist.
+    """Check the directory's format before anything is written to it. It need not exist.
 
     Raises:
-        DataFormatUnsupported: this build cannot read it.
+        DataFormatUnsupported: This build cannot read the directory.
     """
     try:
         check_format(OsDirectory(path))
@@ -117,10 +117,10 @@ def is_in_use(path: Path) -> bool | None:
 
 @contextmanager
 def locked(path: Path) -> Iterator[None]:
-    """Locks a data directory against other processes.
+    """Lock a data directory against other processes.
 
     Raises:
-        DataDirectoryRefused: another process uses it, or it cannot be locked.
+        DataDirectoryRefused: Another process uses the directory, or it cannot be locked.
     """
     try:
         descriptor = take_lock(path)

@@ -1,4 +1,7 @@
-"""The Raft link: keeps one session with each peer. The replica with the lower id dials."""
+"""The Raft link: dials and accepts connections, and keeps one session with each peer.
+
+Of two replicas, the one with the lower id dials.
+"""
 
 import asyncio
 import itertools

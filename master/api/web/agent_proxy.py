@@ -1,4 +1,4 @@
-"""Reads task files and usage from agents on behalf of browsers."""
+"""Reads task files and usage from agents on behalf of browsers, and serves downloads."""
 
 import asyncio
 from collections.abc import AsyncIterator, Mapping

@@ -1,4 +1,4 @@
-"""Executes the commands of web UI users."""
+"""Executes the commands of web UI users, including the failover demonstration."""
 
 import asyncio
 import os
@@ -22,12 +22,6 @@ from trimast.auth.principal import current_principal
 from trimast.model.access import Verb
 from trimast.model.encodable import is_encodable
 
-# Kills the leader from the web UI to demonstrate a failover, in clusters made by `trimast up`.
-#
-# `trimast kill-leader` does the same from outside, and needs permission to signal the master. Only
-# root and the Unix user who runs the master may therefore do it here, and not those in
-# `allow_users`.
-
 KILL_DELAY_S: Final = 0.1
 """The time allowed for sending the response before the process is killed."""
 
@@ -42,7 +36,11 @@ class KillRefused(Exception):
 
 
 class LeaderKiller:
-    """A killer of this master's own process.
+    """Kills this master's own process to demonstrate a failover, in clusters made by `trimast up`.
+
+    `trimast kill-leader` does the same from outside, and needs permission to signal the master.
+    Only root and the Unix user who runs the master may therefore do it here, and not those in
+    `allow_users`.
 
     Args:
         local_dir: The directory of the local cluster, or None if the cluster is not local.
@@ -51,10 +49,10 @@ class LeaderKiller:
     def __init__(
         self,
         local_dir: Path | None,
-        end: Callable[[], None] = lambda: os.kill(os.getpid(), signal.SIGKILL),
+        kill_process: Callable[[], None] = lambda: os.kill(os.getpid(), signal.SIGKILL),
     ) -> None:
         self.local_dir = local_dir
-        self._end = end
+        self._kill_process = kill_process
 
     def kill(self) -> None:
         """Kill this process shortly, or raise KillRefused if that is not allowed."""
@@ -63,7 +61,7 @@ class LeaderKiller:
         if not _is_owner(current_transport.get()):
             owner = name_of(os.geteuid())
             raise KillRefused(f"only {owner} and root may kill processes of this cluster")
-        asyncio.get_running_loop().call_later(KILL_DELAY_S, self._end)
+        asyncio.get_running_loop().call_later(KILL_DELAY_S, self._kill_process)
 
 
 def _is_owner(transport: asyncio.BaseTransport | None) -> bool:
@@ -76,7 +74,7 @@ def _is_owner(transport: asyncio.BaseTransport | None) -> bool:
 
 log = structlog.get_logger()
 
-WHY: Final = "on the web page"
+ACTION_REASON: Final = "on the web page"
 
 Params = Mapping[str, Any]
 
@@ -120,7 +118,7 @@ class Commands:
 
     async def _control_job(self, leader: ActiveLeader, params: Params) -> None:
         await self._requests.order(
-            leader, _require_string(params, "name"), _require_string(params, "order"), WHY
+            leader, _require_string(params, "name"), _require_string(params, "order"), ACTION_REASON
         )
 
     async def _drain(self, leader: ActiveLeader, params: Params) -> None:

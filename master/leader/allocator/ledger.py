@@ -1,4 +1,4 @@
-"""Accounts for the resources of each agent: free, offered, promised or used."""
+"""Accounts for each agent's resources (free, offered, promised or used), and signs offer ids."""
 
 import hashlib
 from collections.abc import Iterable
@@ -287,7 +287,7 @@ def holder_of(offer: Offer) -> Participant:
     return Participant(offer.framework_id, offer.role)
 
 
-# Offer ids from which any later leader can verify what was offered to whom.
+# Signed offer ids let any later leader verify what was offered to whom.
 #
 # Offers do not survive a change of leader, but a framework may still launch on one. Its id
 # therefore has a signature that only masters can create: a hash of the framework, its role, the

@@ -1,6 +1,6 @@
 """Handles ACCEPT: validates the offers and the user's limits, then executes the steps.
 
-A launch does not fail because its offer has ended: see `accept.py`.
+A launch does not fail because its offer is no longer open: see `run_on_free_resources`.
 """
 
 from collections import deque

@@ -257,9 +257,8 @@ def _log_operation(command: ConvertResources, error: str) -> LogOperation:
     )
 
 
-# Limits what the frameworks of one user can reserve.
-#
-# Reservations outlive their frameworks and are offered to nobody else.
+# Reservation limits per user. They are needed because reservations outlive their frameworks and are
+# offered to nobody else.
 
 KINDS_MAX: Final = 200
 """The most distinct reservations and volumes of one user on one agent.

@@ -17,14 +17,6 @@ from trimast.model.jobs.info import JobInfo
 from trimast.model.ports import PortPicker
 from trimast.model.resources import Resources
 
-# Backs off from agents on which every instance of a job fails.
-#
-# An agent with a full disk or a missing library may fail instances within milliseconds. It then
-# always has room, and would consume the whole job while healthy agents are busy. After several
-# consecutive failures it gets only single instances, with exponential backoff, until one succeeds.
-#
-# If every eligible agent fails in this way, the job itself is broken and nothing is delayed.
-
 FAILURES_MAX: Final = 5
 """The number of consecutive failures after which an agent counts as failing."""
 BACKOFF_INITIAL_MS: Final = 1_000
@@ -49,7 +41,13 @@ class Streak:
 
 @dataclass(slots=True)
 class FailingAgents:
-    """The failure streaks of all jobs.
+    """The failure streaks of all jobs, used to back off from agents that fail every instance.
+
+    An agent with a full disk or a missing library may fail instances within milliseconds. It then
+    always has room, and would consume the whole job while healthy agents are busy. After several
+    consecutive failures it gets only single instances, with exponential backoff, until one
+    succeeds. If every eligible agent fails in this way, the job itself is broken and nothing is
+    delayed.
 
     Attributes:
         streaks: The failures since the last success, by job and agent.
