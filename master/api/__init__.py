@@ -1,1 +1,1 @@
-"""The API for operators and users, over gRPC and HTTP."""
+"""Trimast's own API for operators and users: gRPC services, HTTP routes and the web UI."""

@@ -376,12 +376,6 @@ def _digest(authorities_pem: bytes) -> bytes:
     return sha256(authorities_pem).digest() if authorities_pem else b""
 
 
-# Notifies waiting clients when another master becomes the leader.
-#
-# Waiting calls need no timers or messages. When an epoch begins, they are completed in batches,
-# because a follower may hold thousands of them and must still respond to the new leader's
-# heartbeats.
-
 WATCHERS_MAX: Final = 10_000
 BATCH: Final = 50
 """The number of calls that are completed in one event loop iteration."""
@@ -392,7 +386,11 @@ class TooManyWatchers(Exception):
 
 
 class LeaderWatch:
-    """The calls that wait for a new leader.
+    """Notifies waiting clients when another master becomes the leader.
+
+    Waiting calls need no timers or messages. When an epoch begins, they are completed in batches,
+    because a follower may hold thousands of them and must still respond to the new leader's
+    heartbeats.
 
     Args:
         epoch: Returns the latest epoch that this master has applied.

@@ -19,6 +19,8 @@ from trimast.model.ids import JobName
 from trimast.net.content import ContentMissing, read_content
 from trimast.net.grpc_channel import open_channel
 
+log = structlog.get_logger()
+
 _Context = grpc.aio.ServicerContext[Any, Any]
 
 
@@ -60,7 +62,6 @@ class ContentService(content_pb2_grpc.ContentServicer):
 
 # Replication: copies the files that unfinished jobs need to this master, and removes the rest.
 
-log = structlog.get_logger()
 
 SYNC_INTERVAL_S: Final = 60.0
 

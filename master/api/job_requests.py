@@ -215,7 +215,7 @@ def check_launchable(job: JobInfo) -> None:
     """Check the job before it is proposed, so that it cannot fail later on every agent.
 
     Raises:
-        ValueError: a field cannot be stored, or an agent would reject or misread it. The message
+        ValueError: A field cannot be stored, or an agent would reject or misread it. The message
             names the field.
     """
     error = validate_storable(job)

@@ -20,6 +20,8 @@ from trimast.net.grpc_channel import open_channel
 from trimast.net.messages import in_batches
 from trimast.process.event_loop import Slice, rest
 
+log = structlog.get_logger()
+
 LISTINGS_MAX: Final = 20
 """The maximum number of concurrent listings. Each holds its unsent rows, 8 MB for a million
 tasks.
@@ -154,8 +156,6 @@ class LeaderProxy:
             route = f"{leader_id}, through {leader_check.directory.own_id}"
             await abort(context, error.code(), f"{route}: {error.details()}")
 
-
-log = structlog.get_logger()
 
 READ_TIMEOUT_S: Final = 30.0
 """The time that a client has to read one message."""

@@ -145,12 +145,6 @@ def _position_of(record: Mapping[str, Any]) -> tuple[int, int]:
     return (index, place) if isinstance(index, int) and isinstance(place, int) else (0, 0)
 
 
-# Records the launches and resource changes of frameworks in `launches.jsonl`.
-#
-# The file is identical on all masters. There may be thousands of launches a second, so each
-# framework gets one line per log entry. A separate file keeps launches from displacing the audit
-# records of users.
-
 LAUNCHES: Final = "launches.jsonl"
 TEXT_MAX: Final = 8_000
 """The maximum number of characters in a line. Any excess starts another line."""
@@ -172,7 +166,11 @@ class _Line:
 
 
 class LaunchLog(AuditLog):
-    """The audit log for the commands of frameworks.
+    """Records the launches and resource changes of frameworks in `launches.jsonl`.
+
+    The file is identical on all masters. There may be thousands of launches a second, so each
+    framework gets one line per log entry. A separate file keeps launches from displacing the audit
+    records of users.
 
     Args:
         soon: Schedules a function to run after the current log entry has been applied.

@@ -24,6 +24,8 @@ from trimast.model.access import Grant, Level
 from trimast.model.addresses import is_loopback
 from trimast.model.identity import IdentityKind
 
+log = structlog.get_logger()
+
 _OTHERS: Final = stat.S_IRWXG | stat.S_IRWXO
 _BYTES_MAX: Final = 1024 * 1024
 _WORD: Final = re.compile(r"[^ \t\r]+")
@@ -103,8 +105,6 @@ def _parse_secrets(path: Path, text: str) -> dict[str, str]:
         raise CredentialsRefused(f"{path} has no credentials, so no client could connect")
     return found
 
-
-log = structlog.get_logger()
 
 OPEN_PATHS: Final = frozenset({"/health", "/ready", "/redirect", "/version"})
 """Endpoints that need no authentication.

@@ -28,6 +28,8 @@ from trimast.auth.own_identity import OwnIdentity
 from trimast.model.access import AuthorityRecord
 from trimast.model.identity import Identity, IdentityKind
 
+log = structlog.get_logger()
+
 
 class BadSigningRequest(ValueError):
     """A certificate signing request is invalid. The message gives the reason."""
@@ -95,8 +97,6 @@ class SigningRequest:
 #
 # A master signs its own certificate with the copy of the authority that is stored next to it.
 # Masters that were all switched off for months can therefore still reconnect.
-
-log = structlog.get_logger()
 
 
 def refresh_certificate(

@@ -41,7 +41,7 @@ def access_command_from_proto(message: pb.AccessCommand) -> AccessCommand:
     """Return the requested command. The caller fills in the new authority of a rotation.
 
     Raises:
-        BadMessage: the command is malformed or unknown.
+        BadMessage: The command is malformed or unknown.
     """
     match message.WhichOneof("what"):
         case "rotate":

@@ -32,6 +32,8 @@ from trimast.model.addresses import address_in
 from trimast.model.ids import JobName
 from trimast.process.clock import monotonic_ms
 
+log = structlog.get_logger()
+
 OPEN_MAX: Final = 100
 TIMEOUT_S: Final = 3.0
 
@@ -63,8 +65,6 @@ class Forwarder:
         finally:
             self._open -= 1
 
-
-log = structlog.get_logger()
 
 HOSTS_MAX: Final = 20_000
 CACHE_TTL_MS: Final = 60_000

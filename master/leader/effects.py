@@ -163,7 +163,7 @@ class LogAgentLoss(Value):
     """Log that an agent has disconnected, or has become unreachable.
 
     Attributes:
-        tasks: number of tasks that hold resources there.
+        tasks: The number of tasks that hold resources there.
     """
 
     agent_id: AgentId

@@ -167,7 +167,7 @@ class StateCheckRequested:
     """A framework on the SDK asks whether these tasks are still in this state.
 
     Attributes:
-        number: identifies the response.
+        number: The id that the response carries.
     """
 
     stream_id: StreamId
@@ -243,7 +243,7 @@ class ConversionRequested:
     """An operator reserves resources, or creates or destroys volumes.
 
     Attributes:
-        request: identifies the response.
+        request: The id that the response carries.
     """
 
     request: int

@@ -1,4 +1,4 @@
-"""Timeouts and intervals of a leader, in milliseconds of a monotonic clock."""
+"""The settings of a leader. Timeouts and intervals are milliseconds of a monotonic clock."""
 
 from dataclasses import dataclass
 

@@ -34,8 +34,8 @@ class OperationDelivery:
     """The unacknowledged result of an operation.
 
     Attributes:
-        again_ms: time of the next attempt.
-        attempts: number of times it was sent.
+        again_ms: The time of the next attempt.
+        attempts: The number of times it was sent.
     """
 
     uuid: bytes

@@ -1,1 +1,1 @@
-"""The Mesos APIs of a master: the v1 scheduler and operator APIs, and the pre-v1 endpoints."""
+"""The Mesos interfaces: v1 scheduler and operator APIs, pre-v1 endpoints, ZooKeeper discovery."""

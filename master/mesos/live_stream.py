@@ -18,7 +18,7 @@ CONNECTION_CHECK_S: Final = 1.0
 class LiveStream:
     """
     Args:
-        on_gone: called when the client has disconnected.
+        on_gone: Called when the client has disconnected.
     """
 
     def __init__(
@@ -42,10 +42,11 @@ class LiveStream:
         self._watching = asyncio.create_task(self._look_after())
 
     async def send(self, message: Message) -> None:
-        """
+        """Send a message to the client.
+
         Raises:
-            ConnectionError: the client has disconnected.
-            SlowReader: the client does not read.
+            ConnectionError: The client has disconnected.
+            SlowReader: The client does not read.
         """
         try:
             await self._records.write(message)

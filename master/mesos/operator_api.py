@@ -1,4 +1,4 @@
-"""Serves the v1 operator API of Mesos: `POST /api/v1`."""
+"""Serves the v1 operator API of Mesos (`POST /api/v1`) and the routes for files."""
 
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final

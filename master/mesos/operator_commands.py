@@ -36,6 +36,8 @@ from trimast.model.resource_syntax import NO_QUANTITIES, Quantities, Quantity
 from trimast.net.messages import BadMessage
 from trimast.process.clock import wall_ms
 
+log = structlog.get_logger()
+
 _Call = master_pb2.Call
 AGENT_COMMANDS: Final = frozenset(
     {_Call.DRAIN_AGENT, _Call.DEACTIVATE_AGENT, _Call.REACTIVATE_AGENT, _Call.MARK_AGENT_GONE}
@@ -82,7 +84,7 @@ HOSTNAME_CHARS_MAX: Final = 255
 
 
 def maintenance_command(call: _Call) -> ScheduleMaintenance | SetMachineMode:
-    """Raises Refusal, with the text of Mesos if it has one."""
+    """Convert a maintenance call, or raise Refusal with the message that Mesos uses, if any."""
     if call.type == _Call.UPDATE_MAINTENANCE_SCHEDULE:
         windows = call.update_maintenance_schedule.schedule.windows
         _check_number(sum(len(window.machine_ids) for window in windows))
@@ -102,10 +104,10 @@ def maintenance_command(call: _Call) -> ScheduleMaintenance | SetMachineMode:
 def changed_agents(
     state: LeaderState, command: SetMachineMode, now_ms: int
 ) -> Iterator[DrainAgent]:
-    """Drains the agents on the machines, or ends that.
+    """Yield the commands that start or stop draining the agents on the machines.
 
     Args:
-        now_ms: wall clock.
+        now_ms: The wall clock time.
     """
     machines = frozenset(command.machines)
     for agent in list(state.registry.agents.values()):
@@ -242,9 +244,6 @@ ROLE_COMMANDS: Final[
     _Call.REMOVE_QUOTA: _remove_quota,
     _Call.UPDATE_WEIGHTS: _update_weights,
 }
-
-
-log = structlog.get_logger()
 
 
 _KINDS: Final[Mapping[int, OperationKind]] = {

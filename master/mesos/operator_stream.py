@@ -44,7 +44,7 @@ class OperatorStream:
         """Serve the stream until either side closes it.
 
         Raises:
-            Refusal: the stream cannot start now.
+            Refusal: The stream cannot start now.
         """
         number, watcher = self._watch.join(content_type)
         stream = LiveStream(request, content_type, self._throttle, watcher.outbox.close)

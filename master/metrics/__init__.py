@@ -1,1 +1,1 @@
-"""Prometheus metrics of a master."""
+"""The metrics of a master: Prometheus counters, gauges and latencies, and counts per framework."""

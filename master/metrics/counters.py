@@ -1,4 +1,4 @@
-"""Prometheus metrics of a master."""
+"""The Prometheus counters and histograms of a master, updated from events and effects."""
 
 from collections.abc import Iterable
 from typing import Final

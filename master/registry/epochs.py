@@ -46,8 +46,8 @@ class RecordInternalError(Command):
     """Lets all masters refuse the same request for a while. Changes nothing in the registry.
 
     Attributes:
-        request: the digest of the request, see `master.leader.requests`.
-        master_id: the master whose log has the details.
+        request: The digest of the request, see `master.leader.requests`.
+        master_id: The master whose log has the details.
     """
 
     request: bytes

@@ -263,9 +263,9 @@ class OperationRecord(Value):
     """A completed operation whose framework has not acknowledged the result.
 
     Attributes:
-        operation: always has an id.
-        fence: log index of the command. The framework may reuse the id after acknowledging, so the
-            fence tells two operations with the same id apart.
+        operation: The operation, which always has an id.
+        fence: The log index of the command. The framework may reuse the id after acknowledging, so
+            the fence tells two operations with the same id apart.
     """
 
     framework_id: FrameworkId

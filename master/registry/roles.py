@@ -99,7 +99,7 @@ def change_from_fields(name: str, given: Mapping[str, Any]) -> SetRoles:
     """Read `weight`, `limit`, `guarantee` and `force` from a user's request.
 
     Raises:
-        ValueError: names the invalid field.
+        ValueError: A field is invalid. The message names it.
     """
     check_role(name)
     spec = load_spec(_RoleSpec, given)

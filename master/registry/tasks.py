@@ -29,8 +29,8 @@ class UpdateTaskStatus(Command):
     """Status reports of an agent about one launch. Once committed, the masters deliver them.
 
     Attributes:
-        update: the newest report.
-        earlier: older reports that arrived with it, oldest first.
+        update: The newest report.
+        earlier: Older reports that arrived with it, oldest first.
     """
 
     update: StatusUpdate
@@ -102,11 +102,11 @@ class MarkTaskGone(Command):
 
 
 class AcknowledgeStatusUpdate(Command):
-    """The framework has received a report, so the registry forgets it.
+    """Drops a report from the registry, because the framework has received it.
 
     Attributes:
-        covers_earlier: also forget earlier reports about the task; they were sent before this one
-            on the same stream.
+        covers_earlier: Whether to drop earlier reports about the task too, because they were sent
+            before this one on the same stream.
     """
 
     framework_id: FrameworkId

@@ -45,7 +45,7 @@ def validate_supported(command: Command, versions: Mapping[str, int | None]) -> 
     """Return an error that names a master that may not support the command, or None if all do.
 
     Args:
-        versions: the command version of each master; None if it has not reported one.
+        versions: The command version of each master, or None if it has not reported one.
     """
     for master_id, version in versions.items():
         if version is None:

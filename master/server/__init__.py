@@ -1,1 +1,1 @@
-"""The master process around its cores: leadership, the replicated log, and client streams."""
+"""The master's I/O layer: leadership, the registry's log, peers, and the streams of clients."""

@@ -50,10 +50,8 @@ from trimast.process.clock import monotonic_ms, wall_ms
 from trimast.process.core_runner import CoreRunner
 from trimast.process.fatal import abort_after_failure
 
-# Briefly delays bursts of proposals, so that they share a log entry (group commit).
-#
-# An entry costs the masters more than the commands in it do. A single proposal is forwarded
-# immediately.
+log = structlog.get_logger()
+
 
 ItemT = TypeVar("ItemT")
 
@@ -70,7 +68,10 @@ PER_ITERATION_MAX: Final = 100
 
 
 class ProposalBatcher(Generic[ItemT]):
-    """A queue that groups proposals into batches.
+    """Briefly delays bursts of proposals, so that they share a log entry (group commit).
+
+    An entry costs the masters more than the commands in it do. A single proposal is forwarded
+    immediately.
 
     Args:
         forward: Receives all items in order, either immediately or after a delay.
@@ -109,11 +110,6 @@ class ProposalBatcher(Generic[ItemT]):
             self._send(self._waiting.popleft())
 
 
-# Remembers requests that caused an internal error, and refuses them for a while.
-#
-# A client that mistakes its closed connection for a failover retries the request. Without this
-# quarantine, the request would crash one leader after another.
-
 REFUSED_FOR_MS: Final = 600_000
 REQUESTS_MAX: Final = 1_000
 
@@ -125,7 +121,11 @@ def name_in_log(digest: bytes) -> str:
 
 @dataclass(slots=True)
 class RefusedRequests:
-    """The quarantined requests. They come from the replicated log, so all masters agree on them."""
+    """Remembers requests that caused an internal error, and refuses them for a while.
+
+    A client that mistakes its closed connection for a failover retries the request. Without this
+    quarantine, the request would crash one leader after another.
+    """
 
     _errors: dict[bytes, tuple[RecordInternalError, int]] = field(default_factory=dict)
 
@@ -160,8 +160,6 @@ class RefusedRequests:
             f" {left_ms // 1000} s"
         )
 
-
-log = structlog.get_logger()
 
 JOB_SUSPENSION_S: Final = 600
 """A leader that fails twice within this time suspends job placement for the same time."""

@@ -66,8 +66,8 @@ def command_to_bytes(entry: Entry) -> bytes:
     """Return the bytes of an entry in the log.
 
     Raises:
-        OverflowError: an integer does not fit into 64 bits.
-        UnicodeEncodeError: a string has a lone surrogate.
+        OverflowError: An integer does not fit into 64 bits.
+        UnicodeEncodeError: A string has a lone surrogate.
     """
     return _encode(entry)
 
@@ -76,7 +76,7 @@ def command_from_bytes(data: bytes) -> Entry:
     """Return the entry that `data` encodes.
 
     Raises:
-        BadMessage: it is not a command that this release knows.
+        BadMessage: The data is not a command that this release knows.
     """
     try:
         entry = Entry(*astuple(_decode_entry(data)))
@@ -213,8 +213,8 @@ class SnapshotDecoder:
     """Builds a registry from the chunks of a snapshot.
 
     Attributes:
-        state: built from the chunks so far.
-        is_whole: the last chunk was read.
+        state: The registry built from the chunks so far.
+        is_complete: Whether the last chunk was read.
     """
 
     def __init__(self) -> None:
@@ -226,7 +226,7 @@ class SnapshotDecoder:
         """Add the records of the next chunk to the state.
 
         Raises:
-            BadMessage: it is not part of a snapshot that this release knows.
+            BadMessage: The chunk is not part of a snapshot that this release knows.
         """
         if self.is_whole:
             raise BadMessage("data after the end of a registry snapshot")
@@ -356,7 +356,7 @@ def _intern_variables(task: TaskInfo) -> None:
 
 
 def _is_small(resources: Resources) -> bool:
-    """Return whether the resources may be cached, which keeps them after their task has ended."""
+    """Return whether the resources may be cached, which keeps them after their task is gone."""
     if resources.ranges or resources.sets:
         return False
     return sum(len(name) for name, _ in resources.scalars) <= _CACHED_NAME_CHARS_MAX

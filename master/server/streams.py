@@ -155,11 +155,11 @@ class Streams(Generic[OutT]):
         """Handle incoming messages, and yield outgoing ones, until either side closes the stream.
 
         Args:
-            on_request: called with each incoming message; may raise to end the stream.
+            on_request: Called with each incoming message; may raise to end the stream.
 
         Raises:
-            SlowReader: the client does not read.
-            Exception: raised by `on_request`.
+            SlowReader: The client does not read.
+            Exception: Whatever `on_request` raises.
         """
         outbox: Outbox[OutT] = Outbox()
         self._outboxes[number] = outbox
@@ -188,11 +188,6 @@ class Streams(Generic[OutT]):
             outbox.close()
 
 
-# Closes streams of agents and frameworks that send no first message.
-#
-# Each open stream counts towards the limit of its kind (`CallLimits`). Clients that open streams
-# without using them must not lock out others.
-
 FIRST_MESSAGE_TIMEOUT_S: Final = 10.0
 
 
@@ -209,7 +204,10 @@ class IdleStreamError(Exception):
 
 
 class IdleStreams:
-    """The open streams of one kind that have not sent a first message, oldest first.
+    """Closes streams of agents and frameworks that send no first message.
+
+    Each open stream counts towards the limit of its kind (`CallLimits`). Clients that open streams
+    without using them must not lock out others.
 
     Args:
         first_message: The name of the expected message, for error messages.

@@ -1,1 +1,1 @@
-"""Read-only views of the cluster's state for operators."""
+"""Read-only views of the cluster's state for listings, events, explanations and discovery."""

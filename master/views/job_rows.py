@@ -1,4 +1,4 @@
-"""The rows of job listings."""
+"""Views of jobs: the rows of listings, details, explanations and warnings."""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator

@@ -115,13 +115,6 @@ class Flusher:
             self._thread.start(marker)
 
 
-# Writes and syncs the log in a dedicated thread, with low latency.
-#
-# Every commit waits for this thread. An executor and a future would cost three event loop
-# iterations and several locks. Instead, a queue carries requests to the thread, and an eventfd
-# wakes the loop.
-
-
 def perform_flush(flush: Flush) -> float:
     """Write and sync, and return the duration in seconds. Raises `OSError` on failure."""
     began_s = time.monotonic()
@@ -130,6 +123,13 @@ def perform_flush(flush: Flush) -> float:
 
 
 class DiskThread:
+    """Writes and syncs the log in a dedicated thread, with low latency.
+
+    Every commit waits for this thread. An executor and a future would cost three event loop
+    iterations and several locks. Instead, a queue carries requests to the thread, and an eventfd
+    wakes the loop.
+    """
+
     def __init__(self, name: str, on_end: Callable[[Flush, float | Exception], None]) -> None:
         """Start the thread.
 
@@ -232,14 +232,6 @@ class JobThread:
             self._on_end(job, error)
 
 
-# Decides whether the log is synced in a thread or on the event loop.
-#
-# With a fast disk, two thread switches take longer than the sync itself. But a sync on the event
-# loop blocks heartbeats and elections, and any disk may hang. So only one follower may sync on its
-# event loop, and only while all replicas are connected: if it hangs, the leader still has a quorum.
-# One follower is enough for low latency, because together with the leader it forms a quorum of
-# three replicas.
-
 _FAST_S: Final = 0.001
 _STALL_S: Final = 0.005
 _RECENT: Final = 15
@@ -247,6 +239,15 @@ _FAST_SYNCS_AFTER_STALL: Final = 1_000
 
 
 class SyncPlacement:
+    """Decides whether the log is synced in a thread or on the event loop.
+
+    With a fast disk, two thread switches take longer than the sync itself. But a sync on the event
+    loop blocks heartbeats and elections, and any disk may hang. So only one follower may sync on
+    its event loop, and only while all replicas are connected: if it hangs, the leader still has a
+    quorum. One follower is enough for low latency, because together with the leader it forms a
+    quorum of three replicas.
+    """
+
     def __init__(self, replica_id: str) -> None:
         self._replica_id = replica_id
         self._recent: deque[float] = deque(maxlen=_RECENT)

@@ -246,16 +246,14 @@ class Participation:
         self._links.close_session(peer)
 
 
-# Moves a replica to the next configuration: drops void entries, then stores the configuration.
-#
-# The order matters. Terms continue in the next configuration, so an entry after the seal could
-# later be mistaken for the new leader's entry with the same index and term. Raft relies on such
-# entries being equal (log matching; Ongaro, "Consensus: Bridging Theory and Practice", 2014,
-# section 3.5).
-
-
 class ConfigurationSwitch:
-    """The switch to the next configuration. After a crash, the committed seal triggers it again."""
+    """Moves a replica to the next configuration: drops void entries, then stores the configuration.
+
+    The order matters. Terms continue in the next configuration, so an entry after the seal could
+    later be mistaken for the new leader's entry with the same index and term. Raft relies on such
+    entries being equal (log matching; Ongaro, "Consensus: Bridging Theory and Practice", 2014,
+    section 3.5).
+    """
 
     def __init__(self, membership: MembershipStore, wal: Wal) -> None:
         self._membership = membership

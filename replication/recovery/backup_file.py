@@ -185,11 +185,11 @@ def write_backup(
     """Write the file atomically. Durable on return.
 
     Args:
-        on_progress: called after each part with the number of bytes so far.
+        on_progress: Called after each part with the number of bytes so far.
 
     Raises:
-        BackupRefused: the file exists already.
-        OSError: it cannot be written; a partial file is removed.
+        BackupRefused: The file exists already.
+        OSError: The file cannot be written; a partial file is removed.
     """
     if path.exists() and not overwrite:
         raise BackupRefused(f"{path} already exists; name another file, or use --force")

@@ -76,7 +76,7 @@ class DataDirectory:
         """Create the directory if it does not exist, and lock it.
 
         Raises:
-            DataDirectoryRefused: it cannot be used, or is in use.
+            DataDirectoryRefused: The directory cannot be used, or is in use.
         """
         try:
             path.mkdir(parents=True, exist_ok=True)

@@ -41,7 +41,7 @@ class Identity(Struct, frozen=True):
     """The replica that a directory belongs to.
 
     Attributes:
-        starts: how many times a replica was started from this directory, this start included.
+        starts: How many times a replica was started from this directory, this start included.
     """
 
     cluster_id: str
@@ -69,8 +69,8 @@ class IdentityFile:
         """Write the identity of a new directory, or check that of an old one, and count the start.
 
         Raises:
-            DataDirectoryRefused: it belongs to another replica, is damaged, or is no data
-                directory.
+            DataDirectoryRefused: The directory belongs to another replica, is damaged, or is not
+                a data directory.
         """
         try:
             if IDENTITY_FILE in directory.names():
@@ -104,7 +104,7 @@ def read_identity(directory: Directory) -> Identity:
     """Read the identity and change nothing.
 
     Raises:
-        DataDirectoryRefused: there is none, or it cannot be read.
+        DataDirectoryRefused: The identity file is missing or unreadable.
     """
     if IDENTITY_FILE not in directory.names():
         raise DataDirectoryRefused(f"there is no {IDENTITY_FILE!r}: not a data directory")
@@ -143,7 +143,7 @@ def check_format(directory: Directory) -> None:
     A missing or damaged identity is not reported here, but by the code that opens the directory.
 
     Raises:
-        DataFormatUnsupported: it has another format.
+        DataFormatUnsupported: The directory has another format.
     """
     with suppress(OSError, CheckedFileDamaged):
         _check_format(read_checked(directory, IDENTITY_FILE))

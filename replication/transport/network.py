@@ -447,16 +447,14 @@ class Dialer:
         return session.peer is not None
 
 
-# Accepts connections to the Raft link.
-#
-# `asyncio.Server` would do, but in Python 3.11 it leaks connections that it accepts while it
-# closes.
-
 _PAUSE_S: Final = 0.1
 
 
 class Listener:
-    """A TCP listener.
+    """Accepts connections to the Raft link.
+
+    `asyncio.Server` would do, but in Python 3.11 it leaks connections that it accepts while it
+    closes.
 
     Args:
         new_protocol: Called for each accepted connection.

@@ -184,10 +184,6 @@ async def _read_error(response: ClientResponse) -> str:
         return f"the agent responded with {response.status}"
 
 
-# Serves `GET /download`, which streams a sandbox file from its agent at the client's pace.
-#
-# Browsers may be unable to reach the agents. The master stores no part of the file.
-
 DOWNLOADS_MAX: Final = 20
 AGENT_TIMEOUT: Final = ClientTimeout(total=None, sock_connect=5, sock_read=60)
 READER_TIMEOUT_S: Final = 60.0
@@ -195,6 +191,11 @@ REQUIRED_PARAMS: Final = ("agent_id", "framework_id", "id", "path")
 
 
 class DownloadRoute:
+    """Serves `GET /download`, which streams a sandbox file from its agent at the client's pace.
+
+    Browsers may be unable to reach the agents. The master stores no part of the file.
+    """
+
     def __init__(self, agents: AgentProxy) -> None:
         self._agents = agents
         self._in_flight = 0

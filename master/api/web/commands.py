@@ -22,6 +22,8 @@ from trimast.auth.principal import current_principal
 from trimast.model.access import Verb
 from trimast.model.encodable import is_encodable
 
+log = structlog.get_logger()
+
 KILL_DELAY_S: Final = 0.1
 """The time allowed for sending the response before the process is killed."""
 
@@ -71,8 +73,6 @@ def _is_owner(transport: asyncio.BaseTransport | None) -> bool:
     uid = ConnectionOwners().uid(peer[:2], transport.get_extra_info("sockname")[:2])
     return uid in allowed_uids(())
 
-
-log = structlog.get_logger()
 
 ACTION_REASON: Final = "on the web page"
 

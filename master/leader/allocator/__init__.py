@@ -1,1 +1,1 @@
-"""Decides which framework is offered which resources."""
+"""The allocator: offer accounting, the role tree, and the choice of who gets free resources."""

@@ -214,7 +214,7 @@ class Allocator:
         Otherwise a framework with a small share could keep an agent forever, without using it.
 
         Args:
-            checks_max: approximate limit of participant and agent pairs to examine. Call again
+            checks_max: Roughly how many participant and agent pairs to examine. Call again
                 while there are candidates.
         """
         allocations: list[Allocation] = []

@@ -301,7 +301,8 @@ def signed_offer_id(name: str, recipient: Participant, agent_id: AgentId, secret
 
     Args:
         name: A name that is unique in the cluster.
-        secret: b"" in a cluster without an authority, where frameworks trust each other.
+        secret: The signing key. It is b"" in a cluster without an authority, where frameworks trust
+            each other.
     """
     return OfferId(f"{name}-{_sign(name, recipient, agent_id, secret)}")
 

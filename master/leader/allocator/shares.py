@@ -17,7 +17,7 @@ def dominant_share(held: Iterable[tuple[str, int]], cluster: Mapping[str, int]) 
     Source: Ghodsi et al., "Dominant Resource Fairness", NSDI 2011, section 4.
 
     Args:
-        held, cluster: thousandths by the name of the resource.
+        held, cluster: Amounts in thousandths, by resource name.
     """
     share = 0
     for name, milli in held:

@@ -1,4 +1,4 @@
-"""Starts the runs of cron jobs that are due, within the owner's job limits."""
+"""Starts the runs of cron jobs that are due, and computes a user's job limits."""
 
 from typing import Final
 

@@ -1,1 +1,1 @@
-"""Jobs in the registry: the queue, and the progress of each job."""
+"""Jobs in the registry: their records, and the commands that submit, start and finish them."""
