@@ -41,7 +41,7 @@ from master.server.leader_check import LeaderCheck, transfer_before_shutdown
 from master.server.leadership import Leadership
 from master.server.operator_requests import OperatorRequests
 from master.server.partitioned_agents import transfer_when_partitioned
-from master.server.peers import Directory
+from master.server.peers import PeerDirectory
 from master.server.registry_log import RegistryLog
 from master.server.replication_settings import named_masters, persist_members, replication_config
 from master.server.streams import Streams
@@ -106,7 +106,7 @@ async def run_master(config: MasterConfig) -> None:
     registry_log = RegistryLog()
     access = MasterAccess(config, lambda: registry_log.state.access, prometheus)
     registry_log.applied = access.on_applied
-    registry_log.launched = access.launch_log.note_launch
+    registry_log.launched = access.launch_log.record_launch
     registry_log.before_snapshot = access.before_snapshot
     metrics = MasterMetrics(prometheus, registry_log.state)
     throttle = Throttle()
@@ -126,9 +126,9 @@ async def run_master(config: MasterConfig) -> None:
         observer=metrics,
     )
     # Set this after the start, so that restoring the master's own snapshot does not trigger it.
-    registry_log.replaced = lambda index: access.note_snapshot(index, wall_ms())
+    registry_log.replaced = lambda index: access.record_snapshot(index, wall_ms())
     access.revoked = replicated_log.close_revoked_sessions
-    directory = Directory(
+    directory = PeerDirectory(
         own_id,
         named_masters(config),
         lambda: replicated_log.membership().configuration,
@@ -252,8 +252,8 @@ async def run_master(config: MasterConfig) -> None:
         forwarding,
     ).mount(app)
     zookeeper = ZooKeeperServer(access.users, throttle, prometheus)
-    publishing = LeaderPublisher(leader_check, registry_log.state, zookeeper)
-    on_epoch.append(publishing.epoch_begun)
+    publisher = LeaderPublisher(leader_check, registry_log.state, zookeeper)
+    on_epoch.append(publisher.epoch_begun)
     http = HttpServer(
         app,
         host=config.host,
@@ -281,7 +281,7 @@ async def run_master(config: MasterConfig) -> None:
         systemd.ready()
         background_tasks = [
             start_critical_task(transfer_when_partitioned(leader_check)),
-            start_critical_task(access.keep(leadership.submit)),
+            start_critical_task(access.run(leadership.submit)),
             start_critical_task(
                 sync_content_periodically(
                     content, lambda: registry_log.state.jobs.records, directory
@@ -293,7 +293,7 @@ async def run_master(config: MasterConfig) -> None:
                 start_critical_task(persist_members(config.identity, directory))
             )
         if config.zookeeper_port is not None:
-            background_tasks.append(start_critical_task(publishing.keep()))
+            background_tasks.append(start_critical_task(publisher.run()))
         await stopped.wait()
         for task in background_tasks:
             task.cancel()

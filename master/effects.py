@@ -52,7 +52,7 @@ class EffectPerformer:
                     agent_id=effect.agent_id,
                     kind=effect.kind,
                     resources=effect.resources,
-                    why=effect.error,
+                    reason=effect.error,
                 )
             case fx.LogAgentLoss():
                 log.warning(
@@ -60,7 +60,7 @@ class EffectPerformer:
                     agent_id=effect.agent_id,
                     hostname=effect.hostname,
                     tasks=effect.tasks,
-                    why=effect.why,
+                    reason=effect.reason,
                 )
             case fx.CloseAgentLink():
                 log.info("agent_link_closed", reason=effect.reason)
@@ -80,7 +80,7 @@ class EffectPerformer:
                 log.info("framework_stream_closed", error=effect.error)
                 self.streams.put(effect.stream_id, effect)
                 self.streams.close(effect.stream_id)
-            case fx.AnswerOperator():
+            case fx.RespondToOperator():
                 self.operator_requests.resolve(effect)
             case fx.CountOffers():
                 pass  # Only counted by the metrics.

@@ -152,8 +152,9 @@ class LeadershipListener(Protocol):
     """Receives leadership changes in the event loop iteration that causes them."""
 
     def leadership_gained(self, term: int) -> None:
-        """Start leading. An entry of this term is committed and applied, so the state is
-        current.
+        """Start leading.
+
+        An entry of this term is committed and applied, so the state is current.
         """
 
     def leadership_lost(self, term: int) -> None:

@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import Final
 
-from master.registry.jobs.lifecycle import End, EndedAttempt, Result, next_step
+from master.registry.jobs.lifecycle import AttemptOutcome, FinishedAttempt, Result, next_step
 from master.registry.jobs.records import Instance, StopReason
 from trimast.model.ids import AgentId
 from trimast.model.jobs.parser import job_from_fields
@@ -14,11 +14,11 @@ PAGE: Final = Path(__file__).parent.parent / "docs" / "states.md"
 _BATCH: Final = job_from_fields({"name": "j", "command": ["x"], "retries": 1})
 _SERVICE: Final = job_from_fields({"name": "j", "command": ["x"], "service": True})
 _ENDS: Final = {
-    End.SUCCEEDED: "It finished with exit code 0",
-    End.FAILED: "It failed",
-    End.KILLED: "A user killed its task",
-    End.LOST: "It did not start, or its agent was lost",
-    End.INVALID: "The agent refused the task as invalid",
+    AttemptOutcome.SUCCEEDED: "It finished with exit code 0",
+    AttemptOutcome.FAILED: "It failed",
+    AttemptOutcome.KILLED: "A user killed its task",
+    AttemptOutcome.LOST: "It did not start, or its agent was lost",
+    AttemptOutcome.INVALID: "The agent refused the task as invalid",
 }
 
 
@@ -75,13 +75,15 @@ def _terminal_states() -> str:
 def _instance_rows() -> str:
     rows = [_row(text, Instance(0), end) for end, text in _ENDS.items()]
     again = Instance(0, failures=1)
-    rows.insert(2, _row("It failed again", again, End.FAILED))
+    rows.insert(2, _row("It failed again", again, AttemptOutcome.FAILED))
     moved = Instance(0, stopping=StopReason.DRAINED)
-    return "\n".join([*rows, _row("The masters stopped it, to move it", moved, End.KILLED)])
+    return "\n".join(
+        [*rows, _row("The masters stopped it, to move it", moved, AttemptOutcome.KILLED)]
+    )
 
 
-def _row(text: str, instance: Instance, end: End) -> str:
-    ended = EndedAttempt(end, AgentId("a1"), ran_ms=10, at_ms=0)
+def _row(text: str, instance: Instance, end: AttemptOutcome) -> str:
+    ended = FinishedAttempt(end, AgentId("a1"), ran_ms=10, at_ms=0)
     steps = [next_step(job, 0, instance, ended) for job in (_BATCH, _SERVICE)]
     return f"| {text} | {' | '.join(map(_step, steps))} |"
 

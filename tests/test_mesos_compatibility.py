@@ -22,7 +22,7 @@ from master.registry.state import RegistryState
 from master.server.health import add_health_routes
 from master.server.leader_check import LeaderCheck
 from master.server.operator_requests import OperatorRequests
-from master.server.peers import Directory, MasterAddress
+from master.server.peers import MasterAddress, PeerDirectory
 from master.server.streams import Streams
 from protos.mesos.v1.master import master_pb2
 from protos.mesos.v1.scheduler import scheduler_pb2
@@ -96,7 +96,7 @@ def test_every_path_is_in_the_table_and_no_other() -> None:
 async def mounted() -> set[str]:
     """The endpoints without their optional prefixes and suffixes."""
     nobody: Any = None
-    directory = Directory(
+    directory = PeerDirectory(
         MasterId("m1"), {MasterId("m1"): MasterAddress("", "", "")}, lambda: BLANK
     )
     leader_check = LeaderCheck(nobody, directory, nobody)

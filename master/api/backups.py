@@ -43,7 +43,7 @@ class LogPosition:
 
 
 class BackupSender:
-    """A sender of registry backups.
+    """Streams backups of the registry to operators.
 
     Args:
         position: Returns the current log position of the registry.

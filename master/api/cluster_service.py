@@ -14,7 +14,7 @@ from master.api.backups import BackupSender
 from master.api.listings import LeaderProxy, ListingSender, RowSource, message_of
 from master.api.membership import change_members, members_reply
 from master.api.offer_explanations import explain_offers
-from master.leader.effects import AnswerOperator
+from master.leader.effects import RespondToOperator
 from master.leader.events import CommandRequested, LeaderEvent, PauseRequested
 from master.registry.command import Command
 from master.registry.epochs import ConfirmQuorum
@@ -333,9 +333,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
         return self._leader_check.leadership.leader is not None
 
     async def _confirm_leading(self) -> bool:
-        """Return whether a quorum confirms that this master is the leader, so that its state is
-        current.
-        """
+        """Return whether a quorum confirms this master's leadership, so its state is current."""
         if not self._is_leader:
             return False
         return await self._leader_check.is_confirmed()
@@ -344,7 +342,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
     def _applied_index(self) -> int:
         return self._leader_check.replicated_log.status().applied_index
 
-    async def _commit(self, command: Command, context: _Context) -> AnswerOperator:
+    async def _commit(self, command: Command, context: _Context) -> RespondToOperator:
         """Commit a command, or abort the call with the reason."""
         return await self._submit(lambda number: CommandRequested(number, command), context)
 
@@ -357,11 +355,11 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
 
     async def _submit(
         self, event: Callable[[int], LeaderEvent], context: _Context
-    ) -> AnswerOperator:
+    ) -> RespondToOperator:
         """Submit an event with a new request number and return the response, or abort the call."""
         leader = await self._leader_check.leader_or_redirect(context)
         try:
-            response = await self._operator_requests.ask(leader, event)
+            response = await self._operator_requests.execute(leader, event)
         except LeadershipLost as lost:
             await abort(context, grpc.StatusCode.UNAVAILABLE, str(lost))
         if isinstance(response.outcome, Refused):

@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry, Gauge
 
 from master.api.content_store import ContentStore, NoSpace, budget_for, find_references
 from master.registry.jobs.records import JobRecord
-from master.server.peers import Directory
+from master.server.peers import PeerDirectory
 from protos.trimast.v1 import content_pb2, content_pb2_grpc
 from trimast.auth.access_log import record_refused
 from trimast.auth.principal import current_principal
@@ -67,7 +67,7 @@ SYNC_INTERVAL_S: Final = 60.0
 
 
 async def sync_content_periodically(
-    store: ContentStore, jobs: Callable[[], Mapping[JobName, JobRecord]], directory: Directory
+    store: ContentStore, jobs: Callable[[], Mapping[JobName, JobRecord]], directory: PeerDirectory
 ) -> None:
     """Synchronize the content store periodically until cancelled."""
     while True:
@@ -79,7 +79,7 @@ async def sync_content_periodically(
 
 
 async def sync_content(
-    store: ContentStore, jobs: Mapping[JobName, JobRecord], directory: Directory
+    store: ContentStore, jobs: Mapping[JobName, JobRecord], directory: PeerDirectory
 ) -> None:
     """Copy missing files from other masters, and remove unused files.
 
@@ -91,7 +91,7 @@ async def sync_content(
     await asyncio.to_thread(store.collect, needed)
 
 
-async def _copy(store: ContentStore, sha256: str, directory: Directory) -> None:
+async def _copy(store: ContentStore, sha256: str, directory: PeerDirectory) -> None:
     others: dict[str, grpc.aio.Channel] = {
         master_id: open_channel(master.grpc, directory.identity)
         for master_id, master in directory.masters.items()

@@ -31,7 +31,7 @@ from trimast.model.ids import JobName
 from trimast.net.content import CONTENT_BYTES_MAX, PIECE_BYTES
 
 ALL_BYTES_MAX: Final = 1024 * 1024 * 1024
-CLIENT_BYTES_MAX: Final = ALL_BYTES_MAX // 4
+USER_BYTES_MAX: Final = ALL_BYTES_MAX // 4
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,13 +39,13 @@ class ContentBudget:
     """The storage limits that apply to an upload.
 
     Attributes:
-        client: The user who owns the jobs that the files are for.
-        client_bytes: The limit for that user's files.
+        user: The user who owns the jobs that the files are for.
+        user_bytes: The limit for that user's files.
         bytes: The limit for the files of all users together, as it applies to this user.
     """
 
-    client: str
-    client_bytes: int
+    user: str
+    user_bytes: int
     bytes: int
 
 
@@ -54,8 +54,8 @@ REPLICA_BUDGET: Final = ContentBudget("", ALL_BYTES_MAX, ALL_BYTES_MAX)
 
 
 def budget_for(principal: Principal) -> ContentBudget:
-    client_bytes = CLIENT_BYTES_MAX if is_limited(principal) else ALL_BYTES_MAX
-    return ContentBudget(principal.by, client_bytes, usable_limit(principal, ALL_BYTES_MAX))
+    user_bytes = USER_BYTES_MAX if is_limited(principal) else ALL_BYTES_MAX
+    return ContentBudget(principal.by, user_bytes, usable_limit(principal, ALL_BYTES_MAX))
 
 
 JOBS_PER_BATCH: Final = 1_000
@@ -75,16 +75,16 @@ class ContentReferences:
 
 
 async def find_references(jobs: Mapping[JobName, JobRecord]) -> ContentReferences:
-    needs = ContentReferences()
+    references = ContentReferences()
     for number, job in enumerate(list(jobs.values())):
         for sha256 in _content_of(job):
-            latest_ms = needs.submitted_ms.get(sha256, 0)
-            needs.submitted_ms[sha256] = max(latest_ms, job.submitted_at_ms)
+            latest_ms = references.submitted_ms.get(sha256, 0)
+            references.submitted_ms[sha256] = max(latest_ms, job.submitted_at_ms)
             if job.ended_at_ms is None:
-                needs.owners.setdefault(sha256, set()).add(job.owner)
+                references.owners.setdefault(sha256, set()).add(job.owner)
         if number % JOBS_PER_BATCH == 0:
             await asyncio.sleep(0)
-    return needs
+    return references
 
 
 def _content_of(job: JobRecord) -> Iterator[str]:
@@ -144,7 +144,7 @@ class ContentStore:
     ) -> str:
         """Store a file and return its SHA-256. Raise NoSpace or OSError if it cannot be stored."""
         partial_path = self._directory / f".{uuid.uuid4().hex}"
-        digest, size, client = hashlib.sha256(), 0, budget.client
+        digest, size, user = hashlib.sha256(), 0, budget.user
         file = os.open(partial_path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
 
         def write(chunk: bytes) -> None:
@@ -159,20 +159,20 @@ class ContentStore:
                 await self._make_room(size, len(chunk), budget)
                 size += len(chunk)
                 self.held_bytes += len(chunk)
-                self._uploading[client] += len(chunk)
-                self._charged[client] += len(chunk)
+                self._uploading[user] += len(chunk)
+                self._charged[user] += len(chunk)
                 await asyncio.to_thread(write, chunk)
             await asyncio.to_thread(os.fsync, file)
             async with self._counting:
                 partial_path.rename(self._directory / digest.hexdigest())
-                self._record_upload(digest.hexdigest(), client)
+                self._record_upload(digest.hexdigest(), user)
         except BaseException:
             self.held_bytes -= size
-            self._charged[client] -= size
+            self._charged[user] -= size
             partial_path.unlink(missing_ok=True)
             raise
         finally:
-            self._uploading[client] -= size
+            self._uploading[user] -= size
             os.close(file)
         return digest.hexdigest()
 
@@ -215,10 +215,10 @@ class ContentStore:
                 with suppress(FileNotFoundError):  # The upload has completed or failed.
                     yield entry.name, entry.stat()
 
-    def _record_upload(self, sha256: str, client: str) -> None:
+    def _record_upload(self, sha256: str, user: str) -> None:
         now_s = time.time()
         self._uploads.pop(sha256, None)
-        self._uploads[sha256] = client, now_s
+        self._uploads[sha256] = user, now_s
         for oldest, (_, sent_s) in list(islice(self._uploads.items(), 2)):
             if sent_s < now_s - SUBMITTED_WITHIN_S:
                 del self._uploads[oldest]
@@ -235,22 +235,22 @@ class ContentStore:
                 f"the files of a job may have {CONTENT_BYTES_MAX >> 20} MiB in all; put larger ones"
                 " into a directory that the agents share, or name them with `uris`"
             )
-        client, counts = budget.client, self._counts
-        is_over = self._charged[client] + more > budget.client_bytes
-        if is_over or self._excess(size, more, budget) > 0:
+        user, counts = budget.user, self._counts
+        is_exceeded = self._charged[user] + more > budget.user_bytes
+        if is_exceeded or self._excess(size, more, budget) > 0:
             async with self._counting:
                 # Another upload may have recounted in the meantime.
                 if counts == self._counts or self._excess(size, more, budget) > 0:
                     await self._evict_unused(size, more, budget)
-        if self._charged[client] + more > budget.client_bytes:
+        if self._charged[user] + more > budget.user_bytes:
             raise NoSpace(
-                f"the files for open jobs of {client} take {_mib(self._charged[client] - size)},"
-                f" this one at least {_mib(size + more)}, and {_mib(budget.client_bytes)} are"
+                f"the files for open jobs of {user} take {_mib(self._charged[user] - size)},"
+                f" this one at least {_mib(size + more)}, and {_mib(budget.user_bytes)} are"
                 " allowed"
             )
         if self.held_bytes + more > budget.bytes:
             raise NoSpace(
-                "the masters have no space for more files: those for open jobs of all clients take"
+                "the masters have no space for more files: those for open jobs of all users take"
                 f" {_mib(self.held_bytes - size)}, and {_mib(budget.bytes)} are allowed"
             )
         if self._excess(size, more, budget) > 0:
@@ -264,7 +264,7 @@ class ContentStore:
     async def _evict_unused(self, size: int, more: int, budget: ContentBudget) -> None:
         """Recount the bytes charged to each user, and evict unused files if space is short."""
         self._counts += 1
-        needs = await find_references(self._jobs())
+        references = await find_references(self._jobs())
         files = await asyncio.to_thread(lambda: list(self._files()))
         charged, unused = Counter(self._uploading), list[tuple[float, str, int]]()
         held = charged.total()
@@ -272,9 +272,9 @@ class ContentStore:
             if name.startswith("."):
                 continue
             held += file_stat.st_size
-            clients = needs.owners.get(name, set()) | self._pending_uploader(name, needs)
-            charged.update(dict.fromkeys(clients, file_stat.st_size))
-            if not clients:
+            users = references.owners.get(name, set()) | self._pending_uploader(name, references)
+            charged.update(dict.fromkeys(users, file_stat.st_size))
+            if not users:
                 unused.append((file_stat.st_mtime, name, file_stat.st_size))
         self._charged, self.held_bytes = charged, held
         excess = self._excess(size, more, budget)
@@ -283,12 +283,12 @@ class ContentStore:
             excess += CONTENT_BYTES_MAX - size - more
             self.held_bytes -= await asyncio.to_thread(self._remove, sorted(unused), excess)
 
-    def _pending_uploader(self, sha256: str, needs: ContentReferences) -> set[str]:
+    def _pending_uploader(self, sha256: str, references: ContentReferences) -> set[str]:
         """Return the user who has just uploaded the file and not yet submitted its job, if any."""
-        client, sent_s = self._uploads.get(sha256, ("", 0.0))
+        user, sent_s = self._uploads.get(sha256, ("", 0.0))
         is_new = time.time() < sent_s + SUBMITTED_WITHIN_S
-        is_submitted = needs.submitted_ms.get(sha256, 0) >= sent_s * 1000
-        return {client} if is_new and not is_submitted else set()
+        is_submitted = references.submitted_ms.get(sha256, 0) >= sent_s * 1000
+        return {user} if is_new and not is_submitted else set()
 
     def _remove(self, oldest_first: Iterable[tuple[float, str, int]], excess: int) -> int:
         """Remove files until `excess` bytes are freed, and return the number of bytes removed."""

@@ -71,18 +71,18 @@ class JobRequests:
         log.info("job_submitted", job=job.name, instances=job.count)
         return job.name
 
-    async def order(self, leader: ActiveLeader, name: str, order: str, why: str) -> None:
-        if order not in {known.value for known in JobAction}:
+    async def control(self, leader: ActiveLeader, name: str, action: str, reason: str) -> None:
+        if action not in {known.value for known in JobAction}:
             known = ", ".join(known.value for known in JobAction)
-            raise JobRefused(RefusalReason.INVALID, f"unknown action {order!r}; use {known}")
-        if len(why) > REASON_CHARS_MAX:
+            raise JobRefused(RefusalReason.INVALID, f"unknown action {action!r}; use {known}")
+        if len(reason) > REASON_CHARS_MAX:
             message = f"why: has more than {REASON_CHARS_MAX} characters"
             raise JobRefused(RefusalReason.INVALID, message)
-        if order == JobAction.RESTART and self.find(leader, name).ended_at_ms is not None:
+        if action == JobAction.RESTART and self.find(leader, name).ended_at_ms is not None:
             message = f"{name} has finished, so it cannot be restarted: submit it again"
             raise JobRefused(RefusalReason.NOTHING_TO_DO, message)
-        await self._commit(leader, ControlJob(JobName(name), JobAction(order), why))
-        log.info("job_action_requested", job=name, action=order, reason=why)
+        await self._commit(leader, ControlJob(JobName(name), JobAction(action), reason))
+        log.info("job_action_requested", job=name, action=action, reason=reason)
 
     async def move(self, leader: ActiveLeader, name: str, numbers: Iterable[int]) -> None:
         job = self.find(leader, name)
@@ -141,9 +141,11 @@ class JobRequests:
         except ValueError as error:
             raise JobRefused(RefusalReason.INVALID, str(error)) from None
         registry = leader.state.registry
-        fault = validate_names(registry, command) or validate_guarantees(registry, command)
-        if fault is not None:
-            raise JobRefused(RefusalReason.NOT_ENOUGH_RESOURCES, f"{fault}; `force` sets it anyway")
+        problem = validate_names(registry, command) or validate_guarantees(registry, command)
+        if problem is not None:
+            raise JobRefused(
+                RefusalReason.NOT_ENOUGH_RESOURCES, f"{problem}; `force` sets it anyway"
+            )
         await self._commit(leader, command)
 
     async def kill(self, leader: ActiveLeader, framework_id: str, task_id: str) -> None:
@@ -174,7 +176,7 @@ class JobRequests:
         await self._submit(leader, lambda number: CommandRequested(number, command))
 
     async def _submit(self, leader: ActiveLeader, event: Callable[[int], LeaderEvent]) -> None:
-        response = await self._operator_requests.ask(leader, event)
+        response = await self._operator_requests.execute(leader, event)
         outcome = response.outcome
         if isinstance(outcome, Refused) and outcome.reason is not RefusalReason.NOTHING_TO_DO:
             raise JobRefused(outcome.reason, outcome.detail)

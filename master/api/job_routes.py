@@ -103,16 +103,16 @@ class JobRoutes:
     async def _control(self, request: web.Request, leader: ActiveLeader) -> Any:
         """Perform the action that the query names, as in `PUT /jobs/NAME?order=hold`."""
         job = self._requests.find(leader, request.match_info["name"])
-        order, why = request.query.get("order", ""), request.query.get("why", "")
-        await self._requests.order(leader, job.info.name, order, why)
+        action, reason = request.query.get("order", ""), request.query.get("why", "")
+        await self._requests.control(leader, job.info.name, action, reason)
         return {}
 
     async def _delete(self, request: web.Request, leader: ActiveLeader) -> Any:
         """Cancel a job, or forget it if it has finished."""
         job = self._requests.find(leader, request.match_info["name"])
-        order = JobAction.CANCEL if job.ended_at_ms is None else JobAction.FORGET
-        await self._requests.order(leader, job.info.name, order, "")
-        return {"order": order.value}
+        action = JobAction.CANCEL if job.ended_at_ms is None else JobAction.FORGET
+        await self._requests.control(leader, job.info.name, action, "")
+        return {"order": action.value}
 
     async def _explain(self, request: web.Request, leader: ActiveLeader) -> Any:
         job = self._requests.find(leader, request.match_info["name"])

@@ -79,8 +79,8 @@ class JobService(jobs_pb2_grpc.JobsServicer):
     ) -> jobs_pb2.OrderJobReply:
         leader = await self._leader(context)
         job = await self._find(leader, request.name, context)
-        order = self._requests.order(leader, job.info.name, request.order, request.why)
-        await _await_or_abort(order, context)
+        control = self._requests.control(leader, job.info.name, request.order, request.why)
+        await _await_or_abort(control, context)
         return jobs_pb2.OrderJobReply()
 
     async def Move(  # noqa: N802 - gRPC's name

@@ -42,9 +42,7 @@ def members_reply(leader_check: LeaderCheck) -> cluster_pb2.ListMembersReply:
 async def change_members(
     leader_check: LeaderCheck, request: cluster_pb2.ChangeMembersRequest, context: _Context
 ) -> AsyncIterator[cluster_pb2.ChangeMembersProgress]:
-    """Change the membership and yield progress. Abort the call with the reason if the change
-    fails.
-    """
+    """Change the membership and yield progress. On failure, abort the call with the reason."""
     replicated_log = leader_check.replicated_log
     try:
         change = _parse_change(request)

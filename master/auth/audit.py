@@ -54,7 +54,7 @@ class AuditLog:
         self._file = ChainedFile(directory / name, bytes_max)
         self._last = _position_of(self._file.newest() or {})
 
-    def note(self, at: tuple[int, int], entry: Entry, outcome: Outcome) -> None:
+    def record(self, at: tuple[int, int], entry: Entry, outcome: Outcome) -> None:
         """Record an applied command that a user requested.
 
         Commands are applied again after a restart, but each is written only once.
@@ -69,7 +69,7 @@ class AuditLog:
         refusal = outcome.detail[:REASON_MAX] if isinstance(outcome, Refused) else None
         self._write(at, entry.at_ms, entry.by, action, refusal)
 
-    def note_snapshot(self, index: int, at_ms: int) -> None:
+    def record_snapshot(self, index: int, at_ms: int) -> None:
         """Record that another master's snapshot has replaced the entries up to `index`."""
         if index > self._last[0]:
             action = "receive a snapshot from another master, which has the entries before this one"
@@ -189,11 +189,11 @@ class LaunchLog(AuditLog):
         self._open: dict[tuple[str, str | None], _Line] = {}
         self._full: list[_Line] = []
 
-    def note_launch(self, at: tuple[int, int], entry: Entry, outcome: Outcome, by: str) -> None:
+    def record_launch(self, at: tuple[int, int], entry: Entry, outcome: Outcome, by: str) -> None:
         """Record an applied launch or resource change of a framework.
 
         Args:
-            at: See `AuditLog.note`.
+            at: See `AuditLog.record`.
             by: The user who runs the framework.
         """
         assert isinstance(entry.command, FrameworkCommand)
@@ -222,9 +222,9 @@ class LaunchLog(AuditLog):
             if line.at > self._last:
                 self._write(line.at, line.at_ms, line.by, line.action, line.refusal)
 
-    def note_snapshot(self, index: int, at_ms: int) -> None:
+    def record_snapshot(self, index: int, at_ms: int) -> None:
         self.flush()
-        super().note_snapshot(index, at_ms)
+        super().record_snapshot(index, at_ms)
 
 
 def _describe(command: FrameworkCommand) -> tuple[str, str]:

@@ -191,8 +191,10 @@ class Authentication:
         given = _parse_credentials(request.headers.get("Authorization"))
         wait_s = 0.0 if given is None else self._failed_attempts.wait_s(request.remote)
         if wait_s:
-            why = f"too many wrong passwords from this address; try again in {math.ceil(wait_s)} s"
-            raise web.HTTPTooManyRequests(reason=why)
+            reason = (
+                f"too many wrong passwords from this address; try again in {math.ceil(wait_s)} s"
+            )
+            raise web.HTTPTooManyRequests(reason=reason)
         if given is not None and self._credentials.is_valid(*given):
             self._attempts.labels("right").inc()
             return Principal(IdentityKind.USER, given[0], _OPERATOR, has_password=True)

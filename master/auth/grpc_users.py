@@ -1,4 +1,4 @@
-"""Identifies the local user behind a gRPC call, and logs refused calls."""
+"""Identifies the local user behind a gRPC call, and describes calls for the access log."""
 
 import json
 import re
@@ -25,7 +25,7 @@ def ip_address_of(peer: str) -> str:
 
 
 class GrpcUsers:
-    """The identifier of the local user behind a gRPC connection.
+    """Identifies the local user behind a gRPC connection.
 
     Args:
         host: The address on which the gRPC server listens.

@@ -120,8 +120,9 @@ class MasterAccess:
         self.refresh_certificate()
 
     def refresh_certificate(self) -> None:
-        """Renew or reload the certificate. Call this periodically, and when the authority
-        changes.
+        """Renew or reload the certificate.
+
+        Call this periodically, and when the authority changes.
         """
         if self.identity is not None and self._seal is not None:
             from master.auth.certificates import refresh_certificate
@@ -130,7 +131,7 @@ class MasterAccess:
         elif self.identity is not None:
             self.identity.refresh()
 
-    async def keep(self, submit: Callable[[LeaderEvent], None]) -> None:
+    async def run(self, submit: Callable[[LeaderEvent], None]) -> None:
         """Bootstrap the authority, and then keep the certificate current until cancelled.
 
         Args:
@@ -146,10 +147,10 @@ class MasterAccess:
             await asyncio.sleep(CHECK_EVERY_S)
             self.refresh_certificate()
 
-    def note_snapshot(self, index: int, at_ms: int) -> None:
-        """See `AuditLog.note_snapshot`."""
+    def record_snapshot(self, index: int, at_ms: int) -> None:
+        """See `AuditLog.record_snapshot`."""
         for each in (self.audit_log, self.launch_log):
-            each.note_snapshot(index, at_ms)
+            each.record_snapshot(index, at_ms)
 
     def before_snapshot(self) -> Callable[[], None]:
         """Return a function that syncs the logs, to be called in another thread."""
@@ -167,7 +168,7 @@ class MasterAccess:
         Args:
             at: The index of the log entry and the command's position in it.
         """
-        self.audit_log.note(at, entry, outcome)
+        self.audit_log.record(at, entry, outcome)
         if isinstance(outcome, Refused):
             return
         if isinstance(entry.command, RevokeIdentity | GrantAccess):
@@ -243,9 +244,9 @@ class MasterAccess:
         """
         for task, presented in list(self._open.items()):
             assert self._identifier is not None
-            why = self._identifier.validate_connection(*presented)
-            if why is not None:
-                log.warning("call_cancelled", reason=why)
+            reason = self._identifier.validate_connection(*presented)
+            if reason is not None:
+                log.warning("call_cancelled", reason=reason)
                 task.cancel()
         if self._http is not None:
             self._http.close_outdated_connections()

@@ -240,9 +240,7 @@ class CallLimits(grpc.aio.ServerInterceptor):
         )
 
     def _count_refusal(self, caller: Caller, peer: str) -> None:
-        """Count a refusal. Log the first one immediately, and later ones in a summary every 10
-        s.
-        """
+        """Count a refusal. Log the first immediately, and a summary of later ones every 10 s."""
         self._refused.labels(caller).inc()
         self._unlogged[caller] += 1
         now_ms = monotonic_ms()
@@ -314,6 +312,8 @@ PACKAGE: Final = "/trimast.v1."
 
 
 class CallCounts:
+    """The metrics of gRPC calls: their number by status, and their duration."""
+
     def __init__(self, registry: CollectorRegistry) -> None:
         self._completed = Counter(
             "trimast_master_grpc_calls",

@@ -47,8 +47,8 @@ _CLIENT_ERRORS: Final = frozenset({400, 403, 413})
 class _Refusal(Exception):
     """A request was refused. The message names the reason and the remedy."""
 
-    def __init__(self, status: int, why: str) -> None:
-        super().__init__(why)
+    def __init__(self, status: int, reason: str) -> None:
+        super().__init__(reason)
         self.status = status
 
 
@@ -156,7 +156,7 @@ class JoinRoutes:
         )
         # Do not attribute this to the requested name, which may belong to someone else.
         by = token.name or f"a token for {kind}s"
-        response = await self._operator_requests.ask(
+        response = await self._operator_requests.execute(
             leader, lambda number: CommandRequested(number, enroll, by=by)
         )
         _check(response.outcome)

@@ -208,17 +208,17 @@ def check_framework(principal: Principal, call: scheduler_pb2.Call) -> None:
     for role in roles:
         error = validate_run(principal.name, grant, role, users)
         if error is not None:
-            note_refused_call(call, error)
+            record_refused_call(call, error)
             raise BadMessage(error)
 
 
-def note_refused_call(call: scheduler_pb2.Call, error: str) -> None:
+def record_refused_call(call: scheduler_pb2.Call, error: str) -> None:
     """Record in the access log that the current user may not make this call."""
     framework = call.framework_id.value or _info(call).name
     record_refused(f"{_Call.Type.Name(call.type)} of framework {framework}", error)
 
 
-def note_if_refused(closing: CloseFrameworkStream) -> None:
+def record_if_refused(closing: CloseFrameworkStream) -> None:
     """Record in the access log that the leader closed a stream, if the cause was a refusal."""
     if closing.is_refusal:
         record_refused("run a framework", closing.error)

@@ -37,7 +37,7 @@ class AccessService(access_pb2_grpc.AccessServicer):
         leader = await self._leader_check.leader_or_redirect(context)
         try:
             command = self._command(request)
-            response = await self._requests.ask(leader, lambda n: CommandRequested(n, command))
+            response = await self._requests.execute(leader, lambda n: CommandRequested(n, command))
         except (BadMessage, ValueError) as error:
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, str(error))
         except LeadershipLost as lost:

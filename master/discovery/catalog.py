@@ -105,8 +105,9 @@ class AddressReader:
 
 
 async def read_addresses(registry: RegistryState, name: JobName) -> ServiceAddresses:
-    """Read a service's addresses, yielding to the event loop, since it may have 10,000
-    instances.
+    """Read a service's addresses.
+
+    This yields to the event loop, since a service may have 10,000 instances.
     """
     found: list[InstanceAddress] = []
     part = Slice()

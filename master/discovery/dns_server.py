@@ -49,7 +49,7 @@ class DnsServer:
         """The UDP bytes from and to each address in the current second."""
         self._udp: asyncio.DatagramTransport | None = None
         self._tcp: asyncio.Server | None = None
-        self._answers = Counter(
+        self._responses = Counter(
             "trimast_master_dns_answers",
             "DNS responses, by response code. SERVFAIL: this master has not caught up "
             "since its start, or the server in --dns-forward does not respond.",
@@ -57,7 +57,7 @@ class DnsServer:
             registry=prometheus,
         )
         for code in _CODES:
-            self._answers.labels(code)
+            self._responses.labels(code)
         self._dropped = Counter(
             "trimast_master_dns_queries_dropped",
             "DNS queries dropped because too many were pending.",
@@ -104,10 +104,10 @@ class DnsServer:
             asyncio.get_running_loop().call_later(1, self._udp_bytes.clear)
         self._udp_bytes[host] += len(query)
         is_limited = self._udp_bytes[host] > UDP_BYTES_PER_SECOND
-        answer = await self._answer(query, is_tcp=False, is_limited=is_limited)
-        if answer is not None and self._udp is not None:
-            self._udp_bytes[host] += len(answer)
-            self._udp.sendto(answer, client)
+        response = await self._respond(query, is_tcp=False, is_limited=is_limited)
+        if response is not None and self._udp is not None:
+            self._udp_bytes[host] += len(response)
+            self._udp.sendto(response, client)
 
     async def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._connections[writer] = None
@@ -123,10 +123,10 @@ class DnsServer:
                     query = await reader.readexactly(size)
                 self._connections.pop(writer, None)
                 self._connections[writer] = None
-                answer = await self._answer(query, is_tcp=True)
-                if answer is None:
+                response = await self._respond(query, is_tcp=True)
+                if response is None:
                     break
-                writer.write(len(answer).to_bytes(2) + answer)
+                writer.write(len(response).to_bytes(2) + response)
         except (TimeoutError, ConnectionError, asyncio.IncompleteReadError):
             pass  # The client has disconnected or is idle.
         finally:
@@ -135,20 +135,20 @@ class DnsServer:
                 await writer.wait_closed()  # Waits until the client has read its responses.
             self._connections.pop(writer, None)
 
-    async def _answer(
+    async def _respond(
         self, query: bytes, *, is_tcp: bool, is_limited: bool = False
     ) -> bytes | None:
         await self._throttle.acquire()
         try:
-            answer = await self._handler.answer(query, is_tcp=is_tcp, is_limited=is_limited)
+            response = await self._handler.answer(query, is_tcp=is_tcp, is_limited=is_limited)
         except Exception as error:  # A bug must cost only one response, whatever was sent.
             log.error("dns_query_failed", query=query[:100].hex(), exc_info=error)
-            self._answers.labels("SERVFAIL").inc()
+            self._responses.labels("SERVFAIL").inc()
             return None
-        if answer is not None:
-            code = Rcode(answer[3] & 0xF).name
-            self._answers.labels(code if code in _CODES else "other").inc()
-        return answer
+        if response is not None:
+            code = Rcode(response[3] & 0xF).name
+            self._responses.labels(code if code in _CODES else "other").inc()
+        return response
 
 
 def dns_server(

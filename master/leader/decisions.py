@@ -11,7 +11,7 @@ from master.leader.agents.reports import (
     on_report_decided,
     on_task_marked_gone,
 )
-from master.leader.effects import AnswerOperator, LeaderEffect, propose
+from master.leader.effects import LeaderEffect, RespondToOperator, propose
 from master.leader.events import CommandDecided, CommandRequested
 from master.leader.frameworks.accept_steps import on_conversion_decided
 from master.leader.frameworks.launch import on_launch_decided
@@ -84,12 +84,12 @@ def on_command_requested(
         error = command.validate_capacity(state.registry, by, budget)
         if error is not None:  # It would only fill the log.
             refusal = Refused(RefusalReason.OVERLOADED, error)
-            return [AnswerOperator(event.request, refusal, 0)]
+            return [RespondToOperator(event.request, refusal, 0)]
     if (
         isinstance(command, SetRoles)
         and (error := validate_role_limits(state, command)) is not None
     ):
-        return [AnswerOperator(event.request, Refused(RefusalReason.INVALID, error), 0)]
+        return [RespondToOperator(event.request, Refused(RefusalReason.INVALID, error), 0)]
     request = event.request
     return [propose(state, command, now_ms, request, by, is_enrolled=is_enrolled, budget=budget)]
 
@@ -185,4 +185,4 @@ def _should_retry(event: CommandDecided) -> bool:
 def _respond_to_operator(event: CommandDecided) -> list[LeaderEffect]:
     if not event.correlation_id:
         return []
-    return [AnswerOperator(event.correlation_id, event.outcome, event.index)]
+    return [RespondToOperator(event.correlation_id, event.outcome, event.index)]

@@ -135,27 +135,27 @@ def on_request_refused(
     state: LeaderState, event: RequestRefused, now_ms: int
 ) -> list[LeaderEffect]:
     """Reject the request. One that expects no response is dropped, as if it had been lost."""
-    request, why = event.request, event.why
+    request, reason = event.request, event.reason
     match request:
         case OffersAccepted():
-            steps = tuple(_invalid(step, why) for step in request.launches)
+            steps = tuple(_invalid(step, reason) for step in request.launches)
             return on_offers_accepted(state, replace(request, launches=steps), now_ms)
         case FrameworkSubscribed():
-            return [CloseFrameworkStream(request.stream_id, why)]
+            return [CloseFrameworkStream(request.stream_id, reason)]
         case Hello():
-            return [SendOrder(request.link_id, AgentRejected(why))]
+            return [SendOrder(request.link_id, AgentRejected(reason))]
         case _:
-            refused = Refused(RefusalReason.INTERNAL_ERROR, why)
+            refused = Refused(RefusalReason.INTERNAL_ERROR, reason)
             return respond_to_request(request_number(request), refused)
 
 
-def _invalid(step: Step, why: str) -> Step:
+def _invalid(step: Step, reason: str) -> Step:
     match step:
         case TaskInfo():
-            return InvalidTask(step.task_id, why)
+            return InvalidTask(step.task_id, reason)
         case TaskGroup():
-            return InvalidGroup(tuple(task.task_id for task in step.tasks), why)
+            return InvalidGroup(tuple(task.task_id for task in step.tasks), reason)
         case Operation():
-            return InvalidOperation(step.kind, why, step.operation_id)
+            return InvalidOperation(step.kind, reason, step.operation_id)
         case _:
             return step

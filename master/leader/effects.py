@@ -139,7 +139,9 @@ class CloseFrameworkStream(Value):
 # To operators, the log and the metrics
 
 
-class AnswerOperator(Value):
+class RespondToOperator(Value):
+    """Complete an operator's request with the outcome of its command."""
+
     request: int
     outcome: Outcome
     index: int
@@ -169,7 +171,7 @@ class LogAgentLoss(Value):
     agent_id: AgentId
     hostname: str
     tasks: int
-    why: str
+    reason: str
     is_unreachable: bool = False
 
 
@@ -200,7 +202,7 @@ LeaderEffect = (
     | ConfirmStates
     | NotifyWhenDrained
     | CloseFrameworkStream
-    | AnswerOperator
+    | RespondToOperator
     | CountOffers
     | LogOperation
     | LogAgentLoss

@@ -275,11 +275,11 @@ class RequestRefused:
 
     Attributes:
         request: The original event, which must not be handled again.
-        why: The error message for the client.
+        reason: The error message for the client.
     """
 
     request: "LeaderEvent"
-    why: str
+    reason: str
 
 
 @dataclass(frozen=True, slots=True)

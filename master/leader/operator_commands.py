@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from master.leader.effects import AnswerOperator, LeaderEffect, LogOperation, SendOrder, propose
+from master.leader.effects import LeaderEffect, LogOperation, RespondToOperator, SendOrder, propose
 from master.leader.events import CommandDecided, ConversionRequested, PauseRequested
 from master.leader.frameworks.offers import update_shares, withdraw_offers_of_agent
 from master.leader.presence import LinkStage
@@ -30,7 +30,7 @@ def on_conversion_requested(
     agent_id, operation = event.agent_id, event.operation
     refusal = _validate_conversion(state, event)
     if refusal is not None:
-        return [AnswerOperator(event.request, refusal, 0)]
+        return [RespondToOperator(event.request, refusal, 0)]
     effects: list[LeaderEffect] = []
     if not state.ledger.accounts[agent_id].free.covers(operation.consumed):
         # No launch uses these offers yet. A later ACCEPT is told that they are gone.
@@ -50,7 +50,7 @@ def on_operators_conversion_decided(
     if not is_refused:
         state.ledger.convert(agent_id, operation.consumed, operation.converted)
     left = operation.consumed if is_refused else operation.converted
-    state.ledger.break_promise(agent_id, _OPERATORS, left)
+    state.ledger.cancel_promise(agent_id, _OPERATORS, left)
     state.offer_soon((agent_id,), now_ms)
     error = event.outcome.detail if isinstance(event.outcome, Refused) else ""
     effects: list[LeaderEffect] = [
@@ -62,7 +62,7 @@ def on_operators_conversion_decided(
     if link is not None and is_registered and concerns_agent and not is_refused:
         # An agent that is still registering receives its volumes afterwards.
         effects.append(SendOrder(link.link_id, KeepVolumes(state.registry.volumes[agent_id])))
-    return [*effects, AnswerOperator(event.correlation_id, event.outcome, event.index)]
+    return [*effects, RespondToOperator(event.correlation_id, event.outcome, event.index)]
 
 
 def _validate_conversion(state: LeaderState, event: ConversionRequested) -> Refused | None:
@@ -112,4 +112,4 @@ def on_pause_requested(state: LeaderState, event: PauseRequested) -> list[Leader
 
 
 def _respond(event: PauseRequested, outcome: Outcome) -> list[LeaderEffect]:
-    return [AnswerOperator(event.request, outcome, 0)]
+    return [RespondToOperator(event.request, outcome, 0)]

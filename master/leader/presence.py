@@ -60,14 +60,14 @@ class AgentPresence:
     Attributes:
         links: All connected agents, least recently pinged first.
         lost_at_ms: The deadline after which each disconnected agent becomes unreachable.
-        uncounted: Unreachable agents whose tasks still count in the fair shares.
+        to_exclude: Unreachable agents whose tasks still count in the fair shares.
         marking: Agents with a pending `MarkAgentUnreachable` proposal.
     """
 
     links: dict[LinkId, AgentLink] = field(default_factory=dict)
     link_of: dict[AgentId, AgentLink] = field(default_factory=dict)
     lost_at_ms: dict[AgentId, int] = field(default_factory=dict)
-    uncounted: dict[AgentId, None] = field(default_factory=dict)
+    to_exclude: dict[AgentId, None] = field(default_factory=dict)
     marking: set[AgentId] = field(default_factory=set)
 
     def connect(self, link: AgentLink) -> AgentLink | None:
@@ -129,11 +129,11 @@ class BatchedResponse:
 
     Attributes:
         items: The items that remain to be processed.
-        answer: A function that takes an item and the time, and returns effects.
+        respond: A function that takes an item and the time, and returns effects.
     """
 
     items: Iterator[Any]
-    answer: Callable[[Any, int], list[Any]]
+    respond: Callable[[Any, int], list[Any]]
 
 
 @dataclass(slots=True)
@@ -143,12 +143,12 @@ class OfferBackoff:
     Attributes:
         times: How many times in a row. Offers that were outstanding together count once.
         counted_ms: When `times` was last incremented.
-        ended: The last ignored offer by role and agent. These are not offered again for a while.
+        ignored: The last ignored offer by role and agent. These are not offered again for a while.
     """
 
     times: int = 0
     counted_ms: int = -1
-    ended: dict[tuple[str, AgentId], OfferId] = field(default_factory=dict)
+    ignored: dict[tuple[str, AgentId], OfferId] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
@@ -157,7 +157,7 @@ class FrameworkStream:
 
     Attributes:
         suppressed: The roles for which offers were suppressed when the framework subscribed.
-        client: The user who subscribed the framework, or "" if unidentified.
+        user: The user who subscribed the framework, or "" if unidentified.
         is_enrolled: Whether the user has a certificate.
         subscription: The registry's counter for this subscription, or 0 until it is admitted.
         is_leaving: Whether the framework requested its teardown, so a disconnection is expected.
@@ -173,7 +173,7 @@ class FrameworkStream:
     framework_id: FrameworkId
     suppressed: frozenset[str]
     heartbeat_ms: int
-    client: str = ""
+    user: str = ""
     is_enrolled: bool = False
     subscription: int = 0
     is_leaving: bool = False

@@ -8,7 +8,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from master.leader import events as ev
-from master.leader.effects import AnswerOperator, LeaderEffect
+from master.leader.effects import LeaderEffect, RespondToOperator
 from master.registry.agents import AdmitAgent
 from master.registry.frameworks import AdmitFramework
 from master.registry.jobs.reports import UpdateInstanceStatuses
@@ -29,7 +29,7 @@ _PER_ATTEMPT_FIELDS: Final = {"link_id", "stream_id", "request", "offer_ids", "b
 
 
 def request_number(event: ev.LeaderEvent) -> int:
-    """Return the id of the request that waits for an `AnswerOperator`, or 0 if none does."""
+    """Return the id of the request that waits for an `RespondToOperator`, or 0 if none does."""
     match event:
         case (
             ev.CommandRequested()
@@ -54,7 +54,7 @@ NOT_SUBSCRIBED: Final = refused(RefusalReason.FRAMEWORK_UNKNOWN, "Framework is n
 
 def respond_to_request(request: int, outcome: Outcome = APPLIED) -> list[LeaderEffect]:
     """Respond to a request. Do nothing if `request` is 0, which means that no client waits."""
-    return [AnswerOperator(request, outcome, 0)] if request else []
+    return [RespondToOperator(request, outcome, 0)] if request else []
 
 
 def request_digest(event: ev.LeaderEvent) -> bytes | None:

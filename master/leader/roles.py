@@ -42,7 +42,7 @@ def validate_role_limits(state: LeaderState, command: SetRoles) -> str | None:
 def apply_role_changes(state: LeaderState, command: SetRoles, now_ms: int) -> list[LeaderEffect]:
     """Rescind the newest offers that exceed a limit, and reallocate the free resources."""
     order = state.allocator.order
-    order.set_up(change.name for change in command.changes)
+    order.apply_settings(change.name for change in command.changes)
     effects: list[LeaderEffect] = []
     for change in command.changes:
         for offer in _offers_in(state, change.name):
@@ -90,22 +90,22 @@ def count_past_usage(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     if not state.days_to_count:
         first = today - HALF_LIVES * half_life_ms // DAY_MS
         state.days_to_count = [day for day in state.registry.usage if day >= first]
-        state.past_use = {}
+        state.past_usage = {}
     if state.days_to_count:
         day = state.days_to_count.pop()
-        # As an average over the time in which the weights of all days add up to one half-life.
+        # The weight decays exponentially. It is scaled so that all days sum to an average.
         weight = 0.5 ** ((today - day) * DAY_MS / half_life_ms) * 1000 * log(2) / half_life_ms
         for use, seconds in state.registry.usage.get(day, {}).items():
-            past = state.past_use.setdefault((use.role, use.client), Counter())
+            past = state.past_usage.setdefault((use.role, use.user), Counter())
             for name, milli in seconds.scalars:
                 past[name] += milli * weight
     if state.days_to_count:
         state.schedule_by(PeriodicTask.COUNT_PAST_USAGE, now_ms + NEXT_DAY_MS, now_ms)
         return []
     roles: dict[str, Counter[str]] = {}
-    for (role, _), past in state.past_use.items():
+    for (role, _), past in state.past_usage.items():
         roles.setdefault(role, Counter()).update(past)
     state.allocator.order.set_past(roles)
-    state.jobs.queue.set_past(state.past_use)
+    state.jobs.queue.set_past(state.past_usage)
     state.schedule_by(PeriodicTask.COUNT_PAST_USAGE, now_ms + RECOUNT_INTERVAL_MS, now_ms)
     return []

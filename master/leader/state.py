@@ -34,12 +34,12 @@ class OperationDelivery:
     """The unacknowledged result of an operation.
 
     Attributes:
-        again_ms: The time of the next attempt.
+        retry_at_ms: The time of the next attempt.
         attempts: The number of times it was sent.
     """
 
     uuid: bytes
-    again_ms: int
+    retry_at_ms: int
     attempts: int = 1
 
 
@@ -51,10 +51,10 @@ class Accept:
         deciding: The operation that waits for the log.
         role: The role that the offers were made to.
         left: The remaining resources of the offers, which are promised during a wait.
-        ended_offer: An offer that was no longer open, in which case the steps use the agent's
+        closed_offer: An offer that was no longer open, in which case the steps use the agent's
             free resources. None if all offers were valid.
         request: The request that waits for all steps to finish, or 0 for none.
-        is_noted: Whether its tasks are in `LeaderState.accepted`.
+        is_recorded: Whether its tasks are in `LeaderState.accepted`.
     """
 
     stream_id: StreamId
@@ -65,9 +65,9 @@ class Accept:
     left: Resources
     refuse_ms: int
     deciding: Operation | None = None
-    ended_offer: OfferId | None = None
+    closed_offer: OfferId | None = None
     request: int = 0
-    is_noted: bool = False
+    is_recorded: bool = False
 
     @property
     def holder(self) -> Participant:
@@ -93,8 +93,8 @@ class LeaderState:
         removing: The tasks of removed agents that must still be reported as gone.
         postponed: The commands to propose again because the log was overloaded.
         due_ms: The next run of each periodic task.
-        past_use: The past usage by role and user, as far as it has been recomputed.
-        days_to_count: The days that are still missing from `past_use`.
+        past_usage: The past usage by role and user, as far as it has been recomputed.
+        days_to_count: The days that are still missing from `past_usage`.
         round_began_ms, offers_in_round: The current offer round. Declined resources are offered
             again in the next one, which starts later the more offers this one has.
     """
@@ -117,7 +117,7 @@ class LeaderState:
     retiring: dict[FrameworkId, deque[TaskId]] = field(default_factory=dict)
     removing: dict[AgentId, deque[TaskKey]] = field(default_factory=dict)
     due_ms: dict[PeriodicTask, int] = field(default_factory=dict)
-    past_use: dict[tuple[str, str], Counter[str]] = field(default_factory=dict)
+    past_usage: dict[tuple[str, str], Counter[str]] = field(default_factory=dict)
     days_to_count: list[int] = field(default_factory=list)
     last_offers_ms: int = -1_000_000
     round_began_ms: int = -1_000_000

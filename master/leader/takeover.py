@@ -48,7 +48,7 @@ def take_over(
         if agent.state is AgentState.ACTIVE:
             state.agents.lost_at_ms[agent.agent_id] = now_ms + settings.agent_reregister_timeout_ms
         else:
-            state.agents.uncounted[agent.agent_id] = None
+            state.agents.to_exclude[agent.agent_id] = None
     for framework in registry.frameworks.values():
         timeout_ms = max(
             framework.info.failover_timeout_ms, settings.framework_reregister_timeout_ms
@@ -72,7 +72,7 @@ def _resume_shares(state: LeaderState) -> None:
 def _resume_jobs(state: LeaderState, now_ms: int) -> None:
     """Continue what an earlier leader has begun: starts, stops and replacements of instances."""
     jobs = state.registry.jobs
-    update_jobs(state, [name for name in jobs.records if name not in jobs.ended], now_ms)
+    update_jobs(state, [name for name in jobs.records if name not in jobs.finished], now_ms)
     for name in jobs.instances:
         job = jobs.records[name]
         if job.restart_before:

@@ -168,9 +168,9 @@ class CallForwarder:
         if len(body) > HELD_BYTES_MAX:
             refuse_if_gone(request)
             return await self._forward(request, body)
-        why = self._limits.refusal(Caller.FRAMEWORK, len(self._streams), str(request.remote))
-        if why is not None:
-            raise Refusal(503, why)
+        reason = self._limits.refusal(Caller.FRAMEWORK, len(self._streams), str(request.remote))
+        if reason is not None:
+            raise Refusal(503, reason)
         time_s = asyncio.get_running_loop().time
         until_s = time_s() + ELECTION_MAX_S
         while True:
@@ -235,8 +235,8 @@ class CallForwarder:
                 text = b"" if is_stream else await answer.read()
         except (aiohttp.ClientError, TimeoutError) as error:
             self._forwarded.labels("failed").inc()
-            why = str(error) or "no answer in time"
-            raise Refusal(503, f"The leader at {address} cannot be reached: {why}") from None
+            reason = str(error) or "no answer in time"
+            raise Refusal(503, f"The leader at {address} cannot be reached: {reason}") from None
         finally:
             self._in_progress -= 1
         self._forwarded.labels("answered").inc()

@@ -65,8 +65,11 @@ class MaintenanceEndpoints:
     def mount(self, app: web.Application) -> None:
         plan = "UPDATE_MAINTENANCE_SCHEDULE"
         for path, handler in (
-            ("/maintenance/schedule", self._make_handler(operator_queries.schedule, plan)),
-            ("/maintenance/status", self._make_handler(operator_queries.status)),
+            (
+                "/maintenance/schedule",
+                self._make_handler(operator_queries.maintenance_schedule, plan),
+            ),
+            ("/maintenance/status", self._make_handler(operator_queries.maintenance_status)),
             ("/machine/down", self._make_handler(None, "START_MAINTENANCE")),
             ("/machine/up", self._make_handler(None, "STOP_MAINTENANCE")),
         ):

@@ -222,8 +222,8 @@ def _fields(
 ) -> dict[str, Any]:
     info = framework.info
     offered = total_of(shares_of_offers(offers).values())
-    is_over = framework.state is FrameworkState.REMOVED
-    connected = not is_over and is_connected(view, framework)
+    is_removed = framework.state is FrameworkState.REMOVED
+    connected = not is_removed and is_connected(view, framework)
     fields: dict[str, Any] = {
         "id": framework.framework_id,
         "name": info.name,
@@ -241,9 +241,9 @@ def _fields(
         "checkpoint": info.checkpoint,
         "registered_time": framework.admitted_at_ms / 1000,
         "offer_constraints": {},
-        "unregistered_time": framework.changed_at_ms / 1000 if is_over else 0.0,
+        "unregistered_time": framework.changed_at_ms / 1000 if is_removed else 0.0,
     }
-    if framework.subscription > 1 and not is_over:
+    if framework.subscription > 1 and not is_removed:
         fields["reregistered_time"] = framework.changed_at_ms / 1000
     if info.principal:
         fields["principal"] = info.principal

@@ -25,7 +25,7 @@ from master.mesos.redirects import NO_LEADER, confirmed_leader
 from master.registry.records import TaskRecord
 from master.server.leader_check import LeaderCheck
 from master.server.leadership import ActiveLeader
-from master.views.registry_view import STEP, RegistryView, group, take_view
+from master.views.registry_view import BATCH_SIZE, RegistryView, group, take_view
 from master.views.roles import (
     RoleRow,
     RoleShares,
@@ -51,7 +51,7 @@ _NUMBER: Final = re.compile(r"-?[0-9]{1,19}")
 
 _Listing = tuple[Hashable, Callable[[RegistryView], Pieces]]
 """A key that requests for the same listing share, and the function that writes the listing."""
-Page = Callable[[web.Request, ActiveLeader], _Listing]
+ListingFactory = Callable[[web.Request, ActiveLeader], _Listing]
 
 
 class Listings:
@@ -63,7 +63,7 @@ class Listings:
         self._renderer = renderer
 
     def mount(self, app: web.Application) -> None:
-        pages: dict[str, Page] = {
+        listings: dict[str, ListingFactory] = {
             "/state": self._state,
             "/state-summary": self._summary,
             "/slaves": _agents,
@@ -71,13 +71,13 @@ class Listings:
             "/tasks": _tasks,
             "/roles": _roles,
         }
-        for path, page in pages.items():
-            add_endpoint(app, MASTER, path, self._make_handler(page))
+        for path, make_listing in listings.items():
+            add_endpoint(app, MASTER, path, self._make_handler(make_listing))
 
-    def _make_handler(self, page: Page) -> Handler:
+    def _make_handler(self, make_listing: ListingFactory) -> Handler:
         async def handle(request: web.Request) -> web.StreamResponse:
             leader = await confirmed_leader(self._leader_check, request)
-            key, pieces_of = page(request, leader)
+            key, pieces_of = make_listing(request, leader)
 
             def pieces() -> Pieces:
                 # Capture the view only when rendering starts, so that later requests can share it.
@@ -161,17 +161,17 @@ def render_summary(view: RegistryView, master: Mapping[str, object]) -> Pieces:
     """Yield `/state-summary`: the number of tasks in each state, by agent and by framework."""
     by_agent: dict[AgentId, Counter[TaskState]] = {}
     by_framework: dict[FrameworkId, Counter[TaskState]] = {}
-    together: dict[tuple[AgentId, FrameworkId], None] = {}
+    pairs: dict[tuple[AgentId, FrameworkId], None] = {}
     live: dict[FrameworkId, list[TaskRecord]] = {}
     for number, task in enumerate((*view.tasks, *view.completed_tasks), 1):
-        if number % STEP == 0:
+        if number % BATCH_SIZE == 0:
             yield ""
         if task.framework_id not in view.frameworks and task.framework_id != JOBS:
             continue  # As in Mesos, tasks of removed frameworks are not counted.
         state = view.state_of(task)
         by_agent.setdefault(task.agent_id, Counter())[state] += 1
         by_framework.setdefault(task.framework_id, Counter())[state] += 1
-        together[task.agent_id, task.framework_id] = None
+        pairs[task.agent_id, task.framework_id] = None
         if task.holds_resources and state is not TaskState.UNREACHABLE:
             live.setdefault(task.framework_id, []).append(task)
     on_agent: dict[AgentId, list[FrameworkId]] = {}
@@ -179,7 +179,7 @@ def render_summary(view: RegistryView, master: Mapping[str, object]) -> Pieces:
     offers: dict[FrameworkId, list[Offer]] = {}
     for offer in view.offers:
         offers.setdefault(offer.framework_id, []).append(offer)
-    for agent_id, framework_id in together:
+    for agent_id, framework_id in pairs:
         if framework_id not in view.frameworks:
             continue
         on_agent.setdefault(agent_id, []).append(framework_id)

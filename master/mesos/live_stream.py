@@ -16,7 +16,8 @@ CONNECTION_CHECK_S: Final = 1.0
 
 
 class LiveStream:
-    """
+    """A streamed HTTP response that detects a client that disconnects or stops reading.
+
     Args:
         on_gone: Called when the client has disconnected.
     """
@@ -66,8 +67,10 @@ class LiveStream:
             self._request.transport.abort()
 
     def end_early(self) -> None:
-        """Close the connection without the end of the response, so that the client notices that
-        the stream was lost. It still receives what was sent."""
+        """Close the connection without completing the response.
+
+        The client then notices that the stream was lost. It still receives what was sent.
+        """
         if self._request.transport is not None:
             self._request.transport.close()
 

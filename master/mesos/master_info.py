@@ -5,13 +5,13 @@ from typing import Any, Final
 
 from master.config import MasterConfig
 from master.server.leadership import ActiveLeader
-from master.server.peers import Directory, host_and_port
+from master.server.peers import PeerDirectory, host_and_port
 from protos.mesos.v1 import mesos_pb2
 from trimast.mesos.facts import MASTER, MASTER_CAPABILITIES, MESOS_VERSION, version_document
 from trimast.mesos.legacy_routes import flags_of
 
 
-def master_info(directory: Directory) -> mesos_pb2.MasterInfo:
+def master_info(directory: PeerDirectory) -> mesos_pb2.MasterInfo:
     """Return the `MasterInfo` of this master."""
     return info_of(directory.own_id, directory.own.http)
 
@@ -56,7 +56,7 @@ def _ip_to_int(host: str) -> int:
 class MasterDescription:
     """The description of this master. `started_s` is its start as Unix time."""
 
-    def __init__(self, config: MasterConfig, directory: Directory, started_s: float) -> None:
+    def __init__(self, config: MasterConfig, directory: PeerDirectory, started_s: float) -> None:
         # Settings contain no secrets, only the names of files that do.
         self.flags: Final = flags_of(config)
         self.started_s: Final = started_s

@@ -385,4 +385,4 @@ def _role_metrics(leader: LeaderState) -> Iterator[tuple[str, float]]:
 def _share(held: Resources, total: Resources) -> float:
     """Return the dominant share: the largest fraction of any one resource."""
     parts = ((milli, total.scalar_milli(name)) for name, milli in held.scalars)
-    return max((milli / most for milli, most in parts if most), default=0.0)
+    return max((milli / limit for milli, limit in parts if limit), default=0.0)

@@ -82,7 +82,7 @@ def framework_to_proto(
     executors: ExecutorIds,
     connected: bool,
 ) -> _Framework:
-    is_over = framework.state is FrameworkState.REMOVED
+    is_removed = framework.state is FrameworkState.REMOVED
     message = _Framework(
         framework_info=framework_info_of(framework),
         active=connected,
@@ -99,9 +99,9 @@ def framework_to_proto(
         fit_attributes(offer.attributes)
         for executor_id in executors.get(AgentId(offer.agent_id.value), ()):
             offer.executor_ids.add(value=executor_id)
-    if is_over:
+    if is_removed:
         message.unregistered_time.CopyFrom(_time(framework.changed_at_ms))
-    is_first = is_over or framework.subscription == 1
+    is_first = is_removed or framework.subscription == 1
     subscribed_ms = framework.admitted_at_ms if is_first else framework.changed_at_ms
     message.reregistered_time.CopyFrom(_time(subscribed_ms))
     return message
@@ -112,7 +112,7 @@ def task_to_proto(task: TaskRecord, agent: AgentRecord | None, role: str) -> mes
 
     Args:
         agent: The task's agent, or None if the registry has removed it.
-        role: See `role_of`.
+        role: The role to which the task's resources are allocated.
     """
     info = task.info
     message = mesos_pb2.Task(

@@ -127,12 +127,14 @@ def _planned(windows: Iterable[maintenance_pb2.Window]) -> Iterator[MachineRecor
     for number, window in enumerate(windows):
         if not window.machine_ids:
             raise Refusal(400, "List of machines in the maintenance window is empty")
-        away = window.unavailability
-        duration_ns = away.duration.nanoseconds if away.HasField("duration") else None
+        unavailability = window.unavailability
+        duration_ns = (
+            unavailability.duration.nanoseconds if unavailability.HasField("duration") else None
+        )
         if duration_ns is not None and duration_ns < 0:
             raise Refusal(400, "Unavailability 'duration' is negative")
         for machine in map(_machine, window.machine_ids):
-            yield MachineRecord(machine, number, away.start.nanoseconds, duration_ns)
+            yield MachineRecord(machine, number, unavailability.start.nanoseconds, duration_ns)
 
 
 def _machine(named: mesos_pb2.MachineID) -> MachineId:
@@ -178,9 +180,9 @@ def _update_quota(registry: RegistryState, call: _Call) -> SetRoles:
         limit, guarantee = _quantities(config.limits), _quantities(config.guarantees)
         changes.append(RoleChange(config.role, limit=limit, guarantee=guarantee))
     command = SetRoles(tuple(changes), call.update_quota.force)
-    fault = validate_guarantees(registry, command)
-    if fault is not None:
-        raise Refusal(400, f"Invalid QuotaConfig: {fault} {_FORCE}")
+    problem = validate_guarantees(registry, command)
+    if problem is not None:
+        raise Refusal(400, f"Invalid QuotaConfig: {problem} {_FORCE}")
     return command
 
 
@@ -201,9 +203,9 @@ def _set_quota(registry: RegistryState, call: _Call) -> SetRoles:
     quota = Quantities(tuple(Quantity(*scalar) for scalar in amounts.scalars))
     change = RoleChange(request.role, limit=quota, guarantee=quota)
     command = SetRoles((change,), request.force)
-    fault = validate_guarantees(registry, command)
-    if fault is not None:
-        raise Refusal(409, f"Quota guarantees overcommit the cluster {_FORCE}: {fault}")
+    problem = validate_guarantees(registry, command)
+    if problem is not None:
+        raise Refusal(409, f"Quota guarantees overcommit the cluster {_FORCE}: {problem}")
     return command
 
 
@@ -263,11 +265,11 @@ _MESSAGES: Final = {
 }
 
 
-def log_command(request: web.Request, order: str) -> None:
-    """Log the client before the command is executed."""
+def log_command(request: web.Request, command: str) -> None:
+    """Log an operator's command and its sender, before the command is executed."""
     log.info(
         "operator_command_received",
-        command=order,
+        command=command,
         peer=request.remote,
         principal=request_principal() or "",
     )
@@ -296,9 +298,9 @@ class OperatorCommands:
     async def _maintain(
         self, leader: ActiveLeader, command: ScheduleMaintenance | SetMachineMode
     ) -> web.Response:
-        fault = command.validate(leader.state.registry)
-        if fault is not None:
-            raise Refusal(400, fault)
+        problem = command.validate(leader.state.registry)
+        if problem is not None:
+            raise Refusal(400, problem)
         if isinstance(command, SetMachineMode):
             # Do this before the machines, so that the client can retry everything after a failover.
             for change in changed_agents(leader.state, command, wall_ms()):
@@ -318,11 +320,11 @@ class OperatorCommands:
 
     async def _submit(self, leader: ActiveLeader, event: Callable[[int], LeaderEvent]) -> None:
         try:
-            answer = await self._operator_requests.ask(leader, event)
+            response = await self._operator_requests.execute(leader, event)
         except LeadershipLost as lost:
             raise Refusal(503, str(lost)) from None
-        if isinstance(answer.outcome, Refused):
-            reason, detail = answer.outcome.reason, answer.outcome.detail
+        if isinstance(response.outcome, Refused):
+            reason, detail = response.outcome.reason, response.outcome.detail
             text = _MESSAGES.get(reason, f"{reason}: {detail}")
             raise Refusal(mesos_status_of(reason), text)
 
@@ -358,9 +360,9 @@ def _check_principal(operation: Operation, principal: str) -> None:
     """Check that an operator reserves resources only for their own principal."""
     for kind in kinds_in(operation.resources):
         if kind.principal != principal:
-            why = (
+            reason = (
                 f"Invalid RESERVE operation: it is made by principal '{principal}', and reserves"
                 f" in the name of '{kind.principal}'"
             )
-            record_refused(f"{operation.kind} {operation.resources}", why)
-            raise Refusal(400, why)
+            record_refused(f"{operation.kind} {operation.resources}", reason)
+            raise Refusal(400, reason)

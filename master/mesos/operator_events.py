@@ -112,14 +112,14 @@ class ClusterWatch:
             "Events for watching operators, each counted once.",
             registry=registry,
         )
-        self._cut_off = Counter(
+        self._disconnected = Counter(
             "trimast_master_watchers_cut_off",
             "Watching operators that were disconnected, by cause.",
             ["cause"],
             registry=registry,
         )
         for cause in ("slow", "too_many"):
-            self._cut_off.labels(cause)
+            self._disconnected.labels(cause)
         gauge = Gauge(
             "trimast_master_watchers", "Operators that watch the cluster.", registry=registry
         )
@@ -131,7 +131,9 @@ class ClusterWatch:
         """Add a watcher. Raises `TooManyCalls` if there is no room."""
         principal, watching = current_principal(), len(self._watchers)
         if is_limited(principal) and watching >= usable_limit(principal, WATCHERS_MAX):
-            raise TooManyCalls(f"{watching} clients watch this master; the other places are kept")
+            raise TooManyCalls(
+                f"{watching} clients watch this master; the remaining slots are reserved"
+            )
         if len(self._watchers) >= WATCHERS_MAX:
             self._disconnect_oldest()
         watcher, number = Watcher(content_type), next(self._numbers)
@@ -142,7 +144,7 @@ class ClusterWatch:
         self._watchers.pop(number, None)
 
     def count_slow(self) -> None:
-        self._cut_off.labels("slow").inc()
+        self._disconnected.labels("slow").inc()
 
     def begin_sync(self, content_type: str) -> None:
         """Start sending events to the watchers whose state is captured in this loop iteration."""
@@ -172,7 +174,7 @@ class ClusterWatch:
     def _disconnect_oldest(self) -> None:
         number = next(iter(self._watchers))
         self._watchers.pop(number).outbox.close()
-        self._cut_off.labels("too_many").inc()
+        self._disconnected.labels("too_many").inc()
         log.warning("watcher_disconnected", watchers=len(self._watchers))
 
     # Events
@@ -232,8 +234,8 @@ def event_of(leader: LeaderState, cluster_event: ClusterEvent) -> _Event | None:
             return _framework_event(leader, cluster_event)
         case FrameworkRemoved():
             framework_id = cluster_event.framework_id
-            of_jobs = JOBS_FRAMEWORK if framework_id == JOBS else None
-            record = leader.registry.completed_frameworks.get(framework_id, of_jobs)
+            fallback = JOBS_FRAMEWORK if framework_id == JOBS else None
+            record = leader.registry.completed_frameworks.get(framework_id, fallback)
             if record is None:
                 return None
             event = _Event(type=_Event.FRAMEWORK_REMOVED)
@@ -265,8 +267,8 @@ def _framework_event(
     leader: LeaderState, cluster_event: FrameworkAdded | FrameworkUpdated
 ) -> _Event | None:
     framework_id: FrameworkId = cluster_event.framework_id
-    of_jobs = JOBS_FRAMEWORK if framework_id == JOBS else None
-    record = leader.registry.frameworks.get(framework_id, of_jobs)
+    fallback = JOBS_FRAMEWORK if framework_id == JOBS else None
+    record = leader.registry.frameworks.get(framework_id, fallback)
     if record is None:
         return None
     offers = leader.ledger.offers_to(framework_id)

@@ -41,22 +41,22 @@ from trimast.model.task_lifecycle import TaskState
 _Call = master_pb2.Call
 _Response = master_pb2.Response
 
-_STEP: Final = 20
+_BATCH_SIZE: Final = 20
 
 
 def fill_tasks(tasks: _Response.GetTasks, view: RegistryView) -> Steps:
     for number, record in enumerate(view.tasks):
-        is_away = view.state_of(record) is TaskState.UNREACHABLE
+        is_unreachable = view.state_of(record) is TaskState.UNREACHABLE
         role = record.role
-        (tasks.unreachable_tasks if is_away else tasks.tasks).append(
+        (tasks.unreachable_tasks if is_unreachable else tasks.tasks).append(
             task_to_proto(record, view.agents.get(record.agent_id), role)
         )
-        if number % _STEP == 0:
+        if number % _BATCH_SIZE == 0:
             yield
     for number, record in enumerate(view.completed_tasks):
         role = record.role
         tasks.completed_tasks.append(task_to_proto(record, None, role))
-        if number % _STEP == 0:
+        if number % _BATCH_SIZE == 0:
             yield
 
 
@@ -64,13 +64,13 @@ def fill_executors(executors: _Response.GetExecutors, view: RegistryView) -> Ste
     seen: set[tuple[str, str, str]] = set()
     for number, record in enumerate(view.tasks):
         key = record.executor_key
-        is_there = record.holds_resources and view.state_of(record) is not TaskState.UNREACHABLE
-        if key is not None and key not in seen and is_there:
+        is_live = record.holds_resources and view.state_of(record) is not TaskState.UNREACHABLE
+        if key is not None and key not in seen and is_live:
             seen.add(key)
             executor = executor_to_proto(record, record.role)
             assert executor is not None
             executors.executors.append(executor)
-        if number % _STEP == 0:
+        if number % _BATCH_SIZE == 0:
             yield
 
 
@@ -82,7 +82,7 @@ def fill_frameworks(frameworks: _Response.GetFrameworks, view: RegistryView) -> 
     ) -> Steps:
         for record in into:
             framework_id = record.framework_id
-            is_over = record.state is FrameworkState.REMOVED
+            is_removed = record.state is FrameworkState.REMOVED
             tasks = groups.active[framework_id]
             put(
                 framework_to_proto(
@@ -90,7 +90,7 @@ def fill_frameworks(frameworks: _Response.GetFrameworks, view: RegistryView) -> 
                     held=shares_of_tasks(view, tasks),
                     offers=groups.offers.get(framework_id, ()),
                     executors=executors_of(framework_id, _live_executors(tasks)),
-                    connected=not is_over and framework_id in view.subscribed,
+                    connected=not is_removed and framework_id in view.subscribed,
                 )
             )
             yield
@@ -133,7 +133,7 @@ def _operations(response: _Response, view: RegistryView) -> Steps:
     """Add the operations that their frameworks have not acknowledged."""
     for number, record in enumerate(view.operations):
         response.get_operations.operations.append(operation_to_proto(record))
-        if number % _STEP == 0:
+        if number % _BATCH_SIZE == 0:
             yield
 
 
@@ -170,7 +170,7 @@ CLUSTER_QUERIES: Final[Mapping["_Call.Type.ValueType", Fill]] = {
 """The queries that only the leader can serve."""
 
 
-def schedule(registry: RegistryState) -> maintenance_pb2.Schedule:
+def maintenance_schedule(registry: RegistryState) -> maintenance_pb2.Schedule:
     planned = maintenance_pb2.Schedule()
     for _, machines in groupby(registry.machines.values(), lambda each: each.window):
         window = planned.windows.add()
@@ -182,7 +182,7 @@ def schedule(registry: RegistryState) -> maintenance_pb2.Schedule:
     return planned
 
 
-def status(registry: RegistryState) -> maintenance_pb2.ClusterStatus:
+def maintenance_status(registry: RegistryState) -> maintenance_pb2.ClusterStatus:
     """Return the cluster's status. As in Mesos, "draining" means that maintenance is planned."""
     found = maintenance_pb2.ClusterStatus()
     for each in registry.machines.values():
@@ -198,12 +198,12 @@ def _to_proto(machine: MachineId) -> mesos_pb2.MachineID:
 
 
 def _fill_schedule(response: _Response, leader: LeaderState) -> Steps:
-    response.get_maintenance_schedule.schedule.CopyFrom(schedule(leader.registry))
+    response.get_maintenance_schedule.schedule.CopyFrom(maintenance_schedule(leader.registry))
     yield
 
 
 def _fill_status(response: _Response, leader: LeaderState) -> Steps:
-    response.get_maintenance_status.status.CopyFrom(status(leader.registry))
+    response.get_maintenance_status.status.CopyFrom(maintenance_status(leader.registry))
     yield
 
 

@@ -17,8 +17,8 @@ from master.auth.interceptor import Caller, CallLimits
 from master.auth.permissions import (
     attach_owner,
     check_framework,
-    note_if_refused,
-    note_refused_call,
+    record_if_refused,
+    record_refused_call,
 )
 from master.leader.effects import CloseFrameworkStream, ConfirmStates
 from master.leader.events import (
@@ -155,7 +155,9 @@ class SchedulerApi:
     ) -> None:
         """Submit a call, and wait until the log has committed or refused it."""
         try:
-            answer = await self._operator_requests.ask(leader, lambda n: replace(event, request=n))
+            answer = await self._operator_requests.execute(
+                leader, lambda n: replace(event, request=n)
+            )
         except LeadershipLost as lost:
             raise Refusal(503, str(lost)) from None
         outcome = answer.outcome
@@ -187,9 +189,9 @@ class SchedulerApi:
         content_type = accepted_type(request)
         if STREAM_ID in request.headers:
             raise Refusal(400, f"Subscribe calls should not include the '{STREAM_ID}' header")
-        why = self._limits.refusal(Caller.FRAMEWORK, len(self._ids), str(request.remote))
-        if why is not None:
-            raise Refusal(503, why)
+        reason = self._limits.refusal(Caller.FRAMEWORK, len(self._ids), str(request.remote))
+        if reason is not None:
+            raise Refusal(503, reason)
         refuse_if_gone(request)
         number = StreamId(self._streams.new_number())
         stream_id = str(uuid.uuid4())
@@ -262,7 +264,7 @@ class SchedulerApi:
                         fit_resources(event.update.status.limitation.resources)
                         await stream.send(event)
                     elif effect.error:
-                        note_if_refused(effect)
+                        record_if_refused(effect)
                         await stream.send(error_event(effect.error))
 
 
@@ -289,12 +291,12 @@ def _check_principal(
     """Check that the client has the principal of the framework that it acts for."""
     principal = request_principal()
     if principal is not None and claimed and claimed != principal:
-        why = (
+        reason = (
             f"Authenticated principal '{principal}' does not match principal '{claimed[:80]}'"
             " set in `FrameworkInfo`"
         )
-        note_refused_call(call, why)
-        raise refusal(why)
+        record_refused_call(call, reason)
+        raise refusal(reason)
 
 
 def _bad_request(problem: str) -> Refusal:

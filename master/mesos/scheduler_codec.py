@@ -99,10 +99,10 @@ def event_from_call(stream_id: StreamId, call: scheduler_pb2.Call) -> ev.LeaderE
             )
             return ev.ReconciliationRequested(stream_id, tuple(requested))
         case _Call.MESSAGE:
-            agent_id, executor_id = _executor(call.message.agent_id, call.message.executor_id)
+            agent_id, executor_id = _executor_ids(call.message.agent_id, call.message.executor_id)
             return ev.FrameworkMessageReceived(stream_id, agent_id, executor_id, call.message.data)
         case _Call.SHUTDOWN:
-            agent_id, executor_id = _executor(call.shutdown.agent_id, call.shutdown.executor_id)
+            agent_id, executor_id = _executor_ids(call.shutdown.agent_id, call.shutdown.executor_id)
             return ev.ExecutorShutdownRequested(stream_id, agent_id, executor_id)
         case _Call.ACKNOWLEDGE_OPERATION_STATUS:
             return operation_acknowledged(stream_id, call.acknowledge_operation_status)
@@ -254,7 +254,7 @@ def _suppressed(info: FrameworkInfo, suppressed_roles: Iterable[str]) -> frozens
 
 
 def _accepted(stream_id: StreamId, accept: scheduler_pb2.Call.Accept) -> ev.LeaderEvent:
-    _check_size(accept)
+    _check_step_count(accept)
     steps: list[Step] = []
     for operation in accept.operations:
         if operation.HasField("id") and operation.type in _LAUNCHES:
@@ -273,7 +273,7 @@ def _accepted(stream_id: StreamId, accept: scheduler_pb2.Call.Accept) -> ev.Lead
     return ev.OffersAccepted(stream_id, offer_ids, tuple(steps), refuse_ms)
 
 
-def _check_size(accept: scheduler_pb2.Call.Accept) -> None:
+def _check_step_count(accept: scheduler_pb2.Call.Accept) -> None:
     tasks = sum(
         len(operation.launch.task_infos) + len(operation.launch_group.task_group.tasks)
         for operation in accept.operations
@@ -312,7 +312,7 @@ def _kill(stream_id: StreamId, kill: scheduler_pb2.Call.Kill) -> ev.KillRequeste
     )
 
 
-def _executor(
+def _executor_ids(
     agent: mesos_pb2.AgentID, executor: mesos_pb2.ExecutorID
 ) -> tuple[AgentId, ExecutorId]:
     for what, text in (("agent", agent.value), ("executor", executor.value)):
@@ -344,13 +344,13 @@ def group_from_proto(
     message: mesos_pb2.Offer.Operation.LaunchGroup,
 ) -> TaskGroup | InvalidGroup:
     try:
-        return TaskGroup(_tasks(message))
+        return TaskGroup(_group_tasks(message))
     except BadMessage as error:
         ids = (TaskId(task.task_id.value) for task in message.task_group.tasks)
         return InvalidGroup(tuple(ids), str(error))
 
 
-def _tasks(message: mesos_pb2.Offer.Operation.LaunchGroup) -> tuple[TaskInfo, ...]:
+def _group_tasks(message: mesos_pb2.Offer.Operation.LaunchGroup) -> tuple[TaskInfo, ...]:
     """Return the tasks of the group, or raise BadMessage if the group is invalid."""
     if not message.executor.HasField("type"):
         raise BadMessage("'ExecutorInfo.type' must be set for a task group")
@@ -363,20 +363,20 @@ def _tasks(message: mesos_pb2.Offer.Operation.LaunchGroup) -> tuple[TaskInfo, ..
         raise BadMessage("Task group has duplicate task IDs")
     if executor.executor_id in names:
         raise BadMessage(f"Task {executor.executor_id} of the group has the ID of its executor")
-    return tuple(_task(task, message.executor) for task in tasks)
+    return tuple(_group_task(task, message.executor) for task in tasks)
 
 
-def _task(task: mesos_pb2.TaskInfo, executor: mesos_pb2.ExecutorInfo) -> TaskInfo:
+def _group_task(task: mesos_pb2.TaskInfo, executor: mesos_pb2.ExecutorInfo) -> TaskInfo:
     if task.HasField("executor") and task.executor != executor:
         raise BadMessage(
             f"The `ExecutorInfo` of task '{task.task_id.value}' is different from executor "
             f"'{executor.executor_id.value}' of its group"
         )
-    whole = mesos_pb2.TaskInfo()
-    whole.CopyFrom(task)
-    whole.executor.CopyFrom(executor)
-    check_task_size(whole)
-    info = task_info_from_proto(whole)
+    with_executor = mesos_pb2.TaskInfo()
+    with_executor.CopyFrom(task)
+    with_executor.executor.CopyFrom(executor)
+    check_task_size(with_executor)
+    info = task_info_from_proto(with_executor)
     error = validate_task_settings(info)
     if error is not None:
         raise BadMessage(error)
@@ -459,13 +459,13 @@ HEALTHY_STATUSES_MAX: Final = 1_000
 
 def check_framework_size(message: mesos_pb2.FrameworkInfo) -> None:
     """Raise BadMessage if the framework's description is too large."""
-    _check("'FrameworkInfo'", message, FRAMEWORK_BYTES_MAX)
+    _check_bytes("'FrameworkInfo'", message, FRAMEWORK_BYTES_MAX)
 
 
 def check_task_size(message: mesos_pb2.TaskInfo) -> None:
     """Raise BadMessage if the task's description is too large."""
-    _check("'TaskInfo.labels'", message.labels, LABELS_BYTES_MAX)
-    _check("'TaskInfo'", message, TASK_BYTES_MAX)
+    _check_bytes("'TaskInfo.labels'", message.labels, LABELS_BYTES_MAX)
+    _check_bytes("'TaskInfo'", message, TASK_BYTES_MAX)
     statuses = len(message.health_check.http.statuses)
     if statuses > HEALTHY_STATUSES_MAX:
         raise BadMessage(
@@ -473,7 +473,7 @@ def check_task_size(message: mesos_pb2.TaskInfo) -> None:
         )
 
 
-def _check(what: str, message: Message, bytes_max: int) -> None:
+def _check_bytes(what: str, message: Message, bytes_max: int) -> None:
     size = size_of(message)
     if size > bytes_max:
         raise BadMessage(f"{what} has {size} bytes, and {bytes_max} are allowed")

@@ -10,8 +10,8 @@ import grpc.aio
 from master.auth.permissions import (
     attach_owner,
     check_framework,
-    note_if_refused,
-    note_refused_call,
+    record_if_refused,
+    record_refused_call,
 )
 from master.leader.effects import CloseFrameworkStream, ConfirmStates
 from master.leader.events import FrameworkDisconnected, FrameworkSubscribed, LeaderEvent
@@ -154,7 +154,7 @@ def _output_of(
                 event_from_effect(effect, heartbeat_s=heartbeat_s, master=own_info)
             )
         elif effect.error:
-            note_if_refused(effect)
+            record_if_refused(effect)
             output.events.append(error_event(effect.error))
     return output
 
@@ -190,5 +190,5 @@ class _Receiver:
         stream = self._leader.state.frameworks.streams.get(self._stream_id)
         if stream is not None and stream.framework_id != framework_id:
             error = f"Framework cannot be found: {framework_id} is not on this stream"
-            note_refused_call(call, error)
+            record_refused_call(call, error)
             raise BadMessage(error)

@@ -46,7 +46,7 @@ class LeaderPublisher:
     def epoch_begun(self) -> None:
         self._epoch_begun.set()
 
-    async def keep(self) -> None:
+    async def run(self) -> None:
         """Publish each new leader. Run until cancelled."""
         published = Nodes()
         known_ms = monotonic_ms()

@@ -185,7 +185,7 @@ def _job_metrics(registry: RegistryState) -> Iterator[Metric]:
     running = unreachable = waiting = failed_updates = 0
     first_ms = now_ms = wall_ms()
     for name, job in jobs.records.items():
-        if name not in jobs.ended:
+        if name not in jobs.finished:
             if job.schedule is not None:
                 continue
             failed_updates += bool(job.update_error)
@@ -232,8 +232,9 @@ def _job_metrics(registry: RegistryState) -> Iterator[Metric]:
 
 
 def _role_metrics(registry: RegistryState, leader: LeaderState | None) -> Iterator[Metric]:
-    """Yield metrics only for roles that operators configured, since users can create any number
-    of others.
+    """Yield the metrics of the roles that operators configured.
+
+    Other roles are omitted, since users can create any number of them.
     """
     if not registry.roles:
         return

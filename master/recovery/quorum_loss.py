@@ -162,7 +162,7 @@ def plan(inspected: Sequence[InspectedDirectory]) -> dict[str, Any]:
         "possible": assessment.possible,
         "missing": list(assessment.missing),
         "may_be_lost": assessment.may_be_lost,
-        "why": assessment.why,
+        "why": assessment.reason,
         **_registry_fields(best.findings, assessment),
         "configuration": as_fields(_single_member_configuration(assessment, base.index, base.term)),
     }

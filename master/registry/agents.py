@@ -89,8 +89,8 @@ class TrustAgent(Command):
         return APPLIED
 
     def __str__(self) -> str:
-        said = self.trusted
-        what = " ".join(filter(None, (str(said.resources), format_attributes(said.attributes))))
+        traits = self.trusted
+        what = " ".join(filter(None, (str(traits.resources), format_attributes(traits.attributes))))
         return f"trust agent {self.agent_id} with {what}"
 
 
@@ -169,7 +169,7 @@ class RemoveAgent(Command):
 
 
 class MarkAgentUnreachable(Command):
-    """An agent did not reconnect in time. Its tasks are UNREACHABLE until it does."""
+    """Marks an agent that did not reconnect in time. Its tasks are UNREACHABLE until it does."""
 
     agent_id: AgentId
 

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from master.registry.auth_state import TOKENS_MAX, AccessState
 from master.registry.command import Command, Commit
-from master.registry.jobs.cron import time_text
+from master.registry.jobs.cron import format_utc_time
 from master.registry.outcome import APPLIED, Outcome, refused
 from master.registry.state import RegistryState
 from trimast.model.access import AuthorityRecord, Grant, IdentityRecord, Level, TokenRecord
@@ -232,7 +232,7 @@ def _last_admin(user: str) -> Refused:
 
 def _revoked(access: AccessState, user: str) -> Refused:
     return invalid(
-        f"{user} was revoked at {time_text(access.revoked_users[user])}, and this name "
+        f"{user} was revoked at {format_utc_time(access.revoked_users[user])}, and this name "
         "still owns the remaining jobs and output: use another name or, if the same "
         f"person returns, run trimast token user {user} --same-person"
     )

@@ -69,9 +69,7 @@ class AccessState:
         return not self.has_authority or self.names_of_keys.get(key) == (kind, name)
 
     def grant_of(self, user: str) -> Grant | None:
-        """Return the user's permissions, which are unrestricted if the registry has no
-        authority.
-        """
+        """Return the user's permissions, which are unrestricted without an authority."""
         return self.grants.get(user) if self.has_authority else FULL_ACCESS
 
     def is_limited(self, user: str, *, is_enrolled: bool) -> bool:

@@ -19,7 +19,7 @@ class UndoLog:
 
         This layout is the fastest, and the registry records about thirty changes for each task.
         """
-        self.note: Final = self._replaced.extend
+        self.record: Final = self._replaced.extend
 
     def commit(self) -> None:
         """Make the changes so far final."""
@@ -41,24 +41,24 @@ class UndoLog:
 class UndoableDict(dict[KeyT, ValueT]):
     """A dict that records its changes. It supports only the mutations that the registry uses."""
 
-    __slots__ = ("_changes", "_note")
+    __slots__ = ("_changes", "_record")
 
     def __init__(self, changes: UndoLog) -> None:
         self._changes = changes
-        self._note = changes.note
+        self._record = changes.record
 
     def __setitem__(self, key: KeyT, value: ValueT) -> None:
-        self._note((self, key, self.get(key, _ABSENT)))
+        self._record((self, key, self.get(key, _ABSENT)))
         dict.__setitem__(self, key, value)
 
     def __delitem__(self, key: KeyT) -> None:
-        self._note((self, key, dict.pop(self, key)))
+        self._record((self, key, dict.pop(self, key)))
 
     def pop(self, key: KeyT, *default: Any) -> Any:
         if key not in self:
             return dict.pop(self, key, *default)
         value = dict.pop(self, key)
-        self._note((self, key, value))
+        self._record((self, key, value))
         return value
 
     def setdefault(self, key: KeyT, default: Any = None) -> Any:
@@ -143,6 +143,6 @@ def drop_key(index: dict[_Owner, dict[_Key, _Value]], owner: _Owner, key: _Key) 
             del index[owner]
 
 
-def keep_newest(records: dict[_Key, _Value], most: int) -> None:
-    while len(records) > most:
+def keep_newest(records: dict[_Key, _Value], limit: int) -> None:
+    while len(records) > limit:
         del records[next(iter(records))]

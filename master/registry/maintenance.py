@@ -37,8 +37,8 @@ class ScheduleMaintenance(Command):
         planned = {each.machine for each in self.machines}
         for each in state.machines.values():
             if each.is_down and each.machine not in planned:
-                why = "is deactivated and cannot be removed from the schedule"
-                return f"Machine '{each.machine}' {why}"
+                reason = "is deactivated and cannot be removed from the schedule"
+                return f"Machine '{each.machine}' {reason}"
         return None
 
     def __str__(self) -> str:

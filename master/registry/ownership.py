@@ -59,7 +59,7 @@ def validate_access(
 
 def _starts_tasks(command: ControlJob | StopInstances) -> bool:
     """Return whether the command starts or restarts instances."""
-    return isinstance(command, StopInstances) or command.order in _STARTING
+    return isinstance(command, StopInstances) or command.action in _STARTING
 
 
 def owner_of_task(state: RegistryState, framework_id: FrameworkId, task_id: TaskId) -> str:

@@ -282,8 +282,8 @@ class OperationRecord(Value):
 
 def unreachable_since_ms(agent: AgentRecord | None) -> int:
     """Return the wall clock time at which the agent became unreachable, or 0 if it is not."""
-    is_away = agent is not None and agent.state is AgentState.UNREACHABLE
-    return agent.changed_at_ms if agent is not None and is_away else 0
+    is_unreachable = agent is not None and agent.state is AgentState.UNREACHABLE
+    return agent.changed_at_ms if agent is not None and is_unreachable else 0
 
 
 def visible_state(state: TaskState, agent: AgentRecord | None) -> TaskState:

@@ -79,8 +79,8 @@ def validate_roles(roles: Mapping[str, RoleRecord]) -> str | None:
         for name in (role.name, *ancestor_roles(role.name)):
             limit = roles[name].limit if name in roles else None
             for one in role.guarantee.each:
-                most = None if limit is None else limit.milli(one.name)
-                if most is not None and one.milli > most:
+                limit_milli = None if limit is None else limit.milli(one.name)
+                if limit_milli is not None and one.milli > limit_milli:
                     return (
                         f"the guarantee of {role.name} ({role.guarantee}) is more than the limit"
                         f" of {name} ({limit})"

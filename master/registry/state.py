@@ -319,8 +319,8 @@ class RegistryState:
         These include the executor's resources if this was its last task.
         """
         before = self.tasks[task.key]
-        has_ended = before.holds_resources > task.holds_resources
-        kept = truncate_task(task) if has_ended else task
+        has_finished = before.holds_resources > task.holds_resources
+        kept = truncate_task(task) if has_finished else task
         self.tasks[task.key] = kept
         self._update_size(task.framework_id, before, kept)
         if bool(before.reports) is not bool(task.reports):
@@ -328,7 +328,7 @@ class RegistryState:
         if before.state is not task.state:
             self._count(before, -1)
             self._count(task, 1)
-        return self._release_all(task) if has_ended else NOTHING
+        return self._release_all(task) if has_finished else NOTHING
 
     def _release_all(self, task: TaskRecord) -> Resources:
         if task.executor_key is not None:
@@ -336,10 +336,10 @@ class RegistryState:
         freed = self._taken_by(task)
         self.used[task.agent_id] = self.used_on(task.agent_id) - freed
         self._release(task, freed.amounts)
-        self._count_use(task, freed)
+        self._record_usage(task, freed)
         return freed
 
-    def _count_use(self, task: TaskRecord, used: Resources) -> None:
+    def _record_usage(self, task: TaskRecord, used: Resources) -> None:
         record_usage(
             self.usage, self.usage_key_of(task), used.amounts, task.launched_at_ms, self.at_ms
         )
@@ -404,27 +404,27 @@ class RegistryState:
             return NOTHING
         return self._release_all(before) if before.holds_resources else NOTHING
 
-    def _transfer_to_successor(self, ended: TaskRecord) -> bool:
+    def _transfer_to_successor(self, finished: TaskRecord) -> bool:
         """Transfer a task's resources to its prefetched successor; return False if it has none.
 
         The successor needs the same resources. If the task held none yet, the successor takes its
         position in the queue instead.
         """
-        next_id = self.next_of.pop(ended.info.task_id, None)
-        if ended.behind is not None:
-            del self.next_of[ended.behind]
+        next_id = self.next_of.pop(finished.info.task_id, None)
+        if finished.behind is not None:
+            del self.next_of[finished.behind]
         if next_id is None:
             return False
-        follower = self.tasks[TaskKey(JOBS, next_id)]
-        if ended.behind is not None:
-            self.next_of[ended.behind] = next_id
-            self.tasks[TaskKey(JOBS, next_id)] = replace(follower, behind=ended.behind)
+        successor = self.tasks[TaskKey(JOBS, next_id)]
+        if finished.behind is not None:
+            self.next_of[finished.behind] = next_id
+            self.tasks[TaskKey(JOBS, next_id)] = replace(successor, behind=finished.behind)
             return True
-        assert follower.info.resources == ended.info.resources
+        assert successor.info.resources == finished.info.resources
         self.tasks[TaskKey(JOBS, next_id)] = replace(
-            follower, behind=None, launched_at_ms=self.at_ms
+            successor, behind=None, launched_at_ms=self.at_ms
         )
-        self._count_use(ended, ended.info.resources)
+        self._record_usage(finished, finished.info.resources)
         return True
 
     def complete_framework(self, framework: FrameworkRecord) -> None:

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 from trimast.model.resources import NOTHING, Resources
 
 DAY_MS: Final = 86_400_000
-DAYS_KEPT: Final = 92
+RETENTION_DAYS: Final = 92
 USED_MAX: Final = 2**63 - 1
 """Sums saturate here, because snapshots cannot store larger integers."""
 USES_MAX: Final = 5_000
@@ -21,7 +21,7 @@ class UsageKey(NamedTuple):
     """
 
     role: str
-    client: str
+    user: str
     work: str
 
 
@@ -31,12 +31,12 @@ an hour."""
 
 
 def record_usage(
-    usage: Usage, use: UsageKey, amounts: Resources, began_ms: int, ended_ms: int
+    usage: Usage, use: UsageKey, amounts: Resources, start_ms: int, end_ms: int
 ) -> None:
     """Record the resources that a task used between two wall clock times."""
-    for day, ms in _split_by_day(began_ms, ended_ms):
+    for day, ms in _split_by_day(start_ms, end_ms):
         if day not in usage:
-            for old in [each for each in usage if each <= day - DAYS_KEPT]:
+            for old in [each for each in usage if each <= day - RETENTION_DAYS]:
                 del usage[old]
         uses = usage.setdefault(day, {})
         key = use if use in uses or len(uses) < USES_MAX else UsageKey(use.role, "", "")
@@ -45,11 +45,11 @@ def record_usage(
         uses[key] = Resources(tuple((name, min(milli, USED_MAX)) for name, milli in total.scalars))
 
 
-def _split_by_day(began_ms: int, ended_ms: int) -> Iterator[tuple[int, int]]:
+def _split_by_day(start_ms: int, end_ms: int) -> Iterator[tuple[int, int]]:
     """Yield each day that overlaps the interval, with the overlap in milliseconds."""
-    began_ms = max(began_ms, ended_ms - DAYS_KEPT * DAY_MS)
-    while began_ms < ended_ms:
-        day = began_ms // DAY_MS
-        until_ms = min(ended_ms, (day + 1) * DAY_MS)
-        yield day, until_ms - began_ms
-        began_ms = until_ms
+    start_ms = max(start_ms, end_ms - RETENTION_DAYS * DAY_MS)
+    while start_ms < end_ms:
+        day = start_ms // DAY_MS
+        until_ms = min(end_ms, (day + 1) * DAY_MS)
+        yield day, until_ms - start_ms
+        start_ms = until_ms

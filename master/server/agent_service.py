@@ -101,9 +101,9 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
         )
 
 
-def _on_unsendable(leader: ActiveLeader, link_id: LinkId, order: Order, why: str) -> None:
+def _on_unsendable(leader: ActiveLeader, link_id: LinkId, order: Order, reason: str) -> None:
     """Fail a task that cannot be sent to its agent, as if the agent had rejected it."""
-    log.error("order_not_sent", order=type(order).__name__, reason=why)
+    log.error("order_not_sent", order=type(order).__name__, reason=reason)
     if isinstance(order, RunTask):
         refused = StatusUpdate(
             framework_id=order.framework_id,
@@ -116,7 +116,7 @@ def _on_unsendable(leader: ActiveLeader, link_id: LinkId, order: Order, why: str
             sequence=1,
             fence=order.fence,
             reason=StatusReason.TASK_INVALID,
-            message=f"refused: it cannot be sent to its agent: {why}",
+            message=f"refused: it cannot be sent to its agent: {reason}",
         )
         leader.submit(StatusReports(link_id, (refused,)))
 
@@ -237,9 +237,9 @@ def event_from_message(
             framework_id, executor_id = _executor(received.framework_id, received.executor_id)
             return agent_link.MessageFromExecutor(link_id, framework_id, executor_id, received.data)
         case "executor_ended":
-            ended = message.executor_ended
-            framework_id, executor_id = _executor(ended.framework_id, ended.executor_id)
-            return agent_link.ExecutorExited(link_id, framework_id, executor_id, ended.status)
+            exited = message.executor_ended
+            framework_id, executor_id = _executor(exited.framework_id, exited.executor_id)
+            return agent_link.ExecutorExited(link_id, framework_id, executor_id, exited.status)
         case "volumes_destroyed":
             check_text(message.volumes_destroyed)
             gone = map(held_volume_from_proto, message.volumes_destroyed.volumes)
@@ -250,8 +250,8 @@ def event_from_message(
             assert_never(never)
 
 
-def _raise_cannot_send(order: Order, why: str) -> NoReturn:
-    raise CannotSend(f"{type(order).__name__}: {why}")
+def _raise_cannot_send(order: Order, reason: str) -> NoReturn:
+    raise CannotSend(f"{type(order).__name__}: {reason}")
 
 
 def messages_from_orders(
@@ -348,7 +348,7 @@ def _broken_gpus(messages: Sequence[pb.BrokenGpu]) -> tuple[BrokenGpu, ...]:
         printable(each.gpu)[:_GPU_CHARS_MAX]: printable(each.why)[:_REASON_CHARS_MAX]
         for each in messages[:_BROKEN_GPUS_MAX]
     }
-    return tuple(BrokenGpu(gpu, why) for gpu, why in found.items())
+    return tuple(BrokenGpu(gpu, reason) for gpu, reason in found.items())
 
 
 def _executor(framework_id: str, executor_id: str) -> tuple[FrameworkId, ExecutorId]:

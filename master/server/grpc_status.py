@@ -77,9 +77,7 @@ def http_status_of(reason: RefusalReason) -> int:
 
 
 def mesos_status_of(reason: RefusalReason) -> int:
-    """Return the HTTP status for the Mesos API, which reports unknown objects as invalid
-    requests.
-    """
+    """Return the HTTP status for the Mesos API, where an unknown object is a bad request."""
     status = http_status_of(reason)
     return 400 if status == 404 else status
 

@@ -13,7 +13,7 @@ import structlog
 
 from master.server.grpc_status import abort
 from master.server.leadership import ActiveLeader, Leadership
-from master.server.peers import Directory
+from master.server.peers import PeerDirectory
 from master.server.streams import IdleStreamError, SlowReader, Streams
 from replication.replicated_log import ReadReady, ReplicatedLog, TransferOutcome
 from trimast.net.messages import BadMessage
@@ -31,7 +31,7 @@ OutT = TypeVar("OutT")
 @dataclass(frozen=True, slots=True)
 class LeaderCheck:
     leadership: Leadership
-    directory: Directory
+    directory: PeerDirectory
     replicated_log: ReplicatedLog
 
     async def leader_or_redirect(self, context: _Context) -> ActiveLeader:

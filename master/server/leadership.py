@@ -21,7 +21,7 @@ import structlog
 
 from master.leader import events as ev
 from master.leader.dispatch import Leader
-from master.leader.effects import AnswerOperator, LeaderEffect, Propose
+from master.leader.effects import LeaderEffect, Propose, RespondToOperator
 from master.leader.events import DeadlinePassed, LeaderEvent
 from master.leader.requests import request_digest, request_number
 from master.leader.settings import LeaderSettings
@@ -125,6 +125,8 @@ class RefusedRequests:
 
     A client that mistakes its closed connection for a failover retries the request. Without this
     quarantine, the request would crash one leader after another.
+
+    The requests come from the replicated log, so all masters agree on them.
     """
 
     _errors: dict[bytes, tuple[RecordInternalError, int]] = field(default_factory=dict)
@@ -329,10 +331,10 @@ class Leadership:
             # leader.
             if self.leader is None or self.leader.runner is not runner:
                 return
-            why = self.refused_requests.validate_event(event)
-            if why is not None:
-                log.warning("request_refused", what=type(event).__name__, reason=why)
-                event = ev.RequestRefused(event, why)
+            reason = self.refused_requests.validate_event(event)
+            if reason is not None:
+                log.warning("request_refused", what=type(event).__name__, reason=reason)
+                event = ev.RequestRefused(event, reason)
             self.metrics.frameworks.handled(event)
             runner.submit(event)
 
@@ -357,14 +359,16 @@ class Leadership:
 
     def _build_failure_response(
         self, event: ev.LeaderEvent, number: int, name: str
-    ) -> AnswerOperator:
+    ) -> RespondToOperator:
         if isinstance(event, ev.CommandDecided):
-            return AnswerOperator(number, event.outcome, event.index)  # The command is in the log.
+            return RespondToOperator(
+                number, event.outcome, event.index
+            )  # The command is in the log.
         detail = (
             f"this request caused an internal error of {self.master_id}, and nothing was done;"
             f" the log of {self.master_id} has the details under {name}"
         )
-        return AnswerOperator(number, Refused(RefusalReason.INTERNAL_ERROR, detail), 0)
+        return RespondToOperator(number, Refused(RefusalReason.INTERNAL_ERROR, detail), 0)
 
     def _suspend_jobs_on_repeated_failure(self, event: ev.LeaderEvent, error: Exception) -> None:
         """Suspend job placement if the core fails repeatedly, and abort if that does not help.
@@ -389,9 +393,7 @@ class Leadership:
             self._retry_begin_epoch(self._attempt)
 
     def _on_clock_step(self, state: LeaderState) -> None:
-        """Begin a new epoch after a step of the wall clock, so that time never jumps within an
-        epoch.
-        """
+        """Begin a new epoch after a wall clock step, so time never jumps within an epoch."""
         if self.leader is None or self.leader.state is not state:
             return
         changed_ms = state.calendar_offset_ms - state.wall_offset_ms
@@ -452,8 +454,8 @@ class Leadership:
         if command.since <= self.registry_log.state.command_version:
             return None
         assert self._log is not None
-        why = validate_supported(command, self._log.membership().command_versions)
-        return None if why is None else refused(RefusalReason.MASTER_OUTDATED, why)
+        reason = validate_supported(command, self._log.membership().command_versions)
+        return None if reason is None else refused(RefusalReason.MASTER_OUTDATED, reason)
 
     def _decided(self, leader: ActiveLeader, effect: Propose, index: int, verdict: Outcome) -> None:
         command = effect.entry.command
@@ -470,8 +472,8 @@ def _refuse_unencodable(entry: Entry, error: Exception) -> Refused:
     """
     what = type(entry.command).__name__
     log.error("command_not_writable", command=what, by=entry.by, exc_info=error)
-    why = validate_storable(entry.command) or str(error)
-    return refused(RefusalReason.INVALID, f"{what} cannot be written to the log: {why}")
+    reason = validate_storable(entry.command) or str(error)
+    return refused(RefusalReason.INVALID, f"{what} cannot be written to the log: {reason}")
 
 
 def _verdict(outcome: Committed | ProposalRefused) -> tuple[int, Outcome]:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from master.auth.permissions import validate_event_access
-from master.leader.effects import AnswerOperator
+from master.leader.effects import RespondToOperator
 from master.leader.events import CommandRequested, ConversionRequested, LeaderEvent, PauseRequested
 from master.registry.auth import RecordAction
 from master.server.leadership import ActiveLeader
@@ -25,11 +25,11 @@ class LeadershipLost(Exception):
 class OperatorRequests:
     def __init__(self) -> None:
         self._numbers = itertools.count(1)
-        self._waiting: dict[int, asyncio.Future[AnswerOperator | None]] = {}
+        self._waiting: dict[int, asyncio.Future[RespondToOperator | None]] = {}
 
-    async def ask(
+    async def execute(
         self, leader: ActiveLeader, event: Callable[[int], LeaderEvent]
-    ) -> AnswerOperator:
+    ) -> RespondToOperator:
         """Submit a request to the leader, and return the response.
 
         The request is refused if the current principal lacks the permission.
@@ -51,7 +51,7 @@ class OperatorRequests:
             error = _validate_permission(principal, request, leader)
         if error is not None:
             record_refused(_describe(request), error)
-            return AnswerOperator(number, Refused(RefusalReason.NOT_ALLOWED, error), 0)
+            return RespondToOperator(number, Refused(RefusalReason.NOT_ALLOWED, error), 0)
         if isinstance(request, CommandRequested) and not request.by:
             request = replace(request, by=principal.by, is_enrolled=principal.is_enrolled)
         return await self._submit_and_wait(leader, number, request)
@@ -72,8 +72,10 @@ class OperatorRequests:
 
     async def _submit_and_wait(
         self, leader: ActiveLeader, number: int, event: LeaderEvent
-    ) -> AnswerOperator:
-        future: asyncio.Future[AnswerOperator | None] = asyncio.get_running_loop().create_future()
+    ) -> RespondToOperator:
+        future: asyncio.Future[RespondToOperator | None] = (
+            asyncio.get_running_loop().create_future()
+        )
         self._waiting[number] = future
         try:
             leader.submit(event)
@@ -84,7 +86,7 @@ class OperatorRequests:
             raise LeadershipLost
         return answer
 
-    def resolve(self, effect: AnswerOperator) -> None:
+    def resolve(self, effect: RespondToOperator) -> None:
         future = self._waiting.pop(effect.request, None)
         if future is not None and not future.done():
             future.set_result(effect)
@@ -116,9 +118,7 @@ def _validate_permission(
 
 
 def _action_of(event: LeaderEvent) -> str:
-    """Return the action for the audit log, or "" if the event becomes a command that names its
-    user.
-    """
+    """Return the action for the audit log, or "" if the event's command records its user."""
     match event:
         case PauseRequested():
             return f"{'pause' if event.paused else 'resume'} task {event.task_id}"

@@ -27,7 +27,7 @@ class MasterAddress:
         return f"{self.grpc}/{self.http}"
 
 
-class Directory:
+class PeerDirectory:
     """The addresses of all masters.
 
     Args:

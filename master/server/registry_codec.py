@@ -219,7 +219,7 @@ class SnapshotDecoder:
 
     def __init__(self) -> None:
         self.state: Final = RegistryState()
-        self.is_whole = False
+        self.is_complete = False
         self._seen: dict[Any, Any] = {}
 
     def take(self, chunk: bytes) -> None:
@@ -228,7 +228,7 @@ class SnapshotDecoder:
         Raises:
             BadMessage: The chunk is not part of a snapshot that this release knows.
         """
-        if self.is_whole:
+        if self.is_complete:
             raise BadMessage("data after the end of a registry snapshot")
         try:
             section, data = _decode_chunk(chunk)
@@ -244,7 +244,7 @@ class SnapshotDecoder:
             for record in records:
                 self._add(section, record)
         self.state.changes.commit()
-        self.is_whole = section == "end"
+        self.is_complete = section == "end"
 
     def _add(self, section: str, record: Any) -> None:
         state, access = self.state, self.state.access

@@ -161,6 +161,6 @@ class RestoredRegistry:
             raise SnapshotUnreadable(f"of entry {self._index}: {error}") from error
 
     def install(self) -> None:
-        assert self._decoder.is_whole, "the engine gives all that was captured"
+        assert self._decoder.is_complete, "the engine gives all that was captured"
         replace_all(self._state, self._decoder.state)
         self._on_installed()

@@ -9,7 +9,7 @@ from typing import Final
 
 from master.config import MasterConfig
 from master.registry.versions import COMMAND_VERSION
-from master.server.peers import Directory, MasterAddress, host_and_port, peers_from_text
+from master.server.peers import MasterAddress, PeerDirectory, host_and_port, peers_from_text
 from replication.config import PeerAddress, ReplicationConfig, TlsFiles
 from trimast.auth.identity_directory import CA_FILE, CERTIFICATE_FILE, KEY_FILE, write_private
 from trimast.model.ids import MasterId
@@ -92,7 +92,7 @@ MEMBERS_FILE: Final = "members.json"
 _CHECK_EVERY_S: Final = 1.0
 
 
-async def persist_members(identity_dir: Path, directory: Directory) -> None:
+async def persist_members(identity_dir: Path, directory: PeerDirectory) -> None:
     """Keep the members file up to date. Run until cancelled.
 
     Args:

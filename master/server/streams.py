@@ -35,6 +35,10 @@ class Outbox(Generic[MessageT]):
         self.overflowed = False
 
     def put(self, message: MessageT) -> None:
+        """Queue a message.
+
+        Do nothing if the stream is closed, which the leader learns separately.
+        """
         if self._is_closed:
             return
         if len(self._messages) >= self._messages_max:
@@ -46,9 +50,7 @@ class Outbox(Generic[MessageT]):
         self._changed.set()
 
     def when_drained(self, callback: Callable[[], None]) -> None:
-        """Call `callback` once all messages queued so far are written, unless the stream closes
-        first.
-        """
+        """Call `callback` once all queued messages are written, unless the stream closes first."""
         self._marks.append((self._taken + len(self._messages), callback))
         self._changed.set()
 
@@ -208,6 +210,8 @@ class IdleStreams:
 
     Each open stream counts towards the limit of its kind (`CallLimits`). Clients that open streams
     without using them must not lock out others.
+
+    One instance holds the idle streams of one kind, oldest first.
 
     Args:
         first_message: The name of the expected message, for error messages.

@@ -32,7 +32,7 @@ class ClusterCounts:
 
 def cluster_counts(registry: RegistryState, leader: LeaderState | None) -> ClusterCounts:
     jobs = registry.jobs
-    open_jobs = (job for name, job in jobs.records.items() if name not in jobs.ended)
+    open_jobs = (job for name, job in jobs.records.items() if name not in jobs.finished)
     agents = registry.agents.values()
     active = [agent for agent in agents if agent.state is AgentState.ACTIVE]
     return ClusterCounts(

@@ -11,7 +11,7 @@ from master.registry.outcome import Outcome
 from master.registry.records import TaskRecord
 from master.registry.state import RegistryState
 from master.registry.tasks import LaunchGroup, LaunchTask, MarkTaskGone, UpdateTaskStatus
-from master.views.registry_view import present_status
+from master.views.registry_view import reachability_status
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.jobs.info import JOBS
 from trimast.model.refusal import Refused
@@ -116,7 +116,7 @@ def cluster_events(
 def _all_updated(registry: RegistryState, agent_id: AgentId, wall_ms: int) -> list[ClusterEvent]:
     agent = registry.agents.get(agent_id)
     return [
-        TaskUpdated(present_status(task, agent, wall_ms))
+        TaskUpdated(reachability_status(task, agent, wall_ms))
         for task in registry.tasks_of_agent(agent_id)
         if not task.state.is_terminal
     ]

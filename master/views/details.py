@@ -131,7 +131,7 @@ def volume_rows(registry: RegistryState, agent_id: AgentId) -> list[VolumeRow]:
     ]
 
 
-STEP: Final = 1_000
+BATCH_SIZE: Final = 1_000
 """Tasks to inspect before other work may run."""
 
 
@@ -167,7 +167,7 @@ def search_tasks(registry: RegistryState, wanted: TaskFilter) -> Iterator[TaskRe
     for tasks in (list(registry.tasks.values()), list(registry.completed_tasks.values())):
         for task in reversed(tasks):
             inspected += 1
-            if inspected % STEP == 0:
+            if inspected % BATCH_SIZE == 0:
                 yield None
             if wanted.matches(registry, task):
                 yield task

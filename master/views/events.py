@@ -24,7 +24,7 @@ from master.registry.command import Entry
 from master.registry.epochs import BeginEpoch, RecordInternalError
 from master.registry.failovers import RecordFailover
 from master.registry.frameworks import AdmitFramework, MarkFrameworkDisconnected, RemoveFramework
-from master.registry.jobs.cron import RunCronJob, time_text
+from master.registry.jobs.cron import RunCronJob, format_utc_time
 from master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from master.registry.jobs.starts import PrefetchInstances, StartInstances
 from master.registry.jobs.submission import ControlJob, FinishUpdate, SubmitJob
@@ -97,7 +97,7 @@ def log_events(
             assert outcome.task is not None
             return [_killing(at, outcome.task, "kill requested")]
         case StopInstances():
-            return [_killing(at, task, command.why) for task in outcome.tasks]
+            return [_killing(at, task, command.reason) for task in outcome.tasks]
         case BeginEpoch():
             epoch = f"epoch {registry.epoch}"
             return [LogEvent(*at, Subject.LEADER, command.leader_id, "leading", epoch)]
@@ -142,20 +142,20 @@ def _reported(at: _At, update: StatusUpdate) -> LogEvent:
     )
 
 
-def _killing(at: _At, task: TaskRecord, why: str) -> LogEvent:
-    return replace(_launched(at, task), state="killing", detail=str(why))
+def _killing(at: _At, task: TaskRecord, reason: str) -> LogEvent:
+    return replace(_launched(at, task), state="killing", detail=str(reason))
 
 
 def _job_event(at: _At, command: SubmitJob | ControlJob | FinishUpdate | RunCronJob) -> LogEvent:
     if isinstance(command, RunCronJob):
-        return LogEvent(*at, Subject.JOB, command.job, "due", time_text(command.due_ms))
+        return LogEvent(*at, Subject.JOB, command.job, "due", format_utc_time(command.due_ms))
     if isinstance(command, FinishUpdate):
         state = "update failed" if command.error else "updated"
         detail = f"version {command.version}{': ' * bool(command.error)}{command.error}"
         return LogEvent(*at, Subject.JOB, command.job, state, detail[:DETAIL_MAX])
     if isinstance(command, ControlJob):
-        why = command.why[:DETAIL_MAX]
-        return LogEvent(*at, Subject.JOB, command.job, command.order.value, why)
+        reason = command.reason[:DETAIL_MAX]
+        return LogEvent(*at, Subject.JOB, command.job, command.action.value, reason)
     count = f"{command.info.count} instance{'s' * (command.info.count != 1)}"
     return LogEvent(*at, Subject.JOB, command.info.name, "submitted", count)
 

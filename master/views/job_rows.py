@@ -8,10 +8,10 @@ from typing import Final
 
 from master.leader.jobs.explanations import (
     Queue,
-    clock_text,
     explain,
     explain_cron_job,
     explain_unschedulable,
+    format_clock,
 )
 from master.leader.jobs.queue import NeverStarts, pending_dependencies
 from master.leader.jobs.starts import rooms_for
@@ -89,7 +89,7 @@ class InstanceRow:
 def job_rows(registry: RegistryState, *, completed: bool) -> Iterator[JobRow]:
     jobs = registry.jobs
     for name, job in list(jobs.records.items()):
-        if completed or name not in jobs.ended:
+        if completed or name not in jobs.finished:
             yield job_row(registry, job)
 
 
@@ -348,9 +348,9 @@ def holder_of(state: LeaderState, agent_id: AgentId, resource: str) -> str:
             add(f"used by {name}", task.info.resources, task.launched_at_ms)
     if not held:
         return ""
-    [(most, _)] = held.most_common(1)
+    [(largest, _)] = held.most_common(1)
     others = f", and {len(held) - 1} more" if len(held) > 1 else ""
-    return f"{most} since {clock_text(since_ms[most])}{others}"
+    return f"{largest} since {format_clock(since_ms[largest])}{others}"
 
 
 def _describe_task_owner(registry: RegistryState, framework_id: FrameworkId, task: TaskInfo) -> str:

@@ -52,7 +52,9 @@ def _verdict(
     return next((verdict for verdict in reversed(Verdict) if verdict in found), Verdict.CLOSED)
 
 
-def _verdict_for(state: LeaderState, taker: Participant, agent_id: AgentId, now_ms: int) -> Verdict:
+def _verdict_for(
+    state: LeaderState, participant: Participant, agent_id: AgentId, now_ms: int
+) -> Verdict:
     allocator = state.allocator
     if agent_id not in allocator.agents:
         return Verdict.CLOSED
@@ -61,18 +63,18 @@ def _verdict_for(state: LeaderState, taker: Participant, agent_id: AgentId, now_
     free = usable_free(state, agent_id)
     if not is_worth_offering(free):
         return Verdict.FULL
-    seen = visible_to(free, taker.role)
-    if not is_worth_offering(seen):
+    visible = visible_to(free, participant.role)
+    if not is_worth_offering(visible):
         return Verdict.RESERVED
-    seen = within(seen, allocator.order.allowed(taker))
-    if not is_worth_offering(seen):
+    visible = within(visible, allocator.order.allowed(participant))
+    if not is_worth_offering(visible):
         return Verdict.LIMITED
-    if not allocator.filters.allows(taker, agent_id, seen, now_ms):
-        backoff = state.frameworks.backoffs.get(taker.framework_id)
-        was_ignored = backoff is not None and (taker.role, agent_id) in backoff.ended
+    if not allocator.filters.allows(participant, agent_id, visible, now_ms):
+        backoff = state.frameworks.backoffs.get(participant.framework_id)
+        was_ignored = backoff is not None and (participant.role, agent_id) in backoff.ignored
         if was_ignored:
             return Verdict.IGNORED
-        has_declined = agent_id in allocator.filters.of(taker)
+        has_declined = agent_id in allocator.filters.of(participant)
         return Verdict.DECLINED if has_declined else Verdict.SHARED
     return Verdict.OPEN
 
@@ -99,7 +101,7 @@ def reasons(
     total = pluralize(sum(agents.values()), "agent")
     lines = [f"{agents[v]} of {total}: {v.value}" for v in Verdict if agents.get(v)]
     for role in state.registry.frameworks[framework_id].info.roles:
-        lines += [f"The {why}" for why in limits_against(state, role, SMALLEST_OFFER)]
+        lines += [f"The {reason}" for reason in limits_against(state, role, SMALLEST_OFFER)]
     ahead = _frameworks_before(state, framework_id)
     if ahead:
         lines.append(f"Ahead of it with a smaller share: {ahead}")

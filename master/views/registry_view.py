@@ -106,7 +106,7 @@ def take_view(leader: LeaderState) -> RegistryView:
     )
 
 
-STEP: Final = 1_000
+BATCH_SIZE: Final = 1_000
 """Number of records to process before other work may run."""
 
 Tasks = dict[FrameworkId, list[TaskRecord]]
@@ -136,18 +136,18 @@ def group(view: RegistryView) -> Generator[Any, None, Groups]:
     for number, task in enumerate(view.tasks, 1):
         is_unreachable = view.state_of(task) is TaskState.UNREACHABLE
         (groups.unreachable if is_unreachable else groups.active)[task.framework_id].append(task)
-        if number % STEP == 0:
+        if number % BATCH_SIZE == 0:
             yield ""
     for number, task in enumerate(view.completed_tasks, 1):
         groups.completed[task.framework_id].append(task)
-        if number % STEP == 0:
+        if number % BATCH_SIZE == 0:
             yield ""
     for offer in view.offers:
         groups.offers.setdefault(offer.framework_id, []).append(offer)
     return groups
 
 
-def present_status(task: TaskRecord, agent: AgentRecord | None, wall_ms: int) -> StatusUpdate:
+def reachability_status(task: TaskRecord, agent: AgentRecord | None, wall_ms: int) -> StatusUpdate:
     """Return the status of a live task whose agent has become unreachable or has returned."""
     state = visible_state(task.state, agent)
     is_unreachable = state is TaskState.UNREACHABLE
@@ -168,4 +168,4 @@ def statuses_of(task: TaskRecord, agent: AgentRecord | None) -> tuple[StatusUpda
     since_ms = unreachable_since_ms(agent)
     if not since_ms or task.state.is_terminal:
         return task.statuses
-    return (*task.statuses, present_status(task, agent, since_ms))
+    return (*task.statuses, reachability_status(task, agent, since_ms))

@@ -16,7 +16,7 @@ from master.registry.records import (
 )
 from master.registry.roles import SetRoles
 from master.registry.state import RegistryState
-from master.views.registry_view import STEP, RegistryView
+from master.views.registry_view import BATCH_SIZE, RegistryView
 from trimast.model.framework import Offer, ancestor_roles
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.resource_kind import kind_of, reserved_amounts
@@ -137,7 +137,7 @@ def _waiting_jobs(jobs: JobsState) -> Mapping[str, int]:
     return Counter(
         job.info.role
         for name, job in jobs.records.items()
-        if name not in jobs.ended and (name in jobs.waiting or job.unstarted)
+        if name not in jobs.finished and (name in jobs.waiting or job.unstarted)
     )
 
 
@@ -169,7 +169,7 @@ def tasks_by_agent(view: RegistryView) -> Generator[Any, None, TasksByAgent]:
     found: dict[AgentId, list[TaskRecord]] = {}
     for number, task in enumerate(view.tasks, 1):
         found.setdefault(task.agent_id, []).append(task)
-        if number % STEP == 0:
+        if number % BATCH_SIZE == 0:
             yield ""
     return found
 
@@ -205,7 +205,7 @@ def ports_by_role(view: RegistryView) -> Generator[Any, None, RolePorts]:
             if held.ranges:
                 _count_ports(ports.used, held, task.role)
                 _count_ports(reserved_in_use, held)
-        if number % STEP == 0:
+        if number % BATCH_SIZE == 0:
             yield ""
     for offer in view.offers:
         _count_ports(ports.offered, offer.resources, offer.role)

@@ -202,8 +202,8 @@ def task_rows(
     jobs = _consume(
         [job for name, job in records if task_id is None or task_id.startswith(f"{name}.")]
     )
-    ended = chain.from_iterable(map(_finished_rows, jobs))
-    return chain((row if task_id in (None, row.id) else None for row in ended), rows)
+    finished = chain.from_iterable(map(_finished_rows, jobs))
+    return chain((row if task_id in (None, row.id) else None for row in finished), rows)
 
 
 def _tasks_with_id(registry: RegistryState, task_id: TaskId) -> list[TaskRecord]:
@@ -214,8 +214,8 @@ def _tasks_with_id(registry: RegistryState, task_id: TaskId) -> list[TaskRecord]
 
 def _finished_rows(job: JobRecord) -> Iterator[TaskRow]:
     """Yield rows for finished instances, whose tasks are no longer in the registry."""
-    ends: tuple[Success | Failure, ...] = (*job.successes, *job.failures)
-    for end in ends:
+    results: tuple[Success | Failure, ...] = (*job.successes, *job.failures)
+    for end in results:
         has_failed = isinstance(end, Failure)
         yield TaskRow(
             id=task_id_of(job.info.name, end.number, end.attempt),

@@ -31,7 +31,7 @@ class ExpectedClients:
     names: dict[str, str]
     returned: dict[str, int] = field(default_factory=dict)
 
-    def note(self, client_id: str, after_ms: int) -> None:
+    def record(self, client_id: str, after_ms: int) -> None:
         if client_id in self.names:
             self.returned.setdefault(client_id, after_ms)
 
@@ -83,14 +83,14 @@ class Takeover:
 
     def connected(self, agent_ids: Iterable[str], after_ms: int) -> None:
         for agent_id in agent_ids:
-            self._agents.note(agent_id, after_ms)
+            self._agents.record(agent_id, after_ms)
 
     def performed(self, effect: LeaderEffect, after_ms: int) -> None:
         match effect:
             case SendOrder(order=Welcome(agent_id)):
-                self._agents.note(agent_id, after_ms)
+                self._agents.record(agent_id, after_ms)
             case ConfirmSubscription():
-                self._frameworks.note(effect.framework_id, after_ms)
+                self._frameworks.record(effect.framework_id, after_ms)
             case SendOffers() if self._record.first_offer_ms is None:
                 self._record = replace(self._record, first_offer_ms=after_ms)
             case SendOrder(order=KillTask() as kill):
@@ -112,6 +112,6 @@ class Takeover:
             )
             if lost:
                 self._record = replace(self._record, lost=self._record.lost + lost)
-        elif isinstance(command, StopInstances) and command.why is StopReason.LOST:
+        elif isinstance(command, StopInstances) and command.reason is StopReason.LOST:
             restarted = self._record.restarted + len(outcome.tasks)
             self._record = replace(self._record, restarted=restarted)

@@ -45,7 +45,7 @@ def usage_rows(
     sums: dict[str, dict[str, float]] = {}
 
     def add(use: UsageKey, seconds: Resources, factor: float = 1) -> None:
-        name = {UsageBy.ROLE: use.role, UsageBy.USER: use.client, UsageBy.JOB: use.work}[by]
+        name = {UsageBy.ROLE: use.role, UsageBy.USER: use.user, UsageBy.JOB: use.work}[by]
         used = sums.setdefault(name, {})
         for resource, milli in seconds.scalars:
             used[resource] = used.get(resource, 0) + milli * factor

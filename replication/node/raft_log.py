@@ -155,7 +155,7 @@ class RaftLog:
             SnapshotUnreadable: A newer release wrote the snapshot.
             OSError: The log cannot be read, or the address cannot be bound.
         """
-        began_s = time.monotonic()
+        started_s = time.monotonic()
         tls = _link_tls(config)
         directory = DataDirectory.claim(config.data_directory)
         try:
@@ -182,7 +182,7 @@ class RaftLog:
             snapshot_index=0 if store.newest is None else store.newest.index,
             last_index=wal.last_index,
             term=wal.term,
-            took_ms=round((time.monotonic() - began_s) * 1000),
+            took_ms=round((time.monotonic() - started_s) * 1000),
         )
         started = cls(
             config,

@@ -124,9 +124,7 @@ class Compactor:
         return Job("write_snapshot", steps(), done, failed)
 
     def _first_trailing(self, index: int) -> int:
-        """Return the first entry to keep before the snapshot, for slightly lagging replicas
-        (N6).
-        """
+        """Return the first entry to keep before the snapshot, for lagging replicas (N6)."""
         first = index
         bytes_left = self._config.trailing_bytes_max
         for candidate in range(index, max(1, index - self._config.trailing_entries), -1):

@@ -75,7 +75,7 @@ class Digester:
 
     def on_digest(self, peer: str, message: StateDigest) -> None:
         # Another release may encode the same state differently.
-        if message.state_format == self._format and self._digests.note(
+        if message.state_format == self._format and self._digests.record(
             peer, message.index, message.digest
         ):
             own = dict(self._digests.own()).get(message.index)
@@ -107,7 +107,7 @@ class Digester:
         return Job("digest", steps(), done, failed)
 
     def _publish(self, index: int, digest: bytes) -> None:
-        self._digests.note(self._replica_id, index, digest)
+        self._digests.record(self._replica_id, index, digest)
         for peer in self._peers:
             self._outbox.send(peer, StateDigest(index, digest, self._format))
         for peer, other in self._digests.others_at(index).items():
@@ -115,8 +115,9 @@ class Digester:
         self._check_divergence(index)
 
     def _check_divergence(self, index: int) -> None:
-        """Check the digests. Both sides see a mismatch, but only a majority decides who is
-        wrong.
+        """Compare the digests.
+
+        Both sides see a mismatch, but only a majority decides which one is wrong.
         """
         for replica_id, is_wrong in self._digests.judged_at(index).items():
             self._observer.digest_judged(replica_id, is_wrong)
@@ -146,7 +147,7 @@ def spacing_entries(every_entries: int, state_bytes: int) -> int:
     return every_entries << doublings
 
 
-DIGESTS_KEPT: Final = 16
+DIGESTS_MAX: Final = 16
 """The number of recent digests that are kept for each replica."""
 
 
@@ -166,12 +167,12 @@ class Digests:
         self._replica_id = replica_id
         self._known: dict[str, dict[int, bytes]] = {name: {} for name in (replica_id, *peers)}
 
-    def note(self, replica_id: str, index: int, digest: bytes) -> bool:
+    def record(self, replica_id: str, index: int, digest: bytes) -> bool:
         """Record a digest, and return whether it is new."""
         known = self._known[replica_id]
         is_new = known.pop(index, None) != digest
         known[index] = digest
-        if len(known) > DIGESTS_KEPT:
+        if len(known) > DIGESTS_MAX:
             del known[next(iter(known))]
         return is_new
 

@@ -128,9 +128,7 @@ class Elections:
         self._start_early(self._rank_below[peer])
 
     def start_early(self, *, first: bool) -> None:
-        """Start an election without waiting for a timeout, since a new configuration has no
-        leader.
-        """
+        """Start an election immediately, since a new configuration has no leader."""
         others = sorted({self._replica_id, *self._peers})
         self._start_early(0 if first else 1 + others.index(self._replica_id))
 

@@ -62,7 +62,7 @@ class Follower:
         self.leader_commit_index = 0
         """The highest commit index in any append, even if this log does not reach it."""
         self._short_term = 0
-        self._short_bytes = 0
+        self._low_space_bytes = 0
         self._core = core
         self._wal = wal
         self._outbox = outbox
@@ -185,9 +185,9 @@ class Follower:
     def _has_space_for(self, term: int, append: msg.Append) -> bool:
         """Return whether to accept the append. A new leader needs a few entries in each term."""
         if term != self._short_term:
-            self._short_term, self._short_bytes = term, 0
-        self._short_bytes += sum(len(command) for command, _, _ in append.entries)
-        return self._short_bytes <= _LOW_SPACE_BYTES_MAX
+            self._short_term, self._low_space_bytes = term, 0
+        self._low_space_bytes += sum(len(command) for command, _, _ in append.entries)
+        return self._low_space_bytes <= _LOW_SPACE_BYTES_MAX
 
     def _count_known(self, entries: tuple[tuple[bytes, int, int], ...]) -> int:
         for count, (_, index, term) in enumerate(entries):

@@ -47,7 +47,7 @@ class Proposals:
         self._by_age: deque[Proposal] = deque()
         self._open_count = 0
         self._open_bytes = 0
-        self._short_bytes = 0
+        self._low_space_bytes = 0
         self.is_short_of_space = False
         """Whether the disk is nearly full, so that only a few small commands per term pass."""
         self.is_held = False
@@ -108,7 +108,7 @@ class Proposals:
                 self._resolve(proposal, ProposalRefused(RefusalCause.NOT_LEADING))
             else:
                 self._resolve(proposal, OutcomeUnknown())
-        self._short_bytes = 0
+        self._low_space_bytes = 0
         self._by_age.clear()
         self._waiting.clear()
         self._packed.clear()
@@ -165,8 +165,8 @@ class Proposals:
             return RefusalCause.TOO_LARGE
         if self.is_short_of_space:
             # A new leader cannot work without its first command, which starts its epoch.
-            self._short_bytes += len(command)
-            if self._short_bytes > _LOW_SPACE_BYTES_MAX:
+            self._low_space_bytes += len(command)
+            if self._low_space_bytes > _LOW_SPACE_BYTES_MAX:
                 return RefusalCause.DISK_FULL
         if (
             self._open_count >= self._config.pending_proposals_max

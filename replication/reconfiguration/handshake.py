@@ -57,7 +57,7 @@ class Handshake:
             return NewerConfiguration(ours)
         if info.configuration == ours.number:
             self._membership.record_start(peer, info)
-            self.rollbacks.note_info(peer, info)
+            self.rollbacks.record_info(peer, info)
         return None
 
     def is_raft_peer(self, peer: str) -> bool:
@@ -142,13 +142,13 @@ class RollbackDetector:
         self._replica_id = replica_id
         self._by_peer: dict[str, _Seen] = {}
 
-    def note_info(self, peer: str, info: ReplicaInfo) -> None:
+    def record_info(self, peer: str, info: ReplicaInfo) -> None:
         seen = self._by_peer.get(peer)
         is_same = seen is not None and seen.disk_id == info.disk_id
         if seen is None or not is_same or seen.configuration != info.configuration:
             self._by_peer[peer] = _Seen(info.disk_id, info.configuration, info.term)
 
-    def note(self, peer: str, envelope: Envelope) -> None:
+    def record(self, peer: str, envelope: Envelope) -> None:
         seen = self._by_peer.get(peer)
         if seen is None or envelope.term < seen.term:
             return

@@ -152,9 +152,9 @@ class MembershipChanger:
             if self.now_s() >= self.deadline_s:
                 self._fail(ChangeRefusalCause.UNREADY, self._unready_detail(change))
             return None
-        missing = self._missing_for_quorum(change)
-        if missing:
-            self._fail(ChangeRefusalCause.NO_QUORUM, missing)
+        error = self._validate_quorum(change)
+        if error is not None:
+            self._fail(ChangeRefusalCause.NO_QUORUM, error)
             return None
         change.is_sealed = True
         return self._next_configuration(change)
@@ -168,9 +168,9 @@ class MembershipChanger:
         """Report the outcome of the change, now that the next configuration has started."""
         change, self._change = self._change, None
         if change is not None:
-            is_it = change.targets == frozenset(configuration.members)
+            is_requested = change.targets == frozenset(configuration.members)
             refused = ChangeRefused(ChangeRefusalCause.UNKNOWN, "another change came first")
-            outcome = MembershipChanged(configuration) if is_it else refused
+            outcome = MembershipChanged(configuration) if is_requested else refused
             self._outcomes.append((change.on_outcome, outcome))
         self.deliver_outcomes()
 
@@ -253,14 +253,15 @@ class MembershipChanger:
                 unready.append(f"{name} still lacks {lacks} entries")
         return "; ".join(unready)
 
-    def _missing_for_quorum(self, change: _Change) -> str:
+    def _validate_quorum(self, change: _Change) -> str | None:
+        """Return an error if too few members of the next configuration are ready, or None."""
         ready = {
             name
             for name in change.targets
             if name == self.membership.replica_id or self._is_ready(name)
         }
         if is_majority(len(ready), len(change.targets)):
-            return ""
+            return None
         missing = ", ".join(sorted(change.targets - ready))
         return (
             f"{missing} of the next members {', '.join(sorted(change.targets))} are not connected "

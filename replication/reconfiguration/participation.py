@@ -96,7 +96,7 @@ class Participation:
         )
 
     def record_message(self, peer: str, envelope: Envelope) -> None:
-        self._handshake.rollbacks.note(peer, envelope)
+        self._handshake.rollbacks.record(peer, envelope)
 
     @property
     def is_between_configurations(self) -> bool:
@@ -253,6 +253,8 @@ class ConfigurationSwitch:
     later be mistaken for the new leader's entry with the same index and term. Raft relies on such
     entries being equal (log matching; Ongaro, "Consensus: Bridging Theory and Practice", 2014,
     section 3.5).
+
+    After a crash, the committed seal triggers the switch again.
     """
 
     def __init__(self, membership: MembershipStore, wal: Wal) -> None:

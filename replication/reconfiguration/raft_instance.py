@@ -189,17 +189,13 @@ class RaftInstance:
 
     @property
     def is_short_of_space(self) -> bool:
-        """Whether this replica, or a majority of the replicas, is too low on disk space to
-        append.
-        """
+        """Whether this replica, or a majority of replicas, lacks the disk space to append."""
         transfer = self.transfer
         return transfer.is_short_of_space or not transfer.has_quorum_with_space
 
     @property
     def is_idle_leader(self) -> bool:
-        """Whether this replica leads and a step would find nothing to do before the next
-        deadline.
-        """
+        """Whether this replica leads and has nothing to do before the next deadline."""
         return (
             self.core.is_leader
             and bool(self.voters)

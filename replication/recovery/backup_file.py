@@ -175,8 +175,8 @@ class BackupFile:
                 size_bytes += len(part)
         return digest.hexdigest(), size_bytes
 
-    def _damaged(self, why: str) -> BackupRefused:
-        return BackupRefused(f"{self._path} is damaged: {why}; no part of it may be used")
+    def _damaged(self, reason: str) -> BackupRefused:
+        return BackupRefused(f"{self._path} is damaged: {reason}; no part of it may be used")
 
 
 def write_backup(

@@ -122,8 +122,8 @@ def _damage(name: str, data: bytes, offset: int, start: int, *, is_last: bool) -
             "removes"
         )
         return Damage(name, offset, what, was_synced=False)
-    why = "a later file follows" if not is_last else f"the log was synced up to {synced}"
-    what = f"damaged in its middle, at position {start + offset} of the log ({why})"
+    reason = "a later file follows" if not is_last else f"the log was synced up to {synced}"
+    what = f"damaged in its middle, at position {start + offset} of the log ({reason})"
     return Damage(name, offset, what)
 
 
@@ -197,8 +197,8 @@ class ReadOnlyDirectory:
         self._changed.pop(name, None)
 
     def overwrite(self, name: str, data: bytes) -> None:
-        is_there = name in self._unchanged or name in self._changed
-        before = self.read(name) if is_there else b""
+        exists = name in self._unchanged or name in self._changed
+        before = self.read(name) if exists else b""
         self._unchanged.discard(name)
         self._changed[name] = bytearray(data + before[len(data) :])
 

@@ -57,7 +57,7 @@ class Assessment:
         certain_index: The highest index that is certainly committed.
         missing: The members of the configuration without a surviving disk.
         may_be_lost: Whether there may be committed entries that no survivor has.
-        why: A sentence that explains `may_be_lost`.
+        reason: A sentence that explains `may_be_lost`.
         set_aside: A message for each survivor that cannot be used.
     """
 
@@ -65,7 +65,7 @@ class Assessment:
     certain_index: int
     missing: tuple[str, ...]
     may_be_lost: bool
-    why: str
+    reason: str
     set_aside: tuple[str, ...]
 
     @property

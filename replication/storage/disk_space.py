@@ -45,7 +45,7 @@ class DiskSpaceMonitor:
         if self._timer is not None:
             self._timer.cancel()
 
-    def judge(self, free_bytes: int) -> None:
+    def update(self, free_bytes: int) -> None:
         """Decide whether the disk is short of space, and report a change."""
         self._observer.disk_space_seen(free_bytes)
         enough_bytes = 2 * self._reserve_bytes if self._is_short else self._reserve_bytes
@@ -73,4 +73,4 @@ class DiskSpaceMonitor:
         except OSError as error:
             log.error("disk_space_unknown", error=str(error))
         else:
-            self.judge(free_bytes)
+            self.update(free_bytes)

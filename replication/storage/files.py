@@ -78,7 +78,7 @@ class OsFile:
     def __init__(self, descriptor: int, size_bytes: int, *, preallocate: bool) -> None:
         self._descriptor = descriptor
         self._end = self._synced_end = self._zeros_end = size_bytes
-        self._grows_ahead = preallocate
+        self._preallocates = preallocate
 
     def append(self, data: bytes) -> None:
         view = memoryview(data)
@@ -90,7 +90,7 @@ class OsFile:
     def sync(self) -> None:
         # For large writes the journal costs little, and the zeros would cost as much as the data.
         is_small = self._end - self._synced_end <= _SMALL_BYTES
-        if self._grows_ahead and self._end > self._zeros_end - _SMALL_BYTES and is_small:
+        if self._preallocates and self._end > self._zeros_end - _SMALL_BYTES and is_small:
             self._grow()
         os.fdatasync(self._descriptor)
         self._synced_end = self._end
@@ -111,7 +111,7 @@ class OsFile:
             if error.errno not in _NO_SPACE_ERRNOS:
                 raise
             # The data itself was written. Continue without preallocation.
-            self._grows_ahead = False
+            self._preallocates = False
 
 
 class SpaceReserve:

@@ -152,5 +152,5 @@ class SnapshotReader:
             self._directory.read_part(self._name, self._position, 1)
         )
 
-    def _damaged(self, why: str) -> SnapshotDamaged:
-        return SnapshotDamaged(f"snapshot {self._name} is damaged: {why}")
+    def _damaged(self, reason: str) -> SnapshotDamaged:
+        return SnapshotDamaged(f"snapshot {self._name} is damaged: {reason}")

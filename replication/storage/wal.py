@@ -29,7 +29,7 @@ _TYPE_BYTE: Final = bytes((pinned.NO_OP,))
 
 
 class Wal(pinned.Journal):  # type: ignore[misc]
-    """The log of one replica, recovered together with its newest snapshot (S4, N2; see `_join`).
+    """The log of one replica, recovered together with its newest snapshot (S4, N2).
 
     The first entry in memory may be a placeholder with the index and term of a compacted entry. It
     is never sent, because pysyncobj sends only the entries after the first.
@@ -61,7 +61,7 @@ class Wal(pinned.Journal):  # type: ignore[misc]
         self._commit_index = self._commit_index_recorded = 1
         self._durable_index = self._flushing_index = self._flushing_position = 0
         self._recover()
-        self._join(snapshot)
+        self._attach_snapshot(snapshot)
         self._durable_index = self.last_index
         if self.last_term > self._ballot.term:
             self._ballot = Ballot(self.last_term, None)
@@ -321,7 +321,7 @@ class Wal(pinned.Journal):  # type: ignore[misc]
         self._directory.sync()
         self._synced_position = self._position
 
-    def _join(self, snapshot: SnapshotInfo | None) -> None:
+    def _attach_snapshot(self, snapshot: SnapshotInfo | None) -> None:
         """Keep the entries after the snapshot, if the log contains the snapshot's last entry.
 
         If the log has a different entry at that index, the replica stopped while it was installing

@@ -187,7 +187,7 @@ class Network:
         except MalformedFrame as error:
             self._reject(session, "malformed_frame", detail=str(error))
 
-    def frames_ended(self, session: Session) -> None:
+    def frames_received(self, session: Session) -> None:
         if session.peer is not None:
             self._link_listener.all_received()
 
@@ -259,11 +259,11 @@ class Network:
 
     def _reject_other_user(self, session: Session) -> bool:
         """Close a loopback session whose peer is a disallowed local user; return True if so."""
-        why = self._users.refusal_on("raft", session.transport)
-        if why is None:
+        reason = self._users.refusal_on("raft", session.transport)
+        if reason is None:
             return False
         if self._tls is None and session.dialed is None:
-            refusal = pb.RaftRefusal(cause=pb.RaftRefusal.UNKNOWN_REPLICA, detail=why)
+            refusal = pb.RaftRefusal(cause=pb.RaftRefusal.UNKNOWN_REPLICA, detail=reason)
             self._refuse(session, refusal, OTHER_USER)
         else:
             self._observer.frame_rejected(OTHER_USER)
@@ -400,7 +400,7 @@ class Dialer:
         loop = asyncio.get_running_loop()
         for peer, address in sorted(contacts.items()):
             if self._config.replica_id < peer and peer not in self._tasks:
-                dial_loop = self._keep_dialing(peer, address)
+                dial_loop = self._dial_forever(peer, address)
                 self._tasks[peer] = loop.create_task(dial_loop, name=f"dial {peer}")
 
     def drop(self, peer: str) -> None:
@@ -416,7 +416,7 @@ class Dialer:
     async def wait_stopped(self) -> None:
         await asyncio.gather(*self._tasks.values(), return_exceptions=True)
 
-    async def _keep_dialing(self, peer: str, address: PeerAddress) -> None:
+    async def _dial_forever(self, peer: str, address: PeerAddress) -> None:
         delay_min_s = self._config.reconnect_delay_min_ms / 1000
         delay_max_s = self._config.reconnect_delay_max_ms / 1000
         delay_s = delay_min_s

@@ -27,7 +27,7 @@ class SessionOwner(Protocol):
 
     def frame_received(self, session: "Session", frame: bytes) -> None: ...
 
-    def frames_ended(self, session: "Session") -> None:
+    def frames_received(self, session: "Session") -> None:
         """Handle the end of a batch of frames that arrived together."""
 
     def frame_too_large(self, session: "Session", size_bytes: int) -> None: ...
@@ -148,7 +148,7 @@ class Session(asyncio.Protocol):
             self._is_ready = True
             self._owner.ready(self)
         self._parse_frames(data)
-        if tls.is_ended and not self._is_aborted:
+        if tls.is_closed_by_peer and not self._is_aborted:
             self.eof_received()
             self._transport.close()
 
@@ -169,7 +169,7 @@ class Session(asyncio.Protocol):
             self._owner.frame_received(self, bytes(received[body:start]))
         if start:
             del received[:start]
-            self._owner.frames_ended(self)
+            self._owner.frames_received(self)
 
     def eof_received(self) -> None:
         self.closed_by_peer = not self._is_aborted

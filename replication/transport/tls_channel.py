@@ -45,7 +45,7 @@ class TlsChannel:
     Attributes:
         is_open: Whether this side has completed the handshake. The client completes it before the
             server has checked the client's certificate.
-        is_ended: Whether the peer has closed the connection.
+        is_closed_by_peer: Whether the peer has closed the connection.
     """
 
     def __init__(self, context: ssl.SSLContext, *, is_client: bool) -> None:
@@ -54,7 +54,7 @@ class TlsChannel:
         self._tls = context.wrap_bio(self._incoming, self._send_queue, server_side=not is_client)
         self._has_received = False
         self.is_open = False
-        self.is_ended = False
+        self.is_closed_by_peer = False
 
     @property
     def peer(self) -> Identity | None:
@@ -117,7 +117,7 @@ class TlsChannel:
         try:
             while piece := self._tls.read(_READ_BYTES):
                 pieces.append(piece)
-            self.is_ended = True
+            self.is_closed_by_peer = True
         except ssl.SSLWantReadError:
             pass
         return b"".join(pieces)

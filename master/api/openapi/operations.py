@@ -220,7 +220,7 @@ MONITORING: Final[Mapping[str, Mapping[str, Operation]]] = {
         "get": _operation("getDescription", "This OpenAPI document.", _json({"type": "object"}))
     },
 }
-WEB_PAGE: Final[Mapping[str, Mapping[str, Operation]]] = {
+WEB_UI: Final[Mapping[str, Mapping[str, Operation]]] = {
     "/": {"get": _operation("getWebPage", "The web UI.", _text("text/html"), 403)},
     "/page/{file}": {
         "get": _operation(
@@ -331,7 +331,7 @@ JOINING: Final[Mapping[str, Mapping[str, Operation]]] = {
         )
     },
 }
-PATHS: Final = {**JOBS, **ROLES, **MONITORING, **WEB_PAGE, **JOINING}
+PATHS: Final = {**JOBS, **ROLES, **MONITORING, **WEB_UI, **JOINING}
 
 
 ABOUT = """Jobs, monitoring and certificates. docs/jobs.md explains jobs.

@@ -10,50 +10,52 @@ Schema = Mapping[str, Any]
 _SCALAR_TYPES: Final = {bool: "boolean", int: "integer", str: "string"}
 
 
-def string(about: str, **more: Any) -> Schema:
+def string(description: str, **keywords: Any) -> Schema:
     """Return the schema of a string.
 
     Args:
-        more: Other JSON Schema keywords, such as `default` and `maxLength`.
+        keywords: Other JSON Schema keywords, such as `default` and `maxLength`.
     """
-    return {"type": "string", "description": about, **more}
+    return {"type": "string", "description": description, **keywords}
 
 
-def string_array(about: str, **more: Any) -> Schema:
-    return {"type": "array", "items": {"type": "string"}, "description": about, **more}
+def string_array(description: str, **keywords: Any) -> Schema:
+    return {"type": "array", "items": {"type": "string"}, "description": description, **keywords}
 
 
-def boolean(about: str, **more: Any) -> Schema:
-    return {"type": "boolean", "description": about, **more}
+def boolean(description: str, **keywords: Any) -> Schema:
+    return {"type": "boolean", "description": description, **keywords}
 
 
-def integer(about: str, low: int, high: int | None = None, **more: Any) -> Schema:
+def integer(description: str, low: int, high: int | None = None, **keywords: Any) -> Schema:
     bounds = {"minimum": low} if high is None else {"minimum": low, "maximum": high}
-    return {"type": "integer", "description": about, **bounds, **more}
+    return {"type": "integer", "description": description, **bounds, **keywords}
 
 
-def choice(about: str, names: Collection[str], **more: Any) -> Schema:
-    return {"type": "string", "description": about, "enum": list(names), **more}
+def choice(description: str, names: Collection[str], **keywords: Any) -> Schema:
+    return {"type": "string", "description": description, "enum": list(names), **keywords}
 
 
-def text_pairs(about: str) -> Schema:
+def string_map(description: str) -> Schema:
     return {
         "type": "object",
-        "description": about,
+        "description": description,
         "additionalProperties": {"type": "string"},
         "default": {},
     }
 
 
-def either(about: str, *schemas: Schema, **more: Any) -> Schema:
-    return {"description": about, "anyOf": list(schemas), **more}
+def either(description: str, *schemas: Schema, **keywords: Any) -> Schema:
+    return {"description": description, "anyOf": list(schemas), **keywords}
 
 
-def closed_object(properties: Mapping[str, Schema], *required: str, about: str = "") -> Schema:
+def closed_object(
+    properties: Mapping[str, Schema], *required: str, description: str = ""
+) -> Schema:
     """Return the schema of an object with these properties and no others."""
     return {
         "type": "object",
-        **({"description": about} if about else {}),
+        **({"description": description} if description else {}),
         "properties": properties,
         "required": list(required),
         "additionalProperties": False,

@@ -96,9 +96,7 @@ class AgentProxy:
         return {"entries": rows, "left_off": left_off}
 
     async def launches(self, params: Params) -> Any:
-        """Return the fences of the task's launches that have a sandbox on the agent, newest
-        first.
-        """
+        """Return the fences of the task's launches with a sandbox on the agent, newest first."""
         self._check_may_read(params)
         return await self._get_json(params, f"/sandbox/{_task_in_url(params)}")
 

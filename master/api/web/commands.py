@@ -117,7 +117,7 @@ class Commands:
         return {}
 
     async def _control_job(self, leader: ActiveLeader, params: Params) -> None:
-        await self._requests.order(
+        await self._requests.control(
             leader, _require_string(params, "name"), _require_string(params, "order"), ACTION_REASON
         )
 

@@ -16,7 +16,7 @@ from master.api.web.queries import Queries
 from master.api.web.watch import WatchApi
 from master.api.web.watch_hub import WatchHub
 from master.server.leader_check import LeaderCheck
-from master.server.peers import Directory
+from master.server.peers import PeerDirectory
 from master.server.registry_log import RegistryLog
 from trimast.model.addresses import is_loopback
 
@@ -68,7 +68,7 @@ class StaticFiles:
             the master that served it.
     """
 
-    def __init__(self, directory: Directory) -> None:
+    def __init__(self, directory: PeerDirectory) -> None:
         self._directory = directory
         self._files = {
             file.name: file.read_text(encoding="utf-8")
@@ -98,7 +98,7 @@ class StaticFiles:
         return _response(name, self._files[name])
 
 
-def web_ui_addresses(directory: Directory) -> Iterator[str]:
+def web_ui_addresses(directory: PeerDirectory) -> Iterator[str]:
     """Yield each `host:port` at which browsers reach the web UI of a master."""
     for master in directory.masters.values():
         host, _, port = master.http.rpartition(":")
@@ -108,7 +108,7 @@ def web_ui_addresses(directory: Directory) -> Iterator[str]:
                 yield f"localhost:{port}"
 
 
-def is_from_web_ui(request: web.Request, directory: Directory) -> bool:
+def is_from_web_ui(request: web.Request, directory: PeerDirectory) -> bool:
     """Return whether the web UI of one master is connecting to the event stream of another."""
     if request.path != "/watch":
         return False

@@ -63,7 +63,7 @@ class WatchApi:
         * `only=status`: Send only the status of this master, and failovers.
         """
         ring = self._history.ring
-        last, most = _parse_int_param(request, "last") or 0, _parse_int_param(request, "most")
+        last, limit = _parse_int_param(request, "last") or 0, _parse_int_param(request, "most")
         after = _parse_int_param(request, "after")
         cursor = ring.before_last(last) if after is None else after
         if len(self._open) >= usable_limit(current_principal(), WATCHERS_MAX):
@@ -75,7 +75,7 @@ class WatchApi:
             return json_error(426, "/watch is a WebSocket; see: trimast events")
         await socket.prepare(request)
         self._open.add(socket)
-        watcher = _Watcher(self._hub, self._history, socket, most)
+        watcher = _Watcher(self._hub, self._history, socket, limit)
         is_status = request.query.get("only") == "status"
         sending = asyncio.create_task(watcher.run(cursor, is_status=is_status))
         # The connection belongs to this WebSocket until it closes, so this needs no reset.
@@ -111,20 +111,20 @@ class WatchApi:
 
 
 class _Watcher:
-    """A sender of the changes since the last message to one client."""
+    """Sends one client the changes since its last message."""
 
     def __init__(
         self,
         hub: WatchHub,
         history: ClusterHistory,
         socket: web.WebSocketResponse,
-        most: int | None,
+        limit: int | None,
     ) -> None:
         self._hub = hub
         self._history = history
         self._ring = history.ring
         self._socket = socket
-        self._most = most
+        self._limit = limit
         self._sent: dict[str, str] = {}
         self._heartbeat_due_ms = 0
         self._failovers_seen = history.failovers_changed
@@ -168,9 +168,7 @@ class _Watcher:
             await self._socket.send_str(text)
 
     async def _has_reached(self, cursor: int) -> bool:
-        """Wait for this master to catch up, since the client may come from a master that was
-        ahead.
-        """
+        """Wait for this master to catch up, since the client's previous master may be ahead."""
         end_s = asyncio.get_running_loop().time() + CATCH_UP_S
         while self._ring.newest < cursor and asyncio.get_running_loop().time() < end_s:
             await self._hub.next_tick()
@@ -200,7 +198,7 @@ class _Watcher:
             to = self._ring.complete_after
             await self._send(encode("skipped", after=cursor, to=to))
             cursor = to
-        text, cursor = self._hub.events(cursor, self._most)
+        text, cursor = self._hub.events(cursor, self._limit)
         await self._send(text)
         return cursor
 

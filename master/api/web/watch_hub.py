@@ -68,9 +68,7 @@ class WatchHub:
         self._events = ("", 0)
 
     async def next_tick(self) -> None:
-        """Wait for the next tick. Watchers wake together, so that they share the encoded
-        messages.
-        """
+        """Wait for the next tick. Watchers wake together, so they share encoded messages."""
         loop = asyncio.get_running_loop()
         if not self._waiting:
             loop.call_later(tick_s(self._watchers), self._begin_tick)
@@ -162,26 +160,26 @@ class WatchHub:
         self._counts_due_ms = now_ms + max(COUNTS_EVERY_MS, COUNTS_LOAD_MAX * took_ms)
         return self._counts
 
-    def events(self, after: int, most: int | None) -> tuple[str, int]:
+    def events(self, after: int, limit: int | None) -> tuple[str, int]:
         """Return the message with the next events, and the cursor after them.
 
         Args:
-            most: The maximum number of events, beyond which older events are skipped. None sends
+            limit: The maximum number of events, beyond which older events are skipped. None sends
                 all events in batches.
         """
         newest = self.newest(after)
-        key = (after, newest, most)
+        key = (after, newest, limit)
         # Watchers usually share a cursor, so caching one message is enough.
         if self._events_key != key:
             self._events_key, self._events = key, self._encode_events(*key)
         return self._events
 
-    def _encode_events(self, after: int, newest: int, most: int | None) -> tuple[str, int]:
+    def _encode_events(self, after: int, newest: int, limit: int | None) -> tuple[str, int]:
         ring = self._registry_log.history.ring
         events = [event for event in ring.after(after) if event.index <= newest]
         cursor, left_out = newest, 0
-        if most is not None:
-            left_out = max(0, len(events) - most)
+        if limit is not None:
+            left_out = max(0, len(events) - limit)
             events = events[left_out:]
         elif len(events) > BATCH:
             cursor = events[BATCH].index

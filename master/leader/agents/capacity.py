@@ -17,10 +17,10 @@ def on_broken_gpus(state: LeaderState, event: BrokenGpus, now_ms: int) -> list[L
     link.broken_gpus = event.gpus
     state.offer_soon((link.agent_id,), now_ms)
     withdrawn = withdraw_offers_of_agent(state, link.agent_id) if is_worse else []
-    return withdrawn + note_broken_gpus(state, link, now_ms)
+    return withdrawn + record_broken_gpus(state, link, now_ms)
 
 
-def note_broken_gpus(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffect]:
+def record_broken_gpus(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffect]:
     """Propose the agent's broken GPUs if the registry is out of date.
 
     This is retried on every pong, because the command is refused while the log is overloaded or a

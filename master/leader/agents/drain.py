@@ -3,7 +3,7 @@
 from functools import cache, partial
 from typing import Final
 
-from master.leader.effects import AnswerOperator, LeaderEffect, propose
+from master.leader.effects import LeaderEffect, RespondToOperator, propose
 from master.leader.events import CommandDecided
 from master.leader.frameworks.offers import offer_resources_of, withdraw_offers_of_agent
 from master.leader.jobs.feasibility import unschedulable_reason
@@ -29,7 +29,7 @@ STOPPED_MAX: Final = 200
 def on_drain_decided(
     state: LeaderState, command: DrainAgent, event: CommandDecided, now_ms: int
 ) -> list[LeaderEffect]:
-    response = AnswerOperator(event.correlation_id, event.outcome, event.index)
+    response = RespondToOperator(event.correlation_id, event.outcome, event.index)
     if isinstance(event.outcome, Refused):
         return [response]
     if command.drain is None:
@@ -60,20 +60,20 @@ def _drain(state: LeaderState, agent: AgentRecord, now_ms: int) -> list[LeaderEf
     can_move = cache(partial(_can_move, state))  # This scans all agents, so cache it per job.
     moving: dict[JobName, list[int]] = {}
     effects: list[LeaderEffect] = []
-    most = STOPPED_MAX if is_overdue else MOVED_MAX
+    limit = STOPPED_MAX if is_overdue else MOVED_MAX
     for task in state.registry.tasks_of_agent(agent.agent_id):
-        if task.state.is_terminal or task.kill is not None or most == 0:
+        if task.state.is_terminal or task.kill is not None or limit == 0:
             continue
         if task.framework_id == JOBS:
             instance_id = task.instance_id
             name, number, attempt = instance_id.job, instance_id.number, instance_id.attempt
             if is_overdue or (can_move(name) and _may_move(state, name, number, attempt)):
                 moving.setdefault(name, []).append(number)
-                most -= 1
+                limit -= 1
         elif is_overdue:
             order = RequestKill(task.framework_id, task.info.task_id, None)
             effects.append(propose(state, order, now_ms))
-            most -= 1
+            limit -= 1
     effects += [
         propose(state, StopInstances(name, tuple(numbers), StopReason.DRAINED), now_ms)
         for name, numbers in moving.items()

@@ -7,14 +7,14 @@ from collections import deque
 from itertools import islice
 from typing import Final
 
-from master.leader.agents.capacity import note_broken_gpus
+from master.leader.agents.capacity import record_broken_gpus
 from master.leader.agents.missing_tasks import report_task_removed
 from master.leader.effects import (
     AnnounceAgentFailure,
-    AnswerOperator,
     CloseAgentLink,
     LeaderEffect,
     LogAgentLoss,
+    RespondToOperator,
     propose,
 )
 from master.leader.events import AgentDisconnected, CommandDecided
@@ -46,7 +46,7 @@ def on_pong_received(state: LeaderState, event: Pong, now_ms: int) -> list[Leade
     if link is None:
         return []
     link.last_message_ms = now_ms
-    return note_broken_gpus(state, link, now_ms)
+    return record_broken_gpus(state, link, now_ms)
 
 
 def on_agent_disconnected(
@@ -62,9 +62,9 @@ def drop_unresponsive_links(state: LeaderState, now_ms: int) -> list[LeaderEffec
     effects: list[LeaderEffect] = []
     for link in list(state.agents.links.values()):
         if now_ms - link.last_message_ms >= link_timeout_ms:
-            why = f"no message for {now_ms - link.last_message_ms} ms"
-            effects += _disconnect(state, link, why, now_ms)
-            effects.append(CloseAgentLink(link.link_id, f"{link.agent_id}: {why}"))
+            reason = f"no message for {now_ms - link.last_message_ms} ms"
+            effects += _disconnect(state, link, reason, now_ms)
+            effects.append(CloseAgentLink(link.link_id, f"{link.agent_id}: {reason}"))
     state.reschedule(PeriodicTask.DROP_UNRESPONSIVE_AGENTS, now_ms, is_more=False)
     return effects
 
@@ -75,10 +75,10 @@ def mark_lost_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     Each agent causes one message per framework and one per task, so the batch is limited.
     """
     effects: list[LeaderEffect] = []
-    for agent_id in list(islice(state.agents.uncounted, LOST_AT_ONCE_MAX)):
+    for agent_id in list(islice(state.agents.to_exclude, LOST_AT_ONCE_MAX)):
         exclude_from_shares(state, agent_id)
     messages = 0
-    due_ms = now_ms + (MARKED_AGAIN_MS if state.agents.uncounted else state.settings.tick_ms)
+    due_ms = now_ms + (MARKED_AGAIN_MS if state.agents.to_exclude else state.settings.tick_ms)
     for agent_id in state.agents.lost_by(now_ms):
         messages += state.registry.number_holding_on(agent_id) + len(state.frameworks.stream_of)
         if effects and (messages > MARKED_TASKS_MAX or len(effects) >= MARKED_AGENTS_MAX):
@@ -104,8 +104,8 @@ def on_agent_marked_unreachable(
     state.jobs.lost_since_ms.setdefault(agent_id, now_ms)
     exclude_from_shares(state, agent_id)
     if agent is not None:
-        why = "it has not reconnected in time"
-        effects.append(_note_loss(state, agent_id, agent.info, why, is_unreachable=True))
+        reason = "it has not reconnected in time"
+        effects.append(_log_loss(state, agent_id, agent.info, reason, is_unreachable=True))
     effects += [
         AnnounceAgentFailure(stream.stream_id, agent_id)
         for stream in state.frameworks.stream_of.values()
@@ -127,31 +127,33 @@ def exclude_from_shares(state: LeaderState, agent_id: AgentId) -> None:
 
     Otherwise a role at its limit could not start replacements.
     """
-    state.agents.uncounted.pop(agent_id, None)
+    state.agents.to_exclude.pop(agent_id, None)
     agent = state.registry.agents.get(agent_id)
     if agent is not None and agent.state is AgentState.UNREACHABLE:
         state.ledger.mark_unreachable(agent_id, state.registry.held_on(agent_id))
 
 
-def _disconnect(state: LeaderState, link: AgentLink, why: str, now_ms: int) -> list[LeaderEffect]:
+def _disconnect(
+    state: LeaderState, link: AgentLink, reason: str, now_ms: int
+) -> list[LeaderEffect]:
     lost_at_ms = max(now_ms + 1, link.last_message_ms + state.settings.agent_timeout_ms)
     state.agents.disconnect(link.link_id, lost_at_ms)
     state.jobs.lost_since_ms.setdefault(link.agent_id, link.last_message_ms)
     state.allocator.remove_agent(link.agent_id)
-    loss = _note_loss(state, link.agent_id, link.info, why)
+    loss = _log_loss(state, link.agent_id, link.info, reason)
     return [loss, *withdraw_offers_of_agent(state, link.agent_id)]
 
 
-def _note_loss(
+def _log_loss(
     state: LeaderState,
     agent_id: AgentId,
     info: AgentInfo,
-    why: str,
+    reason: str,
     *,
     is_unreachable: bool = False,
 ) -> LogAgentLoss:
     tasks = state.registry.number_holding_on(agent_id)
-    return LogAgentLoss(agent_id, info.hostname, tasks, why, is_unreachable)
+    return LogAgentLoss(agent_id, info.hostname, tasks, reason, is_unreachable)
 
 
 def forget_accounts(state: LeaderState) -> None:
@@ -180,7 +182,7 @@ def on_agent_removal_decided(
     forget_accounts(state)
     if not event.correlation_id:
         return []
-    return [AnswerOperator(event.correlation_id, event.outcome, event.index)]
+    return [RespondToOperator(event.correlation_id, event.outcome, event.index)]
 
 
 def continue_removal(state: LeaderState, agent_id: AgentId, now_ms: int) -> None:

@@ -16,20 +16,19 @@ from trimast.model.task_lifecycle import TaskState
 
 
 def report_task_gone(state: LeaderState, task: TaskRecord, now_ms: int) -> Propose:
-    why = "Task is unknown to the agent"
-    return _report(state, task, TaskState.GONE, StatusReason.TASK_UNKNOWN, why, now_ms)
+    message = "Task is unknown to the agent"
+    return _report(state, task, TaskState.GONE, StatusReason.TASK_UNKNOWN, message, now_ms)
 
 
 def report_task_removed(state: LeaderState, task: TaskRecord, now_ms: int) -> Propose:
-    why = "An operator has removed the agent"
-    end, reason = TaskState.GONE_BY_OPERATOR, StatusReason.AGENT_REMOVED_BY_OPERATOR
+    message = "An operator has removed the agent"
+    final_state, reason = TaskState.GONE_BY_OPERATOR, StatusReason.AGENT_REMOVED_BY_OPERATOR
     if task.framework_id == JOBS:
         reason = StatusReason.TASK_UNKNOWN
-    elif state_known_to(state, task.framework_id, end) is not end:
-        reason = (
-            StatusReason.AGENT_REMOVED
-        )  # A framework that is not partition-aware knows only this one.
-    return _report(state, task, end, reason, why, now_ms)
+    elif state_known_to(state, task.framework_id, final_state) is not final_state:
+        # A framework that is not partition-aware knows only this reason.
+        reason = StatusReason.AGENT_REMOVED
+    return _report(state, task, final_state, reason, message, now_ms)
 
 
 def _report(

@@ -81,7 +81,7 @@ def on_agent_admitted(
             return [CloseAgentLink(link.link_id, event.outcome.detail)]
         return [SendOrder(link.link_id, AgentRejected(f"{link.agent_id}: {event.outcome.detail}"))]
     effects = _fit_account(state, command.agent_id)
-    state.agents.uncounted.pop(command.agent_id, None)
+    state.agents.to_exclude.pop(command.agent_id, None)
     state.ledger.mark_reachable(command.agent_id)
     if link is None:  # It has disconnected in the meantime, and may reconnect.
         lost_at_ms = now_ms + state.settings.agent_timeout_ms
@@ -107,9 +107,9 @@ def on_agent_trusted(
         return effects
     state.agents.disconnect(link.link_id, now_ms + state.settings.agent_timeout_ms)
     state.allocator.remove_agent(agent_id)
-    why = "an operator has changed what it is trusted with"
+    reason = "an operator has changed what it is trusted with"
     effects += withdraw_offers_of_agent(state, agent_id)
-    return [*effects, CloseAgentLink(link.link_id, why)]
+    return [*effects, CloseAgentLink(link.link_id, reason)]
 
 
 def on_inventory_received(state: LeaderState, event: Inventory, now_ms: int) -> list[LeaderEffect]:
@@ -179,9 +179,9 @@ def _activate(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEf
     ]
     if link.was_unreachable:
         link.was_unreachable = False
-        why = "The agent was unreachable and has reconnected"
+        message = "The agent was unreachable and has reconnected"
         reason = StatusReason.AGENT_REREGISTERED
-        effects += announce_tasks(state, link.agent_id, reason, why, now_ms)
+        effects += announce_tasks(state, link.agent_id, reason, message, now_ms)
     return effects
 
 

@@ -31,11 +31,11 @@ def on_agent_reported(state: LeaderState, event: StatusReports, now_ms: int) -> 
         reason = f"{link.agent_id} sent reports for another agent"
         return [CloseAgentLink(link.link_id, reason)]
     reports = [_with_drain_reason(state, update) for update in event.reports]
-    of_jobs = [update for update in reports if update.framework_id == JOBS]
+    job_reports = [update for update in reports if update.framework_id == JOBS]
     others = [update for update in reports if update.framework_id != JOBS]
     effects: list[LeaderEffect] = []
-    if of_jobs:
-        effects += on_instances_reported(state, link.link_id, of_jobs, now_ms)
+    if job_reports:
+        effects += on_instances_reported(state, link.link_id, job_reports, now_ms)
     return [*effects, *(propose(state, report, now_ms) for report in _by_launch(others))]
 
 

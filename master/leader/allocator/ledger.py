@@ -147,13 +147,13 @@ class OfferLedger:
         self._hold(holder, resources)
         account.assert_balanced()
 
-    def keep_promise(self, agent_id: AgentId, resources: Resources) -> None:
+    def commit_promise(self, agent_id: AgentId, resources: Resources) -> None:
         account = self.accounts[agent_id]
         account.promised -= resources
         account.used += resources
         account.assert_balanced()
 
-    def break_promise(self, agent_id: AgentId, holder: Participant, resources: Resources) -> None:
+    def cancel_promise(self, agent_id: AgentId, holder: Participant, resources: Resources) -> None:
         account = self.accounts[agent_id]
         account.promised -= resources
         self._give_back(account, resources)
@@ -219,10 +219,10 @@ class OfferLedger:
     def opened_on(self, agent_id: AgentId) -> list[OpenOffer]:
         return [self.open_offers[o] for o in self._offers_of.get(agent_id, ())]
 
-    def expired_offers(self, now_ms: int, most: int) -> list[Offer]:
-        """Return up to `most` expired offers. With one timeout for all, the oldest expire first."""
+    def expired_offers(self, now_ms: int, limit: int) -> list[Offer]:
+        """Return up to `limit` expired offers. All have one timeout, so the oldest go first."""
         expired: list[Offer] = []
-        for opened in islice(self.open_offers.values(), most):
+        for opened in islice(self.open_offers.values(), limit):
             if opened.expires_ms > now_ms:
                 break
             expired.append(opened.offer)

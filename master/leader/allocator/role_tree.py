@@ -124,7 +124,7 @@ class RoleTree:
 
     Attributes:
         cluster: The total of each resource over all agents, in thousandths.
-        roles: The roles that operators have configured. Call `set_up` after a change.
+        roles: The roles that operators have configured. Call `apply_settings` after a change.
         wanting: The participants that want resources, maintained by `add` and `remove`.
     """
 
@@ -143,7 +143,7 @@ class RoleTree:
     _places_given: int = 0
 
     def __post_init__(self) -> None:
-        self.set_up(self.roles)
+        self.apply_settings(self.roles)
 
     def __len__(self) -> int:
         """Return the number of participants that want resources."""
@@ -219,7 +219,7 @@ class RoleTree:
             self.cluster[name] = self.cluster.get(name, 0) + milli
         self._cluster_changed = True
 
-    def set_up(self, names: Iterable[str]) -> None:
+    def apply_settings(self, names: Iterable[str]) -> None:
         """Apply the changed settings of these roles."""
         limits = (role.limit for role in self.roles.values())
         self._has_limits = any(limit.each for limit in limits)
@@ -244,10 +244,10 @@ class RoleTree:
         if not (self._has_limits or self._guaranteed):
             return {}
         node = self._leaf(participant)
-        allowed = self._not_kept_for_others(node)
+        allowed = self._not_reserved_for_others(node)
         for each in path_to_root(node):
-            for name, most in each.limit.items():
-                left = max(0, most - quota_usage(each, name))
+            for name, limit in each.limit.items():
+                left = max(0, limit - quota_usage(each, name))
                 allowed[name] = min(left, allowed.get(name, left))
         self._prune(node)
         return allowed
@@ -273,9 +273,9 @@ class RoleTree:
     def is_exceeded(self, role: str) -> bool:
         """Return whether a role uses more than its limit."""
         node = self._role(role)
-        return any(quota_usage(node, name) > most for name, most in node.limit.items())
+        return any(quota_usage(node, name) > limit for name, limit in node.limit.items())
 
-    def times_owed(self, role: str, one: Resources, most: int) -> int:
+    def times_owed(self, role: str, one: Resources, limit: int) -> int:
         """Return how many times `one` fits into the unmet guarantee of the role or an ancestor."""
         times = 0
         for node in path_to_root(self._role(role)):
@@ -285,12 +285,13 @@ class RoleTree:
                 if name in node.guarantee
             ]
             if missing:
-                times = max(times, min(most, *missing))
+                times = max(times, min(limit, *missing))
         return times
 
     def can_spare(self, role: str, less: Resources, other: str) -> bool:
-        """Return whether `role` and its ancestors keep their guarantees if `less` goes to
-        `other`.
+        """Return whether `role` can give `less` to `other` and still have its guarantee.
+
+        The guarantees of its ancestors must hold too.
         """
         shared = set(path_to_root(self._role(other)))
         return all(
@@ -300,7 +301,7 @@ class RoleTree:
             for name, milli in less.amounts.scalars
         )
 
-    def _not_kept_for_others(self, leaf: RoleNode) -> Amounts:
+    def _not_reserved_for_others(self, leaf: RoleNode) -> Amounts:
         """Return the free resources that are not set aside for the guarantees of others.
 
         A role below its own guarantee may use the shortfall, even if there is too little for all

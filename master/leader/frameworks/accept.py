@@ -36,13 +36,15 @@ def on_offers_accepted(
     stream = state.frameworks.subscribed(event.stream_id)
     if stream is None:
         return respond_to_request(event.request, NOT_SUBSCRIBED)
-    ended = next((each for each in event.offer_ids if not _is_open_to(state, stream, each)), None)
-    why = _validate_accept(state, stream, event)
+    closed = next((each for each in event.offer_ids if not _is_open_to(state, stream, each)), None)
+    reason = _validate_accept(state, stream, event)
     offers = _close_offers(state, stream, event.offer_ids)
-    if why is not None:
+    if reason is not None:
         for offer in offers:
             state.offer_soon((offer.agent_id,), now_ms)
-        return _reject_steps(state, stream, event, why, now_ms) + respond_to_request(event.request)
+        return _reject_steps(state, stream, event, reason, now_ms) + respond_to_request(
+            event.request
+        )
     agent_id = offers[0].agent_id if offers else _agent_named(event)
     assert agent_id is not None
     role = _role_of(state, stream, event.offer_ids[0], offers, agent_id)
@@ -61,10 +63,10 @@ def on_offers_accepted(
         deque(event.launches),
         left,
         event.refuse_ms,
-        ended_offer=ended,
+        closed_offer=closed,
         request=event.request,
     )
-    if ended is None:
+    if closed is None:
         return effects + run_steps(state, accept, now_ms)
     return effects + run_on_free_resources(state, accept, now_ms)
 
@@ -102,22 +104,22 @@ def _validate_accept(
     error = _validate_offers(state, stream, event)
     if error is not None:
         return f"with invalid offers: {error}"
-    why = validate_task_memory(state, stream) if event.launches else None
-    return None if why is None else f"while {why}"
+    reason = validate_task_memory(state, stream) if event.launches else None
+    return None if reason is None else f"while {reason}"
 
 
 def _reject_steps(
-    state: LeaderState, stream: FrameworkStream, event: OffersAccepted, why: str, now_ms: int
+    state: LeaderState, stream: FrameworkStream, event: OffersAccepted, reason: str, now_ms: int
 ) -> list[LeaderEffect]:
     effects: list[LeaderEffect] = []
     for step in event.launches:
         if isinstance(step, Operation | InvalidOperation):
-            message = f"Operation {why}"
+            message = f"Operation {reason}"
             effects += report_failed_operation(
                 state, stream.framework_id, AgentId(""), step, message
             )
         else:
-            message = f"Task launched {why}"
+            message = f"Task launched {reason}"
             agent_id = next((task.agent_id for task in tasks_of(step)), None)
             effects += [
                 reject_task(state, stream, task_id, TaskState.DROPPED, message, now_ms, agent_id)
@@ -176,18 +178,18 @@ _MIB = 1024 * 1024
 
 def validate_task_memory(state: LeaderState, stream: FrameworkStream) -> str | None:
     """Return an error if the user's tasks exceed their memory limit, or None."""
-    registry, client, most = state.registry, stream.client, state.settings.user_task_bytes_max
-    if len(registry.tasks) * RECORD_BYTES + sum(registry.extra_bytes.values()) <= most:
+    registry, user, limit = state.registry, stream.user, state.settings.user_task_bytes_max
+    if len(registry.tasks) * RECORD_BYTES + sum(registry.extra_bytes.values()) <= limit:
         return None  # In the usual case, even the tasks of all users are below the limit.
-    if not registry.access.is_limited(client, is_enrolled=stream.is_enrolled):
+    if not registry.access.is_limited(user, is_enrolled=stream.is_enrolled):
         return None
     frameworks = {*registry.frameworks_with_tasks(), *registry.extra_bytes}
-    owned = (each for each in frameworks if owner_of_framework(registry, each) == client)
+    owned = (each for each in frameworks if owner_of_framework(registry, each) == user)
     taken = sum(map(registry.bytes_taken_by, owned))
-    if taken <= most:
+    if taken <= limit:
         return None
     return (
-        f"tasks of {client} take {taken // _MIB} MiB on each master, and {most // _MIB} are"
+        f"tasks of {user} take {taken // _MIB} MiB on each master, and {limit // _MIB} are"
         " allowed: kill some, or acknowledge their status updates"
     )
 

@@ -70,9 +70,14 @@ def run_steps(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEff
             effects.append(_log_operation(ConvertResources(framework_id, agent_id, step), error))
             effects += report_failed_operation(state, framework_id, agent_id, step, error)
         elif is_killed:
-            reason, why = StatusReason.TASK_KILLED_DURING_LAUNCH, "Killed before it was launched"
+            reason, message = (
+                StatusReason.TASK_KILLED_DURING_LAUNCH,
+                "Killed before it was launched",
+            )
             effects += [
-                reject_task(state, stream, task_id, TaskState.KILLED, why, now_ms, agent_id, reason)
+                reject_task(
+                    state, stream, task_id, TaskState.KILLED, message, now_ms, agent_id, reason
+                )
                 for task_id in ids_of(step)
             ]
         elif not _is_agent_usable(state, accept):
@@ -97,13 +102,13 @@ def run_steps(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEff
 def resume_steps(state: LeaderState, correlation_id: int, now_ms: int) -> list[LeaderEffect]:
     """Continue after the log has decided the step that was waited for."""
     accept = state.accepts.pop(correlation_id)
-    state.ledger.break_promise(accept.agent_id, accept.holder, accept.left)
+    state.ledger.cancel_promise(accept.agent_id, accept.holder, accept.left)
     return run_steps(state, accept, now_ms)
 
 
 def _wait(state: LeaderState, accept: Accept) -> int:
     state.ledger.promise(accept.agent_id, accept.holder, accept.left)
-    _note_waiting(state, accept)
+    _record_waiting(state, accept)
     return state.wait_for_decision(accept)
 
 
@@ -117,16 +122,16 @@ def _finish(state: LeaderState, accept: Accept, now_ms: int) -> list[LeaderEffec
                 state, framework_id, agent_id, step, "Framework failed over"
             )
     stream = state.frameworks.subscribed(accept.stream_id)
-    if stream is not None and accept.ended_offer is None:
+    if stream is not None and accept.closed_offer is None:
         add_filter(state, stream, accept.holder, agent_id, accept.left, accept.refuse_ms, now_ms)
     state.offer_soon((agent_id,), now_ms)
     return effects + respond_to_request(accept.request)
 
 
-def _note_waiting(state: LeaderState, accept: Accept) -> None:
+def _record_waiting(state: LeaderState, accept: Accept) -> None:
     """Record the waiting tasks, so that reconciliation does not report their undecided state."""
-    if not accept.is_noted:
-        accept.is_noted = True
+    if not accept.is_recorded:
+        accept.is_recorded = True
         for step in accept.steps:
             if not isinstance(step, Operation | InvalidOperation):
                 keys = (TaskKey(accept.framework_id, task_id) for task_id in ids_of(step))
@@ -144,9 +149,9 @@ def _forget(state: LeaderState, framework_id: FrameworkId, step: Step) -> bool:
 def _drop(
     state: LeaderState, stream: FrameworkStream, agent_id: AgentId, step: Launch, now_ms: int
 ) -> list[LeaderEffect]:
-    reason, why = StatusReason.AGENT_DISCONNECTED, "Agent disconnected"
+    reason, message = StatusReason.AGENT_DISCONNECTED, "Agent disconnected"
     return [
-        reject_task(state, stream, task_id, TaskState.DROPPED, why, now_ms, agent_id, reason)
+        reject_task(state, stream, task_id, TaskState.DROPPED, message, now_ms, agent_id, reason)
         for task_id in ids_of(step)
     ]
 
@@ -272,17 +277,17 @@ def validate_reservation_kinds(
     state: LeaderState, stream: FrameworkStream, agent_id: AgentId, operation: Operation
 ) -> str | None:
     """Return an error if this RESERVE or CREATE exceeds the limits on kinds, or None."""
-    client, names = stream.client, list(names_in(operation.resources))
-    if not state.registry.access.is_limited(client, is_enrolled=stream.is_enrolled):
+    user, names = stream.user, list(names_in(operation.resources))
+    if not state.registry.access.is_limited(user, is_enrolled=stream.is_enrolled):
         return None
     if max(map(len, names)) > KIND_CHARS_MAX:
         return f"its role, labels and path have more than {KIND_CHARS_MAX} characters"
     reserved = names_in(state.registry.reserved.get(agent_id, NOTHING))
-    number = sum(kind_of(name).principal == client for name in reserved)
+    number = sum(kind_of(name).principal == user for name in reserved)
     if number + len(names) <= KINDS_MAX:
         return None
     return (
-        f"{client} has {number} different reservations and volumes on {agent_id}, and {KINDS_MAX}"
+        f"{user} has {number} different reservations and volumes on {agent_id}, and {KINDS_MAX}"
         " are allowed"
     )
 
@@ -291,34 +296,34 @@ def validate_reservation_share(
     state: LeaderState, stream: FrameworkStream, operation: Operation
 ) -> str | None:
     """Return an error if this RESERVE exceeds the user's share of the cluster, or None."""
-    client, percent = stream.client, state.settings.user_reserved_percent_max
-    is_limited = state.registry.access.is_limited(client, is_enrolled=stream.is_enrolled)
+    user, percent = stream.user, state.settings.user_reserved_percent_max
+    is_limited = state.registry.access.is_limited(user, is_enrolled=stream.is_enrolled)
     if percent >= 100 or not is_limited:
         return None
     # Uncommitted reservations count too, since a client can send many at once.
     deciding = [each.deciding for each in state.accepts.values() if each.deciding is not None]
     pending = [each.resources for each in deciding if each.kind is OperationKind.RESERVE]
-    held = _reserved_by(client, [*state.registry.reserved.values(), *pending])
+    held = _reserved_by(user, [*state.registry.reserved.values(), *pending])
     cluster_total = Counter[str]()
     for agent in state.registry.agents.values():
         for name, milli in _amounts(agent.info.resources):
             cluster_total[name] += milli
-    for name, milli in _reserved_by(client, [operation.resources]).items():
-        most = cluster_total[name] * percent // 100
-        if held[name] + milli > most:
+    for name, milli in _reserved_by(user, [operation.resources]).items():
+        limit = cluster_total[name] * percent // 100
+        if held[name] + milli > limit:
             return (
-                f"{client} has reserved {milli_text(held[name])} {name} on all agents, and"
-                f" the limit is {milli_text(most)}, so it cannot reserve {milli_text(milli)} more"
+                f"{user} has reserved {milli_text(held[name])} {name} on all agents, and"
+                f" the limit is {milli_text(limit)}, so it cannot reserve {milli_text(milli)} more"
             )
     return None
 
 
-def _reserved_by(client: str, reserved: Iterable[Resources]) -> Counter[str]:
+def _reserved_by(user: str, reserved: Iterable[Resources]) -> Counter[str]:
     sums = Counter[str]()
     for resources in reserved:
         for text, milli in _amounts(resources):
             kind = kind_of(text)
-            if kind.principal == client:
+            if kind.principal == user:
                 sums[kind.name] += milli
     return sums
 

@@ -5,7 +5,11 @@ from collections.abc import Collection
 from master.leader.allocator.ledger import holder_of
 from master.leader.effects import CountOffers, LeaderEffect
 from master.leader.events import OffersDeclined, OffersRevived, OffersSuppressed
-from master.leader.frameworks.unanswered_offers import clear_filters_of, ended_offers, reset_backoff
+from master.leader.frameworks.unanswered_offers import (
+    clear_filters_of,
+    ignored_offers,
+    reset_backoff,
+)
 from master.leader.presence import FrameworkStream
 from master.leader.state import LeaderState
 from master.registry.records import Participant
@@ -20,10 +24,10 @@ def on_offers_declined(
     if stream is None:
         return []
     count = 0
-    ended = ended_offers(state, stream.framework_id)
+    ignored = ignored_offers(state, stream.framework_id)
     for offer_id in dict.fromkeys(event.offer_ids):
-        if offer_id in ended:  # A late response still counts.
-            add_filter(state, stream, *ended[offer_id], event.refuse_ms, now_ms)
+        if offer_id in ignored:  # A late response still counts.
+            add_filter(state, stream, *ignored[offer_id], event.refuse_ms, now_ms)
             continue
         opened = state.ledger.open_offers.get(offer_id)
         if opened is None or opened.offer.framework_id != stream.framework_id:

@@ -12,13 +12,13 @@ class Delivery(NamedTuple):
 
     Attributes:
         attempts: The number of times that it was sent.
-        again_ms: The time of the next attempt.
+        retry_at_ms: The time of the next attempt.
     """
 
     key: TaskKey
     uuid: bytes
     attempts: int
-    again_ms: int
+    retry_at_ms: int
 
 
 @dataclass(slots=True)
@@ -47,12 +47,12 @@ class Deliveries:
                     del self._queues[attempts]
                 return
 
-    def take_due(self, now_ms: int, most: int) -> list[Delivery]:
-        """Remove and return up to `most` deliveries that are due."""
+    def take_due(self, now_ms: int, limit: int) -> list[Delivery]:
+        """Remove and return up to `limit` deliveries that are due."""
         due: list[Delivery] = []
         for queue in self._queues.values():
-            for delivery in islice(queue.values(), most - len(due)):
-                if delivery.again_ms > now_ms:
+            for delivery in islice(queue.values(), limit - len(due)):
+                if delivery.retry_at_ms > now_ms:
                     break
                 due.append(delivery)
         for delivery in due:

@@ -40,7 +40,7 @@ def _finish_launch(
         state.launching.pop(key, None)
     if isinstance(outcome, Refused):
         holder = Participant(launch.framework_id, launch.role)
-        state.ledger.break_promise(agent_id, holder, launch.takes)
+        state.ledger.cancel_promise(agent_id, holder, launch.takes)
         stream = state.frameworks.stream_of.get(launch.framework_id)
         if stream is not None and outcome.reason is RefusalReason.OVERLOADED:
             # Without a filter the framework could try again at once, only to be refused again.
@@ -48,7 +48,7 @@ def _finish_launch(
             add_filter(state, stream, holder, agent_id, free, RETRY_AFTER_MS, now_ms)
         state.offer_soon((agent_id,), now_ms)
         return _report_refusal(state, launch, outcome, now_ms)
-    state.ledger.keep_promise(agent_id, launch.takes)
+    state.ledger.commit_promise(agent_id, launch.takes)
     link = state.agents.active_link(agent_id)
     if link is None:
         return []  # The launch is in the registry, and is sent when the agent reconnects.

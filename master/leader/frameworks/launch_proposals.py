@@ -29,10 +29,10 @@ def propose_launch(
     error = _validate_launch(state, stream, launch, agent_id)
     if error is None:
         shortage = _validate_size(state, stream, tasks_of(launch), accept.left)
-        if shortage is not None and accept.ended_offer is not None:
+        if shortage is not None and accept.closed_offer is not None:
             message = (
-                f"Task launched with invalid offers: Offer {accept.ended_offer} is no longer valid,"
-                f" and {agent_id} has not enough left. {shortage}"
+                f"Task launched with invalid offers: Offer {accept.closed_offer} is no longer"
+                f" valid, and {agent_id} has not enough left. {shortage}"
             )
             return [
                 reject_task(state, stream, task_id, TaskState.DROPPED, message, now_ms, agent_id)
@@ -193,7 +193,7 @@ def validate_executor(state: LeaderState, stream: FrameworkStream, task: TaskInf
             f"ExecutorInfo has an invalid FrameworkID (Actual: {executor.framework_id} vs "
             f"Expected: {stream.framework_id})"
         )
-    if any(not known.is_same_as(executor) for known in _known(state, key)):
+    if any(not known.is_same_as(executor) for known in _known_definitions(state, key)):
         return (
             "ExecutorInfo is not compatible with existing ExecutorInfo with same ExecutorID "
             f"{executor.executor_id}: they must be identical"
@@ -201,7 +201,7 @@ def validate_executor(state: LeaderState, stream: FrameworkStream, task: TaskInf
     return None
 
 
-def _known(state: LeaderState, key: AgentExecutorKey) -> Iterator[ExecutorInfo]:
+def _known_definitions(state: LeaderState, key: AgentExecutorKey) -> Iterator[ExecutorInfo]:
     """Yield the executor's definition from a running task and from a pending launch."""
     for task_key in state.registry.tasks_of_executor.get(key, ()):
         held = state.registry.tasks[task_key].info.executor

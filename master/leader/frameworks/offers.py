@@ -111,8 +111,8 @@ def rescind_expired(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     for offer in expired:
         if offer.framework_id == busy:
             state.ledger.renew(offer.offer_id, now_ms + timeout_ms)
-    ended = [each for each in expired if each.framework_id != busy]
-    effects = rescind_unanswered(state, ended, now_ms)
+    unanswered = [each for each in expired if each.framework_id != busy]
+    effects = rescind_unanswered(state, unanswered, now_ms)
     return effects + rescind_unanswered(state, offers_for_others(state, now_ms), now_ms)
 
 

@@ -21,9 +21,9 @@ def send_operation_update(
     operation_id = record.operation.operation_id
     if stream is None or operation_id is None:
         return []
-    again_ms = now_ms + state.settings.report_retry_first_ms
+    retry_at_ms = now_ms + state.settings.report_retry_first_ms
     key = (record.framework_id, operation_id)
-    state.operation_deliveries[key] = OperationDelivery(record.uuid, again_ms)
+    state.operation_deliveries[key] = OperationDelivery(record.uuid, retry_at_ms)
     return [SendOperationUpdate(stream.stream_id, finished_update(record))]
 
 
@@ -39,7 +39,7 @@ def send_operation_updates(
 
 
 def repeat_operation_updates(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    overdue = [(k, d) for k, d in state.operation_deliveries.items() if d.again_ms <= now_ms]
+    overdue = [(k, d) for k, d in state.operation_deliveries.items() if d.retry_at_ms <= now_ms]
     effects: list[LeaderEffect] = []
     for key, delivery in overdue:
         record = state.registry.operation(*key)
@@ -48,7 +48,7 @@ def repeat_operation_updates(state: LeaderState, now_ms: int) -> list[LeaderEffe
             del state.operation_deliveries[key]
             continue
         wait_ms = state.settings.report_retry_first_ms << min(delivery.attempts, 30)
-        delivery.again_ms = now_ms + min(wait_ms, state.settings.report_retry_max_ms)
+        delivery.retry_at_ms = now_ms + min(wait_ms, state.settings.report_retry_max_ms)
         delivery.attempts += 1
         update = finished_update(record)
         effects.append(SendOperationUpdate(stream.stream_id, update, is_repeat=True))
@@ -61,7 +61,7 @@ def report_failed_operation(
     framework_id: FrameworkId,
     agent_id: AgentId,
     step: Operation | InvalidOperation,
-    why: str,
+    reason: str,
 ) -> list[LeaderEffect]:
     """Send an operation's failure once, without committing it.
 
@@ -70,7 +70,9 @@ def report_failed_operation(
     stream = state.frameworks.stream_of.get(framework_id)
     if stream is None or step.operation_id is None:
         return []
-    update = OperationUpdate(framework_id, step.operation_id, agent_id, OperationState.ERROR, why)
+    update = OperationUpdate(
+        framework_id, step.operation_id, agent_id, OperationState.ERROR, reason
+    )
     return [SendOperationUpdate(stream.stream_id, update)]
 
 

@@ -21,13 +21,13 @@ WAITING_MAX: Final = 10_000
 def respond_in_batches(
     stream: FrameworkStream,
     items: Iterable[Any],
-    answer: Callable[[Any, int], list[LeaderEffect]],
+    respond: Callable[[Any, int], list[LeaderEffect]],
     now_ms: int,
 ) -> list[LeaderEffect]:
-    """Call `answer` with each item and the time, and send the effects that it returns.
+    """Call `respond` with each item and the time, and send the effects that it returns.
 
     Short responses are sent at once. The state may change between batches, so pass keys as items
-    and let `answer` look up the current records.
+    and let `respond` look up the current records.
     """
     if len(stream.batched_responses) >= WAITING_MAX:
         return [
@@ -36,7 +36,7 @@ def respond_in_batches(
             )
         ]
     is_first = not stream.batched_responses
-    stream.batched_responses.append(BatchedResponse(iter(items), answer))
+    stream.batched_responses.append(BatchedResponse(iter(items), respond))
     return _next_batch(stream, now_ms) if is_first else []
 
 
@@ -51,7 +51,7 @@ def _next_batch(stream: FrameworkStream, now_ms: int) -> list[LeaderEffect]:
     while stream.batched_responses:
         response = stream.batched_responses[0]
         for item in response.items:
-            effects += response.answer(item, now_ms)
+            effects += response.respond(item, now_ms)
             examined += 1
             if len(effects) >= BATCH_EFFECTS_MAX or examined >= BATCH_ITEMS_MAX:
                 return [*effects, NotifyWhenDrained(stream.stream_id)]

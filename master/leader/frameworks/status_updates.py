@@ -16,7 +16,7 @@ from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey
 from trimast.model.status_update import StatusReason, StatusSource, StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 
-REPEATED_MAX: Final = 200
+RETRIES_PER_BATCH: Final = 200
 
 
 def deliver(state: LeaderState, update: StatusUpdate, now_ms: int) -> list[LeaderEffect]:
@@ -47,25 +47,27 @@ def _send(
     state: LeaderState, stream: FrameworkStream, update: StatusUpdate, now_ms: int
 ) -> SendUpdate:
     key = TaskKey(update.framework_id, update.task_id)
-    again_ms = now_ms + state.settings.report_retry_first_ms
-    state.deliveries.add(Delivery(key, update.uuid, 1, again_ms))
-    return SendUpdate(stream.stream_id, _as_known(state, update))
+    retry_at_ms = now_ms + state.settings.report_retry_first_ms
+    state.deliveries.add(Delivery(key, update.uuid, 1, retry_at_ms))
+    return SendUpdate(stream.stream_id, _for_framework(state, update))
 
 
 def retry_deliveries(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Resend overdue status updates with exponential backoff."""
     effects: list[LeaderEffect] = []
-    due = state.deliveries.take_due(now_ms, REPEATED_MAX)
+    due = state.deliveries.take_due(now_ms, RETRIES_PER_BATCH)
     for delivery in due:
         report = _waiting_report(state, delivery)
         stream = state.frameworks.stream_of.get(delivery.key[0])
         if report is None or stream is None:
             continue
         wait_ms = state.settings.report_retry_first_ms << min(delivery.attempts, 30)
-        again_ms = now_ms + min(wait_ms, state.settings.report_retry_max_ms)
-        state.deliveries.add(delivery._replace(attempts=delivery.attempts + 1, again_ms=again_ms))
-        effects.append(SendUpdate(stream.stream_id, _as_known(state, report), is_repeat=True))
-    state.reschedule(PeriodicTask.REPEAT_REPORTS, now_ms, is_more=len(due) == REPEATED_MAX)
+        retry_at_ms = now_ms + min(wait_ms, state.settings.report_retry_max_ms)
+        state.deliveries.add(
+            delivery._replace(attempts=delivery.attempts + 1, retry_at_ms=retry_at_ms)
+        )
+        effects.append(SendUpdate(stream.stream_id, _for_framework(state, report), is_repeat=True))
+    state.reschedule(PeriodicTask.REPEAT_REPORTS, now_ms, is_more=len(due) == RETRIES_PER_BATCH)
     return effects
 
 
@@ -75,7 +77,7 @@ def _waiting_report(state: LeaderState, delivery: Delivery) -> StatusUpdate | No
     return next((report for report in reports if report.uuid == delivery.uuid), None)
 
 
-def _as_known(state: LeaderState, update: StatusUpdate) -> StatusUpdate:
+def _for_framework(state: LeaderState, update: StatusUpdate) -> StatusUpdate:
     known = state_known_to(state, update.framework_id, update.state)
     return update if known is update.state else replace(update, state=known)
 

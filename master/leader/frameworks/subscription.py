@@ -52,19 +52,19 @@ def on_framework_subscribed(
         return [CloseFrameworkStream(event.stream_id, "Framework has been removed")]
     known = state.registry.frameworks.get(framework_id)
     has_other_principal = known is not None and known.info.principal != event.info.principal
-    why = (
+    reason = (
         PRINCIPAL_CHANGED
         if has_other_principal
         else _validate_framework_count(state, event, framework_id)
     )
-    if why is not None:
-        return [CloseFrameworkStream(event.stream_id, why, is_refusal=True)]
+    if reason is not None:
+        return [CloseFrameworkStream(event.stream_id, reason, is_refusal=True)]
     state.frameworks.streams[event.stream_id] = FrameworkStream(
         event.stream_id,
         framework_id,
         event.suppressed,
         heartbeat_ms=now_ms,
-        client=event.by,
+        user=event.by,
         is_enrolled=event.is_enrolled,
     )
     admission = AdmitFramework(framework_id, event.info)
@@ -75,20 +75,18 @@ def _validate_framework_count(
     state: LeaderState, event: FrameworkSubscribed, framework_id: FrameworkId
 ) -> str | None:
     """Return an error if a new framework would exceed the user's limit, or None."""
-    frameworks, client = state.registry.frameworks, event.by
-    is_limited = state.registry.access.is_limited(client, is_enrolled=event.is_enrolled)
+    frameworks, user = state.registry.frameworks, event.by
+    is_limited = state.registry.access.is_limited(user, is_enrolled=event.is_enrolled)
     if framework_id in frameworks or not is_limited:
         return None
-    owned = {each.framework_id for each in frameworks.values() if each.info.principal == client}
+    owned = {each.framework_id for each in frameworks.values() if each.info.principal == user}
     for stream in state.frameworks.streams.values():  # The log may not have admitted them yet.
-        if stream.client == client and stream.framework_id != framework_id:
+        if stream.user == user and stream.framework_id != framework_id:
             owned.add(stream.framework_id)
-    most = state.settings.user_frameworks_max
-    if len(owned) < most:
+    limit = state.settings.user_frameworks_max
+    if len(owned) < limit:
         return None
-    return (
-        f"{client} has {len(owned)} frameworks, and {most} are allowed; remove some of them first"
-    )
+    return f"{user} has {len(owned)} frameworks, and {limit} are allowed; remove some of them first"
 
 
 def on_framework_admitted(

@@ -45,10 +45,10 @@ def reset_backoff(state: LeaderState, stream: FrameworkStream, now_ms: int) -> N
         state.offer_soon(state.allocator.filters.of(shared), now_ms)
     backoff = state.frameworks.backoffs.pop(stream.framework_id, None)
     if backoff is not None:
-        for role, agent_id in backoff.ended:
+        for role, agent_id in backoff.ignored:
             holder = Participant(stream.framework_id, role)
             state.allocator.filters.remove(holder, agent_id)
-        state.offer_soon([agent_id for _, agent_id in backoff.ended], now_ms)
+        state.offer_soon([agent_id for _, agent_id in backoff.ignored], now_ms)
 
 
 def share_backoff(state: LeaderState, stream: FrameworkStream) -> None:
@@ -61,7 +61,7 @@ def share_backoff(state: LeaderState, stream: FrameworkStream) -> None:
     )
     if stream.is_enrolled and not has_responded:
         # No framework has this id, since ids have no slash.
-        shared = Participant(FrameworkId(f"client/{stream.client}"), "")
+        shared = Participant(FrameworkId(f"client/{stream.user}"), "")
         state.allocator.filters.shared[framework_id] = shared
 
 
@@ -72,7 +72,7 @@ def back_off_from_offer(state: LeaderState, opened: OpenOffer, now_ms: int) -> N
     if _has_responded(state, offer, opened.made_ms):
         return  # It is responsive, and may get this agent again after all other frameworks.
     backoff = state.frameworks.backoffs.setdefault(framework_id, OfferBackoff())
-    backoff.ended[offer.role, agent_id] = offer.offer_id
+    backoff.ignored[offer.role, agent_id] = offer.offer_id
     wait_ms = min(_next_wait_ms(backoff, opened, now_ms), LONGEST_WAIT_MS)
     state.allocator.filters.add(holder_of(offer), agent_id, offer.resources, now_ms + wait_ms)
     shared = state.allocator.filters.shared.get(framework_id)
@@ -103,7 +103,7 @@ def clear_filters_of(state: LeaderState, framework_id: FrameworkId, roles: Colle
     """
     filters = state.allocator.filters
     backoff = state.frameworks.backoffs.get(framework_id)
-    ignored = [] if backoff is None else [place for place in backoff.ended if place[0] in roles]
+    ignored = [] if backoff is None else [place for place in backoff.ignored if place[0] in roles]
     for role in roles:
         holder = Participant(framework_id, role)
         for agent_id in list(filters.of(holder)):
@@ -134,8 +134,8 @@ def offers_for_others(state: LeaderState, now_ms: int) -> list[Offer]:
     return found
 
 
-def unanswered_offers(state: LeaderState, now_ms: int, patience_ms: int, most: int) -> list[Offer]:
-    """Return up to `most` ignored offers that may be rescinded for others.
+def unanswered_offers(state: LeaderState, now_ms: int, patience_ms: int, limit: int) -> list[Offer]:
+    """Return up to `limit` ignored offers that may be rescinded for others.
 
     Args:
         patience_ms: How long to wait for frameworks that respond to no offer at all.
@@ -147,10 +147,10 @@ def unanswered_offers(state: LeaderState, now_ms: int, patience_ms: int, most: i
         if opened.made_ms <= now_ms - UNUSED_MS
         or (opened.made_ms <= since_ms and not _has_responded(state, opened.offer, since_ms))
     )
-    return list(islice(found, most))
+    return list(islice(found, limit))
 
 
-def ended_offers(
+def ignored_offers(
     state: LeaderState, framework_id: FrameworkId
 ) -> dict[OfferId, tuple[Participant, AgentId, Resources]]:
     """Return the rescinded offers for which a late response still counts."""
@@ -158,7 +158,7 @@ def ended_offers(
     if backoff is None:
         return {}
     found: dict[OfferId, tuple[Participant, AgentId, Resources]] = {}
-    for (role, agent_id), offer_id in backoff.ended.items():
+    for (role, agent_id), offer_id in backoff.ignored.items():
         holder = Participant(framework_id, role)
         declined = state.allocator.filters.of(holder).get(agent_id)
         found[offer_id] = holder, agent_id, NOTHING if declined is None else declined.resources

@@ -137,8 +137,8 @@ def _preempt_for(state: LeaderState, name: JobName, now_ms: int) -> list[LeaderE
         return []
     waiting = len(state.jobs.startable(job, PREEMPTED_FOR_MAX, wall_ms))
     owed = state.allocator.order.times_owed(job.info.role, job.info.template.resources, waiting)
-    patience_ms = OWED_AFTER_MS if owed else PREEMPTED_AFTER_MS
-    if state.jobs.waiting_since_ms[name] > wall_ms - patience_ms:
+    delay_ms = OWED_AFTER_MS if owed else PREEMPTED_AFTER_MS
+    if state.jobs.waiting_since_ms[name] > wall_ms - delay_ms:
         return []
     choices = [
         (-starts, len(victims), room.agent_id, victims)

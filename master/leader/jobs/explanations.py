@@ -11,7 +11,7 @@ from master.leader.jobs.feasibility import (
     count_fitting,
     unschedulable_reason,
 )
-from master.registry.jobs.cron import EARLIER_RUN, time_text
+from master.registry.jobs.cron import EARLIER_RUN, format_utc_time
 from master.registry.jobs.records import CronState, JobRecord
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JobInfo, UpdatePace
@@ -77,7 +77,7 @@ def explain(
         f"{info.template.resources}{ports}"
     )
     if queue.replaced_at_ms is not None:
-        yield f"  unreachable instances will be replaced after {clock_text(queue.replaced_at_ms)}"
+        yield f"  unreachable instances will be replaced after {format_clock(queue.replaced_at_ms)}"
     elif queue.unreachable:
         yield "  unreachable instances are not replaced: see `lost_after`, and trimast agents"
     yield from _explain_update(job, queue.to_restart)
@@ -101,7 +101,7 @@ def explain(
     elif running >= info.max_parallel:
         yield f"  `max_parallel` allows only {pluralize(info.max_parallel, 'instance')} at a time"
     elif queue.next_try_ms is not None:
-        at = clock_text(queue.next_try_ms)
+        at = format_clock(queue.next_try_ms)
         yield f"  {pluralize(retrying, 'instance')} exited and will restart after {at}"
     else:
         if info.is_gang:
@@ -143,7 +143,7 @@ def _are_permanent(reasons: Iterable[UnschedulableReason | None]) -> bool:
     return bool(found) and all(reason is not None and reason.is_permanent for reason in found)
 
 
-def clock_text(wall_ms: int) -> str:
+def format_clock(wall_ms: int) -> str:
     return f"{datetime.fromtimestamp(-(-wall_ms // 1000), UTC):%H:%M:%S} UTC"
 
 
@@ -255,8 +255,10 @@ def _detail(job: JobInfo, reason: UnschedulableReason, room: Room, holder_of: Ho
         needed = job.template.resources.scalars
         short = (name for name, milli in needed if room.free.scalar_milli(name) < milli)
         holder = holder_of(room.agent_id, next(short, ""))
-        why = _missing(job, room.free, "free")
-        return f"{room.agent_id} ({why}; {holder})" if holder else f"{room.agent_id} ({why})"
+        missing = _missing(job, room.free, "free")
+        return (
+            f"{room.agent_id} ({missing}; {holder})" if holder else f"{room.agent_id} ({missing})"
+        )
     if reason is UnschedulableReason.TOO_SMALL:
         owners = {
             f"{each.role} by {each.principal}" if each.principal else each.role
@@ -296,9 +298,9 @@ def explain_cron_job(job: JobRecord, schedule: CronState, next_run_ms: int | Non
     elif next_run_ms is None:
         yield f"  no run is planned; the leader may not know the time zone {cron.time_zone}"
     elif next_run_ms:
-        yield f"  next run: {time_text(next_run_ms)}"
+        yield f"  next run: {format_utc_time(next_run_ms)}"
     if schedule.skipped_ms:
-        why = schedule.skipped_why or EARLIER_RUN
-        yield f"  skipped {time_text(schedule.skipped_ms)}: {why}"
+        reason = schedule.skip_reason or EARLIER_RUN
+        yield f"  skipped {format_utc_time(schedule.skipped_ms)}: {reason}"
     if schedule.runs:
         yield f"  last run: {schedule.runs[-1]}"

@@ -71,16 +71,16 @@ class Room:
 
 def most_free(rooms: Iterable[Room]) -> Mapping[str, int]:
     """Return the largest free amount of each resource on any one agent, in thousandths."""
-    most: dict[str, int] = {}
+    largest: dict[str, int] = {}
     for room in rooms:
         for name, milli in room.free.scalars:
-            most[name] = max(milli, most.get(name, 0))
-    return most
+            largest[name] = max(milli, largest.get(name, 0))
+    return largest
 
 
-def fits_in(job: JobInfo, most: Mapping[str, int]) -> bool:
+def fits_in(job: JobInfo, largest_free: Mapping[str, int]) -> bool:
     """Return False if no agent can have enough free resources. This is a quick precheck."""
-    return all(most.get(name, 0) >= milli for name, milli in job.template.resources.scalars)
+    return all(largest_free.get(name, 0) >= milli for name, milli in job.template.resources.scalars)
 
 
 def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | None:
@@ -117,8 +117,8 @@ def is_enough(job: JobInfo, resources: Resources) -> bool:
     return has_ports and resources.covers(job.template.resources)
 
 
-def count_fitting(job: JobInfo, resources: Resources, most: int) -> int:
-    """Return how many instances fit into the resources, up to `most`."""
+def count_fitting(job: JobInfo, resources: Resources, limit: int) -> int:
+    """Return how many instances fit into the resources, up to `limit`."""
     if job.ports:
-        most = min(most, number_of_ports(resources) // job.ports)
-    return resources.times_covered(job.template.resources, most)
+        limit = min(limit, number_of_ports(resources) // job.ports)
+    return resources.times_covered(job.template.resources, limit)

@@ -29,11 +29,11 @@ def start_gangs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         jobs.untried = [job.info.name for job in found]
     job = records.get(jobs.untried.pop()) if jobs.untried else None
     state.reschedule(PeriodicTask.START_GANGS, now_ms, is_more=bool(jobs.untried))
-    start = _start_of(state, job, now_ms) if job is not None else None
+    start = _plan_start(state, job, now_ms) if job is not None else None
     return [propose(state, start, now_ms)] if start is not None else []
 
 
-def _start_of(state: LeaderState, job: JobRecord, now_ms: int) -> StartInstances | None:
+def _plan_start(state: LeaderState, job: JobRecord, now_ms: int) -> StartInstances | None:
     numbers = startable(state, job, job.info.count, now_ms)
     if not numbers:
         return None

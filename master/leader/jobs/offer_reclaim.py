@@ -43,7 +43,7 @@ def reclaim_offers(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     rooms = [room_on(state, agent_id) for agent_id in offers]
     for room in rooms:
         _add_offered(room, offers)
-    most = most_free(rooms)
+    largest_free = most_free(rooms)
     chosen: dict[str, dict[AgentId, None]] = {}
     gang: JobName | None = None
     checks = 0
@@ -51,7 +51,7 @@ def reclaim_offers(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         name = jobs.uncompared.pop()
         job = state.registry.jobs.records.get(name)
         checks += 1
-        if job is None or name not in jobs.queue or not fits_in(job.info, most):
+        if job is None or name not in jobs.queue or not fits_in(job.info, largest_free):
             continue
         checks += len(rooms)
         if job.info.is_gang:

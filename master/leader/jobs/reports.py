@@ -71,8 +71,8 @@ def on_instance_reports_decided(
     ids = {update.task_id: InstanceId.parse(update.task_id) for update in command.updates}
     names = {each.job for each in ids.values()}
     for update in event.outcome.reports:
-        _note_result(state, ids[update.task_id], update, now_ms)
-    _note_pace(state, ids, event.outcome, now_ms)
+        _record_result(state, ids[update.task_id], update, now_ms)
+    _record_pace(state, ids, event.outcome, now_ms)
     update_jobs(state, names, now_ms)
     stop_if_cancelled(state, names, now_ms)
     effects = kill_tasks(state, event.outcome.tasks)
@@ -80,7 +80,7 @@ def on_instance_reports_decided(
     return effects + _confirm(state, command.updates, reports)
 
 
-def _note_pace(
+def _record_pace(
     state: LeaderState, ids: Mapping[TaskId, InstanceId], outcome: Applied, now_ms: int
 ) -> None:
     done = (each.task_id for each in outcome.reports if each.state is TaskState.FINISHED)
@@ -89,29 +89,29 @@ def _note_pace(
         pace = state.jobs.paces.get(name)
         if pace is not None:
             running = state.registry.jobs.number_running(name) + number - followed[name]
-            pace.note_ended(number, running, now_ms)
+            pace.record_finished(number, running, now_ms)
 
 
-def _note_result(
+def _record_result(
     state: LeaderState, instance_id: InstanceId, update: StatusUpdate, now_ms: int
 ) -> None:
     """Note agents on which all instances of a job fail."""
     name = instance_id.job
     if update.state is TaskState.FINISHED:
-        state.jobs.failing.note_success(name, update.agent_id)
-        _note_work_done(state, instance_id, update)
+        state.jobs.failing.record_success(name, update.agent_id)
+        _record_work_done(state, instance_id, update)
     job = state.registry.jobs.records.get(name)
     if update.state is not TaskState.FAILED or job is None:
         return
     if name in state.jobs.updating and update.message:
         state.jobs.last_errors[name] = update.message
-    if state.jobs.failing.note_failure(name, update.agent_id, now_ms):
+    if state.jobs.failing.record_failure(name, update.agent_id, now_ms):
         reasons = (unschedulable_reason(job.info, room) for room in rooms_for(state, job.info))
         if all(reason in _CANNOT_HELP or (reason and reason.is_permanent) for reason in reasons):
             state.jobs.failing.faulty_jobs.add(name)
 
 
-def _note_work_done(state: LeaderState, instance_id: InstanceId, update: StatusUpdate) -> None:
+def _record_work_done(state: LeaderState, instance_id: InstanceId, update: StatusUpdate) -> None:
     """Count a new instance that exits successfully as proven, provided that it was healthy."""
     name, number = instance_id.job, instance_id.number
     instance = state.registry.jobs.instance(name, number)

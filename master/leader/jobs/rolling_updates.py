@@ -83,17 +83,17 @@ def _next_step(
             return FinishUpdate(name, job.version)
         state.jobs.end_restart(name)
         return None
-    most = job.info.update.max_parallel - down
-    if most <= 0:
+    limit = job.info.update.max_parallel - down
+    if limit <= 0:
         return None
     # Replace unhealthy instances first, since that costs no availability.
     old.sort(key=lambda number: (is_instance_up(state, name, number), number))
-    replaced = _replaceable(state, job, old, most)
-    why = StopReason.UPDATED if job.is_updating else StopReason.RESTARTED
-    return StopInstances(name, tuple(replaced), why) if replaced else None
+    replaced = _replaceable(state, job, old, limit)
+    reason = StopReason.UPDATED if job.is_updating else StopReason.RESTARTED
+    return StopInstances(name, tuple(replaced), reason) if replaced else None
 
 
-def _replaceable(state: LeaderState, job: JobRecord, old: list[int], most: int) -> list[int]:
+def _replaceable(state: LeaderState, job: JobRecord, old: list[int], limit: int) -> list[int]:
     """Return the old instances whose replacements fit, in free resources or in their place.
 
     Without this check, a version that fits nowhere would stop one instance after another.
@@ -101,10 +101,10 @@ def _replaceable(state: LeaderState, job: JobRecord, old: list[int], most: int) 
     rooms = {room.agent_id: room for room in ready_rooms_for(state, job.info)}
     for agent_id, room in rooms.items():
         room.free += state.ledger.accounts[agent_id].offered  # Frameworks will not get it again.
-    free = sum(Placer(job.info, rooms.values(), PortPicker()).place(most).values())
+    free = sum(Placer(job.info, rooms.values(), PortPicker()).place(limit).values())
     found, full = old[:free], set[AgentId]()
     for number in old[free:]:
-        if len(found) >= most:
+        if len(found) >= limit:
             break
         attempt = state.registry.jobs.instances[job.info.name][number].attempt
         task = state.registry.tasks[TaskKey(JOBS, task_id_of(job.info.name, number, attempt))]

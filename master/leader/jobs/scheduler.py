@@ -57,13 +57,13 @@ class FailingAgents:
     streaks: dict[JobName, dict[AgentId, Streak]] = field(default_factory=dict)
     faulty_jobs: set[JobName] = field(default_factory=set)
 
-    def note_success(self, job: JobName, agent_id: AgentId) -> None:
+    def record_success(self, job: JobName, agent_id: AgentId) -> None:
         streaks = self.streaks.get(job)
         if streaks is not None:
             streaks.pop(agent_id, None)
             self.faulty_jobs.discard(job)
 
-    def note_failure(self, job: JobName, agent_id: AgentId, now_ms: int) -> bool:
+    def record_failure(self, job: JobName, agent_id: AgentId, now_ms: int) -> bool:
         """Record a failure, and return True if it makes the agent count as failing."""
         streak = self.streaks.setdefault(job, {}).setdefault(agent_id, Streak())
         streak.failures += 1
@@ -140,20 +140,20 @@ class Pace:
 
     Attributes:
         since_ms: The start of the current measurement.
-        ended: The number of instances that have finished since then.
+        finished: The number of instances that have finished since then.
         each_ms: The average duration of an instance, or None until the first one finishes.
     """
 
     since_ms: int
-    ended: int = 0
+    finished: int = 0
     each_ms: int | None = None
 
-    def note_ended(self, number: int, running: int, now_ms: int) -> None:
+    def record_finished(self, number: int, running: int, now_ms: int) -> None:
         """Record that `number` instances have finished while `running` ran in parallel."""
-        self.ended += number
-        if self.each_ms is None or self.ended >= running:
-            self.each_ms = (now_ms - self.since_ms) * max(running, 1) // self.ended
-            self.since_ms, self.ended = now_ms, 0
+        self.finished += number
+        if self.each_ms is None or self.finished >= running:
+            self.each_ms = (now_ms - self.since_ms) * max(running, 1) // self.finished
+            self.since_ms, self.finished = now_ms, 0
 
     def prefetch_depth(self, running: int, left: int) -> int:
         """Return how many instances to prefetch behind each running one.
@@ -259,7 +259,7 @@ class JobScheduler:
         job = self.jobs.records.get(name)
         if job is None or not job.cancelled:
             self.cancelling.discard(name)
-        self._note_update(name, job)
+        self._track_update(name, job)
         if job is None or job.ended_at_ms is not None:
             self._leave_queue(name)
             self.wake_at_ms.pop(name, None)
@@ -289,8 +289,8 @@ class JobScheduler:
         self._leave_queue(name)
         self._wake_for_retry(job)
 
-    def startable(self, job: JobRecord, most: int, wall_ms: int) -> list[int]:
-        """Return the numbers of up to `most` instances that can start now, retries first.
+    def startable(self, job: JobRecord, limit: int, wall_ms: int) -> list[int]:
+        """Return the numbers of up to `limit` instances that can start now, retries first.
 
         For a gang, return all instances or none.
         """
@@ -300,11 +300,11 @@ class JobScheduler:
             return self._startable_gang(job, wall_ms)
         name = job.info.name
         running = self.jobs.number_running(name) + len(self.starting.get(name, ()))
-        return self.next_numbers(job, min(most, job.info.max_parallel - running), wall_ms)
+        return self.next_numbers(job, min(limit, job.info.max_parallel - running), wall_ms)
 
-    def next_numbers(self, job: JobRecord, most: int, wall_ms: int) -> list[int]:
+    def next_numbers(self, job: JobRecord, limit: int, wall_ms: int) -> list[int]:
         """Return the numbers of the next instances to run, ignoring `max_parallel`."""
-        if most <= 0:
+        if limit <= 0:
             return []
         name = job.info.name
         starting = self.starting.get(name, set()) | self.prefetches.numbers.get(name, set())
@@ -316,10 +316,10 @@ class JobScheduler:
             and number < job.info.count
             and not _is_backing_off(self.jobs.instances[name][number], wall_ms)
         )
-        found = list(islice(due, most))
+        found = list(islice(due, limit))
         if len(waiting) < WAITING_CHECKED:
             new = (number for number in job.never_tried if number not in starting)
-            found += islice(new, most - len(found))
+            found += islice(new, limit - len(found))
         return found
 
     def _startable_gang(self, job: JobRecord, wall_ms: int) -> list[int]:
@@ -364,9 +364,9 @@ class JobScheduler:
 
     def end_restart(self, name: JobName) -> None:
         self.restarting.discard(name)
-        self._note_update(name, self.jobs.records.get(name))
+        self._track_update(name, self.jobs.records.get(name))
 
-    def _note_update(self, name: JobName, job: JobRecord | None) -> None:
+    def _track_update(self, name: JobName, job: JobRecord | None) -> None:
         if job is None or job.ended_at_ms is not None:
             self.restarting.discard(name)
         is_updating = job is not None and job.is_updating and job.ended_at_ms is None

@@ -99,7 +99,7 @@ def place_instances(
     # The allocator has charged the role for all free resources of these agents.
     state.allocator.order.set_used(jobs_of(role), state.ledger.held_by(jobs_of(role)))
     rooms = [room_on(state, agent_id) for agent_id in agent_ids]
-    most = most_free(rooms)
+    largest_free = most_free(rooms)
     effects: list[LeaderEffect] = []
     skipped = state.jobs.skipped.setdefault(role, set())
     checks = 0
@@ -110,7 +110,7 @@ def place_instances(
         job = state.registry.jobs.records.get(name)
         checks += 1
         # It may have been removed by a command that was applied, but not announced yet.
-        if job is None or job.info.is_gang or not fits_in(job.info, most):
+        if job is None or job.info.is_gang or not fits_in(job.info, largest_free):
             skipped.add(name)
             continue
         checks += len(rooms)
@@ -124,7 +124,7 @@ def place_instances(
     is_done = checks < CHECKS_MAX
     if is_done:
         del state.jobs.skipped[role]
-    _return_rest(state, role, rooms, now_ms, is_done=is_done)
+    _return_unused(state, role, rooms, now_ms, is_done=is_done)
     return effects
 
 
@@ -141,10 +141,10 @@ def on_instances_started(
         kept = started.get(on.agent_id, [])
         used = [port for task in kept if on.ports for port in ports_in(task.info.resources)]
         if kept:
-            state.ledger.keep_promise(on.agent_id, _times(needed, len(kept), used))
+            state.ledger.commit_promise(on.agent_id, _times(needed, len(kept), used))
         if len(kept) < len(on.numbers):
             left = _times(needed, len(on.numbers) - len(kept), set(on.ports) - set(used))
-            state.ledger.break_promise(on.agent_id, jobs_of(command.role), left)
+            state.ledger.cancel_promise(on.agent_id, jobs_of(command.role), left)
     if len(tasks) < len(command.numbers):
         state.offer_soon([on.agent_id for on in command.starts], now_ms)
     state.jobs.paces.setdefault(command.job, Pace(now_ms))
@@ -169,12 +169,12 @@ def _place_some(
     return start_on(state, job, placed, rooms, now_ms) if placed else None
 
 
-def startable(state: LeaderState, job: JobRecord, most: int, now_ms: int) -> list[int]:
+def startable(state: LeaderState, job: JobRecord, limit: int, now_ms: int) -> list[int]:
     """Return the numbers of the instances that can start now within the role's quota."""
     allowed = state.allocator.order.allowed(jobs_of(job.info.role))
-    most = times_within(job.info.template.resources, allowed, most)
-    found = state.jobs.startable(job, most, state.wall_ms(now_ms)) if most > 0 else []
-    return found if len(found) <= most else []  # A gang starts completely or not at all.
+    limit = times_within(job.info.template.resources, allowed, limit)
+    found = state.jobs.startable(job, limit, state.wall_ms(now_ms)) if limit > 0 else []
+    return found if len(found) <= limit else []  # A gang starts completely or not at all.
 
 
 def start_on(
@@ -244,7 +244,7 @@ def _agent_to_try_again(
     return None
 
 
-def _return_rest(
+def _return_unused(
     state: LeaderState, role: str, rooms: list[Room], now_ms: int, *, is_done: bool
 ) -> None:
     """Return the resources that no instance can use to the allocator."""

@@ -30,12 +30,12 @@ def on_job_action_decided(
 ) -> list[LeaderEffect]:
     if isinstance(event.outcome, Refused):
         return []
-    if command.order is JobAction.RESTART:
+    if command.action is JobAction.RESTART:
         restart_instances(state, command.job, now_ms)
-    if command.order is JobAction.CANCEL:
+    if command.action is JobAction.CANCEL:
         stop_later(state, command.job, now_ms)
     update_jobs(state, (command.job,), now_ms)
-    if command.order is JobAction.HOLD:
+    if command.action is JobAction.HOLD:
         return revoke_prefetched(state, prefetched_tasks(state, command.job))
     return []
 
@@ -57,8 +57,9 @@ def stop_later(state: LeaderState, name: JobName, now_ms: int) -> None:
 
 
 def stop_if_cancelled(state: LeaderState, names: Iterable[JobName], now_ms: int) -> None:
-    """Stop the jobs that are cancelled. Call this after reports, since failures can cancel a
-    job.
+    """Stop the jobs that are cancelled.
+
+    Call this after status reports, since failures can cancel a job.
     """
     for name in names:
         job = state.registry.jobs.records.get(name)
@@ -84,8 +85,8 @@ def stop_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     state.reschedule(PeriodicTask.STOP_INSTANCES, now_ms, is_more=bool(state.jobs.stopping))
     if not numbers:
         return []
-    why = StopReason.CANCELLED if job is not None and job.cancelled else StopReason.RESTARTED
-    return [propose(state, StopInstances(name, tuple(numbers), why), now_ms)]
+    reason = StopReason.CANCELLED if job is not None and job.cancelled else StopReason.RESTARTED
+    return [propose(state, StopInstances(name, tuple(numbers), reason), now_ms)]
 
 
 def on_instances_stopped(
@@ -114,7 +115,7 @@ def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect
     state.reschedule(PeriodicTask.REPLACE_LOST_INSTANCES, now_ms, is_more=False)
     lost = state.jobs.lost_since_ms
     _track_unresponsive(state, now_ms)
-    _note_given_up(state)
+    _record_given_up(state)
     if is_partition_likely(state):
         return []
     numbers: dict[JobName, list[int]] = {}
@@ -158,7 +159,7 @@ def is_partition_likely(state: LeaderState) -> bool:
     return len(lost) - len(state.jobs.given_up) > len(state.agents.link_of.keys() - lost.keys())
 
 
-def _note_given_up(state: LeaderState) -> None:
+def _record_given_up(state: LeaderState) -> None:
     """Record unresponsive agents that have no wanted tasks left.
 
     They may never return, so they are no evidence of a partition.

@@ -20,7 +20,7 @@ from trimast.model.ids import JobName
 from trimast.model.jobs.choices import Overlap
 from trimast.model.refusal import RefusalReason
 
-RUNS_KEPT: Final = 10
+RUNS_MAX: Final = 10
 """How many runs of each cron job are kept, so that a job that runs every minute does not evict
 all others from the history.
 """
@@ -66,7 +66,7 @@ class RunCronJob(JobCommand):
             error = validate_budget(state.jobs, job.owner, commit.budget, size_of_info(job.info))
         if error is not None:
             schedule = replace(
-                schedule, last_due_ms=self.due_ms, skipped_ms=self.due_ms, skipped_why=error
+                schedule, last_due_ms=self.due_ms, skipped_ms=self.due_ms, skip_reason=error
             )
             _put(state.jobs, job, schedule, commit.at_ms)
             return APPLIED
@@ -99,10 +99,10 @@ def is_past(schedule: CronState, due_ms: int, now_ms: int) -> bool:
 
 
 def run_name(job: JobName, due_ms: int) -> JobName:
-    return JobName(f"{job}@{time_text(due_ms)}")
+    return JobName(f"{job}@{format_utc_time(due_ms)}")
 
 
-def time_text(at_ms: int) -> str:
+def format_utc_time(at_ms: int) -> str:
     return datetime.fromtimestamp(min(at_ms // 1000, _LATEST_S), UTC).strftime("%Y-%m-%dT%H:%MZ")
 
 
@@ -112,10 +112,10 @@ def _put(jobs: JobsState, job: JobRecord, schedule: CronState, at_ms: int) -> No
 
 def _prune_runs(jobs: JobsState, runs: list[JobName]) -> tuple[JobName, ...]:
     """Remove the oldest finished runs and return the names of the remaining runs."""
-    surplus = len(runs) - RUNS_KEPT
+    surplus = len(runs) - RUNS_MAX
     kept: list[JobName] = []
     for name in runs:
-        if surplus > 0 and name in jobs.ended:
+        if surplus > 0 and name in jobs.finished:
             jobs.forget(name)
             surplus -= 1
         else:

@@ -25,7 +25,7 @@ FIRST_DELAY_MS: Final = 1_000
 LONGEST_DELAY_MS: Final = 300_000
 
 
-class End(Enum):
+class AttemptOutcome(Enum):
     """How an attempt finished, from the job's point of view."""
 
     SUCCEEDED = auto()
@@ -38,7 +38,7 @@ class End(Enum):
     """It was refused, and every other agent would refuse it too."""
 
 
-_NO_FAILURES: Final = {End.SUCCEEDED, End.KILLED}
+_NO_FAILURES: Final = {AttemptOutcome.SUCCEEDED, AttemptOutcome.KILLED}
 
 
 class Result(Enum):
@@ -46,36 +46,36 @@ class Result(Enum):
     FAILED = auto()
 
 
-class EndedAttempt(Value):
+class FinishedAttempt(Value):
     """A finished attempt.
 
     Attributes:
         at_ms: The time at which its termination was committed, by the leader's wall clock.
     """
 
-    end: End
+    outcome: AttemptOutcome
     agent_id: AgentId
     ran_ms: int
     at_ms: int
 
 
-_ENDS: Final = {
-    TaskState.FINISHED: End.SUCCEEDED,
-    TaskState.FAILED: End.FAILED,
-    TaskState.KILLED: End.KILLED,
-    TaskState.ERROR: End.INVALID,
+_OUTCOMES: Final = {
+    TaskState.FINISHED: AttemptOutcome.SUCCEEDED,
+    TaskState.FAILED: AttemptOutcome.FAILED,
+    TaskState.KILLED: AttemptOutcome.KILLED,
+    TaskState.ERROR: AttemptOutcome.INVALID,
 }
 
 
-def end_of(state: TaskState) -> End:
-    return _ENDS.get(state, End.LOST)
+def outcome_of(state: TaskState) -> AttemptOutcome:
+    return _OUTCOMES.get(state, AttemptOutcome.LOST)
 
 
 def next_step(
-    job: JobInfo, number: int, instance: Instance, ended: EndedAttempt
+    job: JobInfo, number: int, instance: Instance, finished: FinishedAttempt
 ) -> Instance | Result:
     """Return the instance's result, or the instance waiting for its next attempt."""
-    is_done = ended.end is End.SUCCEEDED and not job.is_service
+    is_done = finished.outcome is AttemptOutcome.SUCCEEDED and not job.is_service
     if is_done and not (job.is_gang and instance.stopping is not None):
         return Result.DONE
     waiting = replace(
@@ -83,31 +83,31 @@ def next_step(
         is_running=False,
         is_prefetched=False,
         stopping=None,
-        not_before_ms=ended.at_ms,
+        not_before_ms=finished.at_ms,
         losses=0,
     )
     if instance.stopping is not None:
         is_moved = instance.stopping is StopReason.MOVED
-        return _avoid(waiting, ended.agent_id) if is_moved else waiting
-    if ended.end is End.LOST and instance.is_prefetched:
+        return _avoid(waiting, finished.agent_id) if is_moved else waiting
+    if finished.outcome is AttemptOutcome.LOST and instance.is_prefetched:
         return replace(waiting, losses=instance.losses)
-    if ended.end is End.LOST:
-        waiting = _avoid(replace(waiting, losses=instance.losses + 1), ended.agent_id)
+    if finished.outcome is AttemptOutcome.LOST:
+        waiting = _avoid(replace(waiting, losses=instance.losses + 1), finished.agent_id)
         if waiting.losses < LOSSES_MAX:
             return waiting
-    if job.is_service and ended.end in _NO_FAILURES:
-        again_ms = ended.at_ms + FIRST_DELAY_MS
-        return replace(waiting, failures=0, forgiven=0, not_before_ms=again_ms)
+    if job.is_service and finished.outcome in _NO_FAILURES:
+        retry_at_ms = finished.at_ms + FIRST_DELAY_MS
+        return replace(waiting, failures=0, forgiven=0, not_before_ms=retry_at_ms)
     failures, forgiven = instance.failures + 1, instance.forgiven
-    if ended.ran_ms >= HEALTHY_MS:
+    if finished.ran_ms >= HEALTHY_MS:
         forgiven = instance.failures
-    if not job.is_service and _is_final(job, ended.end, failures):
+    if not job.is_service and _is_final(job, finished.outcome, failures):
         return Result.FAILED
-    if ended.end is End.FAILED:
-        waiting = _avoid(waiting, ended.agent_id)
+    if finished.outcome is AttemptOutcome.FAILED:
+        waiting = _avoid(waiting, finished.agent_id)
     delay_ms = backoff_ms(f"{job.name}.{number}", failures - forgiven)
     return replace(
-        waiting, failures=failures, forgiven=forgiven, not_before_ms=ended.at_ms + delay_ms
+        waiting, failures=failures, forgiven=forgiven, not_before_ms=finished.at_ms + delay_ms
     )
 
 
@@ -122,8 +122,10 @@ def backoff_ms(instance: str, failures: int) -> int:
     return longest_ms - (longest_ms * part >> 33)
 
 
-def _is_final(job: JobInfo, end: End, failures: int) -> bool:
-    return end in {End.KILLED, End.INVALID} or (job.retries is not None and failures > job.retries)
+def _is_final(job: JobInfo, outcome: AttemptOutcome, failures: int) -> bool:
+    return outcome in {AttemptOutcome.KILLED, AttemptOutcome.INVALID} or (
+        job.retries is not None and failures > job.retries
+    )
 
 
 def _avoid(instance: Instance, agent_id: AgentId) -> Instance:
@@ -170,12 +172,12 @@ def reset_gang(jobs: JobsState, job: JobRecord) -> JobRecord:
     )
 
 
-def stop_all(state: RegistryState, job: JobRecord, why: StopReason) -> list[TaskRecord]:
+def stop_all(state: RegistryState, job: JobRecord, reason: StopReason) -> list[TaskRecord]:
     """Stop all running instances."""
     stopped: list[TaskRecord] = []
     name = job.info.name
     for number, instance in list(state.jobs.instances.get(name, {}).items()):
         if instance.is_running and instance.stopping is None:
             stopped.append(stop_task(state, task_id_of(name, number, instance.attempt)))
-            state.jobs.set_instance(name, number, replace(instance, stopping=why))
+            state.jobs.set_instance(name, number, replace(instance, stopping=reason))
     return stopped

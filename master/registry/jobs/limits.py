@@ -18,12 +18,12 @@ class JobBudget(Value):
     """The limits on jobs that apply to one log entry.
 
     Attributes:
-        client_jobs, client_bytes: The limits for the entry's user.
+        user_jobs, user_bytes: The limits for the entry's user.
         jobs, bytes: The limits for all users combined, as far as this user may use them.
     """
 
-    client_jobs: int
-    client_bytes: int
+    user_jobs: int
+    user_bytes: int
     jobs: int
     bytes: int
 
@@ -39,19 +39,19 @@ def validate_budget(
         is_new: False for a new version of an existing job.
     """
     open_jobs, all_open = jobs.open_of[user], sum(jobs.open_of.values())
-    if is_new and open_jobs >= budget.client_jobs:
-        return f"{user} has {open_jobs} open jobs, and {budget.client_jobs} are allowed"
+    if is_new and open_jobs >= budget.user_jobs:
+        return f"{user} has {open_jobs} open jobs, and {budget.user_jobs} are allowed"
     if is_new and all_open >= budget.jobs:
         return f"there are {all_open} open jobs, and {budget.jobs} are allowed"
     taken, all_taken = jobs.bytes_of[user], sum(jobs.bytes_of.values())
-    if taken + size <= budget.client_bytes and all_taken + size <= budget.bytes:
+    if taken + size <= budget.user_bytes and all_taken + size <= budget.bytes:
         return None
-    ended = {name: jobs.records[name].owner for name in jobs.ended}
-    taken -= sum(jobs.sizes[name] for name, owner in ended.items() if owner == user)
-    all_taken -= sum(jobs.sizes[name] for name in ended)
-    if taken + size > budget.client_bytes:
+    finished = {name: jobs.records[name].owner for name in jobs.finished}
+    taken -= sum(jobs.sizes[name] for name, owner in finished.items() if owner == user)
+    all_taken -= sum(jobs.sizes[name] for name in finished)
+    if taken + size > budget.user_bytes:
         used = f"the open jobs of {user} take {_mib(taken)}"
-        return f"{used}, this one {_mib(size)}, and {_mib(budget.client_bytes)} are allowed"
+        return f"{used}, this one {_mib(size)}, and {_mib(budget.user_bytes)} are allowed"
     if all_taken + size > budget.bytes:
         used = f"the open jobs of all users take {_mib(all_taken)}"
         return f"{used}, this one {_mib(size)}, and {_mib(budget.bytes)} are allowed"
@@ -68,12 +68,12 @@ def make_room(
     Args:
         needed: Jobs to keep, because the new one depends on them.
     """
-    excess = jobs.bytes_of[user] + size - budget.client_bytes
+    excess = jobs.bytes_of[user] + size - budget.user_bytes
     if excess > 0:
-        _retire(jobs, jobs.ended_by_age(user), excess, needed)
+        _retire(jobs, jobs.finished_by_age(user), excess, needed)
     excess = sum(jobs.bytes_of.values()) + size - budget.bytes
     if excess > 0:
-        _retire(jobs, jobs.ended_by_age(), excess, needed)
+        _retire(jobs, jobs.finished_by_age(), excess, needed)
 
 
 def _retire(

@@ -107,13 +107,13 @@ class CronState(Value):
         last_due_ms: When the newest run was due, even if skipped. Initially the submission time.
         runs: The jobs that were started, oldest first.
         skipped_ms: When the last skipped run was due, or 0 if none was skipped.
-        skipped_why: Why that run was skipped.
+        skip_reason: Why that run was skipped.
     """
 
     last_due_ms: int
     runs: tuple[JobName, ...] = ()
     skipped_ms: int = 0
-    skipped_why: str = ""
+    skip_reason: str = ""
 
 
 class StableVersion(Value):

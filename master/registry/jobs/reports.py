@@ -7,11 +7,11 @@ from msgspec.structs import replace
 from master.registry.command import Commit
 from master.registry.jobs.command import JobCommand, format_numbers, weight_of
 from master.registry.jobs.lifecycle import (
-    End,
-    EndedAttempt,
+    AttemptOutcome,
+    FinishedAttempt,
     Result,
-    end_of,
     next_step,
+    outcome_of,
     reset_gang,
     stop_all,
     stop_task,
@@ -27,7 +27,7 @@ from trimast.model.resources import Resources
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task_lifecycle import NEXT_STATES, TaskState
 
-ENDS_KEPT: Final = 100
+RESULTS_MAX: Final = 100
 
 
 class UpdateInstanceStatuses(JobCommand):
@@ -110,22 +110,24 @@ def _finish_attempt(
         return []  # Another attempt has produced the result.
     if task.fence < job.index:
         return []  # It belongs to an earlier job with the same name.
-    ended = EndedAttempt(end_of(update.state), task.agent_id, at_ms - task.launched_at_ms, at_ms)
+    finished = FinishedAttempt(
+        outcome_of(update.state), task.agent_id, at_ms - task.launched_at_ms, at_ms
+    )
     if attempt != instance.attempt or not instance.is_running:
-        return _finish_replaced_attempt(state, job, number, instance, ended)
-    if ended.end is End.INVALID and job.info.is_service and not job.is_updating:
+        return _finish_replaced_attempt(state, job, number, instance, finished)
+    if finished.outcome is AttemptOutcome.INVALID and job.info.is_service and not job.is_updating:
         job = replace(job, held=update.message or "its task is invalid")
-    step = next_step(job.info, number, instance, ended)
+    step = next_step(job.info, number, instance, finished)
     if step is Result.DONE:
         success = Success(number, attempt, task.agent_id)
-        successes = (*job.successes, success)[-ENDS_KEPT:]
+        successes = (*job.successes, success)[-RESULTS_MAX:]
         job = replace(job, done=job.done + 1, successes=successes)
     elif job.cancelled or number >= job.info.count:
         job = job.without_result(number)
     elif step is Result.FAILED:
         message = update.message or str(update.state)
         failure = Failure(number, attempt, task.agent_id, at_ms, message, _exit_code(update))
-        job = fail(job, failure, is_invalid=ended.end is End.INVALID)
+        job = fail(job, failure, is_invalid=finished.outcome is AttemptOutcome.INVALID)
     is_wanted = not job.cancelled and number < job.info.count
     waiting = step if isinstance(step, Instance) and is_wanted else None
     state.jobs.set_instance(name, number, waiting)
@@ -138,18 +140,18 @@ def _finish_attempt(
 
 
 def _finish_replaced_attempt(
-    state: RegistryState, job: JobRecord, number: int, instance: Instance, ended: EndedAttempt
+    state: RegistryState, job: JobRecord, number: int, instance: Instance, finished: FinishedAttempt
 ) -> list[TaskRecord]:
     """Handle an attempt that was replaced while its agent was unreachable.
 
     If it succeeded after all, the instance is done and the replacement is stopped.
     """
-    if ended.end is not End.SUCCEEDED or job.info.is_service or job.info.is_gang:
+    if finished.outcome is not AttemptOutcome.SUCCEEDED or job.info.is_service or job.info.is_gang:
         return []
     replacement = task_id_of(job.info.name, number, instance.attempt)
     stopped = [stop_task(state, replacement)] if instance.is_running else []
     state.jobs.set_instance(job.info.name, number, None)
-    state.jobs.put(replace(job, done=job.done + 1), ended.at_ms)
+    state.jobs.put(replace(job, done=job.done + 1), finished.at_ms)
     return stopped
 
 
@@ -163,7 +165,7 @@ def fail(job: JobRecord, failure: Failure, *, is_invalid: bool) -> JobRecord:
     job = replace(
         job,
         failed=job.failed | 1 << failure.number,
-        failures=(*job.failures, failure)[-ENDS_KEPT:],
+        failures=(*job.failures, failure)[-RESULTS_MAX:],
     )
     if is_invalid:
         return replace(job, cancelled=failure.message)
@@ -177,14 +179,14 @@ class StopInstances(JobCommand):
 
     job: JobName
     numbers: tuple[int, ...]
-    why: StopReason
+    reason: StopReason
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         job = state.jobs.records.get(self.job)
         if job is None:
             return refused(RefusalReason.JOB_UNKNOWN, self.job)
         stopped: list[TaskRecord] = []
-        gives_up = self.why is StopReason.LOST
+        gives_up = self.reason is StopReason.LOST
         for number in self.numbers:
             instance = state.jobs.instance(self.job, number)
             if instance is None or (instance.stopping is not None and not gives_up):
@@ -197,10 +199,10 @@ class StopInstances(JobCommand):
                 continue
             task = state.tasks[TaskKey(JOBS, task_id_of(self.job, number, instance.attempt))]
             stopped.append(stop_task(state, task.info.task_id))
-            if self.why is StopReason.LOST:
+            if self.reason is StopReason.LOST:
                 job = _replace_lost(state, job, number, instance, task, commit.at_ms)
             else:
-                stopping = replace(instance, stopping=self.why)
+                stopping = replace(instance, stopping=self.reason)
                 state.jobs.set_instance(self.job, number, stopping)
         if job.info.is_gang and stopped and not job.cancelled:
             job = reset_gang(state.jobs, job)
@@ -209,7 +211,7 @@ class StopInstances(JobCommand):
         return Applied(tasks=tuple(stopped))
 
     def __str__(self) -> str:
-        return f"stop instances {format_numbers(self.numbers)} of job {self.job}: {self.why}"
+        return f"stop instances {format_numbers(self.numbers)} of job {self.job}: {self.reason}"
 
     @property
     def weight(self) -> int:
@@ -242,8 +244,8 @@ def _replace_lost(
     The old task may still be running, so it stays in the registry with a kill request.
     """
     was_killed = task.kill is not None
-    end = End.KILLED if was_killed else End.LOST
-    lost = EndedAttempt(end, task.agent_id, at_ms - task.launched_at_ms, at_ms)
+    end = AttemptOutcome.KILLED if was_killed else AttemptOutcome.LOST
+    lost = FinishedAttempt(end, task.agent_id, at_ms - task.launched_at_ms, at_ms)
     step = next_step(job.info, number, instance, lost)
     if number >= job.info.count or job.cancelled:
         state.jobs.set_instance(job.info.name, number, None)
@@ -253,6 +255,6 @@ def _replace_lost(
         return job
     assert step is Result.FAILED
     state.jobs.set_instance(job.info.name, number, None)
-    why = "it was killed, and its agent was lost" if was_killed else "its agents were lost"
-    failure = Failure(number, instance.attempt, task.agent_id, at_ms, why)
+    reason = "it was killed, and its agent was lost" if was_killed else "its agents were lost"
+    failure = Failure(number, instance.attempt, task.agent_id, at_ms, reason)
     return fail(job, failure, is_invalid=False)

@@ -12,7 +12,7 @@ from master.registry.jobs.records import Instance, JobRecord, JobState, size_of
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import InstanceId
 
-ENDED_JOBS_MAX: Final = 1_000
+FINISHED_JOBS_MAX: Final = 1_000
 """How many finished jobs are kept. Beyond that, the user with the most loses their oldest."""
 PAST_JOBS_MAX: Final = 10_000
 """How many results of older finished jobs are kept, with the same eviction rule."""
@@ -28,7 +28,7 @@ class JobsState:
         waiting: The open instances that are waiting for their next attempt.
         prefetched: The open instances that are waiting on their agent for another task to finish.
         running: How many tasks of a job run on each agent, including replaced ones.
-        ended: The names of finished jobs.
+        finished: The names of finished jobs.
         past: The results of jobs that were evicted from `records`, oldest first. Users can still
             query them, and other jobs can depend on them.
         dependents: The jobs that depend on each job.
@@ -43,7 +43,7 @@ class JobsState:
     waiting: dict[JobName, dict[int, None]] = field(default_factory=dict)
     prefetched: dict[JobName, dict[int, None]] = field(default_factory=dict)
     running: dict[JobName, Counter[AgentId]] = field(default_factory=dict)
-    ended: dict[JobName, None] = field(default_factory=dict)
+    finished: dict[JobName, None] = field(default_factory=dict)
     dependents: dict[JobName, dict[JobName, None]] = field(default_factory=dict)
     past: dict[JobName, JobRecord] = field(default_factory=dict)
     past_of: dict[str, dict[JobName, None]] = field(default_factory=dict)
@@ -84,36 +84,36 @@ class JobsState:
         open_instances = self.number_open(name)
         started = open_instances + record.done + record.number_failed + record.again.bit_count()
         assert record.next == started, f"{name}: {record.next} started, {started} accounted for"
-        is_over = not (record.unstarted or record.schedule)
-        has_ended = not open_instances and (bool(record.cancelled) or is_over)
-        if has_ended is (record.ended_at_ms is None):
-            record = replace(record, ended_at_ms=at_ms if has_ended else None)
+        has_no_work_left = not (record.unstarted or record.schedule)
+        has_finished = not open_instances and (bool(record.cancelled) or has_no_work_left)
+        if has_finished is (record.ended_at_ms is None):
+            record = replace(record, ended_at_ms=at_ms if has_finished else None)
         if name not in self.records:
-            self._note_dependencies(record)
+            self._record_dependencies(record)
             self._forget_past(name)
         self._account(name, record)
         self.records[name] = record
-        if has_ended:
-            self.ended.setdefault(name)
-            if len(self.ended) > ENDED_JOBS_MAX:
+        if has_finished:
+            self.finished.setdefault(name)
+            if len(self.finished) > FINISHED_JOBS_MAX:
                 self.retire(self._first_to_retire())
         else:
-            self.ended.pop(name, None)
+            self.finished.pop(name, None)
 
     def restore(self, record: JobRecord) -> None:
         """Add a job from a snapshot. Its open instances follow with `set_instance`."""
         name = record.info.name
-        self._note_dependencies(record)
+        self._record_dependencies(record)
         self._account(name, record)
         self.records[name] = record
         if record.ended_at_ms is not None:
-            self.ended[name] = None
+            self.finished[name] = None
 
     def forget(self, job: JobName) -> None:
         """Remove a finished job. If it succeeded, its dependents record that in `met`."""
         self._account(job, None)
         record = self.records.pop(job)
-        self.ended.pop(job, None)
+        self.finished.pop(job, None)
         for each in record.info.after:
             drop_key(self.dependents, each.job, job)
         if self.state_of(record) is not JobState.DONE:
@@ -153,24 +153,22 @@ class JobsState:
 
         This prevents a user from evicting other users' jobs in order to take their names.
         """
-        owners = {name: self.records[name].owner for name in self.ended}
+        owners = {name: self.records[name].owner for name in self.finished}
         numbers = Counter(owners.values())
         most = max(numbers.values())
-        return min((name for name in self.ended if numbers[owners[name]] == most), key=self._age)
+        return min((name for name in self.finished if numbers[owners[name]] == most), key=self._age)
 
-    def _note_dependencies(self, record: JobRecord) -> None:
+    def _record_dependencies(self, record: JobRecord) -> None:
         for each in record.info.after:
             self.dependents.setdefault(each.job, {})[record.info.name] = None
 
-    def ended_by_age(self, owner: str | None = None) -> list[JobName]:
+    def finished_by_age(self, owner: str | None = None) -> list[JobName]:
         """Return the finished jobs of this owner, or of all owners, oldest first."""
-        found = (name for name in self.ended if owner in (None, self.records[name].owner))
+        found = (name for name in self.finished if owner in (None, self.records[name].owner))
         return sorted(found, key=self._age)
 
     def _account(self, name: JobName, after: JobRecord | None) -> None:
-        """Update the per-owner totals before a record is replaced, or removed if `after` is
-        None.
-        """
+        """Update the per-owner totals before a record is replaced, or removed (`after=None`)."""
         before = self.records.get(name)
         if before is not None and after is not None:
             was_open, is_open = before.ended_at_ms is None, after.ended_at_ms is None
@@ -185,7 +183,7 @@ class JobsState:
             add(self.open_of, after.owner, after.ended_at_ms is None)
 
     def _age(self, name: JobName) -> tuple[int, int]:
-        """Return a sort key by finish time. A snapshot does not keep the order of `ended`."""
+        """Return a sort key by finish time. A snapshot does not keep the order of `finished`."""
         record = self.records[name]
         assert record.ended_at_ms is not None
         return record.ended_at_ms, record.index

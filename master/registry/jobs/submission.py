@@ -107,35 +107,35 @@ class ControlJob(JobCommand):
     """Applies a `JobAction` to a job.
 
     Attributes:
-        why: The reason, which is shown to the job's users.
+        reason: The reason, which is shown to the job's users.
     """
 
     job: JobName
-    order: JobAction
-    why: str = ""
+    action: JobAction
+    reason: str = ""
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         job = state.jobs.records.get(self.job)
         if job is None:
             return refused(RefusalReason.JOB_UNKNOWN, f"there is no job {self.job}")
-        if self.order is JobAction.RETRY and job.rejected is not None and not job.cancelled:
+        if self.action is JobAction.RETRY and job.rejected is not None and not job.cancelled:
             return retry_update(state, job, commit.at_ms)
         changed = _apply_action(state.jobs, job, self, commit.index)
         if (job.held or job.cancelled) and not (changed.held or changed.cancelled):
             changed = _without_missed_runs(changed, commit.at_ms)
-        if self.order is JobAction.FORGET:
+        if self.action is JobAction.FORGET:
             if job.ended_at_ms is None:
                 detail = f"{self.job} has not finished; cancel it first"
                 return refused(RefusalReason.INVALID, detail)
             state.jobs.forget(self.job)
             return APPLIED
         if changed == job:
-            return refused(RefusalReason.NOTHING_TO_DO, f"nothing to {self.order}")
+            return refused(RefusalReason.NOTHING_TO_DO, f"nothing to {self.action}")
         state.jobs.put(changed, commit.at_ms)
         return APPLIED
 
     def __str__(self) -> str:
-        return f"{self.order} job {self.job}"
+        return f"{self.action} job {self.job}"
 
 
 def _without_missed_runs(job: JobRecord, at_ms: int) -> JobRecord:
@@ -147,15 +147,15 @@ def _without_missed_runs(job: JobRecord, at_ms: int) -> JobRecord:
 
 
 def _apply_action(jobs: JobsState, job: JobRecord, command: ControlJob, index: int) -> JobRecord:
-    match command.order:
+    match command.action:
         case JobAction.HOLD:
-            return replace(job, held=command.why or "by an operator")
+            return replace(job, held=command.reason or "by an operator")
         case JobAction.RELEASE:
             return replace(job, held="")
         case JobAction.CANCEL:
             if job.ended_at_ms is not None:
                 return job
-            return replace(job, cancelled=job.cancelled or command.why or "by an operator")
+            return replace(job, cancelled=job.cancelled or command.reason or "by an operator")
         case JobAction.RETRY:
             if not (job.failed or job.cancelled):
                 return job

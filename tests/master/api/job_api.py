@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from master.api.job_requests import JobRequests, JobWaiters
-from master.leader.effects import AnswerOperator
+from master.leader.effects import RespondToOperator
 from master.leader.events import LeaderEvent
 from tests.master.job_cluster import JobCluster
 from trimast.net.http_peer import HttpPeer
@@ -29,11 +29,11 @@ class JobEdge:
         self.requests = JobRequests(self)  # type: ignore[arg-type]
         self.waits = JobWaiters(self.cluster.registry)
 
-    async def ask(self, _leader: Any, event: Callable[[int], LeaderEvent]) -> AnswerOperator:
+    async def execute(self, _leader: Any, event: Callable[[int], LeaderEvent]) -> RespondToOperator:
         """Like `OperatorRequests.ask`."""
         effects = self.cluster.feed(event(REQUEST))
         await asyncio.sleep(0)
-        [answer] = [effect for effect in effects if isinstance(effect, AnswerOperator)]
+        [answer] = [effect for effect in effects if isinstance(effect, RespondToOperator)]
         self.cluster.wait(30)
         return answer
 

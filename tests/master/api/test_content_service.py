@@ -14,7 +14,7 @@ from prometheus_client import CollectorRegistry
 from master.api.content_service import ContentService, sync_content
 from master.api.content_store import ContentStore
 from master.registry.jobs.submission import JobAction
-from master.server.peers import Directory, MasterAddress
+from master.server.peers import MasterAddress, PeerDirectory
 from protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc, content_pb2_grpc
 from replication.membership import BLANK
 from tests.master.job_cluster import JobCluster
@@ -90,7 +90,7 @@ def test_a_new_master_copies_what_open_jobs_need(tmp_path: Path) -> None:
             jobs = JobCluster()
             name = jobs.submit(uris=[{"value": uri, "output_file": "data"}])
             named = {MasterId("m1"): addresses["m1"], MasterId("m2"): "127.0.0.1:1"}
-            directory = Directory(
+            directory = PeerDirectory(
                 MasterId("m2"),
                 {master: MasterAddress("", grpc, "") for master, grpc in named.items()},
                 lambda: BLANK,

@@ -138,7 +138,7 @@ class Context:
 def test_the_service_limits_the_client_that_calls(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(content_store, "CLIENT_BYTES_MAX", len(DATA))
+    monkeypatch.setattr(content_store, "USER_BYTES_MAX", len(DATA))
 
     async def story(principal: Principal) -> None:
         async def messages() -> AsyncIterator[content_pb2.ContentChunk]:
@@ -156,4 +156,4 @@ def test_the_service_limits_the_client_that_calls(
 
 def test_a_part_is_left_to_operators() -> None:
     limited, free = budget_for(DEVELOPER), budget_for(unrestricted(""))
-    assert limited.client_bytes < limited.bytes < free.client_bytes == free.bytes == ALL_BYTES_MAX
+    assert limited.user_bytes < limited.bytes < free.user_bytes == free.bytes == ALL_BYTES_MAX

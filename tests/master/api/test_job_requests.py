@@ -88,17 +88,17 @@ def test_orders_change_the_job_and_unknown_ones_are_refused() -> None:
     edge = JobEdge()
     submitted(edge, text_of())
     with pytest.raises(JobRefused, match="unknown action 'stop'; use hold, release, cancel"):
-        asyncio.run(edge.requests.order(edge.leader, "job", "stop", ""))
+        asyncio.run(edge.requests.control(edge.leader, "job", "stop", ""))
     with pytest.raises(JobRefused, match="why: has more than 1000 characters"):
-        asyncio.run(edge.requests.order(edge.leader, "job", "cancel", "x" * 1_001))
-    asyncio.run(edge.requests.order(edge.leader, "job", "cancel", "no longer needed"))
+        asyncio.run(edge.requests.control(edge.leader, "job", "cancel", "x" * 1_001))
+    asyncio.run(edge.requests.control(edge.leader, "job", "cancel", "no longer needed"))
     edge.cluster.wait(1_000)
     assert edge.cluster.killed == {"job.0.0"}
     assert edge.cluster.job().cancelled == "no longer needed"
     assert edge.cluster.state() is JobState.RUNNING, "until its task has ended"
     edge.cluster.end("job.0.0", state=TaskState.KILLED)
     with pytest.raises(JobRefused, match="job has finished, so it cannot be restarted"):
-        asyncio.run(edge.requests.order(edge.leader, "job", "restart", ""))
+        asyncio.run(edge.requests.control(edge.leader, "job", "restart", ""))
 
 
 def test_names_with_a_meaning_of_their_own_are_refused() -> None:

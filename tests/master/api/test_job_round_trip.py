@@ -26,5 +26,5 @@ def test_jobs_survive_a_snapshot() -> None:
     reading = SnapshotDecoder()
     for chunk in snapshot_chunks(capture(cluster.registry)):
         reading.take(chunk)
-    assert reading.is_whole
+    assert reading.is_complete
     assert reading.state == cluster.registry

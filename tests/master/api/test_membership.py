@@ -8,7 +8,7 @@ import pytest
 
 from master.api.membership import change_members, members_reply
 from master.server.leader_check import LeaderCheck
-from master.server.peers import Directory, MasterAddress
+from master.server.peers import MasterAddress, PeerDirectory
 from protos.trimast.v1 import cluster_pb2
 from replication.config import PeerAddress
 from replication.membership import (
@@ -62,7 +62,7 @@ class FakeLog:
     def leader_check(self) -> LeaderCheck:
         own = MasterAddress("one:5053", "one:5052", "one:5050")
         m1 = MasterId("m1")
-        directory = Directory(m1, {m1: own}, lambda: self.status.configuration)
+        directory = PeerDirectory(m1, {m1: own}, lambda: self.status.configuration)
         return LeaderCheck(cast(Any, None), directory, cast(Any, self))
 
 

@@ -21,7 +21,7 @@ from trimast.model.refusal import RefusalReason
 
 def act(log: AuditLog, index: int, by: str = "alice", why_not: str = "", *, place: int = 0) -> None:
     outcome = refused(RefusalReason.INVALID, why_not) if why_not else APPLIED
-    log.note(
+    log.record(
         (index, place), Entry(1, 1_700_000_000_123, RecordAction("pause task t1"), by), outcome
     )
 
@@ -91,8 +91,8 @@ def test_masters_compare_a_range_of_their_entries(tmp_path: Path) -> None:
 def test_a_snapshot_of_another_master_leaves_a_gap(tmp_path: Path) -> None:
     log = AuditLog(tmp_path)
     act(log, 5)
-    log.note_snapshot(5, at_ms=0)
-    log.note_snapshot(9, at_ms=0)
+    log.record_snapshot(5, at_ms=0)
+    log.record_snapshot(9, at_ms=0)
     act(log, 9)
     act(log, 10)
     assert [json.loads(line)["by"] for line in log.lines("", 0)] == ["alice", "", "alice"]
@@ -117,7 +117,7 @@ class Launches:
             framework, task = text.split(":")
             command = LaunchTask(FrameworkId(framework), a_task(TaskId(task)))
             entry = Entry(1, 1_700_000_000_123, command)
-            self.log.note_launch((index, place), entry, outcome, f"owner of {framework}")
+            self.log.record_launch((index, place), entry, outcome, f"owner of {framework}")
 
     def end_turn(self) -> None:
         for action in self.turns:
@@ -162,7 +162,7 @@ def test_changes_of_volumes_and_reservations_are_written_too(tmp_path: Path) -> 
     for kind in (OperationKind.RESERVE, OperationKind.DESTROY):
         change = ConvertResources(FrameworkId("f1"), AgentId("S1"), Operation(kind, ONE_CORE))
         entry = Entry(1, 1_700_000_000_123, change)
-        launches.log.note_launch((5, len(launches.turns)), entry, APPLIED, "ann")
+        launches.log.record_launch((5, len(launches.turns)), entry, APPLIED, "ann")
     launches.end_turn()
     [line] = lines_in(tmp_path)
     assert line["action"] == (

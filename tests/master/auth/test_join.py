@@ -9,7 +9,7 @@ import aiohttp
 
 from master.auth.certificates import Signer
 from master.auth.join import JoinRoutes
-from master.leader.effects import AnswerOperator
+from master.leader.effects import RespondToOperator
 from master.leader.events import CommandRequested
 from master.registry.auth import AccessCommand, CreateAuthority, CreateToken
 from master.registry.auth_state import AccessState
@@ -67,11 +67,11 @@ class Master:
         assert isinstance(command, AccessCommand)
         return command.change(self.access, NOW_MS)
 
-    async def ask(self, _leader: object, event: Callable[[int], Any]) -> AnswerOperator:
+    async def execute(self, _leader: object, event: Callable[[int], Any]) -> RespondToOperator:
         asked = event(1)
         assert isinstance(asked, CommandRequested)
         self.asked.append(asked)
-        return AnswerOperator(1, self.decide(asked.command), 0)
+        return RespondToOperator(1, self.decide(asked.command), 0)
 
 
 def with_pages(master: Master, story: Callable[[Post], Awaitable[None]]) -> None:

@@ -14,7 +14,7 @@ from master.auth.permissions import (
     MASTER_ROUTES,
     attach_owner,
     check_framework,
-    note_if_refused,
+    record_if_refused,
     validate_event_access,
 )
 from master.leader.effects import CloseFrameworkStream
@@ -263,7 +263,7 @@ def test_only_refusals_are_noted_when_a_stream_is_closed(tmp_path: Path) -> None
     log = AccessLog(tmp_path)
     log.begin_call("10.0.0.7")
     with acting_for(alice()):
-        note_if_refused(CloseFrameworkStream(StreamId(1), "Framework failed over"))
-        note_if_refused(CloseFrameworkStream(StreamId(1), "too many", is_refusal=True))
+        record_if_refused(CloseFrameworkStream(StreamId(1), "Framework failed over"))
+        record_if_refused(CloseFrameworkStream(StreamId(1), "too many", is_refusal=True))
     [line] = log.file.lines()
     assert b'"run a framework", "refused": "too many"' in line

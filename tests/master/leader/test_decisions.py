@@ -113,4 +113,4 @@ def test_operators_are_told_about_an_overloaded_log() -> None:
     asked: ev.LeaderEvent = ev.CommandRequested(4, ConfirmQuorum())
     assert [type(e) for e in cluster.leader.handle(asked, cluster.now_ms)] == [fx.Propose]
     cluster.feed(asked)
-    assert refuse_all(cluster) == [fx.AnswerOperator(4, BUSY, 0)]
+    assert refuse_all(cluster) == [fx.RespondToOperator(4, BUSY, 0)]

@@ -1,7 +1,7 @@
 """Requests that have failed before get an answer, and are not handled again."""
 
 from master.leader import events as ev
-from master.leader.effects import AnswerOperator, CloseFrameworkStream, SendOrder, SendUpdate
+from master.leader.effects import CloseFrameworkStream, RespondToOperator, SendOrder, SendUpdate
 from master.leader.presence import StreamId
 from master.registry.agents import DrainAgent
 from tests.master.led_cluster import (
@@ -41,7 +41,7 @@ def test_the_tasks_of_a_refused_launch_end_and_its_offer_is_free_again() -> None
 def test_clients_that_wait_get_the_reason() -> None:
     cluster = a_cluster_with_agent_and_framework()
     drain = ev.CommandRequested(7, DrainAgent(AGENT, None))
-    answer = AnswerOperator(7, Refused(RefusalReason.INTERNAL_ERROR, WHY), 0)
+    answer = RespondToOperator(7, Refused(RefusalReason.INTERNAL_ERROR, WHY), 0)
     assert cluster.feed(refused(drain)) == [answer]
     subscribed = ev.FrameworkSubscribed(StreamId(9), FRAMEWORK, FRAMEWORK_INFO)
     assert cluster.feed(refused(subscribed)) == [CloseFrameworkStream(StreamId(9), WHY)]

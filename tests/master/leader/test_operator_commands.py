@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from master.leader.effects import AnswerOperator, LeaderEffect, RescindOffer, SendOrder
+from master.leader.effects import LeaderEffect, RescindOffer, RespondToOperator, SendOrder
 from master.leader.events import (
     AgentDisconnected,
     CommandRequested,
@@ -48,7 +48,7 @@ def ask(
 
 def answer_in(effects: list[LeaderEffect]) -> RefusalReason | None:
     """None on success."""
-    [answer] = [effect for effect in effects if isinstance(effect, AnswerOperator)]
+    [answer] = [effect for effect in effects if isinstance(effect, RespondToOperator)]
     assert answer.request == REQUEST
     if isinstance(answer.outcome, Refused):
         return answer.outcome.reason
@@ -84,7 +84,7 @@ def test_a_reservation_must_not_exceed_the_limit_of_its_role() -> None:
     limit = Quantities((Quantity("cpus", 999),))
     cluster.feed(CommandRequested(1, SetRoles((RoleChange("db", limit=limit),))))
     [answer] = ask(cluster, OperationKind.RESERVE)
-    assert isinstance(answer, AnswerOperator)
+    assert isinstance(answer, RespondToOperator)
     assert isinstance(answer.outcome, Refused)
     assert answer.outcome.detail == "role db uses 0 of 0.999 cpus in its quota"
     assert answer_in(ask(cluster, OperationKind.RESERVE, Resources.of({"mem(db)": 9_000}))) is None
@@ -168,7 +168,7 @@ def _with_disk() -> AgentInfo:
 
 def refusal(cluster: LedCluster, task_id: TaskId = TASK) -> str:
     [answer] = cluster.feed(PauseRequested(9, FRAMEWORK, task_id, True))
-    assert isinstance(answer, AnswerOperator)
+    assert isinstance(answer, RespondToOperator)
     assert isinstance(answer.outcome, Refused)
     return answer.outcome.detail
 
@@ -179,7 +179,7 @@ def test_a_pause_is_sent_to_the_agent() -> None:
     for paused in (True, False):
         assert cluster.feed(PauseRequested(9, FRAMEWORK, TASK, paused)) == [
             SendOrder(LINK, PauseTask(FRAMEWORK, TASK, paused)),
-            AnswerOperator(9, APPLIED, 0),
+            RespondToOperator(9, APPLIED, 0),
         ]
 
 

@@ -44,6 +44,6 @@ def test_past_use_can_be_ignored() -> None:
 
 def test_a_week_at_full_use_counts_like_half_of_it_now() -> None:
     cluster = a_cluster_after_a_week("a", "ann")
-    [(key, past)] = cluster.leader.state.past_use.items()
+    [(key, past)] = cluster.leader.state.past_usage.items()
     assert key == ("a", "ann")
     assert 400 < past["cpus"] < 600

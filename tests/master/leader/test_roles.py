@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from master.leader.allocator.ledger import OfferLedger
-from master.leader.effects import AnswerOperator, RescindOffer
+from master.leader.effects import RescindOffer, RespondToOperator
 from master.leader.events import OffersDeclined, OffersRevived, OffersSuppressed
 from master.leader.jobs.prefetch import WAIT_MAX_MS
 from master.registry.jobs.records import JobState
@@ -112,7 +112,7 @@ def test_a_limit_below_what_is_used_must_be_forced() -> None:
     cluster.submit(role="eng/ml", count=2)
     change = SetRoles((RoleChange("eng", limit=cores(1)),))
     [answer] = cluster.decide(change)
-    assert isinstance(answer, AnswerOperator)
+    assert isinstance(answer, RespondToOperator)
     assert isinstance(answer.outcome, Refused)
     assert answer.outcome.detail.startswith("eng uses 2 cpus, which is more than 1; ")
     cluster.decide(replace(change, is_forced=True))

@@ -13,7 +13,7 @@ from master.auth.interceptor import CallLimits
 from master.mesos import forwarder as subject
 from master.mesos.forwarder import FORWARDED_BY, STREAM_ID, CallForwarder, ForwardedStreams
 from master.server.leader_check import LeaderCheck
-from master.server.peers import Directory, MasterAddress
+from master.server.peers import MasterAddress, PeerDirectory
 from replication.membership import BLANK
 from tests.master.mesos.test_redirects import M1, M2, Leadership, Log
 from trimast.auth.http_guard import ON_BEHALF_OF
@@ -56,7 +56,7 @@ async def ask_follower(
     named = {M1: MasterAddress("", "", "10.0.0.1:1"), M2: MasterAddress("", "", address)}
     log = Log(None if is_electing else M2)
     stand_ins: Any = (Leadership(None), log)
-    leader_check = LeaderCheck(stand_ins[0], Directory(M1, named, lambda: BLANK), stand_ins[1])
+    leader_check = LeaderCheck(stand_ins[0], PeerDirectory(M1, named, lambda: BLANK), stand_ins[1])
     registry = CollectorRegistry()
     limits = CallLimits(
         M1, agents_max=1, frameworks_max=frameworks_max, operator_calls_max=1, registry=registry

@@ -3,14 +3,14 @@
 import pytest
 
 from master.mesos.master_info import master_info
-from master.server.peers import Directory, MasterAddress
+from master.server.peers import MasterAddress, PeerDirectory
 from replication.membership import Configuration
 from trimast.model.ids import MasterId
 
 
 def info_of(http: str) -> tuple[int, str, str, int, str]:
     own = MasterId("m1")
-    directory = Directory(
+    directory = PeerDirectory(
         own, {own: MasterAddress("127.0.0.1:1", "127.0.0.1:2", http)}, lambda: Configuration(0, {})
     )
     info = master_info(directory)

@@ -9,7 +9,7 @@ import pytest
 import structlog
 from aiohttp.test_utils import make_mocked_request
 
-from master.leader.effects import AnswerOperator
+from master.leader.effects import RespondToOperator
 from master.leader.events import CommandRequested, LeaderEvent
 from master.mesos.operator_commands import (
     AGENT_COMMANDS,
@@ -49,7 +49,7 @@ def ordered(outcome: Outcome | None) -> int:
         if outcome is None:
             operator_requests.fail_all()
         else:
-            operator_requests.resolve(AnswerOperator(event.request, outcome, 1))
+            operator_requests.resolve(RespondToOperator(event.request, outcome, 1))
 
     call = master_pb2.Call(type=master_pb2.Call.TEARDOWN)
     call.teardown.framework_id.value = "f"

@@ -9,7 +9,7 @@ from aiohttp.test_utils import make_mocked_request
 
 from master.mesos.redirects import Redirect, confirmed_leader, leader_or_redirect
 from master.server.leader_check import LeaderCheck
-from master.server.peers import Directory, MasterAddress
+from master.server.peers import MasterAddress, PeerDirectory
 from replication.membership import BLANK
 from replication.replicated_log import (
     ReadListener,
@@ -44,7 +44,7 @@ class Leadership:
 
 def a_leader_check(log: Log, leader: object = None) -> LeaderCheck:
     named = {M1: MasterAddress("", "", "10.0.0.1:5050"), M2: MasterAddress("", "", "10.0.0.2:5050")}
-    directory = Directory(M1, named, lambda: BLANK)
+    directory = PeerDirectory(M1, named, lambda: BLANK)
     stand_ins: Any = (Leadership(leader), log)
     return LeaderCheck(stand_ins[0], directory, stand_ins[1])
 

@@ -31,7 +31,7 @@ def test_each_leader_is_published_and_its_absence_too(monkeypatch: pytest.Monkey
         log, registry, server = Log(M2), RegistryState(epoch=1, leader_id=M2), Server()
         stand_in: Any = server
         publishing = LeaderPublisher(a_leader_check(log), registry, stand_in)
-        keeping = asyncio.create_task(publishing.keep())
+        keeping = asyncio.create_task(publishing.run())
         try:
             for epoch, leader, ip in ((1, M2, "10.0.0.2"), (2, M1, "10.0.0.1")):
                 registry.epoch, registry.leader_id = epoch, leader

@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from master.registry.tasks import UpdateTaskStatus
-from master.registry.usage import DAY_MS, DAYS_KEPT, USES_MAX, Usage, UsageKey, record_usage
+from master.registry.usage import DAY_MS, RETENTION_DAYS, USES_MAX, Usage, UsageKey, record_usage
 from tests.master.led_cluster import FRAMEWORK, FRAMEWORK_INFO, TASK, a_report
 from tests.master.registry.test_apply import a_story_with_a_task
 from trimast.model.ids import TaskKey
@@ -30,11 +30,11 @@ def test_a_clock_that_went_back_counts_nothing() -> None:
 def test_old_days_are_forgotten_and_very_many_uses_are_counted_together() -> None:
     usage: Usage = {}
     record_usage(usage, ANN, CORE, 0, 1_000)
-    today_ms = DAYS_KEPT * DAY_MS
+    today_ms = RETENTION_DAYS * DAY_MS
     for number in range(USES_MAX + 2):
         record_usage(usage, ANN._replace(work=str(number)), CORE, today_ms, today_ms + 1_000)
-    assert [*usage] == [DAYS_KEPT]
-    assert usage[DAYS_KEPT][UsageKey("eng", "", "")] == CORE.times(2)
+    assert [*usage] == [RETENTION_DAYS]
+    assert usage[RETENTION_DAYS][UsageKey("eng", "", "")] == CORE.times(2)
 
 
 def test_the_end_of_a_task_counts_it() -> None:

@@ -8,7 +8,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from master.leader.dispatch import Leader
-from master.leader.effects import AnswerOperator, LeaderEffect
+from master.leader.effects import LeaderEffect, RespondToOperator
 from master.leader.events import (
     CommandDecided,
     CommandRequested,
@@ -118,7 +118,7 @@ def test_the_leader_receives_the_outcome_of_its_commands() -> None:
         master.ask(7)
         assert master.handler.performed == []
         master.turn()
-        assert master.handler.performed == [AnswerOperator(7, APPLIED, index=4)]
+        assert master.handler.performed == [RespondToOperator(7, APPLIED, index=4)]
 
     story(tell)
 
@@ -193,7 +193,7 @@ def test_a_command_that_a_master_does_not_know_is_refused(monkeypatch: pytest.Mo
             "support it; upgrade that master first"
         )
         unknown = refused(RefusalReason.MASTER_OUTDATED, why)
-        assert master.handler.performed == [AnswerOperator(1, unknown, index=0)]
+        assert master.handler.performed == [RespondToOperator(1, unknown, index=0)]
         assert master.log.status().last_index == index
 
     story(tell)
@@ -242,7 +242,7 @@ def test_a_command_is_proposed_without_asking_once_its_version_is_in_the_log(
         master.log.command_versions["m2"] = None
         leader.submit(CommandRequested(2, DrainAgent(AgentId("a"), None)))
         master.turn()
-        answers = [each for each in master.handler.performed if isinstance(each, AnswerOperator)]
+        answers = [each for each in master.handler.performed if isinstance(each, RespondToOperator)]
         assert all(answer.index for answer in answers)
         assert len(answers) == 2
 
@@ -271,7 +271,7 @@ def test_a_request_that_makes_the_core_raise_costs_one_answer(
         fail_once(monkeypatch, CommandRequested)
         master.ask(1)
         [answer] = master.handler.performed
-        assert isinstance(answer, AnswerOperator)
+        assert isinstance(answer, RespondToOperator)
         assert isinstance(answer.outcome, Refused)
         assert answer.outcome.reason is RefusalReason.INTERNAL_ERROR
         assert "internal error of m1, and nothing was done" in answer.outcome.detail
@@ -284,7 +284,7 @@ def test_a_request_that_makes_the_core_raise_costs_one_answer(
         leader.submit(CommandRequested(2, DrainAgent(AgentId("a"), None)))
         master.turn()
         answer = master.handler.performed[-1]
-        assert isinstance(answer, AnswerOperator)
+        assert isinstance(answer, RespondToOperator)
         assert (answer.request, answer.index > 0) == (2, True)
 
     story(tell)
@@ -310,7 +310,7 @@ def test_a_request_that_has_failed_is_refused_by_all_masters(
         master.handler.performed.clear()
         master.ask(2)
         [answer] = master.handler.performed
-        assert isinstance(answer, AnswerOperator)
+        assert isinstance(answer, RespondToOperator)
         assert isinstance(answer.outcome, Refused)
         assert answer.outcome.reason is RefusalReason.INTERNAL_ERROR
         assert master.epoch_led() == 2, "the request was not handled again"
@@ -326,7 +326,7 @@ def test_the_client_of_a_committed_command_gets_its_outcome_even_if_the_core_rai
         fail_once(monkeypatch, CommandDecided)
         master.ask(1)
         master.turn()
-        assert master.handler.performed[0] == AnswerOperator(1, APPLIED, index=4)
+        assert master.handler.performed[0] == RespondToOperator(1, APPLIED, index=4)
         assert master.epoch_led() == 2
 
     story(tell)
@@ -341,7 +341,7 @@ def test_a_command_that_cannot_be_written_is_refused(monkeypatch: pytest.MonkeyP
         master.turn()
         why = "DrainAgent cannot be written to the log: agent_id is not valid UTF-8"
         assert master.handler.performed == [
-            AnswerOperator(1, refused(RefusalReason.INVALID, why), index=0)
+            RespondToOperator(1, refused(RefusalReason.INVALID, why), index=0)
         ]
         assert master.epoch_led() == 1
 

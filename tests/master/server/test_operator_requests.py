@@ -9,7 +9,7 @@ from typing import Any, cast
 
 import pytest
 
-from master.leader.effects import AnswerOperator
+from master.leader.effects import RespondToOperator
 from master.leader.events import CommandRequested, LeaderEvent, PauseRequested
 from master.registry.epochs import ConfirmQuorum
 from master.registry.jobs.records import JobRecord
@@ -44,13 +44,13 @@ def test_each_request_receives_its_own_answer() -> None:
             assert isinstance(event, CommandRequested)
             numbers.append(event.request)
 
-        both = [asyncio.create_task(questions.ask(reign_that(submit), asked)) for _ in range(2)]
+        both = [asyncio.create_task(questions.execute(reign_that(submit), asked)) for _ in range(2)]
         await asyncio.sleep(0)
         for index, number in reversed(list(enumerate(numbers))):
-            questions.resolve(AnswerOperator(number, APPLIED, index))
+            questions.resolve(RespondToOperator(number, APPLIED, index))
         assert [answer.index for answer in await asyncio.gather(*both)] == [0, 1]
         questions.resolve(
-            AnswerOperator(numbers[0], APPLIED, 9)
+            RespondToOperator(numbers[0], APPLIED, 9)
         )  # No caller waits for it any more.
 
     asyncio.run(story())
@@ -62,9 +62,9 @@ def test_an_answer_may_arrive_at_once() -> None:
 
         def submit(event: LeaderEvent) -> None:
             assert isinstance(event, CommandRequested)
-            questions.resolve(AnswerOperator(event.request, APPLIED, 7))
+            questions.resolve(RespondToOperator(event.request, APPLIED, 7))
 
-        assert (await questions.ask(reign_that(submit), asked)).index == 7
+        assert (await questions.execute(reign_that(submit), asked)).index == 7
 
     asyncio.run(story())
 
@@ -77,7 +77,7 @@ def test_a_refused_request_is_noted_with_its_words(tmp_path: Path) -> None:
         state = SimpleNamespace(registry=RegistryState())
         leader = ActiveLeader(cast("Any", state), cast("Any", None), print, began_at_ms=0)
         with acting_for(bob):
-            outcome = (await OperatorRequests().ask(leader, asked)).outcome
+            outcome = (await OperatorRequests().execute(leader, asked)).outcome
         assert isinstance(outcome, Refused)
 
     asyncio.run(story())
@@ -107,13 +107,13 @@ def test_a_task_that_has_changed_hands_is_not_paused() -> None:
             submitted.append(event)
             assert isinstance(event, CommandRequested)
             give_to("bob")
-            questions.resolve(AnswerOperator(event.request, APPLIED, 7))
+            questions.resolve(RespondToOperator(event.request, APPLIED, 7))
 
         leader = reign_that(submit)
         leader.state = SimpleNamespace(registry=registry)  # type: ignore[assignment]
         give_to("alice")
         with acting_for(alice):
-            answer = await questions.ask(
+            answer = await questions.execute(
                 leader, lambda number: PauseRequested(number, JOBS, TaskId("web.0.0"), paused=True)
             )
         assert isinstance(answer.outcome, Refused)
@@ -126,7 +126,7 @@ def test_a_task_that_has_changed_hands_is_not_paused() -> None:
 def test_open_requests_fail_when_leadership_is_lost() -> None:
     async def story() -> None:
         questions = OperatorRequests()
-        waiting = asyncio.create_task(questions.ask(reign_that(lambda _: None), asked))
+        waiting = asyncio.create_task(questions.execute(reign_that(lambda _: None), asked))
         await asyncio.sleep(0)
         questions.fail_all()
         with pytest.raises(LeadershipLost, match="try again"):

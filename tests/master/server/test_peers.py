@@ -2,7 +2,7 @@
 
 import pytest
 
-from master.server.peers import Directory, MasterAddress, peers_from_text
+from master.server.peers import MasterAddress, PeerDirectory, peers_from_text
 from replication.config import PeerAddress
 from replication.membership import BLANK, Configuration, Member
 from trimast.model.ids import MasterId
@@ -24,7 +24,7 @@ class Known:
     def __init__(self, configuration: Configuration = BLANK) -> None:
         self.configuration = configuration
         named = {M1: address("one"), M2: address("two")}
-        self.directory = Directory(M1, named, lambda: self.configuration)
+        self.directory = PeerDirectory(M1, named, lambda: self.configuration)
 
 
 def test_the_settings_are_used_before_the_first_configuration() -> None:

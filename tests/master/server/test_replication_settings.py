@@ -4,7 +4,7 @@ import asyncio
 from pathlib import Path
 
 from master.config import MasterConfig
-from master.server.peers import Directory, MasterAddress
+from master.server.peers import MasterAddress, PeerDirectory
 from master.server.replication_settings import (
     MEMBERS_FILE,
     persist_members,
@@ -38,7 +38,7 @@ def test_members_are_remembered_as_they_change(tmp_path: Path) -> None:
 
     async def story() -> None:
         nonlocal configuration
-        directory = Directory(MasterId("m1"), {MasterId("m1"): M1}, lambda: configuration)
+        directory = PeerDirectory(MasterId("m1"), {MasterId("m1"): M1}, lambda: configuration)
         keeping = asyncio.create_task(persist_members(tmp_path, directory))
         await asyncio.sleep(2)
         assert read_last_members(tmp_path) == {"m1": M1}

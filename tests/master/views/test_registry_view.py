@@ -4,7 +4,14 @@ from dataclasses import replace
 
 from master.leader.events import AgentDisconnected, ReportAcknowledged, TeardownRequested
 from master.registry.records import AgentState
-from master.views.registry_view import STEP, Groups, RegistryView, group, statuses_of, take_view
+from master.views.registry_view import (
+    BATCH_SIZE,
+    Groups,
+    RegistryView,
+    group,
+    statuses_of,
+    take_view,
+)
 from tests.master.led_cluster import (
     AGENT,
     FRAMEWORK,
@@ -83,9 +90,9 @@ def test_many_tasks_are_grouped_with_pauses() -> None:
     cluster = a_cluster_with_agent_and_framework()
     cluster.running_task()
     view = take_view(cluster.leader.state)
-    many = replace(view, tasks=view.tasks * (3 * STEP))
+    many = replace(view, tasks=view.tasks * (3 * BATCH_SIZE))
     groups, turns = grouped(many)
-    assert (len(groups.active[FRAMEWORK]), turns) == (3 * STEP, 3)
+    assert (len(groups.active[FRAMEWORK]), turns) == (3 * BATCH_SIZE, 3)
 
 
 def test_offers_go_to_their_framework() -> None:

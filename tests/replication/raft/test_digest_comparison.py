@@ -2,7 +2,7 @@
 
 import pytest
 
-from replication.raft.digests import DIGESTS_KEPT, Digests, StateDiverged
+from replication.raft.digests import DIGESTS_MAX, Digests, StateDiverged
 
 A, B, C = b"a-state", b"b-state", b"c-state"
 
@@ -10,7 +10,7 @@ A, B, C = b"a-state", b"b-state", b"c-state"
 def digests_of_b(*sent: tuple[str, int, bytes], peers: str = "ac") -> Digests:
     digests = Digests("b", peers)
     for name, index, digest in sent:
-        digests.note(name, index, digest)
+        digests.record(name, index, digest)
     return digests
 
 
@@ -43,8 +43,8 @@ def test_a_majority_continues_even_if_the_leader_differs(leader: str | None) -> 
 def test_of_two_connected_replicas_the_follower_stops_at_the_second_difference() -> None:
     digests = digests_of_b(("a", 10, A), ("b", 10, B))
     digests.check(10, "a")
-    digests.note("a", 20, A)
-    digests.note("b", 20, B)
+    digests.record("a", 20, A)
+    digests.record("b", 20, B)
     digests.check(20, "b")
     with pytest.raises(StateDiverged, match=r"after entry 20 .* the leader a holds"):
         digests.check(20, "a")
@@ -52,15 +52,15 @@ def test_of_two_connected_replicas_the_follower_stops_at_the_second_difference()
 
 def test_a_difference_that_a_third_replica_has_settled_does_not_count() -> None:
     digests = digests_of_b(("a", 10, A), ("b", 10, B), ("c", 10, B))
-    digests.note("a", 20, A)
-    digests.note("b", 20, B)
+    digests.record("a", 20, A)
+    digests.record("b", 20, B)
     digests.check(20, "a")
 
 
 def test_a_majority_says_which_replica_is_wrong() -> None:
     digests = digests_of_b(("a", 10, A), ("c", 10, C))
     assert digests.judged_at(10) == {}
-    digests.note("b", 10, A)
+    digests.record("b", 10, A)
     assert digests.judged_at(10) == {"a": False, "b": False, "c": True}
 
 
@@ -73,7 +73,7 @@ def test_without_a_majority_no_text_advises_to_delete_a_state() -> None:
 def test_two_of_five_replicas_are_no_majority() -> None:
     digests = digests_of_b(("a", 10, A), ("b", 10, B), ("c", 10, A), peers="acde")
     digests.check(10, "a")
-    digests.note("d", 10, A)
+    digests.record("d", 10, A)
     with pytest.raises(StateDiverged):
         digests.check(10, "a")
 
@@ -89,13 +89,13 @@ def test_if_all_states_differ_the_followers_stop() -> None:
 def test_only_the_last_digests_are_kept() -> None:
     digests = Digests("b", "ac")
     for index in range(2, 100):
-        digests.note("a", index, A)
-        digests.note("b", index, A)
-    assert len(digests.own()) == DIGESTS_KEPT
+        digests.record("a", index, A)
+        digests.record("b", index, A)
+    assert len(digests.own()) == DIGESTS_MAX
     assert digests.others_at(99) == {"a": A}
-    assert digests.others_at(99 - DIGESTS_KEPT) == {}
+    assert digests.others_at(99 - DIGESTS_MAX) == {}
 
 
 def test_a_repeated_digest_is_recognised() -> None:
     digests = Digests("b", "ac")
-    assert [digests.note("a", 5, each) for each in (A, A, B)] == [True, False, True]
+    assert [digests.record("a", 5, each) for each in (A, A, B)] == [True, False, True]

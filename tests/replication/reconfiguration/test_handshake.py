@@ -98,7 +98,7 @@ def test_a_peer_with_fewer_starts_than_before_gets_a_stale_disk_notice() -> None
 def test_a_peer_that_lost_acknowledged_entries_gets_a_stale_disk_notice() -> None:
     met = meeting(known=configuration(2))
     met.opened("b", info("b", 2, last=20))
-    met.rollbacks.note("b", msg.Envelope(0, 0, msg.Matched(21)))
+    met.rollbacks.record("b", msg.Envelope(0, 0, msg.Matched(21)))
     assert met.opened("b", info("b", 2, starts=2, last=19)) == msg.StaleDisk("b1", 2)
 
 
@@ -178,9 +178,9 @@ ORDINARY = msg.ReplicaInfo(2, "b1", starts=4, incarnation=2, term=5, voted_for="
 def promises(*sent: tuple[int, msg.Body]) -> RollbackDetector:
     """The detector of replica `a`, after `b` has connected and sent these messages."""
     known = RollbackDetector("a")
-    known.note_info("b", MET)
+    known.record_info("b", MET)
     for term, body in sent:
-        known.note("b", msg.Envelope(term, 0, body))
+        known.record("b", msg.Envelope(term, 0, body))
     return known
 
 
@@ -236,12 +236,12 @@ def test_a_newer_configuration_resets_what_a_peer_has_reported() -> None:
     known = promises((5, msg.Matched(12)))
     later = replace(ORDINARY, configuration=3, term=1, last_index=4)
     assert not known.is_rolled_back("b", later)
-    known.note_info("b", later)
+    known.record_info("b", later)
     assert known.is_rolled_back("b", ORDINARY)
     assert not known.is_rolled_back("b", later)
 
 
 def test_a_new_session_keeps_what_a_peer_has_reported() -> None:
     known = promises((5, msg.Matched(12)))
-    known.note_info("b", replace(ORDINARY, last_index=11))
+    known.record_info("b", replace(ORDINARY, last_index=11))
     assert known.is_rolled_back("b", replace(ORDINARY, last_index=10))

@@ -57,7 +57,7 @@ def test_a_quorum_among_the_missing_may_have_committed_more() -> None:
     judgement = assess_survivors([survivor("m1", (2, 50), 50), survivor("m2", (2, 48), 48)])
     assert judgement.missing == ("m3", "m4", "m5")
     assert judgement.may_be_lost
-    assert "entries after 50 that no survivor has" in judgement.why
+    assert "entries after 50 that no survivor has" in judgement.reason
     assert judgement.possible is None
 
 
@@ -67,7 +67,7 @@ def test_half_of_an_even_number_has_every_committed_entry() -> None:
     )
     assert judgement.missing == ("m3", "m4")
     assert not judgement.may_be_lost
-    assert "every committed entry is on a survivor, and m1 has all of them" in judgement.why
+    assert "every committed entry is on a survivor, and m1 has all of them" in judgement.reason
 
 
 def test_a_lost_minority_needs_no_recovery() -> None:

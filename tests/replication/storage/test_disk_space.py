@@ -32,7 +32,7 @@ def test_a_shortage_of_space_ends_when_twice_the_reserve_is_free() -> None:
         Path("."), reserve_bytes=100, observer=NullObserver(), on_change=told.append
     )
     for free_bytes in (500, 100, 99, 0, 150, 199, 200, 120, 99):
-        space.judge(free_bytes)
+        space.update(free_bytes)
     assert told == [True, False, True]
 
 
@@ -41,7 +41,7 @@ def test_a_nearly_full_disk_is_logged_with_its_path_and_a_remedy() -> None:
         Path("/data"), reserve_bytes=100, observer=NullObserver(), on_change=lambda is_short: None
     )
     with structlog.testing.capture_logs() as logs:
-        space.judge(99)
+        space.update(99)
     [line] = logs
     assert (line["event"], line["path"], line["needed_bytes"]) == (
         "disk_space_low",

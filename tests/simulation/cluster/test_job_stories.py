@@ -12,7 +12,7 @@ from master.leader.allocator.ledger import OfferLedger
 from master.leader.jobs import stops as stopping_by_leader
 from master.registry.command import Commit
 from master.registry.jobs import lifecycle, reports
-from master.registry.jobs.lifecycle import End
+from master.registry.jobs.lifecycle import AttemptOutcome
 from master.registry.jobs.records import JobState
 from master.registry.jobs.starts import StartInstances
 from master.registry.outcome import Outcome
@@ -106,7 +106,11 @@ def replaced_tasks_go_on(patch: pytest.MonkeyPatch) -> None:
 
 
 def losses_are_failures(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(lifecycle, "_ENDS", dict.fromkeys(lifecycle._ENDS, End.FAILED) | lifecycle._ENDS)
+    patch.setattr(
+        lifecycle,
+        "_OUTCOMES",
+        dict.fromkeys(lifecycle._OUTCOMES, AttemptOutcome.FAILED) | lifecycle._OUTCOMES,
+    )
     patch.setattr(lifecycle, "LOSSES_MAX", 0)
 
 

@@ -33,7 +33,7 @@ from trimast.model.ids import AgentId
 )
 def test_a_wrong_value_is_named(about: dict[str, Any], fault: str) -> None:
     leading = SimpleNamespace(leadership=SimpleNamespace(leader=object()))
-    requests = SimpleNamespace(kill=None, drain=None, order=None, remove_agent=None)
+    requests = SimpleNamespace(kill=None, drain=None, control=None, remove_agent=None)
     orders = Commands(cast("Any", leading), cast("Any", requests), cast("Any", None))
     with pytest.raises(CommandRefused, match=fault):
         asyncio.run(orders.execute(about))
@@ -63,7 +63,7 @@ def kill(local_dir: Path | None, uid: int | None, monkeypatch: pytest.MonkeyPatc
         transport = SimpleNamespace(get_extra_info=ADDRESSES.get)
         current_transport.set(None if uid is None else cast(Any, transport))
         ended = asyncio.Event()
-        LeaderKiller(local_dir, end=ended.set).kill()
+        LeaderKiller(local_dir, kill_process=ended.set).kill()
         async with asyncio.timeout(20):
             await ended.wait()
 

@@ -9,7 +9,7 @@ from aiohttp.test_utils import make_mocked_request
 
 from master.api.web import routes
 from master.api.web.routes import CONTENT_TYPES, is_from_web_ui, web_ui_addresses
-from master.server.peers import Directory, MasterAddress
+from master.server.peers import MasterAddress, PeerDirectory
 from replication.membership import Configuration
 from trimast.model.ids import MasterId
 
@@ -18,11 +18,11 @@ FILES = sorted(DIRECTORY.iterdir())
 LINES_MAX = 200
 
 
-def directory(**http: str) -> Directory:
+def directory(**http: str) -> PeerDirectory:
     masters: Mapping[MasterId, MasterAddress] = {
         MasterId(name): MasterAddress("", "", address) for name, address in http.items()
     }
-    return Directory(MasterId("m1"), masters, lambda: Configuration(0, {}))
+    return PeerDirectory(MasterId("m1"), masters, lambda: Configuration(0, {}))
 
 
 def test_wheels_contain_the_page() -> None:

@@ -17,7 +17,7 @@ from master.metrics.counters import MasterMetrics
 from master.server.leader_check import LeaderCheck
 from master.server.leadership import Leadership
 from master.server.operator_requests import OperatorRequests
-from master.server.peers import Directory, MasterAddress
+from master.server.peers import MasterAddress, PeerDirectory
 from master.server.registry_log import RegistryLog
 from master.views.events import LogEvent, Subject
 from replication.membership import Configuration
@@ -42,7 +42,7 @@ def with_a_follower(test: Callable[[Client, RegistryLog], Awaitable[None]]) -> N
         leadership = Leadership(OWN, "c", registry_log, LeaderSettings(), metrics)
         log = InMemoryLog(registry_log, leadership, later=asyncio.get_running_loop().call_soon)
         masters = {OWN: MasterAddress("", "", "127.0.0.1:5050")}
-        directory = Directory(OWN, masters, lambda: Configuration(0, {}))
+        directory = PeerDirectory(OWN, masters, lambda: Configuration(0, {}))
         app = new_application()
         leader_check = LeaderCheck(leadership, directory, log)
         requests = JobRequests(OperatorRequests())

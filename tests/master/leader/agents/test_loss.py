@@ -82,7 +82,7 @@ def test_silent_agents_are_logged() -> None:
     cluster.agent_connects()
     seen = cluster.wait(cluster.settings.agent_timeout_ms + 3_000)
     [silent, _] = [effect for effect in seen if isinstance(effect, fx.LogAgentLoss)]
-    assert silent.why.startswith("no message for ")
+    assert silent.reason.startswith("no message for ")
     assert not silent.is_unreachable
 
 

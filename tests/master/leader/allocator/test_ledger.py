@@ -33,7 +33,7 @@ def test_resources_return_to_free_after_a_task() -> None:
     assert ledger.held_by_framework(FRAMEWORK) == TOTAL.amounts
     ledger.close(OfferId("o1"))
     ledger.promise(AGENT, HOLDER, PART)
-    ledger.keep_promise(AGENT, PART)
+    ledger.commit_promise(AGENT, PART)
     assert ledger.accounts[AGENT].used == PART
     ledger.release(AGENT, HOLDER, PART)
     assert ledger.accounts[AGENT].free == TOTAL
@@ -57,7 +57,7 @@ def test_a_task_can_hold_only_ports() -> None:
     ledger = a_ledger()
     ports = Resources.of({}, {"ports": [(3, 4)]})
     ledger.promise(AGENT, HOLDER, ports)
-    ledger.keep_promise(AGENT, ports)
+    ledger.commit_promise(AGENT, ports)
     ledger.release(AGENT, HOLDER, ports)
     assert ledger.accounts[AGENT].free == TOTAL
 
@@ -74,7 +74,7 @@ def test_an_agent_in_use_cannot_be_removed() -> None:
     ledger.promise(AGENT, HOLDER, PART)
     with pytest.raises(AssertionError, match="still in use"):
         ledger.remove_agent(AGENT)
-    ledger.break_promise(AGENT, HOLDER, PART)
+    ledger.cancel_promise(AGENT, HOLDER, PART)
     ledger.remove_agent(AGENT)
     assert ledger.accounts == {}
 
@@ -115,10 +115,10 @@ class AnyMoves(RuleBasedStateMachine):
     def decide_one(self, kept: bool) -> None:
         resources = self.promised.pop()
         if kept:
-            self.ledger.keep_promise(AGENT, resources)
+            self.ledger.commit_promise(AGENT, resources)
             self.used.append(resources)
         else:
-            self.ledger.break_promise(AGENT, HOLDER, resources)
+            self.ledger.cancel_promise(AGENT, HOLDER, resources)
 
     @precondition(lambda self: self.used)
     @rule()

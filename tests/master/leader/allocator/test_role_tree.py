@@ -133,7 +133,7 @@ def test_a_removed_limit_or_guarantee_has_no_effect_any_more() -> None:
     tree.resize_cluster(after=CORE.times(12))
     assert tree.allowed(in_roles("a")[0]) == {"cpus": 1_000}
     roles.clear()
-    tree.set_up(["a", "b"])
+    tree.apply_settings(["a", "b"])
     assert tree.allowed(in_roles("a")[0]) == {}
     assert not tree._root.kept_below
 

@@ -6,8 +6,8 @@ from trimast.model.ids import FrameworkId, TaskId, TaskKey
 KEY = TaskKey(FrameworkId("f1"), TaskId("t1"))
 
 
-def a_delivery(uuid: bytes, again_ms: int, attempts: int = 1) -> Delivery:
-    return Delivery(KEY, uuid, attempts, again_ms)
+def a_delivery(uuid: bytes, retry_at_ms: int, attempts: int = 1) -> Delivery:
+    return Delivery(KEY, uuid, attempts, retry_at_ms)
 
 
 def test_due_deliveries_are_returned_once() -> None:
@@ -16,9 +16,9 @@ def test_due_deliveries_are_returned_once() -> None:
     deliveries.add(late)
     deliveries.add(early)
     deliveries.add(a_delivery(b"next", 20))
-    assert deliveries.take_due(10, most=9) == [early]
-    assert deliveries.take_due(10, most=9) == []
-    assert len(deliveries.take_due(90, most=1)) == 1
+    assert deliveries.take_due(10, limit=9) == [early]
+    assert deliveries.take_due(10, limit=9) == []
+    assert len(deliveries.take_due(90, limit=1)) == 1
     assert len(deliveries) == 1
 
 
@@ -29,7 +29,7 @@ def test_an_acknowledged_delivery_is_not_due_any_more() -> None:
     deliveries.remove(b"one")
     deliveries.remove(b"never sent")
     assert b"one" not in deliveries
-    assert deliveries.take_due(10, most=9) == []
+    assert deliveries.take_due(10, limit=9) == []
 
 
 def test_a_repeated_delivery_is_stored_once() -> None:
@@ -37,4 +37,4 @@ def test_a_repeated_delivery_is_stored_once() -> None:
     deliveries.add(a_delivery(b"one", 10))
     deliveries.add(a_delivery(b"one", 30, attempts=2))
     assert len(deliveries) == 1
-    assert deliveries.take_due(10, most=9) == []
+    assert deliveries.take_due(10, limit=9) == []

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from master.leader.effects import AnswerOperator, RescindOffer, SendUpdate
+from master.leader.effects import RescindOffer, RespondToOperator, SendUpdate
 from master.leader.events import AgentDisconnected, KillRequested, OffersAccepted, OffersDeclined
 from master.leader.presence import StreamId
 from master.leader.settings import LeaderSettings
@@ -169,7 +169,7 @@ def test_a_client_is_answered_once_all_launches_are_committed(count: int) -> Non
     tasks = tuple(a_task(TaskId(f"t{n}"), small) for n in range(count))
     cluster.holds_log = True
     event = OffersAccepted(STREAM, (offer_id,), tasks, 0, request=7)
-    answer = AnswerOperator(7, APPLIED, 0)
+    answer = RespondToOperator(7, APPLIED, 0)
     seen = cluster.feed(event)
     while cluster.held_back:
         assert answer not in seen
@@ -182,7 +182,7 @@ def test_a_client_is_answered_if_nothing_can_be_launched() -> None:
     cluster = a_cluster_with_agent_and_framework()
     event = OffersAccepted(STREAM, (OfferId("x"),), (a_task(),), 0, request=7)
     effects = cluster.feed(event)
-    assert effects[-1] == AnswerOperator(7, APPLIED, 0)
+    assert effects[-1] == RespondToOperator(7, APPLIED, 0)
     assert isinstance(effects[0], SendUpdate)
     assert FRAMEWORK in cluster.registry.frameworks
 

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from master.leader.effects import AnswerOperator, ConfirmStates, SendOrder
+from master.leader.effects import ConfirmStates, RespondToOperator, SendOrder
 from master.leader.events import (
     AgentDisconnected,
     CommandRequested,
@@ -137,11 +137,11 @@ def test_an_operator_is_answered() -> None:
     cluster.running_task()
     effects = cluster.feed(CommandRequested(5, RequestKill(FRAMEWORK, TASK, None)))
     answer = effects[0]
-    assert isinstance(answer, AnswerOperator)
+    assert isinstance(answer, RespondToOperator)
     assert isinstance(answer.outcome, Applied)
     assert effects[1:] == [SendOrder(LINK, KillTask(FRAMEWORK, TASK, None))]
     [answer] = cluster.feed(CommandRequested(6, RequestKill(FRAMEWORK, TaskId("none"), None)))
-    assert isinstance(answer, AnswerOperator)
+    assert isinstance(answer, RespondToOperator)
     assert isinstance(answer.outcome, Refused)
 
 
@@ -152,7 +152,7 @@ def test_a_client_is_answered_once_its_kill_is_committed() -> None:
     cluster.holds_log = True
     assert cluster.feed(KillRequested(STREAM, TASK, AGENT, None, request=5)) == []
     answer, order = cluster.release_log()
-    assert isinstance(answer, AnswerOperator)
+    assert isinstance(answer, RespondToOperator)
     assert answer.request == 5
     assert order == SendOrder(LINK, KillTask(FRAMEWORK, TASK, None))
 
@@ -160,10 +160,10 @@ def test_a_client_is_answered_once_its_kill_is_committed() -> None:
 def test_a_kill_of_an_unknown_task_is_answered() -> None:
     cluster = a_cluster_with_agent_and_framework()
     effects = cluster.feed(KillRequested(STREAM, TaskId("none"), None, None, request=5))
-    assert AnswerOperator(5, APPLIED, 0) in effects
+    assert RespondToOperator(5, APPLIED, 0) in effects
 
 
 def test_a_kill_on_a_stream_that_has_ended_is_refused() -> None:
     cluster = a_cluster_with_agent_and_framework()
     [answer] = cluster.feed(KillRequested(StreamId(99), TASK, None, None, request=5))
-    assert answer == AnswerOperator(5, NOT_SUBSCRIBED, 0)
+    assert answer == RespondToOperator(5, NOT_SUBSCRIBED, 0)

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from master.leader import effects as fx
-from master.leader.effects import AnswerOperator, LeaderEffect, RescindOffer
+from master.leader.effects import LeaderEffect, RescindOffer, RespondToOperator
 from master.leader.events import (
     CommandRequested,
     FrameworkDisconnected,
@@ -174,7 +174,7 @@ def test_teardown_ends_the_tasks_and_the_stream() -> None:
     cluster = a_cluster_with_agent_and_framework()
     cluster.running_task()
     effects = cluster.feed(TeardownRequested(STREAM, request=5))
-    assert [each.request for each in effects if isinstance(each, fx.AnswerOperator)] == [5]
+    assert [each.request for each in effects if isinstance(each, fx.RespondToOperator)] == [5]
     assert fx.SendOrder(LINK, KillTask(FRAMEWORK, TASK, None)) in effects
     assert fx.CloseFrameworkStream(STREAM, "") in effects
     assert cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)].reports == ()
@@ -240,15 +240,15 @@ def update(info: FrameworkInfo = RENAMED, *, suppressed: str = "") -> FrameworkU
     return FrameworkUpdateRequested(STREAM, info, frozenset(suppressed), REQUEST)
 
 
-def answers_in(effects: list[LeaderEffect]) -> list[AnswerOperator]:
-    return [effect for effect in effects if isinstance(effect, AnswerOperator)]
+def answers_in(effects: list[LeaderEffect]) -> list[RespondToOperator]:
+    return [effect for effect in effects if isinstance(effect, RespondToOperator)]
 
 
 def test_an_update_is_committed_before_it_is_answered() -> None:
     cluster = a_cluster_with_agent_and_framework()
     cluster.holds_log = True
     assert cluster.feed(update()) == []
-    assert cluster.release_log() == [AnswerOperator(REQUEST, APPLIED, 0)]
+    assert cluster.release_log() == [RespondToOperator(REQUEST, APPLIED, 0)]
     assert cluster.registry.frameworks[FRAMEWORK].info == RENAMED
     assert cluster.leader.state.frameworks.subscribed(STREAM) is not None
 

@@ -80,7 +80,7 @@ def test_a_job_that_has_succeeded_can_be_forgotten_before_others_start() -> None
 def test_the_result_of_a_job_outlives_its_place_in_the_list(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("master.registry.jobs.state.ENDED_JOBS_MAX", 2)
+    monkeypatch.setattr("master.registry.jobs.state.FINISHED_JOBS_MAX", 2)
     cluster = JobCluster()
     cluster.connect("a1")
     for name in ("first", "second", "third", "fourth"):

@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from master.leader.effects import AnswerOperator
+from master.leader.effects import RespondToOperator
 from master.leader.events import CommandRequested
 from master.leader.jobs.cron import CHECKED_EVERY_MS, budget_for
 from master.leader.settings import LeaderSettings
-from master.registry.jobs.cron import RUNS_KEPT, RunCronJob
+from master.registry.jobs.cron import RUNS_MAX, RunCronJob
 from master.registry.jobs.limits import JobBudget
 from master.registry.jobs.records import JobState
 from master.registry.jobs.submission import JobAction, SubmitJob
@@ -149,8 +149,8 @@ def test_18_a_clock_that_was_hours_ahead_does_not_stop_a_schedule() -> None:
 
 def test_old_runs_make_room_for_new_ones() -> None:
     cluster = scheduled("* * * * *")
-    pass_time(cluster, RUNS_KEPT + 5)
-    assert len(runs(cluster)) == RUNS_KEPT
+    pass_time(cluster, RUNS_MAX + 5)
+    assert len(runs(cluster)) == RUNS_MAX
 
 
 def test_a_schedule_can_be_changed_held_and_cancelled() -> None:
@@ -227,7 +227,7 @@ def test_a_refused_job_is_not_written_to_the_log() -> None:
     before = len(cluster.log)
     submit = SubmitJob(job_from_fields({"name": "big", "command": "x" * 3_000}))
     [answer] = cluster.feed(CommandRequested(7, submit, "ann"))
-    assert isinstance(answer, AnswerOperator)
+    assert isinstance(answer, RespondToOperator)
     assert isinstance(answer.outcome, Refused)
     assert answer.outcome.reason is RefusalReason.OVERLOADED
     assert len(cluster.log) == before

@@ -43,35 +43,35 @@ def test_before_the_pace_is_known_few_instances_wait(running: int, left: int, le
 
 def test_the_line_holds_the_work_of_a_fraction_of_a_second() -> None:
     pace = Pace(0)
-    pace.note_ended(2, running=2, now_ms=100)
+    pace.record_finished(2, running=2, now_ms=100)
     assert pace.each_ms == 100
     assert pace.prefetch_depth(2, MANY) == 4
 
 
 def test_the_last_instances_are_shared_out_evenly() -> None:
     pace = Pace(0)
-    pace.note_ended(2, running=2, now_ms=100)
+    pace.record_finished(2, running=2, now_ms=100)
     assert pace.prefetch_depth(2, 5) == 2
 
 
 def test_very_short_instances_do_not_fill_the_agent() -> None:
     pace = Pace(0)
-    pace.note_ended(100, running=2, now_ms=100)
+    pace.record_finished(100, running=2, now_ms=100)
     assert pace.prefetch_depth(2, MANY) == PREFETCH_DEPTH_MAX
 
 
 def test_nothing_waits_behind_long_instances() -> None:
     pace = Pace(0)
-    pace.note_ended(1, running=1, now_ms=1_500)
+    pace.record_finished(1, running=1, now_ms=1_500)
     assert pace.prefetch_depth(1, MANY) == 0
 
 
 def test_the_pace_follows_the_job() -> None:
     pace = Pace(0)
-    pace.note_ended(1, running=2, now_ms=1_000)
-    pace.note_ended(1, running=2, now_ms=1_050)
+    pace.record_finished(1, running=2, now_ms=1_000)
+    pace.record_finished(1, running=2, now_ms=1_050)
     assert pace.each_ms == 2_000, "one end is too few for a new estimate"
-    pace.note_ended(1, running=2, now_ms=1_100)
+    pace.record_finished(1, running=2, now_ms=1_100)
     assert pace.each_ms == 100
 
 
@@ -81,23 +81,23 @@ AGENT = AgentId("a1")
 def failing(failures: int) -> FailingAgents:
     agents = FailingAgents()
     for _ in range(failures):
-        agents.note_failure(JOB, AGENT, now_ms=0)
+        agents.record_failure(JOB, AGENT, now_ms=0)
     return agents
 
 
 def test_an_agent_is_failing_after_some_failures_in_a_row() -> None:
     agents = failing(FAILURES_MAX - 1)
     assert not agents.of(JOB)
-    assert agents.note_failure(JOB, AGENT, now_ms=0)
+    assert agents.record_failure(JOB, AGENT, now_ms=0)
     assert agents.of(JOB).keys() == {AGENT}
     assert agents.of(JobName("other")) == {}
 
 
 def test_a_success_clears_it() -> None:
     agents = failing(FAILURES_MAX)
-    agents.note_success(JOB, AGENT)
+    agents.record_success(JOB, AGENT)
     assert agents.of(JOB) == {}
-    assert not agents.note_failure(JOB, AGENT, now_ms=0)
+    assert not agents.record_failure(JOB, AGENT, now_ms=0)
 
 
 def test_the_intervals_double_up_to_a_minute() -> None:

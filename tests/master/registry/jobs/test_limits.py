@@ -47,7 +47,7 @@ class Told(Cluster):
 
 
 def test_open_jobs_are_counted_for_each_client() -> None:
-    told, budget = Told(), replace(AMPLE, client_jobs=2)
+    told, budget = Told(), replace(AMPLE, user_jobs=2)
     assert [told.submit(a_job(name), budget) for name in "abc"] == [
         "",
         "",
@@ -68,7 +68,7 @@ def test_all_clients_together_have_a_limit() -> None:
 
 
 def test_ended_jobs_make_room_for_new_ones() -> None:
-    told, budget = Told(), replace(AMPLE, client_bytes=5 * MIB)
+    told, budget = Told(), replace(AMPLE, user_bytes=5 * MIB)
     assert [told.submit(a_job(name, mib=2), budget) for name in "ab"] == ["", ""]
     why = told.submit(a_job("c", mib=2), budget)
     assert why == "the open jobs of dora take 4.0 MiB, this one 2.0 MiB, and 5.0 MiB are allowed"
@@ -81,7 +81,7 @@ def test_ended_jobs_make_room_for_new_ones() -> None:
 
 
 def test_a_job_that_the_new_one_waits_for_stays() -> None:
-    told, budget = Told(), replace(AMPLE, client_bytes=3 * MIB)
+    told, budget = Told(), replace(AMPLE, user_bytes=3 * MIB)
     told.submit(a_job("a", mib=2), budget)
     told.decide(ControlJob(JobName("a"), JobAction.CANCEL), "dora")
     assert told.submit(a_job("b", mib=2, after=["a"]), budget) == ""
@@ -89,7 +89,7 @@ def test_a_job_that_the_new_one_waits_for_stays() -> None:
 
 
 def test_versions_of_a_service_count() -> None:
-    told, budget = Told(), replace(AMPLE, client_jobs=1, client_bytes=3 * MIB)
+    told, budget = Told(), replace(AMPLE, user_jobs=1, user_bytes=3 * MIB)
     assert told.submit(a_job("a", mib=1, service=True), budget) == ""
     assert told.submit(a_job("a", mib=1, service=True, user="x"), budget) == ""
     assert "take 2.0 MiB" in told.submit(a_job("a", mib=2, service=True), budget)
@@ -99,11 +99,11 @@ def test_a_schedule_skips_runs_for_which_there_is_no_room() -> None:
     told = Told()
     name = JobName("tick")
     told.submit(a_job("tick", cron="* * * * *"), AMPLE)
-    told.why_not(RunCronJob(name, 360_000), replace(AMPLE, client_jobs=1))
+    told.why_not(RunCronJob(name, 360_000), replace(AMPLE, user_jobs=1))
     schedule = told.state.jobs.records[name].schedule
     assert schedule is not None
     assert (schedule.runs, schedule.skipped_ms) == ((), 360_000)
-    assert schedule.skipped_why == "dora has 1 open jobs, and 1 are allowed"
+    assert schedule.skip_reason == "dora has 1 open jobs, and 1 are allowed"
     told.why_not(RunCronJob(name, 420_000), AMPLE)
     [run] = told.state.jobs.records[name].schedule.runs  # type: ignore[union-attr]
     assert told.state.jobs.state_of(told.state.jobs.records[run]) is JobState.WAITING

@@ -12,7 +12,7 @@ from trimast.model.jobs.parser import job_from_fields
 
 @pytest.fixture(autouse=True)
 def few_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("master.registry.jobs.state.ENDED_JOBS_MAX", 3)
+    monkeypatch.setattr("master.registry.jobs.state.FINISHED_JOBS_MAX", 3)
     monkeypatch.setattr("master.registry.jobs.state.PAST_JOBS_MAX", 4)
 
 
