@@ -65,7 +65,7 @@ def _read(parts: tuple[bytes, ...]) -> Resources:
         raise BadMessage("The 'gpus' resource must be an unsigned integer")
     if any(milli > SCALAR_MILLI_MAX for milli in scalars.values()):
         raise BadMessage(f"a scalar resource must be at most {SCALAR_MILLI_MAX // 1000}")
-    return Resources.info(scalars, ranges, sets)
+    return Resources.of(scalars, ranges, sets)
 
 
 _read_cached: Final = lru_cache(_CACHE_SIZE)(_read)
