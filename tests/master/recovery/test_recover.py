@@ -122,7 +122,7 @@ def test_a_directory_that_is_not_as_planned_is_refused(tmp_path: Path, survivor:
     assert "last_index is 6, but the plan has 7. Make a new plan" in refused.err
     wrong = make_data_directory(tmp_path / "m2", "m2", tasks=3)
     refused = run("recover", "apply", "--data-dir", wrong, "--plan", plan, "--yes")
-    assert "replica_id is m2, planned was m1" in refused.err
+    assert "replica_id is m2, but the plan has m1" in refused.err
 
 
 def test_a_directory_in_use_is_refused(tmp_path: Path, survivor: Path) -> None:
