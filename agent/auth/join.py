@@ -25,7 +25,7 @@ async def join_if_new(config: AgentConfig, journal: Path) -> None:
     Args:
         journal: The agent's journal. If it has an agent id, the certificate is issued for that id.
 
-    Raises CheckpointsUnusable, TlsFilesRefused.
+    Raises JournalUnusable, TlsFilesRefused.
     """
     directory = config.identity
     if directory is None or not config.join or (directory / CERTIFICATE_FILE).exists():

@@ -28,7 +28,7 @@ class TaskCgroups:
         return self._groups.kind
 
     @property
-    def why(self) -> str:
+    def reason(self) -> str:
         return self._groups.reason
 
     def probe_device_filter(self) -> str | None:

@@ -140,7 +140,7 @@ class MasterLink:
                 self._failures - 1,
                 self._random,
                 first_ms=BACKOFF_INITIAL_MS,
-                most_ms=BACKOFF_MAX_MS,
+                max_ms=BACKOFF_MAX_MS,
             )
             await asyncio.sleep(wait_ms / 1000)
         leader = await self._find(epoch_min)

@@ -51,7 +51,7 @@ def restore(
     Returns:
         The state, and the first effects to perform.
 
-    Raises CheckpointsUnusable, Reconfigured, OSError.
+    Raises JournalUnusable, ReconfigurationRefused, OSError.
     """
     records = read_journal(work_dir.journal)
     state, found = recover(records, rules_of(config), build_agent_info(config, work_dir))

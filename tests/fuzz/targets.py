@@ -156,14 +156,14 @@ def uri(data: bytes) -> None:
 def zookeeper_request(data: bytes) -> None:
     nodes = nodes_for(7, b"{}")
     with contextlib.suppress(BadRequest):
-        assert Session().answer(data, nodes)
+        assert Session().respond(data, nodes)
 
 
 def dns_query(data: bytes) -> None:
     answering = QueryHandler(AddressReader(RegistryState(), FakeAppliedLog()), HostAddresses())
     answer = None
     try:
-        answering.answer(data, is_tcp=False).send(None)
+        answering.respond(data, is_tcp=False).send(None)
     except StopIteration as done:  # It waits only for other servers, and for large services.
         answer = done.value
     assert answer is None or from_wire(answer).id == int.from_bytes(data[:2])

@@ -328,7 +328,7 @@ class SchedulerDriver:
                 max(failures, self._crash_detector.count),
                 self._random,
                 first_ms=RECONNECT_FIRST_MS,
-                most_ms=RECONNECT_MAX_MS,
+                max_ms=RECONNECT_MAX_MS,
             )
             await asyncio.sleep(delay_ms / 1000)
 

@@ -152,7 +152,7 @@ class SubscriptionState:
             attempt,
             self._random,
             first_ms=self._settings.reconcile_first_ms,
-            most_ms=self._settings.reconcile_max_ms,
+            max_ms=self._settings.reconcile_max_ms,
         )
         self._reconcile_timer = asyncio.get_running_loop().call_later(
             delay_ms / 1000, self._reconcile_with_backoff, attempt + 1

@@ -240,7 +240,7 @@ async def wait_for_later_epoch(finder: LeaderFinder, leader: LeaderAddress) -> N
         for address in (*connected, *random.sample(left, len(left))):
             if await _watch_master(finder, address, leader.epoch):
                 return
-        wait_ms = retry_delay_ms(attempt, random, first_ms=FIRST_WAIT_MS, most_ms=WAIT_MAX_MS)
+        wait_ms = retry_delay_ms(attempt, random, first_ms=FIRST_WAIT_MS, max_ms=WAIT_MAX_MS)
         await asyncio.sleep(wait_ms / 1000)
 
 

@@ -224,7 +224,7 @@ class LeaderFinder:
             rounds,
             self._random,
             first_ms=FIRST_WAIT_MS,
-            most_ms=EAGER_WAIT_MS if eager else WAIT_MAX_MS,
+            max_ms=EAGER_WAIT_MS if eager else WAIT_MAX_MS,
         )
 
     def connected(self) -> list[str]:

@@ -158,7 +158,7 @@ class Agent:
         while True:
             if self._failures:
                 wait_ms = retry_delay_ms(
-                    self._failures - 1, self._random, first_ms=FIRST_WAIT_MS, most_ms=MOST_WAIT_MS
+                    self._failures - 1, self._random, first_ms=FIRST_WAIT_MS, max_ms=MOST_WAIT_MS
                 )
                 await asyncio.sleep(wait_ms / 1000)
             leader = await self._leaders.find()

@@ -44,5 +44,5 @@ def test_retry_delays_grow_up_to_a_maximum() -> None:
     random = Random(1)
     for attempt in range(40):
         ceiling_ms = min(1_000, 10 << attempt)
-        delay_ms = retry_delay_ms(attempt, random, first_ms=10, most_ms=1_000)
+        delay_ms = retry_delay_ms(attempt, random, first_ms=10, max_ms=1_000)
         assert ceiling_ms // 2 <= delay_ms <= ceiling_ms

@@ -184,5 +184,5 @@ def run(
         watch = JobWatch(masters, client, name, cancels=True, is_quiet=as_json)
         exit_code = watch.wait()
         if as_json:
-            print(json.dumps(watch.stripped))
+            print(json.dumps(watch.ended))
     click.get_current_context().exit(exit_code)

@@ -18,7 +18,7 @@ from trimast.model.identity import IdentityKind
 def login(given: str) -> None:
     """Get a certificate for a cluster, which your commands and frameworks then use.
 
-    An administrator creates the token: trimast token client NAME --level developer. It is read from
+    An administrator creates the token: trimast token user NAME --level developer. It is read from
     standard input or a file. On a terminal, you are prompted for it.
     """
     token = read_token(given)

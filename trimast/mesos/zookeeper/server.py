@@ -140,7 +140,7 @@ class ZooKeeperServer:
                 await writer.drain()
                 request = await _next_request(reader)
             await self._throttle.acquire()
-            for message in session.response(request, self._nodes):
+            for message in session.respond(request, self._nodes):
                 writer.write(wire.message(message))
 
     def _refuse(self, reason: str, peer: object, message: str) -> None:
@@ -205,7 +205,7 @@ class Session:
         self._parents: dict[str, None] = {}
         """Paths of nodes whose children are watched."""
 
-    def response(self, request: bytes, nodes: Nodes) -> list[bytes]:
+    def respond(self, request: bytes, nodes: Nodes) -> list[bytes]:
         """Return the responses to a request, in order. Raises BadRequest."""
         reading = RequestReader(request)
         xid, kind = reading.int32(), reading.int32()

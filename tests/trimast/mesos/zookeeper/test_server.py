@@ -150,7 +150,7 @@ LEADER, NEXT = f"{GROUP}/json.info_0000000001", f"{GROUP}/json.info_0000000002"
 
 def answer(session: Session, sent: bytes) -> tuple[int, RequestReader]:
     """The error, and the rest of the reply."""
-    [reply] = session.answer(sent, FIRST)
+    [reply] = session.respond(sent, FIRST)
     reading = RequestReader(reply)
     assert (reading.int32(), reading.int64()) == (1, FIRST.epoch)
     return reading.int32(), reading
@@ -202,7 +202,7 @@ def test_nothing_is_reported_to_clients_that_do_not_watch() -> None:
 
 def test_a_client_that_was_away_learns_what_it_has_missed() -> None:
     session = Session()
-    missed = session.answer(set_watches(1, [LEADER], [NEXT], [GROUP]), SECOND)
+    missed = session.respond(set_watches(1, [LEADER], [NEXT], [GROUP]), SECOND)
     assert missed[:-1] == [
         wire.event(Event.DELETED, LEADER),
         wire.event(Event.CREATED, NEXT),
@@ -213,7 +213,7 @@ def test_a_client_that_was_away_learns_what_it_has_missed() -> None:
 
 def test_a_client_that_has_missed_nothing_keeps_its_watches() -> None:
     session = Session()
-    assert len(session.answer(set_watches(1, [LEADER], [NEXT], [GROUP]), FIRST)) == 1
+    assert len(session.respond(set_watches(1, [LEADER], [NEXT], [GROUP]), FIRST)) == 1
     assert len(session.changed(FIRST, SECOND)) == 3
 
 
@@ -231,4 +231,4 @@ def test_watches_are_limited() -> None:
 )
 def test_a_broken_request_is_refused(sent: bytes) -> None:
     with pytest.raises(BadRequest):
-        Session().answer(sent, FIRST)
+        Session().respond(sent, FIRST)

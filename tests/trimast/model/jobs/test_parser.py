@@ -146,13 +146,13 @@ def test_all_fields_are_read() -> None:
             "cron.max_delay: must be at least 1m",
         ),
         ({"cron": "@daily", "service": True}, "cron: cannot be combined with `service`"),
-        ({"gang": True, "count": 201}, "count: a gang has at most 200 instances"),
+        ({"gang": True, "count": 201}, "count: a gang may have at most 200 instances"),
         (
             {"gang": True, "count": 3, "max_parallel": 2},
             "max_parallel: must be at least `count` (3)",
         ),
         ({"update": {"max_parallel": 0}}, "update.max_parallel: must be an integer from 1"),
-        ({"service": True, "count": 10_001}, "a service has at most 10000 instances"),
+        ({"service": True, "count": 10_001}, "a service may have at most 10000 instances"),
     ],
 )
 def test_an_error_names_the_field(fields: dict[str, Any], fault: str) -> None:
