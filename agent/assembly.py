@@ -98,7 +98,7 @@ async def run_agent(config: AgentConfig) -> int:
 class RunningAgent:
     """An agent: its core, its event sources, and the components that perform its effects.
 
-    The constructor raises JournalUnusable, Reconfigured or OSError.
+    The constructor raises JournalUnusable, ReconfigurationRefused or OSError.
 
     Args:
         after_failure: Called after an exception in the core, with the event that caused it.

@@ -163,7 +163,7 @@ def dns_query(data: bytes) -> None:
     answering = QueryHandler(AddressReader(RegistryState(), FakeAppliedLog()), HostAddresses())
     answer = None
     try:
-        answering.respond(data, is_tcp=False).send(None)
+        answering.answer(data, is_tcp=False).send(None)
     except StopIteration as done:  # It waits only for other servers, and for large services.
         answer = done.value
     assert answer is None or from_wire(answer).id == int.from_bytes(data[:2])

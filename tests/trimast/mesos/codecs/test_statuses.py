@@ -81,7 +81,7 @@ def test_a_master_s_answer_has_no_uuid_and_no_executor() -> None:
 def test_an_invalid_exit_code_is_refused() -> None:
     message = status_to_proto(an_update(TaskState.FAILED))
     message.labels.labels[0].value = "many"
-    with pytest.raises(BadMessage, match="is a number, not 'many'"):
+    with pytest.raises(BadMessage, match="must be a number, not 'many'"):
         status_from_proto(message, FRAMEWORK)
 
 

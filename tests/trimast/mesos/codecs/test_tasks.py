@@ -145,12 +145,12 @@ def test_limits_survive_encoding_and_decoding() -> None:
 @pytest.mark.parametrize(
     ("name", "value", "fault"),
     [
-        ("cpus", 0.5, "below what it uses, 1"),
-        ("cpus", -1.0, "below what it uses"),
+        ("cpus", 0.5, "below its request, 1"),
+        ("cpus", -1.0, "below its request"),
         ("mem", math.nan, "at most"),
         ("mem", 1e300, "at most"),
         ("disk", 5.0, "only cpus and mem"),
-        ("mem", -math.inf, "below what it uses"),
+        ("mem", -math.inf, "below its request"),
     ],
 )
 def test_invalid_limits_are_refused(name: str, value: float, fault: str) -> None:
