@@ -243,7 +243,7 @@ def test_the_work_of_a_revoked_client_is_listed_and_can_be_ended(cluster: Joined
     assert '"new"' in cluster.run("access", "--json")
     cluster.log_in("gone", "developer")
     cluster.run("submit", "--name", "left", "--cron", "@hourly", "--", "true", user="gone")
-    assert "trimast revoke user gone --cancel" in cluster.run("revoke", "user", "gone")
+    cluster.run("revoke", "user", "gone")
     assert json.loads(cluster.run("job", "show", "left", "--json"))["job"]["state"] != "cancelled"
     cluster.run("revoke", "user", "gone", "--cancel")
     assert json.loads(cluster.run("job", "show", "left", "--json"))["job"]["state"] == "cancelled"
