@@ -138,8 +138,9 @@ class LeaderFinder:
         return tuple(self._known)
 
     def no_leader(self) -> NoLeader:
-        """Return a `NoLeader` error with the last response of each master."""
-        return NoLeader(self._responses)
+        """Return a `NoLeader` error with each master's last response, in a stable order."""
+        addresses = dict.fromkeys([*self._known, *self._responses])
+        return NoLeader({a: self._responses[a] for a in addresses if a in self._responses})
 
     def channel(self, address: str) -> grpc.aio.Channel:
         """Return the shared channel to a master. Do not close it."""
