@@ -2,14 +2,17 @@
 
 import os
 import re
-from collections.abc import Mapping, Sequence
+import reprlib
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
+from types import UnionType
 from typing import Any, Final
 
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 _SURROGATE_OFFSET: Final = 0xDC00
 """The offset of the surrogates with which Python represents bytes that are not UTF-8."""
 _CHARS_SHOWN: Final = 40
+_COMMAND: Final = "a string, or a list of strings that begins with the program"
 FILE_NAME_HINT: Final = (
     "if it is the name of a file, let a shell on the agent find it: sh -c 'cat caf?.txt'"
 )
@@ -31,23 +34,68 @@ def new_name(command: str | Sequence[str]) -> NewName:
     Raises:
         BadDescription: the command names no program.
     """
+    _check_command(command)
     words = command.split() if isinstance(command, str) else command
-    if not isinstance(words, Sequence) or not words or not isinstance(words[0], str):
-        raise BadDescription(
-            "command: must be a string, or a list of strings that begins with the program"
-        )
     name = Path(words[0]).name
     stem = "".join(c for c in name if c.isascii() and (c.isalnum() or c in "_-")) or "job"
     return NewName(f"{stem[:40]}-{os.urandom(3).hex()}")
 
 
 def check_description(fields: Mapping[str, Any]) -> None:
-    """Raise BadDescription for values that JSON or UTF-8 cannot encode.
+    """Raise BadDescription for a job that a client cannot prepare or send.
 
-    The masters validate everything else.
+    This covers values that JSON or UTF-8 cannot encode, and the types of the fields that clients
+    rewrite or remove. The masters validate everything else.
     """
     for name, value in fields.items():
         _check(name, value)
+    if fields.get("command") is None:
+        raise BadDescription(_describe_missing_command(fields))
+    _check_command(fields["command"])
+    for name, (is_valid, expected) in _CLIENT_RULES.items():
+        value = fields.get(name)
+        if value is not None and not is_valid(value):
+            raise BadDescription(f"{name}: must be {expected}, not {reprlib.repr(value)}")
+
+
+def _describe_missing_command(fields: Mapping[str, Any]) -> str:
+    import difflib
+
+    if typos := difflib.get_close_matches("command", fields.keys() - {"command"}, 1, cutoff=0.75):
+        return f"unknown field {typos[0]!r}; did you mean 'command'?"
+    return f"command: is required, and must be {_COMMAND}"
+
+
+def _check_command(command: Any) -> None:
+    words = command.split() if isinstance(command, str) else command
+    if not (_is_list_of(words, str) and words and words[0]):
+        raise BadDescription(f"command: must be {_COMMAND}, not {reprlib.repr(command)}")
+
+
+def _is_list_of(value: Any, kind: type | UnionType) -> bool:
+    return isinstance(value, list | tuple) and all(isinstance(each, kind) for each in value)
+
+
+def _is_environment(value: Any) -> bool:
+    return isinstance(value, dict) and _is_list_of([*value, *value.values()], str)
+
+
+def _is_paths(value: Any) -> bool:
+    paths = [value] if isinstance(value, str) else value
+    return _is_list_of(paths, str) and all(paths)
+
+
+_CLIENT_RULES: Final[Mapping[str, tuple[Callable[[Any], bool], str]]] = {
+    "name": (lambda value: isinstance(value, str), "a string"),
+    "env": (_is_environment, "a mapping of names to strings"),
+    "uris": (lambda value: _is_list_of(value, str | dict), "a list of strings or mappings"),
+    "files": (_is_paths, "a list of paths such as ['run.sh', 'data/']"),
+    "clean": (lambda value: isinstance(value, bool), "true or false"),
+}
+"""A test and a description of the valid values of each field that clients use.
+
+Clients do not use `ClientJobSpec` for this, because msgspec is slow to import.
+"""
 
 
 def _check(field: str, value: Any) -> None:

@@ -1,7 +1,8 @@
 """Blocking functions for scripts and notebooks: submit a job, wait for it, collect its output."""
 
 import inspect
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+import reprlib
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
@@ -9,7 +10,7 @@ from typing import Any, TypeVar
 from protos.trimast.v1 import jobs_pb2
 from trimast.jobs.background_loop import call_cluster
 from trimast.jobs.client import JobClient
-from trimast.jobs.description import new_name
+from trimast.jobs.description import BadDescription, new_name
 from trimast.jobs.errors import JobFailed, find_remedy, warn_about
 from trimast.jobs.masters import parse_addresses
 from trimast.jobs.outputs import (
@@ -238,11 +239,23 @@ def description(
     command: str | Sequence[str], *, name: str = "", **fields: Any
 ) -> Mapping[str, Any]:
     """Return the fields of a job, generating a name if there is none."""
-    name = name or new_name(command)
-    what = command if isinstance(command, str) else list(command)
+    what = list(command) if _is_collection(command) else command
+    name = name or new_name(what)
     if fields.get("items") is not None:
-        fields["items"] = [_to_builtin(item) for item in fields["items"]]
+        fields["items"] = _list_items(fields["items"])
     return {"name": name, "command": what, **fields}
+
+
+def _list_items(items: Any) -> list[Any]:
+    if not _is_collection(items):
+        raise BadDescription(
+            f"items: must be a list with one value per instance, not {reprlib.repr(items)}"
+        )
+    return [_to_builtin(item) for item in items]
+
+
+def _is_collection(value: Any) -> bool:
+    return isinstance(value, Iterable) and not isinstance(value, str | bytes)
 
 
 def _to_builtin(item: Any) -> Any:

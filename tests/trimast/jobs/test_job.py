@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+from typing import Any
 
 import pytest
 
@@ -47,3 +48,19 @@ def test_submit_lists_every_field_as_a_keyword() -> None:
     parameters = inspect.signature(submit).parameters
     assert set(parameters) == {*ClientJobSpec.__struct_fields__, "masters"}
     assert (parameters["memory"].default, parameters["retries"].default) == (32, None)
+
+
+@pytest.mark.parametrize(
+    ("fields", "message"),
+    [
+        ({"command": []}, "command: must be a string, or a list of strings"),
+        ({"command": 3}, "command: must be a string, or a list of strings"),
+        ({"clean": "no"}, "clean: must be true or false, not 'no'"),
+        ({"items": 3}, "items: must be a list with one value per instance, not 3"),
+        ({"items": "abc"}, "items: must be a list with one value per instance, not 'abc'"),
+    ],
+)
+def test_an_invalid_job_is_not_sent(fields: dict[str, Any], message: str) -> None:
+    arguments: dict[str, Any] = {"command": "echo {}", "name": "job", **fields}
+    with pytest.raises(ValueError, match=message):
+        submit(masters="127.0.0.1:1", **arguments)

@@ -140,7 +140,7 @@ def _from_file(path: Path, options: Mapping[str, Any]) -> dict[str, Any]:
     overrides = build_job_fields([path.stem], options)
     overrides.pop("command")
     if not options.get("name"):
-        overrides["name"] = fields.get("name") or new_name(command)
+        overrides["name"] = fields["name"] if "name" in fields else new_name(command)
     if isinstance(fields.get("cron"), str):
         fields["cron"] = {"schedule": fields["cron"]}
     if "health" in overrides and isinstance(fields.get("health"), dict):
