@@ -251,7 +251,10 @@ def _list_items(items: Any) -> list[Any]:
         raise BadDescription(
             f"items: must be a list with one value per instance, not {reprlib.repr(items)}"
         )
-    return [_to_builtin(item) for item in items]
+    listed = [_to_builtin(item) for item in items]
+    if not listed:
+        raise BadDescription("items: is empty, so there is nothing to do; pass at least one item")
+    return listed
 
 
 def _is_collection(value: Any) -> bool:

@@ -56,6 +56,7 @@ def test_submit_lists_every_field_as_a_keyword() -> None:
         ({"command": []}, "command: must be a string, or a list of strings"),
         ({"command": 3}, "command: must be a string, or a list of strings"),
         ({"clean": "no"}, "clean: must be true or false, not 'no'"),
+        ({"items": []}, "items: is empty, so there is nothing to do"),
         ({"items": 3}, "items: must be a list with one value per instance, not 3"),
         ({"items": "abc"}, "items: must be a list with one value per instance, not 'abc'"),
     ],

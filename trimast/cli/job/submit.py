@@ -44,7 +44,9 @@ def build_job_fields(command: Sequence[str], options: Mapping[str, Any]) -> dict
     fields: dict[str, Any] = {}
     for option in JOB_OPTIONS:
         value = options.get(option.parameter)
-        if value not in (None, (), ""):
+        if value == "":
+            raise InvalidUsage(f"{option.flag} is empty: give it a value, or omit the option")
+        if value not in (None, ()):
             target = fields.setdefault(option.parent, {}) if option.parent else fields
             target[option.field] = option.to_field_value(value)
     if error := validate_job_name(fields.get("name", "job")):

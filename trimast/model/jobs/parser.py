@@ -45,11 +45,12 @@ def job_from_fields(fields: Mapping[str, Any]) -> JobInfo:
     template = _build_template(spec, health)
     with field_errors("constraints"):
         constraints = tuple(map(constraint_from_text, spec.constraints))
+    items = tuple(map(str, spec.items or ()))
     job = JobInfo(
         name=JobName(spec.name or ""),
         template=template,
-        count=spec.count or len(spec.items) or 1,
-        items=tuple(map(str, spec.items)),
+        count=spec.count or len(items) or 1,
+        items=items,
         max_parallel=spec.max_parallel or COUNT_MAX,
         is_service=spec.service,
         retries=spec.retries if isinstance(spec.retries, int) else None,
@@ -70,7 +71,7 @@ def job_from_fields(fields: Mapping[str, Any]) -> JobInfo:
         update=UpdatePace(spec.update.max_parallel, duration_ms(spec.update.min_healthy_time)),
         cron=None if spec.cron is None else build_cron(spec.cron),
         # A single command may use `{}` for itself, as `find -exec` does.
-        is_filled_in=bool(spec.items or spec.count) and has_placeholder(template.command),
+        is_filled_in=bool(items or spec.count) and has_placeholder(template.command),
     )
     check_job(job)
     return job

@@ -213,9 +213,9 @@ class JobSpec(Spec, frozen=True, kw_only=True):
         ),
     ] = None
     items: Annotated[
-        list[str | int | float],
+        Annotated[list[str | int | float], Meta(min_length=1)] | None,
         doc("One value per instance, which replaces `{}` in the command.", option=None),
-    ] = []
+    ] = None
     max_parallel: Annotated[
         Count | None, doc("Maximum number of instances that run at a time.", unset="no limit")
     ] = None

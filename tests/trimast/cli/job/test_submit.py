@@ -154,3 +154,10 @@ def test_a_job_that_can_never_start_is_submitted_with_a_warning() -> None:
         )
 
     run(story())
+
+
+@pytest.mark.parametrize("flag", ["--time-limit", "--cron", "--name", "--image", "--retries"])
+def test_an_empty_option_is_refused(flag: str) -> None:
+    result = CliRunner().invoke(cli, ["submit", "--master", "127.0.0.1:1", f"{flag}=", "true"])
+    assert result.exit_code == 2
+    assert f"{flag} is empty: give it a value, or omit the option" in result.output
