@@ -50,14 +50,17 @@ def doc(description: str, *, example: Any = None, **details: Any) -> Meta:
     return Meta(description=description, examples=examples, extra={"doc": Doc(**details)})
 
 
-def string_format(pattern: str, parse: Callable[[str], object]) -> Meta:
+def string_format(pattern: str, parse: Callable[[str], object], *examples: str) -> Meta:
     """Return the annotation of strings that `parse` validates.
 
     Args:
         pattern: describes the same strings in the JSON schema.
         parse: raises ValueError with the remedy.
+        examples: valid strings, for the error about a value of another type.
     """
-    return Meta(extra_json_schema={"pattern": pattern}, extra={"parse": parse})
+    return Meta(
+        extra_json_schema={"pattern": pattern}, extra={"parse": parse, "examples": examples}
+    )
 
 
 class Alternative(NamedTuple):
@@ -228,6 +231,8 @@ def _describe_one(kind: Any, meta: Meta) -> str:
         noun = f"list of {items}"
     elif issubclass(kind, Enum):
         return f"one of {', '.join(each.value for each in kind)}"
+    elif meta.extra:
+        noun = f"string such as {' or '.join(map(repr, meta.extra['examples']))}"
     else:
         noun = _noun(kind) + _describe_bounds(meta)
     if meta.min_length:

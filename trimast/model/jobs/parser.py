@@ -138,6 +138,8 @@ def build_cron(given: str | CronSpec) -> Cron:
 
 def _build_health(spec: HealthSpec, ports: int) -> tuple[HealthCheck, int | None]:
     """Return the check, and the index of the instance's port that it probes, if any."""
+    if spec.http and spec.command:
+        raise ValueError("health: only one kind of check is allowed; remove `http` or `command`")
     port, own_port = _resolve_port(spec, ports)
     if spec.http:
         probe = Probe(ProbeKind.HTTP, port=port, path=spec.http)

@@ -29,18 +29,28 @@ from trimast.model.units import (
 ALWAYS: Final = "always"
 NEVER: Final = "never"
 MAX_DELAY_MIN: Final = "1m"
+DURATION_MAX: Final = "36500d"
+"""Limit of every duration of a job. The Mesos API needs them as 64-bit nanoseconds."""
+
+
+def parse_duration(text: str) -> int:
+    """Return a duration of a job in milliseconds. Raises ValueError."""
+    milliseconds = duration_ms(text)
+    if milliseconds > duration_ms(DURATION_MAX):
+        raise ValueError(f"must be at most {DURATION_MAX}, not {text.strip()!r}")
+    return milliseconds
 
 
 def parse_duration_or_never(text: str) -> int | None:
     """Return the duration in milliseconds, or None for "never"."""
-    return None if text == NEVER else duration_ms(text)
+    return None if text == NEVER else parse_duration(text)
 
 
-Duration = Annotated[str, string_format(f"^{DURATION_PATTERN}$", duration_ms)]
+Duration = Annotated[str, string_format(f"^{DURATION_PATTERN}$", parse_duration, "90s", "1h30m")]
 DurationOrNever = Annotated[
-    str, string_format(f"^({NEVER}|{DURATION_PATTERN})$", parse_duration_or_never)
+    str, string_format(f"^({NEVER}|{DURATION_PATTERN})$", parse_duration_or_never, "90s", NEVER)
 ]
-Size = Annotated[str, string_format(f"^{SIZE_PATTERN}$", parse_size_mib)]
+Size = Annotated[str, string_format(f"^{SIZE_PATTERN}$", parse_size_mib, "2G")]
 Count = Annotated[int, Meta(ge=1, le=COUNT_MAX)]
 ServiceCount = Annotated[int, Meta(ge=1, le=SERVICE_COUNT_MAX)]
 # `check_job` enforces these limits, with errors that give the reason.
