@@ -14,13 +14,14 @@ from trimast.auth.identity_directory import are_fresh, masters_in
 from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed
 from trimast.cli.output import message_to_dict
-from trimast.jobs.description import check_description
+from trimast.jobs.description import BadDescription, check_description
 from trimast.jobs.environment import resolve_client_fields
 from trimast.net.short_http import ShortConnection
 
 if TYPE_CHECKING:
     import asyncio
 
+    from protos.trimast.v1.jobs_pb2 import SubmitJobReply
     from trimast.jobs.client import JobClient
 
 CONNECT_TIMEOUT_S: Final = 0.3
@@ -66,7 +67,7 @@ class HttpJobClient:
                 return submitted
             except _Inconclusive as error:
                 lost = error.lost
-        return message_to_dict(self._fall_back(lambda client: client.submission(fields, lost)))
+        return message_to_dict(self._fall_back(lambda client: _submit(client, fields, lost)))
 
     def list_jobs(self, *, completed: bool) -> Sequence[Fields]:
         reply = self._read(f"/jobs?completed={completed:d}")
@@ -117,6 +118,18 @@ class HttpJobClient:
             return await request(self._client)
         except NoLeader as error:
             raise await diagnose_no_leader(error, self._masters.addresses) from None
+
+
+async def _submit(client: "JobClient", fields: Fields, lost: Sequence[str]) -> "SubmitJobReply":
+    """Submit a job over gRPC. Raises BadDescription if the leader finds it invalid."""
+    import grpc.aio
+
+    try:
+        return await client.submission(fields, lost)
+    except grpc.aio.AioRpcError as error:
+        if error.code() is grpc.StatusCode.INVALID_ARGUMENT:
+            raise BadDescription(error.details()) from None
+        raise
 
 
 class _Inconclusive(Exception):

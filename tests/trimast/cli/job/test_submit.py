@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+import grpc
 import pytest
 from click.testing import CliRunner
 
@@ -161,3 +162,15 @@ def test_an_empty_option_is_refused(flag: str) -> None:
     result = CliRunner().invoke(cli, ["submit", "--master", "127.0.0.1:1", f"{flag}=", "true"])
     assert result.exit_code == 2
     assert f"{flag} is empty: give it a value, or omit the option" in result.output
+
+
+@pytest.mark.parametrize("verb", ["submit", "run"])
+def test_a_job_that_the_master_finds_invalid_is_a_usage_error(verb: str) -> None:
+    async def story() -> None:
+        master = FakeMaster()
+        master.jobs = leader((grpc.StatusCode.INVALID_ARGUMENT, "retries: must be an integer"))
+        async with master:
+            result = await trimast(verb, "--retries", "x", "--master", master.address, "--", "true")
+        assert (result.code, result.err) == (2, "trimast: retries: must be an integer\n")
+
+    run(story())
