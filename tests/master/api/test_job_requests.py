@@ -16,6 +16,7 @@ from trimast.model.attributes import Attribute
 from trimast.model.attributes import format_attributes as attributes_text
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, JobName
+from trimast.model.jobs.spec import DURATION_MAX
 from trimast.model.jobs.validation import ITEMS_BYTES_MAX
 from trimast.model.refusal import RefusalReason
 from trimast.model.task_lifecycle import TaskState
@@ -75,6 +76,12 @@ def test_17_the_largest_jobs_are_accepted() -> None:
     assert submitted(edge, text_of(name="many", items=[""] * 200_000)) == "many"
     assert submitted(edge, text_of(name="count", count=1_000_000)) == "count"
     assert len(edge.cluster.registry.jobs.records) == 3
+
+
+def test_the_longest_durations_are_accepted() -> None:
+    limits = dict.fromkeys(("time_limit", "kill_grace", "lost_after"), DURATION_MAX)
+    health = dict.fromkeys(("delay", "interval", "timeout", "grace"), DURATION_MAX)
+    assert submitted(JobEdge(), text_of(**limits, health={"command": "true", **health})) == "job"
 
 
 def test_a_repeated_request_gives_the_same_answer() -> None:
