@@ -29,8 +29,8 @@ from trimast.model.units import (
 ALWAYS: Final = "always"
 NEVER: Final = "never"
 MAX_DELAY_MIN: Final = "1m"
-DURATION_MAX: Final = "36500d"
-"""Limit of every duration of a job. The Mesos API needs them as 64-bit nanoseconds."""
+DURATION_MAX: Final = "365d"
+"""Limit of every duration of a job. The Mesos codec caps those of health checks at a year."""
 
 
 def parse_duration(text: str) -> int:

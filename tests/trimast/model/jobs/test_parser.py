@@ -118,9 +118,9 @@ def test_all_fields_are_read() -> None:
         ({"time_limit": "never"}, "time_limit: 'never' is not a valid duration"),
         ({"time_limit": 60}, "time_limit: must be a string such as '90s' or '1h30m', not 60"),
         ({"lost_after": 60}, "lost_after: must be a string such as '90s' or 'never', not 60"),
-        ({"time_limit": "200000d"}, "time_limit: must be at most 36500d, not '200000d'"),
-        ({"kill_grace": "200000d"}, "kill_grace: must be at most 36500d"),
-        ({"lost_after": "36500d1ms"}, "lost_after: must be at most 36500d"),
+        ({"time_limit": "200000d"}, "time_limit: must be at most 365d, not '200000d'"),
+        ({"kill_grace": "200000d"}, "kill_grace: must be at most 365d"),
+        ({"lost_after": "365d1ms"}, "lost_after: must be at most 365d"),
         ({"health": {"command": "true", "delay": "200000d"}}, "health.delay: must be at most"),
         (
             {"ports": 1, "health": {"http": "/", "command": "true"}},
