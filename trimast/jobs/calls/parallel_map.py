@@ -12,7 +12,7 @@ from protos.trimast.v1.jobs_pb2 import JobRow
 from trimast.jobs.background_loop import Connection, connect
 from trimast.jobs.calls.payload import START, chunks_of, pack_calls, result_of, unpack_outcomes
 from trimast.jobs.calls.worker import Outcome
-from trimast.jobs.description import new_name
+from trimast.jobs.description import BadDescription, check_description, new_name
 from trimast.jobs.errors import ClusterError, ClusterUnreachable, JobFailed, warn_about
 from trimast.jobs.outputs import JobFile, collect_outputs, list_files, read_files
 
@@ -213,6 +213,10 @@ def completed(
     if not items:
         return
     name = name or new_name([getattr(function, "__name__", type(function).__name__)])
+    command = [python, "-c", START]
+    check_description({**fields, "name": name, "command": command})
+    if not isinstance(cpus, int | float) or not cpus > 0:
+        raise BadDescription(f"cpus: must be a positive number, not {cpus!r}")
     with connect(tuple(masters)) as cluster:
         slots = int(cluster.call(lambda client: client.cpus()) / cpus)
         chunks = chunks_of(items, slots, chunk)
@@ -221,13 +225,13 @@ def completed(
         job = {
             **fields,
             "name": name,
-            "command": [python, "-c", START],
+            "command": command,
             "count": len(chunks),
             "cpus": cpus,
             "memory": memory,
             "retries": retries,
             "uris": [
-                *fields.get("uris", ()),
+                *(fields.get("uris") or ()),
                 {"value": uri, "output_file": "calls", "cache": True},
             ],
         }

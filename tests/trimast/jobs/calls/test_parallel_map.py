@@ -71,3 +71,10 @@ def test_results_on_agents_that_are_away_are_awaited(
             results(Receiver(Cluster(ENDED, [], [agent]), "job", 1))
     with pytest.raises(JobFailed, match="its results are gone"):
         results(Receiver(Cluster(ENDED, [], [], ENDED, []), "job", 1))
+
+
+@pytest.mark.parametrize(("field", "value"), [("uris", "/a"), ("cpus", 0), ("cpus", "2")])
+def test_an_invalid_field_is_refused_before_it_is_used(field: str, value: Any) -> None:
+    options: dict[str, Any] = {field: value, "masters": ["127.0.0.1:1"]}
+    with pytest.raises(ValueError, match=f"^{field}: must be a"):
+        next(parallel_map.completed(abs, [1], **options))
