@@ -5,6 +5,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
+from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -34,7 +35,7 @@ from master.registry.outcome import Outcome
 from trimast.auth.access_log import AccessLog
 from trimast.auth.call_limits import ClientCalls
 from trimast.auth.http_guard import HttpAccess, restrict_to_local_users
-from trimast.auth.identity_directory import FOUNDING_FILE, SEAL_FILE
+from trimast.auth.identity_directory import AUTHORITIES_HEADER, FOUNDING_FILE, SEAL_FILE
 from trimast.auth.local_users import LocalUsers
 from trimast.auth.principal import Principal, Unidentified
 from trimast.model.access import Grant, InitialAccess
@@ -236,6 +237,14 @@ class MasterAccess:
         )
         app.middlewares.append(self._http.middleware)
         app.middlewares.append(self.client_calls.middleware)
+        app.on_response_prepare.append(self._announce_authorities)
+
+    async def _announce_authorities(
+        self, _request: web.Request, response: web.StreamResponse
+    ) -> None:
+        """Add the header from which HTTP clients learn of a rotation."""
+        if authorities_pem := self._access().rules.authorities_pem:
+            response.headers[AUTHORITIES_HEADER] = sha256(authorities_pem).hexdigest()
 
     def _cancel_outdated_calls(self) -> None:
         """Cancel calls whose credentials are no longer valid.

@@ -8,6 +8,8 @@ from pathlib import Path
 from typing import Final
 
 FRESH_S: Final = 86_400.0
+AUTHORITIES_HEADER: Final = "trimast-authorities"
+"""The response header with the SHA-256 of the authorities that a master trusts, in hexadecimal."""
 
 Addresses = Mapping[str, Mapping[str, str]]
 """The "grpc" and "http" host:port addresses of each master, by id."""
@@ -56,6 +58,16 @@ def are_fresh(directory: Path) -> bool:
     """Return whether a leader has confirmed the addresses of the masters within a day."""
     try:
         return time.time() - (directory / MASTERS_FILE).stat().st_mtime < FRESH_S
+    except OSError:
+        return False
+
+
+def has_authorities(directory: Path, digest: str) -> bool:
+    """Return whether the stored authorities match a value of `AUTHORITIES_HEADER`."""
+    from hashlib import sha256  # Commands without a certificate do not need it.
+
+    try:
+        return sha256((directory / CA_FILE).read_bytes()).hexdigest() == digest
     except OSError:
         return False
 

@@ -10,7 +10,12 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 from urllib.parse import quote
 
-from trimast.auth.identity_directory import are_fresh, masters_in
+from trimast.auth.identity_directory import (
+    AUTHORITIES_HEADER,
+    are_fresh,
+    has_authorities,
+    masters_in,
+)
 from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed
 from trimast.cli.output import message_to_dict
@@ -156,6 +161,8 @@ class _LeaderConnection:
             self._known = {name: master["http"] for name, master in known.items()}
         self._connection: ShortConnection | None = None
         self._at = ""
+        self._authorities = ""
+        """The digest of the authorities in the leader's last response."""
 
     def close(self) -> None:
         if self._connection is not None:
@@ -176,6 +183,7 @@ class _LeaderConnection:
                 raise _Inconclusive(self._name()) from None
             match response.status:
                 case 200:
+                    self._sync_authorities(response.headers.get(AUTHORITIES_HEADER, ""))
                     return json.loads(response.body)
                 case 307:
                     self.close()
@@ -187,6 +195,21 @@ class _LeaderConnection:
                 case _:
                     raise _Inconclusive
         raise _Inconclusive
+
+    def _sync_authorities(self, digest: str) -> None:
+        """Renew the certificate if the leader trusts other authorities, as during a rotation."""
+        if not digest or digest == self._authorities:
+            return
+        self._authorities = digest
+        directory = self._masters.certificate_directory()
+        if directory is None or has_authorities(directory, digest):
+            return
+        import asyncio
+
+        from trimast.auth.renewal import renew_now
+
+        if own := self._masters.own_identity():
+            asyncio.run(renew_now(own))
 
     def _connect(self, addresses: Iterable[str]) -> None:
         """Connect to the first reachable address."""

@@ -1,0 +1,42 @@
+"""Users who only run job commands, which use HTTP, keep their certificates current."""
+
+import json
+from collections.abc import Iterator
+
+import pytest
+
+from tests.integration import joined_cluster
+from tests.integration.joined_cluster import JoinedCluster
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[JoinedCluster]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(joined_cluster, "NETWORK", "127.77.44")
+        cluster = JoinedCluster(tmp_path_factory.mktemp("renewal"))
+        try:
+            cluster.set_up("init", "--cluster", "prod")
+            cluster.log_in("ann", "developer")
+            yield cluster
+        finally:
+            cluster.close()
+
+
+def test_job_commands_follow_a_rotation(cluster: JoinedCluster) -> None:
+    cluster.run("tls", "rotate")
+    cluster.run("jobs", user="ann")
+    cluster.run("tls", "rotate")
+    cluster.run("submit", "--", "true", user="ann")
+    cluster.run("tls", "rotate")
+    assert len(json.loads(cluster.run("jobs", "--json", user="ann"))) == 1
+
+
+def test_a_job_command_renews_an_expired_certificate(cluster: JoinedCluster) -> None:
+    [certificate] = (cluster.directory / "users" / "ann").glob("*/cert.pem")
+    cluster.let_expire(certificate.parent)
+    expired = certificate.read_bytes()
+    cluster.run("jobs", user="ann")
+    renewed = certificate.read_bytes()
+    assert renewed != expired
+    cluster.run("jobs", user="ann")
+    assert certificate.read_bytes() == renewed
