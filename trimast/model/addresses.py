@@ -1,5 +1,6 @@
 """Parses hosts, addresses and web origins, without asking the network."""
 
+import re
 from collections.abc import Iterable
 from functools import lru_cache
 from ipaddress import ip_address
@@ -7,6 +8,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 _DEFAULT_PORTS: Final = {"http": 80, "https": 443}
+_HOSTNAME: Final = r"([\w-]{1,63}\.)*[\w-]{1,63}\.?"
 
 
 @lru_cache(maxsize=4096)
@@ -16,6 +18,16 @@ def address_in(hostname: str) -> str | None:
         return str(ip_address(hostname))
     except ValueError:
         return None
+
+
+def is_host(text: str) -> bool:
+    """Return whether the text is a hostname or an IP address, without a port."""
+    if text.startswith("[") and text.endswith("]"):
+        return ":" in text and address_in(text[1:-1]) is not None
+    if address_in(text) is not None:
+        return True
+    is_numeric = text.replace(".", "").isdecimal()
+    return not is_numeric and re.fullmatch(_HOSTNAME, text, re.ASCII) is not None
 
 
 def is_loopback(hostname: str) -> bool:

@@ -11,6 +11,7 @@ from trimast.cli.auth.requests import change_access, show_access
 from trimast.cli.connection import masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, run_async
 from trimast.cli.machines.directories import addresses_at
+from trimast.model.addresses import is_host
 from trimast.model.identity import is_name
 
 DAYS_DEFAULT = 365
@@ -55,6 +56,12 @@ def provision(target: Path, cluster: str, masters: str, days: int) -> None:
             )
     if not hosts or not all(hosts.values()):
         raise InvalidUsage("--masters should look like m1=10.0.0.1,m2=10.0.0.2")
+    for name, host in hosts.items():
+        if not is_host(host):
+            raise InvalidUsage(
+                f"{host!r} is not a valid host for {name}: use a hostname or an IP address without"
+                f" a port, such as {name}=10.0.0.1"
+            )
     addresses = {name: addresses_at(host) for name, host in hosts.items()}
     try:
         provision_cluster(target, cluster, addresses, days)
