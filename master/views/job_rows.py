@@ -43,6 +43,7 @@ class JobRow:
         waiting: The number of instances that have no result and are not running.
         why: The reason for a hold, a cancellation or a failed update, or a cron job's schedule.
         outdated: The number of instances that run another version.
+        is_held: Whether the job starts no instances until it is released.
     """
 
     name: JobName
@@ -63,6 +64,7 @@ class JobRow:
     is_service: bool
     version: int
     outdated: int
+    is_held: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +117,7 @@ def job_row(registry: RegistryState, job: JobRecord) -> JobRow:
         is_service=info.is_service,
         version=job.version,
         outdated=_number_outdated(registry, job) if job.is_updating else 0,
+        is_held=bool(job.held) and not job.cancelled,
     )
 
 

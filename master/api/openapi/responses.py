@@ -39,6 +39,7 @@ JOB_ROW: Final = row(
         "index": "A unique number that increases with each job. Names can be reused.",
         "owner": "The user who submitted the job, or an empty string.",
         "outdated": "Number of instances that run an earlier version.",
+        "is_held": "Whether the job starts no instances until it is released.",
     },
 )
 INSTANCE_ROW: Final = row(

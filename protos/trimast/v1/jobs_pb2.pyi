@@ -133,6 +133,7 @@ class JobRow(_message.Message):
     INDEX_FIELD_NUMBER: _builtins.int
     OWNER_FIELD_NUMBER: _builtins.int
     UNREACHABLE_FIELD_NUMBER: _builtins.int
+    IS_HELD_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     state: _builtins.str
     """waiting, running, done, failed or cancelled."""
@@ -162,6 +163,8 @@ class JobRow(_message.Message):
     """The user who submitted the job; "" if unknown."""
     unreachable: _builtins.int
     """Instances on agents that the masters cannot reach. They may be running."""
+    is_held: _builtins.bool
+    """Whether the job starts no instances until it is released."""
     def __init__(
         self,
         *,
@@ -183,10 +186,11 @@ class JobRow(_message.Message):
         index: _builtins.int = ...,
         owner: _builtins.str = ...,
         unreachable: _builtins.int = ...,
+        is_held: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_ended_at_ms", b"_ended_at_ms", "ended_at_ms", b"ended_at_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_ended_at_ms", b"_ended_at_ms", "count", b"count", "done", b"done", "ended_at_ms", b"ended_at_ms", "failed", b"failed", "index", b"index", "is_service", b"is_service", "name", b"name", "outdated", b"outdated", "owner", b"owner", "priority", b"priority", "role", b"role", "running", b"running", "state", b"state", "submitted_at_ms", b"submitted_at_ms", "unreachable", b"unreachable", "version", b"version", "waiting", b"waiting", "why", b"why"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_ended_at_ms", b"_ended_at_ms", "count", b"count", "done", b"done", "ended_at_ms", b"ended_at_ms", "failed", b"failed", "index", b"index", "is_held", b"is_held", "is_service", b"is_service", "name", b"name", "outdated", b"outdated", "owner", b"owner", "priority", b"priority", "role", b"role", "running", b"running", "state", b"state", "submitted_at_ms", b"submitted_at_ms", "unreachable", b"unreachable", "version", b"version", "waiting", b"waiting", "why", b"why"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__ended_at_ms: _TypeAlias = _typing.Literal["ended_at_ms"]  # noqa: Y015
     _WhichOneofArgType__ended_at_ms: _TypeAlias = _typing.Literal["_ended_at_ms", b"_ended_at_ms"]  # noqa: Y015

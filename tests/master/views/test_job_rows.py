@@ -28,6 +28,15 @@ def test_a_single_instance_is_shown_in_each_state() -> None:
     assert shown(5) == []
 
 
+def test_a_job_is_held_until_it_is_released_or_cancelled() -> None:
+    cluster = JobCluster()
+    cluster.submit()
+    for action in (JobAction.HOLD, JobAction.RELEASE, JobAction.HOLD, JobAction.CANCEL):
+        cluster.order(cluster.job().info.name, action)
+        [row] = job_rows(cluster.registry, completed=True)
+        assert row.is_held == (action is JobAction.HOLD)
+
+
 def test_an_instance_that_never_ran_has_no_task() -> None:
     cluster = JobCluster()
     cluster.connect("a1", an_agent(cpus=1))

@@ -10,7 +10,7 @@ export function jobs(state) {
   return panel("Jobs", { wide: true, aside: answer && count(answer.count, "job") }, failed(error),
     table([
       ["Job", (job) => link(job.name, "job", job.name)],
-      ["State", (job) => badge(job.why && job.state !== "cancelled" ? "held" : job.state)],
+      ["State", (job) => badge(job.is_held ? "held" : job.state)],
       ["Progress", progress],
       ["Running", (job) => away(job, `${number(job.running)}`), true],
       ["Waiting", (job) => number(job.waiting), true],

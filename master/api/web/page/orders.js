@@ -30,8 +30,8 @@ export function jobOrders(job) {
     ({ title, effect, danger, command: `trimast job ${verb} ${quoted(job.name)}`, about: { what: "job", name: job.name, order: verb } });
   const is_open = job.ended_at_ms === null;
   return [
-    is_open && !job.why && order("hold", "Hold", "No new instances are started. Running instances continue."),
-    is_open && job.why && order("release", "Release", "Scheduling of its waiting instances resumes."),
+    is_open && !job.is_held && job.state !== "cancelled" && order("hold", "Hold", "No new instances are started. Running instances continue."),
+    is_open && job.is_held && order("release", "Release", "Scheduling of its waiting instances resumes."),
     job.running > 0 && order("restart", "Restart", `Its ${job.running} running instances are restarted${job.is_service ? ", a few at a time" : ""}.`, true),
     (job.failed > 0 || job.state === "cancelled") && order("retry", "Retry", "Its failed and cancelled instances are started again."),
     is_open && order("cancel", "Cancel job", `Its ${job.running + job.unreachable} running instances are stopped, and no new ones are started.`, true),

@@ -63,6 +63,7 @@ def test_a_schedule_runs_its_job_each_time() -> None:
     ]
     row = job_row(cluster.registry, cluster.job("nightly"))
     assert (row.state, row.waiting, row.why) == ("waiting", 0, "runs at */10 * * * * (UTC)")
+    assert not row.is_held
 
 
 @pytest.mark.parametrize(
