@@ -336,3 +336,8 @@ def test_a_port_or_directory_in_use_is_reported(tmp_path: Path) -> None:
                 agent.end()
 
     asyncio.run(main())
+
+
+def test_the_help_names_the_command_that_users_type() -> None:
+    command = [sys.executable, "-m", module_name("agent"), "--help"]
+    assert subprocess.check_output(command, text=True).startswith("Usage: trimast agent ")
