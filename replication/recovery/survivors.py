@@ -103,7 +103,7 @@ def assess_survivors(survivors: Sequence[Survivor]) -> Assessment:
     missing = tuple(name for name in members if name not in present)
     if len(present) >= quorum:
         raise RecoveryRefused(
-            f"{len(present)} of {len(members)} survive, and {quorum} are enough: nothing to "
+            f"the survivors are a majority ({len(present)} of {len(members)}): nothing to "
             f"recover, start them ({', '.join(sorted(present))})"
         )
     if not eligible:
@@ -150,7 +150,7 @@ def _explain_loss(members: int, quorum: int, missing: Sequence[str], best: Survi
             f"commit: every committed entry is on a survivor, and {best.replica_id} has all of them"
         )
     return (
-        f"{len(missing)} of {members} are missing ({names}), and {quorum} are enough to commit: "
+        f"{len(missing)} of {members} are missing ({names}), which is enough to commit: "
         f"they may have committed entries after {best.last_index} that no survivor has, and even "
         "changed the members"
     )

@@ -39,7 +39,9 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[JoinedCluster]
     cluster = JoinedCluster(tmp_path_factory.mktemp("joined"))
     try:
         for_masters, for_agents = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
-        assert "waits for one more master" in cluster.set_up("join", for_masters)
+        waiting = cluster.set_up("join", for_masters)
+        assert "waits for one more master" in waiting
+        assert "If a current master (m1) is lost instead" in waiting
         assert "the masters are m1, m2, m3" in cluster.set_up("join", for_masters)
         assert "runs tasks" in cluster.set_up("join", for_agents)
         yield cluster

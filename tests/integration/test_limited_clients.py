@@ -39,10 +39,10 @@ def check(cluster: JoinedCluster) -> None:
             for _ in range(100):
                 assert "SUBSCRIBED" in (await begin("/api/v1/scheduler", subscribe))[1]
             _, refused = await begin("/api/v1/scheduler", subscribe)
-            assert "greedy has 100 frameworks, and 100 are allowed" in refused
+            assert "greedy has reached the limit of frameworks (100)" in refused
             watching = [await begin("/api/v1", {"type": "SUBSCRIBE"}) for _ in range(201)]
             assert [status for status, _ in watching] == [200] * 200 + [429]
-            assert "greedy has 300 open calls, and 300 are allowed" in watching[-1][1]
+            assert "greedy has reached the limit of open calls (300)" in watching[-1][1]
             assert await asyncio.to_thread(cluster.run, "run", "--", "echo", "hi") == "hi\n"
 
     asyncio.run(story())
@@ -78,7 +78,7 @@ def check_agent(cluster: JoinedCluster) -> None:
                 held.create_task(ask(slow()))
             while (answer := await ask(b"{}"))[0] != 429:
                 pass
-            assert "busy has 100 open calls, and 100 are allowed" in answer[1]
+            assert "busy has reached the limit of open calls (100)" in answer[1]
             cluster.log_in("calm", "developer")
             assert cluster.run("run", "--", "echo", "hi", user="calm") == "hi\n"
             is_over.set()

@@ -50,7 +50,7 @@ def test_the_page_shows_the_new_leader_when_the_one_that_served_it_is_killed(
         verdict.wait_for()
         took_s = time.monotonic() - killed_s
         text = verdict.inner_text()
-        assert f"{TASKS} tasks ran on: 0 lost, 0 doubled, 0 restarted." in text
+        assert f"{TASKS} tasks ran on: 0 lost, 0 duplicated, 0 restarted." in text
         new_leader = text.partition("failed. ")[2].partition(" leads")[0]
         assert new_leader in {master.id for master in cluster.masters} - {leader.id}
         page.get_by_role("status").get_by_text(f"{new_leader} leads").wait_for()

@@ -37,9 +37,7 @@ class ClientCalls:
             return
         name = principal.name
         if self._open[name] >= self._max:
-            raise TooManyCalls(
-                f"{name} has {self._open[name]} open calls, and {self._max} are allowed"
-            )
+            raise TooManyCalls(f"{name} has reached the limit of open calls ({self._max})")
         self._open[name] += 1
         try:
             yield

@@ -189,8 +189,8 @@ def validate_task_memory(state: LeaderState, stream: FrameworkStream) -> str | N
     if taken <= limit:
         return None
     return (
-        f"tasks of {user} take {taken // _MIB} MiB on each master, and {limit // _MIB} are"
-        " allowed: kill some, or acknowledge their status updates"
+        f"tasks of {user} take {taken // _MIB} MiB on each master, and the limit is"
+        f" {limit // _MIB} MiB: kill some, or acknowledge their status updates"
     )
 
 

@@ -86,7 +86,7 @@ def _validate_framework_count(
     limit = state.settings.user_frameworks_max
     if len(owned) < limit:
         return None
-    return f"{user} has {len(owned)} frameworks, and {limit} are allowed; remove some of them first"
+    return f"{user} has reached the limit of frameworks ({limit}); remove one first"
 
 
 def on_framework_admitted(

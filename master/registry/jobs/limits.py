@@ -40,9 +40,9 @@ def validate_budget(
     """
     open_jobs, all_open = jobs.open_of[user], sum(jobs.open_of.values())
     if is_new and open_jobs >= budget.user_jobs:
-        return f"{user} has {open_jobs} open jobs, and {budget.user_jobs} are allowed"
+        return f"{user} has reached the limit of open jobs ({budget.user_jobs})"
     if is_new and all_open >= budget.jobs:
-        return f"there are {all_open} open jobs, and {budget.jobs} are allowed"
+        return f"the cluster has reached the limit of open jobs ({budget.jobs})"
     taken, all_taken = jobs.bytes_of[user], sum(jobs.bytes_of.values())
     if taken + size <= budget.user_bytes and all_taken + size <= budget.bytes:
         return None

@@ -355,7 +355,7 @@ def test_a_client_that_reads_slowly_leaves_replies_for_others() -> None:
         with acting_for(Principal(IdentityKind.USER, "ann", Grant(Level.VIEWER))):
             telling = asyncio.create_task(two_messages(answers, slow))
             await asyncio.sleep(0)
-            with pytest.raises(Aborted, match="ann has 1 open calls, and 1 are allowed"):
+            with pytest.raises(Aborted, match=r"ann has reached the limit of open calls \(1\)"):
                 await two_messages(answers, Context())
         await two_messages(answers, Context())
         telling.cancel()

@@ -292,7 +292,7 @@ def test_one_client_cannot_use_up_the_calls_of_all() -> None:
             with pytest.raises(grpc.aio.AioRpcError) as refused:
                 await _first(client.frameworks.SubscribeBatched())
             assert refused.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
-            assert refused.value.details() == "ann has 2 open calls, and 2 are allowed"
+            assert refused.value.details() == "ann has reached the limit of open calls (2)"
             assert (await _first(client.frameworks.SubscribeBatched())).events
 
     asyncio.run(main())

@@ -37,7 +37,7 @@ def test_the_plan_lists_certain_possible_and_lost_changes(tmp_path: Path, surviv
     assert "certain   entries up to 5" in done.out
     assert "possible  entries 6 to 7" in done.out
     assert "entry 6: launch task t2 of f1" in done.out
-    assert "lost      perhaps some: 2 of 3 are missing (m2, m3), and 2 are enough" in done.out
+    assert "lost      perhaps some: 2 of 3 are missing (m2, m3), which is enough" in done.out
     assert "certain: epoch 1, 1 agents (1 active), 1 frameworks (1 active), 1 tasks" in done.out
     assert "planned: epoch 1, 1 agents (1 active), 1 frameworks (1 active), 2 tasks" in done.out
     assert contents(survivor) == before
@@ -163,7 +163,7 @@ def test_a_lost_minority_is_refused(tmp_path: Path, survivor: Path) -> None:
     other = make_data_directory(tmp_path / "m2", "m2")
     refused = run("recover", "plan", survivor, other, "--out", tmp_path / "plan")
     assert refused.code == 1
-    assert "2 of 3 survive, and 2 are enough: nothing to recover, start them" in refused.err
+    assert "are a majority (2 of 3): nothing to recover, start them" in refused.err
     assert not (tmp_path / "plan").exists()
 
 

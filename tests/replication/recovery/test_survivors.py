@@ -72,7 +72,9 @@ def test_half_of_an_even_number_has_every_committed_entry() -> None:
 
 def test_a_lost_minority_needs_no_recovery() -> None:
     three = [survivor(name, (2, 50), 50) for name in ("m1", "m2", "m3")]
-    with pytest.raises(RecoveryRefused, match=r"3 of 5 survive.*nothing to recover, start them"):
+    with pytest.raises(
+        RecoveryRefused, match=r"majority \(3 of 5\): nothing to recover, start them"
+    ):
         assess_survivors(three)
 
 

@@ -20,7 +20,7 @@ AGENT = Principal(IdentityKind.AGENT, "S1", None)
 def test_calls_are_counted_for_each_client_until_they_end() -> None:
     calls = ClientCalls(1)
     with calls.counting(ANN):
-        with pytest.raises(TooManyCalls, match="ann has 1 open calls, and 1 are allowed"):
+        with pytest.raises(TooManyCalls, match=r"ann has reached the limit of open calls \(1\)"):
             calls.counting(ANN).__enter__()
         with calls.counting(BEN):
             pass

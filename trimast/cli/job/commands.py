@@ -222,12 +222,14 @@ def _print(shown: jobs_pb2.ShowJobReply) -> None:
     row = shown.job
     print(printable(f"{row.name}  {row.state}{f' ({row.why})' if row.why else ''}"))
     away = f"{row.unreachable} unreachable, " if row.unreachable else ""
+    instances = "1 instance" if row.count == 1 else f"{row.count} instances"
     print(
-        f"  {row.count} instances: {row.done} done, {row.running} running, {away}"
+        f"  {instances}: {row.done} done, {row.running} running, {away}"
         f"{row.waiting} waiting, {row.failed} failed"
     )
     if row.version > 1:
-        old = f"; {row.outdated} instances run another version" if row.outdated else ""
+        run = "instance runs" if row.outdated == 1 else "instances run"
+        old = f"; {row.outdated} {run} another version" if row.outdated else ""
         print(f"  version {row.version}{old}")
     for instance in shown.instances:
         ports = f"  ports {' '.join(map(str, instance.ports))}" if instance.ports else ""

@@ -44,8 +44,8 @@ async def admit_masters(own: OwnIdentity, replaced: str = "") -> None:
     elif (len(voting) + len(waiting)) % 2 == 0:
         click.echo(
             f"{name} is ready, and waits for one more master: an even number would survive no more"
-            " failures. Run the same command on another machine. If one of"
-            f" {', '.join(sorted(voting))} is lost instead, run: trimast master remove ID"
+            " failures. Run the same command on another machine. If a current master"
+            f" ({', '.join(sorted(voting))}) is lost instead, run: trimast master remove ID"
         )
     else:
         await _change(masters, cluster_pb2.ChangeMembersRequest(add=waiting))

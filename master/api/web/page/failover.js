@@ -40,7 +40,7 @@ export function verdict(failover) {
   return h("p", { class: "verdict", "aria-live": "polite" },
     `${cause} `, h("strong", {}, `${new_leader} leads after ${committed_ms} ms.`),
     ` ${count(tasks, "task")} ran on: `,
-    h("strong", { class: lost + doubled ? "bad" : "good" }, `${lost} lost`), `, ${doubled} doubled, ${restarted} restarted.`,
+    h("strong", { class: lost + doubled ? "bad" : "good" }, `${lost} lost`), `, ${doubled} duplicated, ${restarted} restarted.`,
     away > 0 && ` ${count(away, "agent")} not back yet.`);
 }
 

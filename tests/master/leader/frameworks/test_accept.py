@@ -264,7 +264,8 @@ def test_launches_wait_until_status_updates_are_acknowledged() -> None:
     [answer] = launch(cluster, "next")
     assert answer.state is TaskState.DROPPED
     assert answer.message == (
-        "Task launched while tasks of c2 take 2 MiB on each master, and 1 are allowed: kill some,"
+        "Task launched while tasks of c2 take 2 MiB on each master, and the limit is 1 MiB:"
+        " kill some,"
         " or acknowledge their status updates"
     )
     stream = cluster.leader.state.frameworks.stream_of[ended.framework_id]

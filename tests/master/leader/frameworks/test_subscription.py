@@ -222,7 +222,7 @@ def test_a_client_may_have_a_limited_number_of_frameworks(holds_log: bool) -> No
     cluster.holds_log = holds_log
     assert [*subscribe_as(cluster, "ann", 1), *subscribe_as(cluster, "ann", 2)] == []
     [refused] = subscribe_as(cluster, "ann", 3)
-    assert refused.error.startswith("ann has 2 frameworks, and 2 are allowed")
+    assert refused.error.startswith("ann has reached the limit of frameworks (2)")
     for number in range(3):
         assert subscribe_as(cluster, "olga", number) == []
         assert subscribe_as(cluster, "local", number, is_enrolled=False) == []

@@ -51,7 +51,7 @@ def test_open_jobs_are_counted_for_each_client() -> None:
     assert [told.submit(a_job(name), budget) for name in "abc"] == [
         "",
         "",
-        "dora has 2 open jobs, and 2 are allowed",
+        "dora has reached the limit of open jobs (2)",
     ]
     assert told.submit(a_job("c"), budget, by="olga") == ""
     told.decide(ControlJob(JobName("a"), JobAction.CANCEL), "dora")
@@ -62,7 +62,7 @@ def test_all_clients_together_have_a_limit() -> None:
     told = Told()  # It has one job already.
     told.submit(a_job("a"), AMPLE)
     why = told.submit(a_job("b"), replace(AMPLE, jobs=2))
-    assert why == "there are 2 open jobs, and 2 are allowed"
+    assert why == "the cluster has reached the limit of open jobs (2)"
     why = told.submit(a_job("b", mib=3), replace(AMPLE, bytes=2 * MIB))
     assert why.endswith("this one 3.0 MiB, and 2.0 MiB are allowed")
 
@@ -103,7 +103,7 @@ def test_a_schedule_skips_runs_for_which_there_is_no_room() -> None:
     schedule = told.state.jobs.records[name].schedule
     assert schedule is not None
     assert (schedule.runs, schedule.skipped_ms) == ((), 360_000)
-    assert schedule.skip_reason == "dora has 1 open jobs, and 1 are allowed"
+    assert schedule.skip_reason == "dora has reached the limit of open jobs (1)"
     told.why_not(RunCronJob(name, 420_000), AMPLE)
     [run] = told.state.jobs.records[name].schedule.runs  # type: ignore[union-attr]
     assert told.state.jobs.state_of(told.state.jobs.records[run]) is JobState.WAITING

@@ -47,7 +47,7 @@ class _Unhealthy(jobs_pb2_grpc.JobsServicer):
         row = jobs_pb2.InstanceRow(
             task_id="web.0.0", state="unhealthy", agent_id="S1", message="HTTP status 500"
         )
-        return jobs_pb2.ShowJobReply(job=jobs_pb2.JobRow(name="web"), instances=[row])
+        return jobs_pb2.ShowJobReply(job=jobs_pb2.JobRow(name="web", count=1), instances=[row])
 
 
 def test_an_unhealthy_instance_is_shown_with_the_reason() -> None:
@@ -57,5 +57,6 @@ def test_an_unhealthy_instance_is_shown_with_the_reason() -> None:
         async with master:
             shown = await trimast("job", "show", "web", "--master", master.address)
         assert "  web.0.0  unhealthy: HTTP status 500  S1\n" in shown.out
+        assert "  1 instance: " in shown.out
 
     run(story())
