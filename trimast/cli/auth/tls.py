@@ -77,7 +77,7 @@ def rotate(master: str | None, directory: Path | None, timeout_s: float) -> None
 
     Each invocation performs the next step. Wait at least two minutes between steps, so that running
     masters and agents can renew their certificates. Users renew theirs with their next command; a
-    user who runs no command between the first and the last step must log in again.
+    user who does not run one after step 1 and another after step 2 must log in again.
     """
     masters = resolve_masters(master, directory, timeout_s)
     certificates = run_async(lambda: show_access(masters)).authorities_pem
