@@ -22,7 +22,7 @@ class ClientCalls:
     """Counts calls over gRPC and HTTP together.
 
     Args:
-        calls_max: limit for one client that is no operator.
+        calls_max: limit per user, except for operators.
     """
 
     def __init__(self, calls_max: int) -> None:

@@ -281,7 +281,7 @@ def _device(parameter: mesos_pb2.Parameter) -> str:
 def _parameter(parameter: mesos_pb2.Parameter) -> tuple[str, str]:
     key, value = parameter.key, parameter.value
     if not _PARAMETER.fullmatch(key):
-        raise BadMessage(f"Task's docker has a parameter whose key is no option: {key[:80]!r}")
+        raise BadMessage(f"Task's docker has a parameter whose key is not an option: {key[:80]!r}")
     if key == _VOLUME_KEY and not _VOLUME_NAME.fullmatch(value.partition(":")[0]):
         raise BadMessage(f"Task's volume must have an absolute path or a name: {value[:80]!r}")
     if not value.isprintable() or len(value) > _PARAMETER_CHARS_MAX:

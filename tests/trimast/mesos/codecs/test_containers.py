@@ -160,7 +160,7 @@ def first_volume(**more: str) -> Callable[[Container], None]:
         (lambda m: setattr(m.docker, "network", Docker.USER), "network HOST, BRIDGE or NONE"),
         (lambda m: setattr(m.docker, "image", "--privileged"), "must be a name like"),
         (lambda m: setattr(m.docker, "image", "a b"), "must be a name like"),
-        (lambda m: m.docker.parameters.add(key="-v", value="x"), "whose key is no option"),
+        (lambda m: m.docker.parameters.add(key="-v", value="x"), "whose key is not an option"),
         (lambda m: m.docker.parameters.add(key="env", value="a\nb"), "with an invalid value"),
         (lambda m: m.docker.parameters.add(key="volume", value="/a:/b:z"), "neither ro nor rw"),
         (lambda m: m.docker.parameters.add(key="volume", value="/a:/data"), "twice"),
