@@ -92,8 +92,10 @@ demo: .venv/installed
 
 # The pure directories: see ARCHITECTURE.md.
 CORES := agent/core master/leader master/registry master/views trimast/model
+# These measure CPU time, start processes, or simulate hours. `make check` runs them.
+NOT_QUICK := test_loop_latency or test_listen_policy or a_clock_that_was_hours_ahead
 quick: setup
-	$(BIN)/pytest -q -n 2 -m "not long" $(addprefix tests/,$(CORES))
+	$(BIN)/pytest -q -n 2 -m "not long" -k "not ($(NOT_QUICK))" $(addprefix tests/,$(CORES))
 
 check: setup
 	$(BIN)/ruff format --check .
