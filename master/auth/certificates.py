@@ -1,5 +1,6 @@
 """Signs certificates with the cluster's authority, and renews the master's own certificate."""
 
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
@@ -7,6 +8,7 @@ from typing import Final
 import structlog
 from cryptography import x509
 
+from protos.trimast.v1 import access_pb2
 from trimast.auth.authority import (
     AUTHORITY_DAYS,
     DAYS,
@@ -14,6 +16,7 @@ from trimast.auth.authority import (
     NoAuthority,
     Seal,
     authority_to_json,
+    is_generated,
     read_authority,
     sealed_authority,
 )
@@ -21,9 +24,11 @@ from trimast.auth.certificates import key_digest
 from trimast.auth.identity_directory import (
     AUTHORITY_FILE,
     TlsFilesRefused,
+    masters_in,
     write_identity,
     write_private,
 )
+from trimast.auth.intermediate import import_authority
 from trimast.auth.own_identity import OwnIdentity
 from trimast.model.access import AuthorityRecord
 from trimast.model.identity import Identity, IdentityKind
@@ -51,6 +56,26 @@ class Signer:
     def new_authority(self) -> AuthorityRecord:
         now = datetime.now(UTC)
         authority = Authority.create(self._cluster, now=now, days=AUTHORITY_DAYS)
+        return AuthorityRecord(*sealed_authority(authority, self._seal))
+
+    def next_authority(
+        self, current: AuthorityRecord, request: access_pb2.RotateAuthority
+    ) -> AuthorityRecord:
+        """Return the authority that a rotation asks for. It may block. Raises NoAuthority."""
+        if not request.HasField("chain_pem"):
+            if request.generate or is_generated(current.certificate_pem):
+                return self.new_authority()
+            raise NoAuthority(
+                "this cluster uses your own CA: pass the next one with --ca-cert and --ca-key, or "
+                "switch to a CA that the cluster creates with --generate"
+            )
+        now = datetime.now(UTC)
+        try:
+            authority = import_authority(self._cluster, request.chain_pem, request.key_pem, now=now)
+        except NoAuthority as error:
+            raise NoAuthority(f"cannot use this CA: {error}") from error
+        if authority.certificate_pem == current.certificate_pem:
+            raise NoAuthority("the cluster uses this CA already")
         return AuthorityRecord(*sealed_authority(authority, self._seal))
 
     def certify(
@@ -100,13 +125,17 @@ class SigningRequest:
 
 
 def refresh_certificate(
-    own: OwnIdentity, seal: Seal, authorities: tuple[AuthorityRecord, ...]
+    own: OwnIdentity,
+    seal: Seal,
+    authorities: tuple[AuthorityRecord, ...],
+    hosts: Sequence[str] = (),
 ) -> None:
-    """Renew the certificate if it is due, or if the cluster now signs with another authority.
+    """Renew the certificate if it is due, lacks a host, or the cluster has another authority.
 
     Args:
         authorities: The authorities in the registry. It is empty if this master does not know them
             yet.
+        hosts: Names of this master in addition to the address at which its peers know it.
     """
     own.refresh()
     known = _read_authority(own.directory)
@@ -114,13 +143,18 @@ def refresh_certificate(
     if signing is None:
         return  # The authority is kept offline.
     trusted = b"".join(each.certificate_pem for each in authorities) or own.authorities_pem
-    if signing == known and trusted == own.authorities_pem and not own.is_renewal_due():
-        return
+    is_current = signing == known and trusted == own.authorities_pem and not own.is_renewal_due()
+    advertised = masters_in(own.directory).get(own.identity.name, {}).get("http", "")
+    hosts = [advertised.rpartition(":")[0], *hosts]
     try:
         authority = Authority.load(signing.certificate_pem, seal.open(signing.sealed_key))
+        if is_current and own.has_names(authority.select_host_names(hosts)):
+            return
         days = DAYS[IdentityKind.MASTER]
         now = datetime.now(UTC)
-        certificate = authority.certify(own.identity, own.public_key, now=now, days=days)
+        certificate = authority.certify(
+            own.identity, own.public_key, now=now, days=days, hosts=hosts
+        )
         write_identity(own.directory, authorities_pem=trusted, certificate_pem=certificate)
         stored = authority_to_json(signing.certificate_pem, signing.sealed_key)
         write_private(own.directory / AUTHORITY_FILE, stored)

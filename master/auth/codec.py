@@ -68,4 +68,5 @@ def access_to_proto(access: AccessState) -> pb.ShowAccessReply:
         tokens=map(_TOKEN.write, access.tokens.values()),
         grants=(client_grant_to_proto(name, grant) for name, grant in access.grants.items()),
         authorities_pem=(authority.certificate_pem for authority in access.authorities),
+        has_retired_authority=access.has_retired_authority,
     )

@@ -128,7 +128,8 @@ class MasterAccess:
         if self.identity is not None and self._seal is not None:
             from master.auth.certificates import refresh_certificate
 
-            refresh_certificate(self.identity, self._seal, self._access().authorities)
+            hosts = (self._config.host, *self._config.host_names)
+            refresh_certificate(self.identity, self._seal, self._access().authorities, hosts)
         elif self.identity is not None:
             self.identity.refresh()
 

@@ -25,7 +25,7 @@ from master.server.leader_check import LeaderCheck
 from master.server.leadership import ActiveLeader
 from master.server.operator_requests import LeadershipLost, OperatorRequests
 from trimast.auth.access_log import FailedAttempts
-from trimast.auth.authority import authority_to_json
+from trimast.auth.authority import NoAuthority, authority_to_json
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
 from trimast.mesos.calls import read_body
 from trimast.model.access import IdentityRecord
@@ -181,7 +181,10 @@ class JoinRoutes:
         access = self._access()
         if self._signer is None or not access.has_authority:
             raise _Refusal(409, "this master cannot sign certificates yet: try again later")
-        certificate = self._signer.certify(access.authorities[0], kind, name, signing)
+        try:
+            certificate = self._signer.certify(access.authorities[0], kind, name, signing)
+        except NoAuthority as error:
+            raise _Refusal(409, f"the authority of the cluster cannot sign: {error}") from None
         masters = self._leader_check.directory.masters
         document = {
             "certificate": certificate.decode("ascii"),

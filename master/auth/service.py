@@ -11,6 +11,7 @@ from master.auth.codec import access_command_from_proto, access_to_proto
 from master.auth.guard import MasterAccess
 from master.leader.events import CommandRequested
 from master.registry.auth import AccessCommand, RotateAuthority
+from master.registry.auth_state import AccessState
 from master.server.grpc_status import abort, status_of
 from master.server.leader_check import LeaderCheck
 from master.server.operator_requests import LeadershipLost, OperatorRequests
@@ -36,7 +37,7 @@ class AccessService(access_pb2_grpc.AccessServicer):
     ) -> access_pb2.ChangeAccessReply:
         leader = await self._leader_check.leader_or_redirect(context)
         try:
-            command = self._command(request)
+            command = await self._command(request, leader.state.registry.access)
             response = await self._requests.execute(leader, lambda n: CommandRequested(n, command))
         except (BadMessage, ValueError) as error:
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, str(error))
@@ -46,14 +47,18 @@ class AccessService(access_pb2_grpc.AccessServicer):
             await abort(context, status_of(response.outcome.reason), response.outcome.detail)
         return access_pb2.ChangeAccessReply()
 
-    def _command(self, request: access_pb2.ChangeAccessRequest) -> AccessCommand:
+    async def _command(
+        self, request: access_pb2.ChangeAccessRequest, access: AccessState
+    ) -> AccessCommand:
         """Decode the requested command, or raise BadMessage or ValueError if it is invalid."""
         command = access_command_from_proto(request.command)
         if not isinstance(command, RotateAuthority):
             return command
-        if self._access.signer is None:
+        signer = self._access.signer
+        if signer is None or not access.has_authority:
             raise BadMessage("this master has no key for the authority of the cluster")
-        return RotateAuthority(self._access.signer.new_authority())
+        current, wanted = access.authorities[0], request.command.rotate
+        return RotateAuthority(await asyncio.to_thread(signer.next_authority, current, wanted))
 
     async def Show(  # noqa: N802 - gRPC's name
         self, request: access_pb2.ShowAccessRequest, context: _Context

@@ -293,7 +293,10 @@ class SwitchAuthority(AccessCommand):
     def _change(self, access: AccessState, _at_ms: int) -> Outcome:
         if len(access.authorities) != 2:
             return nothing("no rotation of the authority has begun")
-        access.authorities = access.authorities[::-1]
+        if access.has_retired_authority:
+            return nothing("the new authority signs already")
+        old, new = access.authorities
+        access.authorities = (new, replace(old, is_retired=True))
         return APPLIED
 
     def __str__(self) -> str:
@@ -304,8 +307,8 @@ class FinishRotation(AccessCommand):
     """Completes a rotation by no longer trusting the old authority."""
 
     def _change(self, access: AccessState, _at_ms: int) -> Outcome:
-        if len(access.authorities) != 2:
-            return nothing("no rotation of the authority has begun")
+        if not access.has_retired_authority:
+            return nothing("no rotation of the authority has reached its second step")
         access.authorities = access.authorities[:1]
         return APPLIED
 

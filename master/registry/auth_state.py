@@ -58,6 +58,11 @@ class AccessState:
         return bool(self.authorities)
 
     @property
+    def has_retired_authority(self) -> bool:
+        """Whether a rotation has completed its second step, but not its third."""
+        return any(authority.is_retired for authority in self.authorities)
+
+    @property
     def authorities_pem(self) -> bytes:
         return b"".join(authority.certificate_pem for authority in self.authorities)
 

@@ -10,6 +10,7 @@ import structlog
 from replication.config import TlsFiles
 from replication.transport.tls_channel import TlsChannel
 from trimast.auth.certificates import CertificateFacts, check_files
+from trimast.auth.client_context import context_trusting
 from trimast.auth.identity_directory import TlsFilesRefused
 from trimast.model.identity import Identity, IdentityKind
 
@@ -101,17 +102,16 @@ class LinkTls:
 
 
 def _context(protocol: "ssl._SSLMethod", files: TlsFiles) -> ssl.SSLContext:
-    context = ssl.SSLContext(protocol)
+    try:
+        context = context_trusting(files.ca.read_bytes(), protocol)
+        context.load_cert_chain(files.certificate, files.key)
+    except (OSError, ValueError) as error:
+        raise TlsFilesRefused(f"{files.certificate} cannot be used: {error}") from error
     # Both ends are this program, so older versions are not needed.
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     # Certificates name members instead of hosts, and `validate_peer` checks those names.
     context.check_hostname = False
     context.verify_mode = ssl.CERT_REQUIRED
-    try:
-        context.load_verify_locations(cafile=files.ca)
-        context.load_cert_chain(files.certificate, files.key)
-    except (ssl.SSLError, OSError) as error:
-        raise TlsFilesRefused(f"{files.certificate} cannot be used: {error}") from error
     return context
 
 

@@ -2,19 +2,23 @@
 
 import json
 import os
+import re
+from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from ipaddress import ip_address
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 from cryptography import x509
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from trimast.auth.certificates import uris_of
 from trimast.auth.identity_directory import AUTHORITY_FILE, SEAL_FILE, TlsFilesRefused
 from trimast.model.identity import MEMBER_HOST, Identity, IdentityKind, host_name_of, is_name
 
@@ -26,9 +30,13 @@ _URI_OF_AUTHORITY: Final = "trimast://"
 DAYS: Final = {IdentityKind.MASTER: 90, IdentityKind.AGENT: 30, IdentityKind.USER: 30}
 """The lifetime of certificates. They are renewed after half of it."""
 AUTHORITY_DAYS: Final = 3650
+_DNS_NAME: Final = re.compile(r"[a-z0-9-]+(\.[a-z0-9-]+)*")
+
+SigningKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
+ExtensionT = TypeVar("ExtensionT", bound=x509.ExtensionType)
 
 
-class NoAuthority(Exception):
+class NoAuthority(ValueError):
     """The certificate and key are not those of a valid certificate authority."""
 
 
@@ -41,10 +49,24 @@ class Issued:
 
 
 class Authority:
-    def __init__(self, certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> None:
+    """A CA that the cluster has created, or an intermediate CA of the operator.
+
+    The cluster trusts only `certificate`, never its issuers, so nothing else that those have signed
+    is accepted as an identity.
+
+    Args:
+        issuers: The chain above `certificate`, in order.
+    """
+
+    def __init__(
+        self,
+        certificate: x509.Certificate,
+        key: SigningKey,
+        issuers: tuple[x509.Certificate, ...] = (),
+    ) -> None:
         self._certificate = certificate
         self._key = key
-        self.cluster: Final = _cluster_of(certificate)
+        self._chain = (certificate, *issuers)
 
     @classmethod
     def create(cls, cluster: str, *, now: datetime, days: int) -> "Authority":
@@ -63,25 +85,49 @@ class Authority:
 
     @classmethod
     def load(cls, certificate_pem: bytes, key_pem: bytes) -> "Authority":
-        """Load an authority that `create` made, or raise NoAuthority."""
+        """Load an authority from its `certificate_pem` and `key_pem`, or raise NoAuthority."""
         try:
             certificate = x509.load_pem_x509_certificate(certificate_pem)
-            key = serialization.load_pem_private_key(key_pem, password=None)
+            # Validating an RSA key would block the event loop, and was done at the import.
+            key = serialization.load_pem_private_key(
+                key_pem, password=None, unsafe_skip_rsa_key_validation=True
+            )
+            has_issuers = b"BEGIN CERTIFICATE" in key_pem
+            issuers = x509.load_pem_x509_certificates(key_pem) if has_issuers else []
         except (ValueError, TypeError) as error:
             raise NoAuthority(str(error)) from error
-        if not isinstance(key, ec.EllipticCurvePrivateKey):
-            raise NoAuthority("its key is not an elliptic-curve key")
+        if not isinstance(key, SigningKey):
+            raise NoAuthority("its key is neither an RSA nor an elliptic-curve key")
         if key.public_key() != certificate.public_key():
             raise NoAuthority("the key does not match the certificate")
-        return cls(certificate, key)
+        constraints = extension_of(certificate, x509.BasicConstraints)
+        if constraints is None or not constraints.ca:
+            raise NoAuthority("the certificate is not that of a CA")
+        return cls(certificate, key, tuple(issuers))
 
     @property
     def certificate_pem(self) -> bytes:
-        return self._certificate.public_bytes(serialization.Encoding.PEM)
+        """The one certificate that the processes of the cluster trust."""
+        return _to_pem([self._certificate])
 
     @property
     def key_pem(self) -> bytes:
-        return key_to_pem(self._key)
+        """The key and the chain of issuers, which only signers need and nobody may trust."""
+        return key_to_pem(self._key) + _to_pem(self._chain[1:])
+
+    @property
+    def not_after(self) -> datetime:
+        """The time at which the first certificate of the chain expires."""
+        return min(each.not_valid_after_utc for each in self._chain)
+
+    def select_host_names(self, hosts: Iterable[str]) -> list[x509.GeneralName]:
+        """Return the names for those hosts that the name constraints of the chain permit.
+
+        A single forbidden name would invalidate the whole certificate.
+        """
+        names = filter(None, map(_to_host_name, hosts))
+        limits = list(filter(None, (extension_of(c, x509.NameConstraints) for c in self._chain)))
+        return [name for name in names if all(_is_permitted(name, each) for each in limits)]
 
     def issue(self, identity: Identity, *, now: datetime, days: int) -> Issued:
         """Create a key and its certificate."""
@@ -90,40 +136,56 @@ class Authority:
         return Issued(certificate, key_to_pem(key))
 
     def certify(
-        self, identity: Identity, key: CertificatePublicKeyTypes, *, now: datetime, days: int
+        self,
+        identity: Identity,
+        key: CertificatePublicKeyTypes,
+        *,
+        now: datetime,
+        days: int,
+        hosts: Iterable[str] = (),
     ) -> bytes:
-        """Return a PEM certificate for the key that expires no later than the authority.
+        """Return a PEM certificate that expires no later than the authority, and its chain.
+
+        Args:
+            hosts: Addresses and DNS names by which clients such as browsers verify the server.
 
         Raises:
             NoAuthority: The authority has expired, or the clock is wrong.
         """
-        until = min(now + timedelta(days=days), self._certificate.not_valid_after_utc)
+        until = min(now + timedelta(days=days), self.not_after)
         if until <= now:
             raise NoAuthority(f"it has expired at {until}, and the clock says {now}")
         subject = _subject(f"Trimast {identity.kind}", identity.name)
         names: list[x509.GeneralName] = [x509.UniformResourceIdentifier(str(identity))]
+        # Without any DNS name, OpenSSL applies name constraints to a user name that has a dot.
+        names.append(x509.DNSName(host_name_of(identity.kind)))
         if identity.kind is not IdentityKind.USER:
-            names += [x509.DNSName(host_name_of(identity.kind)), x509.DNSName(MEMBER_HOST)]
+            names.append(x509.DNSName(MEMBER_HOST))
+        names = list(dict.fromkeys(names + self.select_host_names(hosts)))
         builder = _builder(subject, self._certificate.subject, key, now, until)
         certificate = (
             builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(_key_usage(signs_certificates=False), critical=True)
             .add_extension(x509.ExtendedKeyUsage(_BOTH_SIDES), critical=False)
             .add_extension(x509.SubjectAlternativeName(names), critical=False)
-            .add_extension(
-                x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key()),
-                critical=False,
-            )
+            .add_extension(self._key_identifier(), critical=False)
             .sign(self._key, hashes.SHA256())
         )
-        return certificate.public_bytes(serialization.Encoding.PEM)
+        intermediates = [each for each in self._chain if each.issuer != each.subject]
+        return _to_pem([certificate, *intermediates])
+
+    def _key_identifier(self) -> x509.AuthorityKeyIdentifier:
+        own = extension_of(self._certificate, x509.SubjectKeyIdentifier)
+        if own is None:
+            return x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
+        return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(own)
 
 
 def new_key() -> ec.EllipticCurvePrivateKey:
     return ec.generate_private_key(ec.SECP256R1())
 
 
-def key_to_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
+def key_to_pem(key: SigningKey) -> bytes:
     return key.private_bytes(
         serialization.Encoding.PEM,
         serialization.PrivateFormat.PKCS8,
@@ -135,16 +197,48 @@ _BOTH_SIDES: Final = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIEN
 """Masters need both: the one with the lower id is the TLS client."""
 
 
-def _cluster_of(certificate: x509.Certificate) -> str:
+def extension_of(certificate: x509.Certificate, kind: type[ExtensionT]) -> ExtensionT | None:
     try:
-        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-        [uri] = names.get_values_for_type(x509.UniformResourceIdentifier)
-    except (x509.ExtensionNotFound, ValueError) as error:
-        raise NoAuthority("it contains no cluster name") from error
-    cluster = uri.removeprefix(_URI_OF_AUTHORITY)
-    if not is_name(cluster):
-        raise NoAuthority(f"it belongs to {uri!r}")
-    return cluster
+        return certificate.extensions.get_extension_for_class(kind).value
+    except x509.ExtensionNotFound:
+        return None
+
+
+def is_generated(certificate_pem: bytes) -> bool:
+    """Return whether a cluster has created this authority, rather than an operator."""
+    uris = uris_of(x509.load_pem_x509_certificate(certificate_pem))
+    return any(uri.startswith(_URI_OF_AUTHORITY) for uri in uris)
+
+
+def _to_pem(certificates: Iterable[x509.Certificate]) -> bytes:
+    return b"".join(each.public_bytes(serialization.Encoding.PEM) for each in certificates)
+
+
+def _to_host_name(host: str) -> x509.GeneralName | None:
+    """Return the name for a host, or None if no client can connect to it."""
+    try:
+        address = ip_address(host.strip("[]").partition("%")[0])
+    except ValueError:
+        name = host.lower().rstrip(".")
+        return x509.DNSName(name) if _DNS_NAME.fullmatch(name) else None
+    return None if address.is_unspecified else x509.IPAddress(address)
+
+
+def _is_permitted(name: x509.GeneralName, constraints: x509.NameConstraints) -> bool:
+    """Apply name constraints to an address or DNS name. Source: RFC 5280, section 4.2.1.10."""
+
+    def match(subtrees: Iterable[x509.GeneralName] | None) -> list[bool]:
+        return [_is_within(name, each) for each in subtrees or () if type(each) is type(name)]
+
+    permitted = match(constraints.permitted_subtrees)
+    return (not permitted or any(permitted)) and not any(match(constraints.excluded_subtrees))
+
+
+def _is_within(name: x509.GeneralName, subtree: x509.GeneralName) -> bool:
+    if isinstance(name, x509.IPAddress):
+        return name.value in subtree.value
+    domain = subtree.value.lower()
+    return not domain or name.value == domain or name.value.endswith("." + domain.lstrip("."))
 
 
 def _builder(

@@ -49,6 +49,7 @@ def bootstrap_identities(
     clients: Mapping[str, tuple[Path, Level]],
     *,
     days: int | None = None,
+    authority: Authority | None = None,
 ) -> JoinToken:
     """Create a certificate authority and the first identities, and return a token for agents.
 
@@ -57,12 +58,13 @@ def bootstrap_identities(
         clients: The directory and level of each user, by name: one administrator, and viewers.
         days: The lifetime of the user certificates and of the token. With None, users renew their
             certificates themselves, and the token is not valid.
+        authority: The operator's own CA, or None to create one.
 
     Raises:
         OSError
     """
     now = datetime.now(UTC)
-    authority = Authority.create(cluster, now=now, days=AUTHORITY_DAYS)
+    authority = authority or Authority.create(cluster, now=now, days=AUTHORITY_DAYS)
     seal = Seal(os.urandom(KEY_BYTES))
     certificate, sealed_key = sealed_authority(authority, seal)
     where = {name: addresses for name, (_, addresses) in masters.items()}
@@ -116,7 +118,11 @@ def _key_digest(certificate_pem: bytes) -> bytes:
 
 
 def provision_cluster(
-    target: Path, cluster: str, masters: Mapping[str, Mapping[str, str]], days: int
+    target: Path,
+    cluster: str,
+    masters: Mapping[str, Mapping[str, str]],
+    days: int,
+    authority: Authority | None = None,
 ) -> None:
     """Create an authority, and write the identities of a new cluster to `target`.
 
@@ -126,6 +132,7 @@ def provision_cluster(
     Args:
         masters: the "raft", "grpc" and "http" addresses of each master, by id.
         days: validity of the join token and of the client certificates.
+        authority: the operator's own CA, or None to create one.
 
     Raises:
         OSError
@@ -138,7 +145,7 @@ def provision_cluster(
     }
     with TemporaryDirectory() as temporary:
         identities = {name: (Path(temporary, name), where) for name, where in masters.items()}
-        token = bootstrap_identities(cluster, identities, clients, days=days)
+        token = bootstrap_identities(cluster, identities, clients, days=days, authority=authority)
         for name, (directory, _) in identities.items():
             write_private(target / "masters" / name, identity_to_json(directory))
     write_private(target / "agents" / "token", f"{token}\n".encode())

@@ -48,7 +48,7 @@ def check_files(
         whose = "no member of a Trimast cluster" if facts.identity is None else facts.identity
         raise TlsFilesRefused(f"{certificate} belongs to {whose}, and this is {own}")
     _check_validity(certificate, facts, now)
-    issuers = [each for each in authorities if is_issued_by(chain[-1], each)]
+    issuers = [each for each in authorities if any(is_issued_by(link, each) for link in chain)]
     if not issuers:
         raise TlsFilesRefused(f"{certificate} was not issued by the authority in {ca}")
     for issuer in issuers:

@@ -8,10 +8,14 @@ from pathlib import Path
 from trimast.auth.identity_directory import CA_FILE, CERTIFICATE_FILE, KEY_FILE
 
 
-def context_trusting(authorities_pem: bytes) -> ssl.SSLContext:
-    """Return a client context that trusts these CAs and has no client certificate."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+def context_trusting(
+    authorities_pem: bytes, protocol: "ssl._SSLMethod" = ssl.PROTOCOL_TLS_CLIENT
+) -> ssl.SSLContext:
+    """Return a context that trusts exactly these CAs and has no certificate of its own."""
+    context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
+    # An intermediate CA is trusted without its root, as gRPC, Go and curl do by default.
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     context.load_verify_locations(cadata=authorities_pem.decode("ascii"))
     return context
 

@@ -1,6 +1,7 @@
 """The certificate of this process, for its gRPC and HTTPS connections."""
 
 import ssl
+from collections.abc import Iterable
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
@@ -57,6 +58,10 @@ class OwnIdentity:
     @property
     def public_key(self) -> CertificatePublicKeyTypes:
         return self._public_key
+
+    def has_names(self, names: Iterable[x509.GeneralName]) -> bool:
+        """Return whether the certificate contains all of these alternative names."""
+        return self._names.issuperset(names)
 
     def trust(self, authorities_pem: bytes) -> None:
         """Replace the authorities that this process trusts."""
@@ -126,26 +131,23 @@ class OwnIdentity:
         return self._client_context
 
     def _new_server_context(self) -> ssl.SSLContext:
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        context.minimum_version = ssl.TLSVersion.TLSv1_2
+        context = self._new_context(ssl.PROTOCOL_TLS_SERVER)
         context.verify_mode = ssl.CERT_OPTIONAL
         # No session resumption: each connection checks the certificate.
         context.num_tickets = 0
         context.options |= ssl.OP_NO_TICKET
-        self._load(context)
         return context
 
     def _new_client_context(self) -> ssl.SSLContext:
-        context = context_trusting(self._authorities)
-        self._load(context)
-        return context
+        return self._new_context(ssl.PROTOCOL_TLS_CLIENT)
 
-    def _load(self, context: ssl.SSLContext) -> None:
+    def _new_context(self, protocol: "ssl._SSLMethod") -> ssl.SSLContext:
         try:
-            context.load_verify_locations(cadata=self._authorities.decode("ascii"))
+            context = context_trusting(self._authorities, protocol)
             context.load_cert_chain(self.directory / CERTIFICATE_FILE, self.directory / KEY_FILE)
         except (ssl.SSLError, OSError, ValueError) as error:
             raise TlsFilesRefused(f"{self.directory} has unusable certificates: {error}") from error
+        return context
 
     def _read(self) -> None:
         try:
@@ -167,6 +169,9 @@ class OwnIdentity:
             )
         self.identity: Identity = facts.identity
         self._facts = facts
+        self._names = set(
+            read.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        )
         self._public_key = read.public_key()
         self._is_of_signing_authority = is_issued_by(read, first)
         self._authorities, self._certificate, self._key = authorities, certificate, key

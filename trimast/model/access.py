@@ -196,10 +196,12 @@ class AuthorityRecord(Value):
         certificate_pem: The certificate that all processes trust.
         sealed_key: Its encrypted private key. Only masters can decrypt it, with a file outside the
             registry, so a stolen log, snapshot or backup does not reveal it.
+        is_retired: Whether a rotation has made another authority sign in its place.
     """
 
     certificate_pem: bytes
     sealed_key: bytes
+    is_retired: bool = False
 
 
 class IdentityRecord(Value):

@@ -77,6 +77,9 @@ class ShowAccessReply(_message.Message):
     TOKENS_FIELD_NUMBER: _builtins.int
     GRANTS_FIELD_NUMBER: _builtins.int
     AUTHORITIES_PEM_FIELD_NUMBER: _builtins.int
+    HAS_RETIRED_AUTHORITY_FIELD_NUMBER: _builtins.int
+    has_retired_authority: _builtins.bool
+    """Whether the second authority has been replaced by the first, rather than being the next one."""
     @_builtins.property
     def identities(self) -> _containers.RepeatedCompositeFieldContainer[Global___IdentityRecord]: ...
     @_builtins.property
@@ -92,10 +95,11 @@ class ShowAccessReply(_message.Message):
         tokens: _abc.Iterable[Global___TokenRecord] | None = ...,
         grants: _abc.Iterable[Global___UserGrant] | None = ...,
         authorities_pem: _abc.Iterable[_builtins.bytes] | None = ...,
+        has_retired_authority: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["authorities_pem", b"authorities_pem", "grants", b"grants", "identities", b"identities", "tokens", b"tokens"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["authorities_pem", b"authorities_pem", "grants", b"grants", "has_retired_authority", b"has_retired_authority", "identities", b"identities", "tokens", b"tokens"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -260,18 +264,32 @@ Global___AccessCommand: _TypeAlias = AccessCommand  # noqa: Y015
 
 @_typing.final
 class RotateAuthority(_message.Message):
-    """The leader creates the new authority."""
+    """Without `chain_pem`, the leader creates the new authority."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    CHAIN_PEM_FIELD_NUMBER: _builtins.int
+    KEY_PEM_FIELD_NUMBER: _builtins.int
+    GENERATE_FIELD_NUMBER: _builtins.int
+    chain_pem: _builtins.bytes
+    """An intermediate CA of the operator with its issuers, and its key."""
+    key_pem: _builtins.bytes
+    generate: _builtins.bool
+    """Create an authority even if the current one is the operator's."""
     def __init__(
         self,
+        *,
+        chain_pem: _builtins.bytes | None = ...,
+        key_pem: _builtins.bytes = ...,
+        generate: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_chain_pem", b"_chain_pem", "chain_pem", b"chain_pem"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_chain_pem", b"_chain_pem", "chain_pem", b"chain_pem", "generate", b"generate", "key_pem", b"key_pem"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__chain_pem: _TypeAlias = _typing.Literal["chain_pem"]  # noqa: Y015
+    _WhichOneofArgType__chain_pem: _TypeAlias = _typing.Literal["_chain_pem", b"_chain_pem"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__chain_pem) -> _WhichOneofReturnType__chain_pem | None: ...
 
 Global___RotateAuthority: _TypeAlias = RotateAuthority  # noqa: Y015
 

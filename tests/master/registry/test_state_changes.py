@@ -172,7 +172,7 @@ def test_an_authority_is_replaced_in_three_steps() -> None:
         assert "no rotation" in why_not(state, too_early)
     for step, authorities in (
         (RotateAuthority(NEXT_AUTHORITY), [AUTHORITY, NEXT_AUTHORITY]),
-        (SwitchAuthority(), [NEXT_AUTHORITY, AUTHORITY]),
+        (SwitchAuthority(), [NEXT_AUTHORITY, replace(AUTHORITY, is_retired=True)]),
         (FinishRotation(), [NEXT_AUTHORITY]),
     ):
         step.change(state, 1_000)

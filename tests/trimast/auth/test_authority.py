@@ -42,7 +42,6 @@ def test_no_certificate_is_valid_longer_than_its_authority() -> None:
 def test_an_authority_can_be_stored_and_loaded() -> None:
     authority = Authority.create("blue", now=NOW, days=100)
     again = Authority.load(authority.certificate_pem, authority.key_pem)
-    assert again.cluster == "blue"
     made = x509.load_pem_x509_certificate(again.issue(M1, now=NOW, days=5).certificate_pem)
     made.verify_directly_issued_by(x509.load_pem_x509_certificate(authority.certificate_pem))
 

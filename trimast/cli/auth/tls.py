@@ -6,7 +6,9 @@ import click
 from cryptography import x509
 
 from protos.trimast.v1 import access_pb2 as pb
+from trimast.auth.authority import is_generated
 from trimast.auth.bootstrap import provision_cluster
+from trimast.cli.auth.ca_options import ca_options, load_ca, read_ca_files
 from trimast.cli.auth.requests import change_access, show_access
 from trimast.cli.connection import masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, run_async
@@ -39,7 +41,10 @@ def tls() -> None:
     show_default=True,
     help="Validity of the agent and user credentials. Masters renew their own.",
 )
-def provision(target: Path, cluster: str, masters: str, days: int) -> None:
+@ca_options
+def provision(
+    target: Path, cluster: str, masters: str, days: int, ca_cert: Path | None, ca_key: Path | None
+) -> None:
     """Create all identities of a new cluster at once, for containers and provisioning tools.
 
     Otherwise, use `trimast init`. DIR/masters has a file for each master (--join), DIR/agents one
@@ -63,29 +68,54 @@ def provision(target: Path, cluster: str, masters: str, days: int) -> None:
                 f" a port, such as {name}=10.0.0.1"
             )
     addresses = {name: addresses_at(host) for name, host in hosts.items()}
+    authority = load_ca(cluster, ca_cert, ca_key)
     try:
-        provision_cluster(target, cluster, addresses, days)
+        provision_cluster(target, cluster, addresses, days, authority)
     except OSError as error:
         raise Failed(f"{error.filename}: {error.strerror}") from error
     print(f"{target} has the identities of {', '.join(hosts)}, agents and two users")
 
 
 @tls.command("rotate")
+@ca_options
+@click.option(
+    "--generate", is_flag=True, help="Replace your own CA by one that the cluster creates."
+)
 @masters_options
-def rotate(master: str | None, directory: Path | None, timeout_s: float) -> None:
+def rotate(
+    ca_cert: Path | None,
+    ca_key: Path | None,
+    generate: bool,
+    master: str | None,
+    directory: Path | None,
+    timeout_s: float,
+) -> None:
     """Replace the certificate authority of a running cluster, in three steps.
 
     Each invocation performs the next step. Wait at least two minutes between steps, so that running
     masters and agents can renew their certificates. Users renew theirs with their next command; a
     user who does not run one after step 1 and another after step 2 must log in again.
+
+    The first step chooses the new authority: your intermediate CA, or one that the cluster creates.
     """
+    files = read_ca_files(ca_cert, ca_key)
+    if files is not None and generate:
+        raise InvalidUsage("--generate and --ca-cert cannot be combined")
     masters = resolve_masters(master, directory, timeout_s)
-    certificates = run_async(lambda: show_access(masters)).authorities_pem
-    since = [x509.load_pem_x509_certificate(each).not_valid_before_utc for each in certificates]
-    if len(since) == 1:
-        command = pb.AccessCommand(rotate=pb.RotateAuthority())
+    access = run_async(lambda: show_access(masters))
+    if len(access.authorities_pem) > 1:
+        new = access.authorities_pem[0 if access.has_retired_authority else 1]
+        if (generate and not is_generated(new)) or (files and not _contains(files[0], new)):
+            raise Failed(
+                "a rotation to another CA is in progress; finish it first: trimast tls rotate"
+            )
+    if len(access.authorities_pem) <= 1:
+        request = pb.RotateAuthority(generate=generate)
+        if files is not None:
+            request.chain_pem, request.key_pem = files
+        command = pb.AccessCommand(rotate=request)
         done = "1 of 3: both authorities are trusted"
-    elif since == sorted(since):
+    elif not access.has_retired_authority:
         command = pb.AccessCommand(switch_authority=pb.SwitchAuthority())
         done = "2 of 3: the new authority signs certificates"
     else:
@@ -93,3 +123,11 @@ def rotate(master: str | None, directory: Path | None, timeout_s: float) -> None
         done = "3 of 3: certificates of the old authority are no longer accepted"
     run_async(lambda: change_access(masters, command))
     print(f"step {done}")
+
+
+def _contains(chain_pem: bytes, certificate_pem: bytes) -> bool:
+    try:
+        chain = x509.load_pem_x509_certificates(chain_pem)
+    except ValueError:
+        return False
+    return x509.load_pem_x509_certificate(certificate_pem) in chain

@@ -11,6 +11,7 @@ import click
 from trimast.auth.bootstrap import bootstrap_identities
 from trimast.auth.identity_directory import CERTIFICATE_FILE
 from trimast.auth.known_clusters import clusters_directory
+from trimast.cli.auth.ca_options import ca_options, load_ca
 from trimast.cli.auth.requests import new_token, show_access
 from trimast.cli.connection import TIMEOUT_DEFAULT_S, Masters
 from trimast.cli.errors import InvalidUsage, run_async
@@ -34,7 +35,14 @@ POLL_S: Final = 0.05
 @click.option("--cluster", default="trimast", show_default=True, help="Name of the cluster.")
 @address_option
 @directory_option
-def init(cluster: str, address: str | None, directory: Path | None) -> None:
+@ca_options
+def init(
+    cluster: str,
+    address: str | None,
+    directory: Path | None,
+    ca_cert: Path | None,
+    ca_key: Path | None,
+) -> None:
     """Create a cluster with this machine as its first master, and you as its administrator.
 
     It prints the commands with which other machines join.
@@ -43,6 +51,7 @@ def init(cluster: str, address: str | None, directory: Path | None) -> None:
         raise InvalidUsage(
             f"{cluster!r} is not a valid name: use letters, digits, '.', '_' and '-'"
         )
+    authority = load_ca(cluster, ca_cert, ca_key)
     here = machine(directory, "master")
     if (here.identity / CERTIFICATE_FILE).exists():
         raise InvalidUsage(f"this machine has a master already; start it: {start_command(here)}")
@@ -54,6 +63,7 @@ def init(cluster: str, address: str | None, directory: Path | None) -> None:
         cluster,
         {FIRST_MASTER: (here.identity, addresses)},
         {own_name(): (clusters_directory() / cluster, Level.ADMIN)},
+        authority=authority,
     )
     here.write_master_settings(cluster, FIRST_MASTER, {FIRST_MASTER: addresses})
     start(here)
