@@ -19,6 +19,8 @@ SocketAddress: TypeAlias = tuple[str, int]
 
 _ESTABLISHED: Final = 1
 _LISTEN: Final = 10
+_READABLE: Final = frozenset({_ESTABLISHED, 4, 5})
+"""The states of a client that awaits a response. FIN_WAIT1 and FIN_WAIT2 follow a half-close."""
 _MAPPED: Final = bytes(10) + b"\xff\xff"
 """Prefix of an IPv4 address in an IPv6 socket (::ffff:0:0/96)."""
 _IPV4_BYTES: Final = 4
@@ -69,12 +71,11 @@ class ConnectionOwners:
         """Return the uid of the socket at `theirs` that is connected to `ours`, or None.
 
         The kernel reports uid 0 for a socket that no process holds, which must not be mistaken for
-        root. There are two cases: a closed socket is no longer ESTABLISHED, and one that has not
-        been accepted yet has no inode.
+        root. Such a socket has been closed or has not been accepted yet, and so it has no inode.
         """
         ends = _Endpoints(_packed(theirs[0]), theirs[1], _packed(ours[0]), ours[1])
         found = self._find(ends)
-        if found is None or found.state != _ESTABLISHED or found.inode == 0:
+        if found is None or found.state not in _READABLE or found.inode == 0:
             return None
         return found.uid
 

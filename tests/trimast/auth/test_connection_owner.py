@@ -64,6 +64,14 @@ def test_a_connection_closed_by_its_user_does_not_count_as_one_of_root(
             assert owners.uid(*ends_of(accepted)) is None
 
 
+def test_a_client_that_has_finished_sending_is_still_identified(owners: ConnectionOwners) -> None:
+    with listening() as server, socket.create_connection(server.getsockname()) as client:
+        client.shutdown(socket.SHUT_WR)
+        with closing(server.accept()[0]) as accepted:
+            assert accepted.recv(1) == b""
+            assert owners.uid(*ends_of(accepted)) == os.geteuid()
+
+
 def test_a_connection_before_its_accept_does_not_count_as_one_of_root(
     owners: ConnectionOwners,
 ) -> None:
